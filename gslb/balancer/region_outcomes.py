@@ -103,7 +103,8 @@ class RegionOutcomes:
     ) -> None:
         load = 0
         for sample in samples:
-            self.windows[sample.group].add(sample, now)
+            if sample.group.served is not Served.BY_NODE:
+                self.windows[sample.group].add(sample, now)
             if sample.group.served in _SERVED_HERE:
                 load += sample.load
         self._loads.setdefault(worker, deque(maxlen=LOAD_SAMPLES)).append((now, load, duration_s))

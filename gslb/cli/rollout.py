@@ -250,6 +250,10 @@ class RolloutSession:
     def _check_outcome(self, *, is_rollback: bool) -> None:
         """End the command if a node has refused the change, or has disappeared during it."""
         sentences = []
+        if undone := self._nodes("undone"):
+            sentences.append(f"Undone on {undone}, because its clients fared worse.")
+            if done := self._nodes("done"):
+                sentences.append(f"Still in use on {done}.")
         if (lost := self._nodes("lost")) or not self.overviews:
             sentences.append(
                 f"Lost contact with {lost or 'the node'}; this change may be the cause."

@@ -16,7 +16,7 @@ from collections import defaultdict, deque
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from enum import Enum, auto
-from itertools import islice
+from itertools import chain, islice
 from typing import NamedTuple
 
 from gslb.http.paths import path_prefix
@@ -44,6 +44,8 @@ class Served(Enum):
     AS_GUEST = auto()  # here, for another region, which counts it as its own client's
     MOVED = auto()  # in another region, because the pool keeps only a share of its clients
     ELSEWHERE = auto()  # in another region, for a drain, a session, or the lack of a server
+    # HERE and AS_GUEST for all pools of a service, with gslb's own responses. Steering ignores this.
+    BY_NODE = auto()
 
 
 class RequestGroup(NamedTuple):
@@ -89,6 +91,7 @@ class Vote(NamedTuple):
         network: Its `client_unit`.
         good_path: The path of its last request with a good outcome, if it had one.
         bad_path: The same for a bad outcome.
+        refused: The good outcomes with a 4xx status. Only health/client_errors.py counts them.
     """
 
     network: int
@@ -98,6 +101,7 @@ class Vote(NamedTuple):
     failed: int
     good_path: bytes = b""
     bad_path: bytes = b""
+    refused: int = 0
 
 
 class OutcomeSample(NamedTuple):
@@ -117,19 +121,20 @@ class OutcomeSample(NamedTuple):
 class _NetworkTally:
     """Becomes the Vote of a network. Targets are shortened only for the votes that are sent."""
 
-    __slots__ = ("bad", "bad_target", "failed", "good_target", "requests", "slow")
+    __slots__ = ("bad", "bad_target", "failed", "good_target", "refused", "requests", "slow")
 
     def __init__(self) -> None:
         self.requests = 0
         self.bad = 0
         self.slow = 0
         self.failed = 0
+        self.refused = 0
         self.good_target = b""
         self.bad_target = b""
 
     def vote(self, network: int) -> Vote:
         paths = path_prefix(self.good_target), path_prefix(self.bad_target)
-        return Vote(network, self.requests, self.bad, self.slow, self.failed, *paths)
+        return Vote(network, self.requests, self.bad, self.slow, self.failed, *paths, self.refused)
 
 
 class VoteTally:
@@ -174,6 +179,25 @@ class VoteTally:
         """Note that a request has failed. `add_bad` has counted it, maybe in an earlier tally."""
         self._networks[network].failed += 1
 
+    def add_refusal(self, network: int) -> None:
+        """Note that a request has got a 4xx status. `add_good` has counted it."""
+        self._networks[network].refused += 1
+
+    @staticmethod
+    def joint_votes(tallies: Collection[VoteTally]) -> tuple[Vote, ...]:
+        """Return the votes that one tally with all these requests would have, without paths.
+
+        Their own samples can't be added up, because a busier tally leaves out more networks.
+        """
+        tables = [tally._networks for tally in tallies]  # noqa: SLF001 - of its own class
+        votes = []
+        for network in _selection(dict.fromkeys(chain.from_iterable(tables))):
+            parts = [table[network] for table in tables if network in table]
+            counts = ((one.requests, one.bad, one.slow, one.failed, one.refused) for one in parts)
+            requests, bad, slow, failed, refused = map(sum, zip(*counts, strict=True))
+            votes.append(Vote(network, requests, bad, slow, failed, refused=refused))
+        return tuple(votes)
+
     def sample(
         self, group: RequestGroup, allowances: dict[int, float] | None = None
     ) -> OutcomeSample:
@@ -195,11 +219,14 @@ class VoteTally:
                 allowances[network] -= allowed
                 load += allowed
 
-        # Take networks from the whole second, because slow requests are found in bursts.
-        step = max(1, math.ceil(len(tallies) / SAMPLED_MAX))
-        sampled = islice(self._networks.items(), 0, None, step)
-        votes = tuple(tally.vote(network) for network, tally in sampled)
+        networks = self._networks
+        votes = tuple(networks[network].vote(network) for network in _selection(networks))
         return OutcomeSample(group, counts, round(load), votes)
+
+
+def _selection(networks: Collection[int]) -> Iterable[int]:
+    """Select networks from the whole second, because slow requests are found in bursts."""
+    return islice(networks, 0, None, max(1, math.ceil(len(networks) / SAMPLED_MAX)))
 
 
 @dataclass(frozen=True, slots=True)
@@ -313,7 +340,11 @@ class OutcomeWindow:
         return OutcomeCounts.sum(counts for at, counts in self._counts if at > since)
 
     def score(self, now: float, since: float = -math.inf, enough: int = RECENT_VOTES) -> Score:
-        """Return the score of the last RECENT_S, and of older samples until it has `enough` votes.
+        """Return the score of the `votes` for these arguments."""
+        return Score.of(self.votes(now, since, enough))
+
+    def votes(self, now: float, since: float, enough: int) -> list[Vote]:
+        """Return the votes of the last RECENT_S, and of older samples until there are `enough`.
 
         Samples that arrived at or before `since` never count.
         """
@@ -322,4 +353,4 @@ class OutcomeWindow:
             if at <= since or (at <= now - RECENT_S and len(votes) >= enough):
                 break
             votes += sampled
-        return Score.of(votes)
+        return votes

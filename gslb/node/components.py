@@ -55,6 +55,7 @@ from gslb.control.plans.prefix_tables import PrefixTables
 from gslb.control.problems.component import ProblemList
 from gslb.control.rollout.api import RolloutApi
 from gslb.control.rollout.bundles.component import BundleSync
+from gslb.control.rollout.client_watch import ClientWatch
 from gslb.control.rollout.component import Rollout
 from gslb.control.rollout.config_map import ConfigMapReloads
 from gslb.control.rollout.geo_updates import GeoUpdates
@@ -311,6 +312,7 @@ class Components:
             context,
             plans,
             self._precheck,
+            ClientWatch(plans, publisher, self.outcomes.delivered),
             self.workers,
             self.regions,
             self._peers,

@@ -24,6 +24,7 @@ WINDOW_S = 10.0
 # of more than two windows of this is an oscillation.
 SWING_MAX = 0.2
 EXTERNAL_SWING_MAX = 0.3  # two of the steps by which DNS alone finds an external region's capacity
+UNDO_S = 15.0  # the aim for a change that breaks every request
 SIGMAS = 3  # chance exceeds this many standard deviations in about one of a thousand comparisons
 
 
@@ -53,6 +54,8 @@ def healthy_cluster_moves_nobody(scenario: LoadScenario, trace: Trace) -> Iterat
 
 def _may_move(scenario: LoadScenario, phase: Phase) -> bool:
     regions = scenario.topology.regions
+    if phase.change and not phase.change.is_harmless:
+        return True
     conditions = set(map(phase.condition_of, regions))
     if len(conditions) > 1 or any(condition.fails_checks for condition in conditions):
         return True
@@ -86,6 +89,26 @@ def shares_settle(scenario: LoadScenario, trace: Trace) -> Iterator[str]:
                 yield f"{phase.name}: from {first_s:g} s, {region} got {series} of {home}'s clients"
 
 
+def bad_change_stays_at_its_canary(scenario: LoadScenario, trace: Trace) -> Iterator[str]:
+    """A revision that fails its canary's clients is undone, and reaches no second region (rule 23).
+
+    Any other goes through, whatever else fails meanwhile.
+    """
+    change = scenario.phases[-1].change
+    if change is None:
+        return
+    (command,) = trace.commands
+    if command.exit_code != (0 if change.is_harmless else 1):
+        yield f"{change}: {command}"
+    if change.is_harmless:
+        return
+    uses = [use for use in trace.used_bundles if scenario.topology.region_of(use.node)]
+    if [bool(use.version) for use in uses] != [True, False]:
+        yield f"not one node has tried it and gone back: {uses}"
+    elif uses[1].at_s - uses[0].at_s > UNDO_S:
+        yield f"undone late: {uses}"
+
+
 def _chance(share: float, count: float) -> float:
     """Return how far the share in a sample of this size may be from the true one."""
     return SIGMAS * math.sqrt(max(0.0, share * (1 - share)) / count)
@@ -96,6 +119,7 @@ LOAD_INVARIANTS = (
     failures_stay_near_the_unavoidable,
     healthy_cluster_moves_nobody,
     shares_settle,
+    bad_change_stays_at_its_canary,
 )
 
 

@@ -6,19 +6,25 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+from tests.simulation.bundle_operations import BundleOperator
+from tests.simulation.bundles import apply_command
 from tests.simulation.cluster import Cluster
 from tests.simulation.config_edits import remove_redis
 from tests.simulation.crowds import PATIENCE_S, locate_crowds, start_crowds
-from tests.simulation.helpers import use_other_balancer
+from tests.simulation.helpers import share_cookie_key, use_other_balancer
 from tests.simulation.load_scenarios import (
     CAPACITY_PER_S,
+    ROUTE_EDITS,
     WORKERS_PER_REGION,
+    Change,
     Condition,
     LoadScenario,
 )
 from tests.simulation.processes import clock
 from tests.simulation.programs import FiniteServer
-from tests.simulation.trace import NEAREST, Trace
+from tests.simulation.trace import NEAREST, Command, Trace
+
+CANARY_S = 20
 
 
 def simulate_load(scenario: LoadScenario, folder: Path) -> Trace:
@@ -32,18 +38,35 @@ def play_load(scenario: LoadScenario, cluster: Cluster) -> Trace:
     end_s = scenario.phases[-1].until_s
     crowds = [replace(crowd, until_s=min(crowd.until_s, end_s)) for crowd in scenario.crowds]
     tasks = start_crowds(cluster, *crowds)
+    if scenario.phases[-1].change:
+        cluster.file("gslb.yaml").add("reload", {"canary": f"{CANARY_S}s"})
+        share_cookie_key(cluster)
+        BundleOperator(cluster, cluster.wait)  # it records the bundles that nodes use
     cluster.start()
     for phase in scenario.phases:
         cluster.wait(phase.from_s - clock.elapsed_s)
         cluster.log(f"begins: {phase.name}")
         for region in cluster.topology.regions:
             _set_condition(scenario, cluster, region, phase.condition_of(region))
+        if phase.change:
+            _apply(cluster, phase.change)
     cluster.wait(end_s + PATIENCE_S + 1 - clock.elapsed_s)
     cluster.raise_crashes()
     for task in tasks:
         task.result()
     cluster.trace.duration_s = clock.elapsed_s
     return cluster.trace
+
+
+def _apply(cluster: Cluster, change: Change) -> None:
+    for region in change.regions:
+        route = {"match": {}, "pool": "web", **ROUTE_EDITS[change.edit]}
+        cluster.file(f"{region}.yaml").set("balancer/routes", [route])
+    at_s = clock.elapsed_s
+    arguments = apply_command(cluster)
+    result = cluster.gslb(*arguments)
+    outcome = result.exit_code, result.output
+    cluster.trace.commands.append(Command(at_s, clock.elapsed_s, "edge-1", (*arguments,), *outcome))
 
 
 def use_finite_servers(cluster: Cluster) -> None:

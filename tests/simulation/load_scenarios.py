@@ -38,6 +38,27 @@ class Condition:
         return " ".join(f"{name}={value}" for name, value in values.items() if value) or "healthy"
 
 
+# What a change adds to the route of a region. All but the first break every request, but no check.
+ROUTE_EDITS = {
+    "harmless": {"response_headers": {"set": {"X-Release": "2"}}},
+    "500": {"rewrite": {"path": BROKEN_PATH}},
+    "403": {"allow": ["172.16.0.0/12"]},
+    "timeout": {"rewrite": {"path": POLL_PATH}},
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """A `gslb apply` that makes one of the ROUTE_EDITS in some regions."""
+
+    edit: str
+    regions: tuple[str, ...]
+
+    @property
+    def is_harmless(self) -> bool:
+        return self.edit == "harmless"
+
+
 @dataclass(frozen=True, slots=True)
 class Phase:
     """A period in which neither the load nor the condition of a region changes.
@@ -46,6 +67,7 @@ class Phase:
         conditions: By region. All others are healthy.
         aim: The share of the requests that may fail; by default, a little above the unavoidable.
         reaction_s: How much of the beginning the aim leaves out.
+        change: It is applied at the beginning. Only the last phase can have one.
     """
 
     name: str
@@ -54,6 +76,7 @@ class Phase:
     conditions: dict[str, Condition]
     aim: float | None = None
     reaction_s: float = REACTION_S
+    change: Change | None = None
 
     def condition_of(self, region: str) -> Condition:
         return self.conditions.get(region, Condition())
@@ -152,6 +175,12 @@ NAMED = {
         (Crowd(A, 30, is_measured=False), Crowd(B, 30), Crowd(A, 90, 30, is_measured=False)),
         (Phase("beside a flood", 30, 120, {}, aim=0.15),),
     ),
+    "bad-change": LoadScenario(
+        THREE,
+        (Crowd(A, 10), Crowd(B, 10), Crowd(C, 10)),
+        (Phase("a route breaks", 30, 75, {}, aim=0, change=Change("500", (B, C))),),
+        has_redis=True,
+    ),
     "no-harm": LoadScenario(
         TWO,
         (
@@ -206,4 +235,9 @@ def generate_load(seed: int) -> LoadScenario:
             name = f"{region} surge"
     phase = Phase(name, FAULT_S, FAULT_S + 100, conditions)
     has_redis = chance.choice((False, True))
+    if has_redis and not name.endswith("surge") and set(conditions) in (set(), set(regions)):
+        # During an incident, a change must go through. Otherwise it breaks some of the regions.
+        edit = "harmless" if conditions else chance.choice(list(ROUTE_EDITS))
+        changed = tuple(chance.sample(regions, chance.randint(2, region_count)))
+        phase = replace(phase, name=f"{name}, {edit} change", change=Change(edit, changed))
     return LoadScenario(topology, tuple(crowds), (phase,), has_redis=has_redis, seed=seed)

@@ -34,7 +34,9 @@ def play(new_cluster, scenario):
 
 # CI has no time for all of them: `python -m tests.simulation --load` plays the others.
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["slow", "neighbour", "neighbour-external", "flood", "no-harm"])
+@pytest.mark.parametrize(
+    "name", ["slow", "neighbour", "neighbour-external", "flood", "bad-change", "no-harm"]
+)
 def test_a_named_scenario_reaches_its_aim(new_cluster, name):
     play(new_cluster, NAMED[name])
 

@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping
 from functools import lru_cache
+from http import HTTPStatus
 
 from gslb.balancer.proxy.exchange import HttpExchange
 from gslb.balancer.proxy.pool import ProxyPool
@@ -21,8 +22,9 @@ from gslb.balancer.proxy.reports.outcome_reporter import failure_kind_of
 from gslb.balancer.proxy.service_cells import HOST_MAX
 from gslb.balancer.proxy.upstream_request import CONNECTING, QUEUED, WAITING
 from gslb.balancer.routing.pool_services import PoolServices
-from gslb.health.outcomes import OutcomeSample, RequestGroup, Served, VoteTally
+from gslb.health.outcomes import OutcomeCounts, OutcomeSample, RequestGroup, Served, VoteTally
 from gslb.http.client_address import NOBODY, parse_address
+from gslb.http.region_hop import MISDIRECTED
 from gslb.model import Plan, PoolShare, ServicePool
 from gslb.steering.hashing import client_unit
 
@@ -85,14 +87,23 @@ class OutcomeMeter:
         """Return the outcomes since the last call."""
         allowance = max(NETWORK_LOAD_MIN, NETWORK_LOAD_SHARE * self._capacity / self._workers)
         allowances = defaultdict[int, float](lambda: allowance) if self._capacity else None
-        samples = tuple(tally.sample(group, allowances) for group, tally in self._tallies.items())
+        samples = []
+        delivered = defaultdict[str, list[VoteTally]](list)
+        for group, tally in self._tallies.items():
+            if group.served is not Served.BY_NODE:
+                samples.append(tally.sample(group, allowances))
+            if not group.region:
+                delivered[group.service].append(tally)
+        for service, tallies in delivered.items():
+            votes = VoteTally.joint_votes(tallies)
+            samples.append(OutcomeSample(_by_node(service), OutcomeCounts(), 0, votes))
         self._tallies.clear()
         self._keys.clear()
         self._tallies_here.clear()
         if not any(share.destinations for share in self.shares.values()):
             self._session_failures.clear()
             self._refusals.clear()
-        return samples
+        return tuple(samples)
 
     # Events
 
@@ -126,6 +137,8 @@ class OutcomeMeter:
         refusals = self._count_refusal(exchange, head) if exchange.is_moved else 0
         if not refusals:
             tally.add_good(network, exchange.target)
+            if head[9] == _CLIENT_ERROR:
+                tally.add_refusal(network)
         elif refusals > REFUSALS_MAX:
             tally.add_bad(network, exchange.target, is_slow=False)
 
@@ -142,6 +155,28 @@ class OutcomeMeter:
         else:
             del self._refusals[destination]
         return self._refusals[destination]
+
+    def answered(self, exchange: HttpExchange, status: int) -> None:
+        """Count a response of gslb's own. Those that stand for the failure of a pool are its outcome."""
+        is_failure = status >= HTTPStatus.INTERNAL_SERVER_ERROR or status == MISDIRECTED
+        if is_failure and exchange.pool is not None:
+            self.failed(exchange)
+        elif exchange.host and not exchange.request.is_check:
+            pool = exchange.pool
+            service = (
+                self.service_of(exchange.host) if pool is None else self.key_of(exchange).service
+            )
+            self.count_own(service, network_of(exchange.address), status)
+
+    def count_own(self, service: str, network: int, status: int) -> None:
+        """Count a response that no pool is responsible for."""
+        tally = self._tallies[_by_node(service)]
+        if status >= HTTPStatus.INTERNAL_SERVER_ERROR:
+            tally.add_bad(network, b"", is_slow=False)
+            return
+        tally.add_good(network, b"")
+        if status >= HTTPStatus.BAD_REQUEST:
+            tally.add_refusal(network)
 
     def failed(self, exchange: HttpExchange) -> None:
         """Count a request that gets a 5xx status, or whose client has given up."""
@@ -216,6 +251,10 @@ class OutcomeMeter:
 
     # Groups
 
+    def service_of(self, host: str) -> str:
+        """Return the service of a request without a pool; "" if its Host names none."""
+        return self._services.of_request(host, "")
+
     def key_of(self, exchange: HttpExchange) -> ServicePool:
         """Return the service and the pool of a request that has been routed to a pool."""
         pool = exchange.pool
@@ -267,6 +306,10 @@ class OutcomeMeter:
 
 
 _ALL = PoolShare()
+
+
+def _by_node(service: str) -> RequestGroup:
+    return RequestGroup(service, "", Served.BY_NODE)
 
 
 def _is_counted(exchange: HttpExchange) -> bool:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
-from http import HTTPStatus
 from typing import NamedTuple
 
 from gslb.balancer.breakers.outcomes import GATEWAY
@@ -50,7 +49,7 @@ from gslb.http.forwarding import (
 )
 from gslb.http.own_responses import ERRORS, HEALTH_AGENT, WELL_KNOWN
 from gslb.http.probe_token import has_token
-from gslb.http.region_hop import MISDIRECTED, is_check
+from gslb.http.region_hop import is_check
 from gslb.http.request_head import CHUNKED, TARGET_BYTES_MAX, RequestHead
 from gslb.http.response_head import ResponseHead
 from gslb.model import BuiltinLimit, Server
@@ -650,8 +649,7 @@ class Stream:
         to_head = self.request.method == b"HEAD"
         build = partial(self._writer.error, status, reason, detail, to_head=to_head, fields=fields)
         exchange = self.exchange
-        if status >= HTTPStatus.INTERNAL_SERVER_ERROR or status == MISDIRECTED:
-            self._meter.failed(exchange)
+        self._meter.answered(exchange, status)
         self._write_own_response(build, self._rules.own_edits)
         log_unserved(exchange, status, reason, pool)
         self._connection.response_done()
@@ -660,6 +658,9 @@ class Stream:
         """Write and log a redirect or a fixed response."""
         exchange = self.exchange
         self._runtime.count_refused(response.status)
+        # Sending a client to another region says nothing about what this one delivers.
+        if response.reason != "region_failover":
+            self._meter.answered(exchange, response.status)
         self._write_own_response(response.build, response.edits)
         log_unserved(exchange, response.status, response.reason, None, sample=True)
         self._connection.response_done()

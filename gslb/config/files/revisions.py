@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 from typing import Final, Literal
 
 from gslb.common.json_documents import from_json
 from gslb.config.files.texts import Revision
+from gslb.health.client_errors import ErrorLevel
 from gslb.store.directory import StateDirectory
 
 STATE_FILE: Final = "configuration"
@@ -41,14 +43,20 @@ class Baseline:
     Attributes:
         served_pools: The pools that had a server.
         was_isolated: Whether the node reached no region.
-        watch_s: For how long a loss of servers rolls the revision back.
+        watch_s: For how long a loss of servers, or more errors, roll the revision back.
         accepted: The findings that the operator has accepted. These don't roll it back.
+        errors: The errors of the services whose clients are watched.
+        answered: The services that an edge has answered without SERVFAIL, if they are watched.
+        has_too_few_clients: Whether its clients should be watched, but can't be.
     """
 
     served_pools: tuple[str, ...] = ()
     was_isolated: bool = False
     watch_s: float = 0.0
     accepted: tuple[str, ...] = ()
+    errors: Mapping[str, ErrorLevel] = field(default_factory=dict)
+    answered: tuple[str, ...] = ()
+    has_too_few_clients: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,6 +72,7 @@ class Revisions:
         phase: "joining" if the node has found the active revision at its start, and must ask its
             peers before it serves; "restarting" until a restart in place has completed it.
         baseline: Kept across that restart, if the revision is new.
+        findings: Those behind the `failure`, if it is about what clients got.
     """
 
     active: Revision = NOTHING
@@ -73,6 +82,7 @@ class Revisions:
     rollback: Rollback = NO_ROLLBACK
     phase: Literal["serving", "joining", "restarting"] = "serving"
     baseline: Baseline | None = None
+    findings: tuple[str, ...] = ()
 
     @classmethod
     def saved(cls, directory: StateDirectory) -> Revisions:

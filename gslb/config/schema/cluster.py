@@ -362,7 +362,8 @@ class ReloadSection(Section):
     canary: Annotated[Duration, DurationRange("0s", "1h")] = Field(
         60.0,
         description=(
-            "how long one edge, or one region node, uses a new configuration before the others do"
+            "how long one edge, or one region node, uses a new configuration before the others do, "
+            "and how long each node watches its clients afterwards; 0s: no canary"
         ),
     )
 

@@ -6,6 +6,7 @@ balancer/region_outcomes.py. At every node, it applies the shares that other reg
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -18,6 +19,7 @@ from gslb.control.health.problems.outcomes import moving_pools
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.health.responses import PoolShareRow, PoolSharesSection
 from gslb.control.plans.component import Plans
+from gslb.health.client_errors import DeliveredVotes
 from gslb.health.region_reports import POOLS, pool_reports
 from gslb.health.service_shares import with_pool_shares
 from gslb.health.share_controller import Phase
@@ -29,6 +31,7 @@ from gslb.runtime.messages import ClientOutcomes
 from gslb.runtime.publisher import Publisher
 
 INTERVAL_S = 0.9  # evaluations come every 0.25 s or sooner, so this gives about a second
+EXPIRE_S = 5.0
 LOGGED_MAX = 20  # changes that are logged at a time; one line counts the rest
 
 log = logging.getLogger("gslb.control")
@@ -39,6 +42,7 @@ class OutcomeMonitor(Component):
 
     Attributes:
         outcomes: The measurement. It stays empty at an edge.
+        delivered: What the node has delivered itself, for the canary of a revision.
     """
 
     def __init__(
@@ -54,6 +58,7 @@ class OutcomeMonitor(Component):
         self._regions = regions
         self._members = members
         self.outcomes = RegionOutcomes()
+        self.delivered = DeliveredVotes()
         self._shares: Mapping[ServicePool, PoolShare] = {}
         self._updated_at = 0.0
         # The phase and the share for DNS that were last logged, unless all clients are kept.
@@ -67,7 +72,15 @@ class OutcomeMonitor(Component):
             self.outcomes.configure(plan, config.probe.spill, pools)
 
     def _receive(self, slot: int, message: ClientOutcomes) -> None:
-        self.outcomes.add(slot, message.samples, message.duration_s, time.monotonic())
+        now = time.monotonic()
+        self.delivered.add(message.samples, now)
+        if self._region:
+            self.outcomes.add(slot, message.samples, message.duration_s, now)
+
+    async def run(self) -> None:
+        while True:
+            await asyncio.sleep(EXPIRE_S)
+            self.delivered.expire(time.monotonic())
 
     def evaluate(self, status: Status, now: float) -> Status:
         """Add the shares of other regions and of this node's pools to an almost complete Status."""

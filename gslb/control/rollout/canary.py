@@ -2,9 +2,10 @@
 
 Edges follow the first edge. The nodes of a region follow the first one of them, which follows the
 first node of the first region. No coordinator is needed: the first edge or region is the first one
-in the configuration that is running, and the first node of a region is the first by name. All nodes
-see this in each other's reports. Without the shared store, a node can't see the others. Then the
-first edge or region in the configuration goes first, and the others follow by the clock.
+in the configuration that is running, but regions that the revision changes come before the others.
+The first node of a region is the first by name. All nodes see this in each other's reports. Without
+the shared store, a node can't see the others. Then the first edge or region in the configuration
+goes first, and the others follow by the clock.
 
 The canary node is the node that applies a new configuration first. Another node applies it only
 after the canary node has used it for the configured time without a problem.
@@ -127,7 +128,8 @@ def evaluate_canary(
         )
         return CanaryDecision(CanaryStep.REFUSE, reason)
     until_ms = report.since_ms + canary.duration_ms
-    step = CanaryStep.APPLY if now_ms >= until_ms else CanaryStep.WAIT
+    has_passed = now_ms >= until_ms and not report.state.watching
+    step = CanaryStep.APPLY if has_passed else CanaryStep.WAIT
     return CanaryDecision(step, f"{canary_node} is the canary", until_ms, canary_node)
 
 
@@ -159,6 +161,34 @@ def _before_canary(
     return CanaryDecision(CanaryStep.WAIT, reason)
 
 
+def changed_first(
+    order: Sequence[str], changed: Collection[str], version: str, node: str, reports: Reports
+) -> tuple[str, ...]:
+    """Return the regions in `order`, but with those first that a version changes.
+
+    `changed` has the regions that differ from this node's own previous revision. Another node may
+    have had another one, and two nodes that disagree would wait for each other. So whatever a region
+    says about itself counts instead.
+    """
+    reported: dict[str, bool] = {}
+    for other, report in reports.items():
+        if report.state.latest == version and report.changes_region is not None:
+            region = region_of_node(other)
+            reported[region] = reported.get(region, False) or report.changes_region
+    own = region_of_node(node)
+    reported[own] = reported.get(own, False) or own in changed
+    return tuple(sorted(order, key=lambda region: not reported.get(region, region in changed)))
+
+
+def undone_elsewhere(canary: Canary, reports: Reports) -> str:
+    """Return why no further node takes a version that any edge or region has left; "" if none has."""
+    for node, report in sorted(reports.items()):
+        is_undone = report.state.latest == canary.version and report.state.undone
+        if is_undone and not canary.outlasts_refusal:
+            return f"{node} has rolled it back, because its clients fared worse"
+    return ""
+
+
 def _has_refused(report: ConfigurationReport, version: str) -> bool:
     state = report.state
     return state.latest == version != state.version and bool(state.refused) and not state.pending
@@ -178,7 +208,7 @@ def has_missed_canary(canary: Canary, node: str, reports: Reports) -> bool:
     is_first = ranked({node, *neighbours})[0] == node
     return any(
         report.state.version == canary.version
-        and not (report.problem or report.state.activating)
+        and not (report.problem or report.state.activating or report.state.watching)
         and canary.requested_ms >= report.since_ms + canary.duration_ms
         for report in (reports if is_first else neighbours).values()
     )

@@ -2,7 +2,7 @@
 
 One reload runs at a time. Requests that arrive meanwhile share the next one, which reads the files
 after they arrived. So the newest files win, and any number of requests costs at most two reloads.
-The rules are in decisions.py and canary.py. source.py provides the revisions.
+The rules are in decisions.py, canary.py and judgement.py. source.py provides the revisions.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ import logging
 import time
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import astuple, dataclass, replace
+from functools import partial
 from typing import Any
 
 from gslb.admin.reload_responses import ReloadResult
@@ -30,12 +31,15 @@ from gslb.control.rollout.canary import (
     Canary,
     CanaryDecision,
     CanaryStep,
+    changed_first,
     evaluate_canary,
     has_missed_canary,
     refusal_by_peers,
     restarts_before,
+    undone_elsewhere,
 )
 from gslb.control.rollout.client_precheck import client_findings
+from gslb.control.rollout.client_watch import ClientWatch
 from gslb.control.rollout.decisions import ReloadRequest
 from gslb.control.rollout.models import (
     CONFIGURATION,
@@ -51,7 +55,7 @@ from gslb.control.rollout.server_precheck import ServerPreCheck
 from gslb.control.rollout.source import ConfigSource
 from gslb.errors import ConfigError, ConfigProblem
 from gslb.model import AdminAccess
-from gslb.model.findings import refuse_unaccepted
+from gslb.model.findings import ConfigFinding, refuse_unaccepted
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
@@ -72,6 +76,8 @@ class _Candidate:
     """A revision that has passed its checks.
 
     Attributes:
+        confirmed: The findings of its checks, which an operator has accepted.
+        changed_regions: The regions in which it differs from the active revision.
         decision: What it waits for.
         is_announced: Whether it is this node's turn, and the others are being told.
     """
@@ -81,6 +87,8 @@ class _Candidate:
     options: ReloadRequest
     canary: Canary
     needs_restart: Sequence[str]
+    confirmed: Sequence[ConfigFinding]
+    changed_regions: Collection[str]
     decision: CanaryDecision | None = None
     is_announced: bool = False
 
@@ -97,6 +105,7 @@ class Rollout(Component):
         context: NodeContext,
         plans: Plans,
         precheck: ServerPreCheck,
+        clients: ClientWatch,
         workers: WorkerMonitor,
         regions: RegionMonitor,
         peers: Peers,
@@ -106,6 +115,7 @@ class Rollout(Component):
         self._context = context
         self.plans = plans
         self._precheck = precheck
+        self._clients = clients
         self._workers = workers
         self._regions = regions
         self.peers = peers
@@ -121,18 +131,20 @@ class Rollout(Component):
         self._queued_requests: list[ReloadRequest] = []  # `_next` will carry these out
         self._candidate: _Candidate | None = None
         self._refusal: dict[str, str] = {}  # the last one, by the version that was the latest
+        # Whether the latest version changes this node's region, by that version.
+        self._changes_region: dict[str, bool] = {}
         self._held_back = ""  # why this node doesn't begin to serve
         # Whether this process has yet to finish a reload that was due when it started.
         self._is_reload_due = False
 
     async def prepare(self) -> None:
-        """Watch the servers as after a reload, if the node starts with a new revision."""
+        """Watch the servers and clients as after a reload, if the node starts with a new revision."""
         self.source.restore(self._context.directory)
         self._is_reload_due = self._needs_reload()
         if self.plans.revisions.phase == "joining":
-            self._precheck.watch(self._baseline(self.plans.config.reload.canary))
+            self._watch(self._baseline(self.plans.config.reload.canary))
         elif baseline := self.plans.revisions.baseline:
-            self._precheck.watch(baseline)
+            self._watch(baseline)
 
     async def run(self) -> None:
         while True:
@@ -145,10 +157,7 @@ class Rollout(Component):
                     if self._candidate:
                         await self._advance(self._candidate)
                     await self._finish_restart()
-                    if findings := await self._precheck.lost_servers():
-                        await self._give_up(
-                            f"{findings[0].text}; the finding is {findings[0].name}"
-                        )
+                    await self._watch_revision()
 
     def access(self) -> AdminAccess:
         """Return who may use the admin API. A candidate counts, since no client is affected."""
@@ -222,8 +231,9 @@ class Rollout(Component):
     async def _roll_out(self, config: Config, revision: Revision, request: ReloadRequest) -> str:
         """Check a revision, and take its first step. Return a note if this node is a canary."""
         context = self._context
+        confirmed: Sequence[ConfigFinding] = ()
         if not self._held_back:  # a held node has nothing to compare with
-            await self.check(config, revision, request)
+            confirmed = await self.check(config, revision, request)
         if request.accepted:
             await self.plans.save_revisions(
                 decisions.confirmed(self.plans.revisions, request.accepted, context.now_ms())
@@ -236,8 +246,13 @@ class Rollout(Component):
             canary = self._candidate.canary
         canary = replace(canary, outlasts_refusal=bool(request.accepted))
         needs_restart = self.plans.needs_restart_for(config)
-        candidate = _Candidate(config, revision, options, canary, needs_restart)
+        changed = await self.plans.in_thread(
+            partial(decisions.changed_regions, self.plans.config, config)
+        )
+        candidate = _Candidate(config, revision, options, canary, needs_restart, confirmed, changed)
         is_new = revision.version != self.plans.revisions.active.version
+        if is_new:
+            self._changes_region = {revision.version: context.name in changed}
         author = options.author or "an operator"
         if is_new and options.accepted:
             log.warning("%s accepts the findings %s", author, ", ".join(sorted(options.accepted)))
@@ -252,22 +267,27 @@ class Rollout(Component):
     def _with_signed_options(self, request: ReloadRequest, revision: Revision) -> ReloadRequest:
         return decisions.merged([request, self.source.options(revision)])
 
-    async def check(self, config: Config, revision: Revision, request: ReloadRequest) -> None:
-        """Raise ConfigError if a revision is refused, or has a finding that nobody has accepted."""
+    async def check(
+        self, config: Config, revision: Revision, request: ReloadRequest
+    ) -> list[ConfigFinding]:
+        """Return the findings of a revision. Raises ConfigError unless all are accepted."""
         objection = decisions.objection(self.plans.revisions, revision.version)
         if objection and decisions.ROLLED_BACK not in request.accepted:
             raise self._error(objection)
         self.check_addresses(config)
         options = self._with_signed_options(request, revision)
+        findings = []
         if options.catches_up_with != revision.version:
             findings = await client_findings(self.plans, config)
             refuse_unaccepted(findings, options.accepted, self._context.config_directory)
         if revision.version != self.plans.revisions.active.version:
-            await self._check_servers(config, options)
+            findings += await self._check_servers(config, options)
+        return findings
 
-    async def _check_servers(self, config: Config, options: ReloadRequest) -> None:
+    async def _check_servers(self, config: Config, options: ReloadRequest) -> list[ConfigFinding]:
         findings = await self._precheck.findings(config)
         refuse_unaccepted(findings, options.accepted, self._context.config_directory)
+        return findings
 
     def check_addresses(self, config: Config) -> None:
         """Raise ConfigError if no client could reach this node."""
@@ -318,9 +338,20 @@ class Rollout(Component):
                 return
             await asyncio.sleep(REPORT_POLL_S)
 
+    def _order(self, candidate: _Candidate) -> Sequence[str]:
+        context = self._context
+        order = decisions.canary_order(candidate.config, context.role)
+        if context.role == "edge":
+            return order
+        version = candidate.revision.version
+        reports = self.peers.serving()
+        return changed_first(order, candidate.changed_regions, version, context.node, reports)
+
     def _evaluate_canary(self, candidate: _Candidate) -> CanaryDecision:
+        if reason := undone_elsewhere(candidate.canary, self.peers.reports()):
+            return CanaryDecision(CanaryStep.REFUSE, reason)
         node = self._context.node
-        order = decisions.canary_order(candidate.config, self._context.role)
+        order = self._order(candidate)
         reports = self.peers.running()
         decision = evaluate_canary(candidate.canary, node, order, reports, self._context.now_ms())
         is_due = decision.step is CanaryStep.APPLY and candidate.needs_restart
@@ -346,8 +377,7 @@ class Rollout(Component):
 
         if candidate.decision:  # servers may have changed meanwhile
             await self._check_servers(candidate.config, candidate.options)
-        order = decisions.canary_order(candidate.config, self._context.role)
-        followers = ", ".join(self.peers.followers(order))
+        followers = ", ".join(self.peers.followers(self._order(candidate)))
         if followers and self._members.is_connected:
             # If the revision killed this node unannounced, the others would choose the next canary,
             # and so die one after another.
@@ -374,7 +404,7 @@ class Rollout(Component):
         is_new = revisions.active.version != before.active.version
         accepted = candidate.options.accepted
         if is_new or (self._held_back and decisions.REFUSED_BY_PEER in accepted):
-            self._precheck.watch(self._baseline(config.reload.canary, accepted))
+            self._watch(await self._baseline_for(candidate))
             self._held_back = ""
         revisions = self._with_restart(revisions, config, is_new=is_new)
         self._candidate = None
@@ -387,6 +417,39 @@ class Rollout(Component):
         return Baseline(
             served_pools=pools, was_isolated=is_isolated, watch_s=watch_s, accepted=tuple(accepted)
         )
+
+    async def _baseline_for(self, candidate: _Candidate) -> Baseline:
+        """Return what a candidate must not make worse."""
+        options = candidate.options
+        watch_s = 0.0 if options.skip_canary else candidate.config.reload.canary
+        if not watch_s:
+            return self._baseline(watch_s, options.accepted)
+
+        configs = self.plans.config, candidate.config
+        old, new = await self.plans.in_thread(lambda: list(map(self.plans.compile_draft, configs)))
+        is_affected = await self.plans.in_thread(partial(decisions.affects_clients, old, new))
+        baseline = self._baseline(watch_s, options.accepted)
+        if not is_affected:
+            return baseline
+        confirmed = {*options.accepted, *(finding.name for finding in candidate.confirmed)}
+        return self._clients.with_clients(baseline, new, confirmed, time.monotonic())
+
+    def _watch(self, baseline: Baseline) -> None:
+        self._precheck.watch(baseline)
+        self._clients.watch(baseline, time.monotonic())
+
+    async def _watch_revision(self) -> None:
+        """Leave a new revision, and raise ConfigError, if its clients fare worse with it."""
+        clients = self._clients
+        reported = clients.is_watching, clients.rises
+        findings = await self._precheck.lost_servers()
+        findings = findings or clients.update(self.peers.reports(), time.monotonic())
+        if (clients.is_watching, clients.rises) != reported:
+            self._members.own_changed.send()
+        if findings:
+            more = f" (and {len(findings) - 1} more)" if len(findings) > 1 else ""
+            names = dict.fromkeys(finding.name for finding in findings)
+            await self._give_up(f"{findings[0].text}{more}", list(names))
 
     def _with_restart(self, revisions: Revisions, config: Config, *, is_new: bool) -> Revisions:
         """Return the state with a restart in place due, if `config` needs one."""
@@ -518,19 +581,21 @@ class Rollout(Component):
         else:
             await self.plans.save_revisions(revisions)
 
-    async def _give_up(self, failure: str) -> None:
+    async def _give_up(self, failure: str, findings: Sequence[str] = ()) -> None:
         """Leave a revision that doesn't work, and raise the reason as a ConfigError."""
         revisions = self.plans.revisions
         if revisions.phase == "restarting":
             revisions = await asyncio.to_thread(keeping_revocations, revisions)
-        await self._revert(revisions, failure)
+        await self._revert(revisions, failure, findings)
         raise self._error(decisions.objection(self.plans.revisions, self.plans.revisions.latest))
 
-    async def _revert(self, revisions: Revisions, failure: str = "") -> None:
+    async def _revert(
+        self, revisions: Revisions, failure: str = "", findings: Sequence[str] = ()
+    ) -> None:
         """Activate `revisions.previous`. Raises ConfigError if it can't be loaded any more."""
         if not revisions.previous.version:
             raise self._error(failure or "this node has no previous configuration")
-        self._precheck.watch(self._baseline(0.0))
+        self._watch(self._baseline(0.0))
         config, _ = await self.plans.read(revisions.previous)
         if not failure:
             self.check_addresses(config)
@@ -540,7 +605,7 @@ class Rollout(Component):
         # With the same paths, the open databases stay, since those on disk may have been refused.
         if config.geo != self.plans.config.geo:
             await self.plans.open_databases(config)
-        reverted = decisions.reverted(revisions, failure)
+        reverted = decisions.reverted(revisions, failure, findings)
         reverted = self._with_restart(reverted, config, is_new=not failure)
         if reverted.baseline:  # the older revision may not start on this host
             reverted = replace(reverted, previous=revisions.active)
@@ -573,6 +638,10 @@ class Rollout(Component):
             version="" if self._held_back else revisions.active.version,
             refused=refused,
             activating=revisions.phase == "restarting",
+            watching=self._clients.is_watching,
+            undone=bool(revisions.failure and revisions.findings)
+            and revisions.latest == state.latest,
+            note=self._clients.note,
             rolled_back=revisions.rollback.version,
             needs_restart=tuple(self.plans.needs_restart),
             reload_due=self._is_reload_due,
@@ -608,7 +677,13 @@ class Rollout(Component):
         state = replace(state, refused=state.refused[:TEXT_MAX])
         if revisions.phase == "joining":  # two new nodes must not vouch for each other
             state = replace(state, version="")
-        own = ConfigurationReport(state, self.plans.since_ms, next(self._canary_problems(), ""))
+        own = ConfigurationReport(
+            state,
+            self.plans.since_ms,
+            problem=next(self._canary_problems(), ""),
+            changes_region=self._changes_region.get(state.latest),
+            rises=self._clients.rises,
+        )
         report: dict[str, object] = {CONFIGURATION.name: to_json(own)}
         if revisions.rollback.at_ms:
             report[ROLLBACK.name] = list(astuple(revisions.rollback))

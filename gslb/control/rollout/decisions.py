@@ -3,6 +3,8 @@
     offered ─► checked ─► waits for its canary ─► activated ─► restarted, if necessary
                   └─► refused ◄─┘                     └─► reverted ◄─┘
 
+A node reverts if the revision doesn't start, or if its clients fare worse with it.
+
 canary.py decides when a node may follow the others, and component.py carries both out.
 """
 
@@ -14,6 +16,7 @@ from dataclasses import dataclass, replace
 from gslb.config.files.revisions import NOTHING, Revisions, Rollback
 from gslb.config.files.texts import Revision
 from gslb.config.schema.config import Config
+from gslb.model import Plan
 
 # These findings are about the history of a revision, and not about its content. So a bundle can't
 # accept them in advance: only a reload can.
@@ -56,6 +59,17 @@ def canary_order(config: Config, role: str) -> tuple[str, ...]:
     return tuple(config.edges if role == "edge" else config.balancers)
 
 
+def changed_regions(old: Config, new: Config) -> frozenset[str]:
+    """Return the regions whose balancers have other settings."""
+    before = old.balancers
+    return frozenset(name for name, one in new.balancers.items() if one != before.get(name))
+
+
+def affects_clients(old: Plan, new: Plan) -> bool:
+    """Return whether a node may answer requests differently. Otherwise no error is due to the change."""
+    return replace(old, zones={}) != replace(new, zones={})
+
+
 def needs_canary(config: Config, role: str, *, has_shared_store: bool) -> bool:
     """Return whether a new revision goes through a canary.
 
@@ -78,6 +92,12 @@ def objection(revisions: Revisions, version: str) -> str:
         author = revisions.rollback.author or "an operator"
         return f"{author} has rolled back this configuration ({remedy})"
     if version == revisions.latest and revisions.failure:
+        if revisions.findings:
+            names = ",".join(revisions.findings)
+            remedy = (
+                f"if it is intended, run `gslb apply` with `--accept {names}`, "
+                f"or `gslb reload --accept {names},{ROLLED_BACK}`"
+            )
         return f"this node has rolled back this configuration: {revisions.failure} ({remedy})"
     return ""
 
@@ -121,10 +141,12 @@ def restarted(revisions: Revisions) -> Revisions:
     return replace(revisions, phase="serving", baseline=None)
 
 
-def reverted(revisions: Revisions, failure: str = "") -> Revisions:
+def reverted(revisions: Revisions, failure: str = "", findings: Sequence[str] = ()) -> Revisions:
     """Return the state with the previous revision in use, after a rollback or a `failure`."""
     latest = revisions.active.version if failure else revisions.latest
-    return Revisions(revisions.previous, NOTHING, latest, failure, revisions.rollback)
+    return Revisions(
+        revisions.previous, NOTHING, latest, failure, revisions.rollback, findings=tuple(findings)
+    )
 
 
 # Rollbacks

@@ -2,14 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Annotated, Literal
 
 from annotated_types import MaxLen
 from pydantic import Strict
 
-from gslb.common.report_fields import Displayed, ReportField, Row, UnixMilliseconds, declare_field
+from gslb.common.report_fields import (
+    Displayed,
+    Entries,
+    Quantity,
+    ReportField,
+    Row,
+    UnixMilliseconds,
+    declare_field,
+)
 from gslb.config.files.bundle import Manifest
 from gslb.config.files.revisions import AUTHOR_MAX, VERSION_MAX
 from gslb.model.keys import doc
@@ -18,6 +26,7 @@ TEXT_MAX = 1000  # characters
 KEY_PREFIX = 8  # this many characters of a public key identify it in a report
 UNKNOWN_VERSION = "unknown"  # of a node whose heartbeat has arrived, but not yet its report
 NAMES_MAX = 20  # settings or keys in a report
+RISES_MAX = 20  # services in a report
 
 # An overlong text is cut: a node without a valid report would count as stopped.
 Version = Annotated[str, Displayed(VERSION_MAX)]
@@ -35,6 +44,9 @@ class ConfigurationState:
     pending: Annotated[Text, doc("what the latest version waits for")] = ""
     refused: Annotated[Text, doc("why the node has refused it")] = ""
     activating: Annotated[bool, Strict(), doc("whether it is switching or restarting")] = False
+    watching: Annotated[bool, Strict(), doc("whether its clients may yet make it go back")] = False
+    undone: Annotated[bool, Strict(), doc("whether they have, from the latest version")] = False
+    note: Annotated[Text, doc("why it couldn't watch its clients with the active version")] = ""
     rolled_back: Annotated[Version, doc("the version of the last rollback")] = ""
     needs_restart: Annotated[Names, doc("the changed settings that need a restart")] = ()
     keys: Annotated[Names, doc("the beginning of each key in `deploy.pub`")] = ()
@@ -50,11 +62,16 @@ class ConfigurationReport:
     Attributes:
         since_ms: When it has activated its revision, on its own clock.
         problem: What has been wrong since then; "" if nothing.
+        changes_region: Whether the latest version changes the balancer of its region; None if it
+            doesn't know yet.
+        rises: By service, how much its errors have risen while another node watches a revision.
     """
 
     state: ConfigurationState
     since_ms: UnixMilliseconds
     problem: Text = ""
+    changes_region: Annotated[bool, Strict()] | None = None
+    rises: Annotated[Mapping[Text, Quantity], Entries(RISES_MAX)] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)

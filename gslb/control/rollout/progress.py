@@ -23,11 +23,12 @@ class NodeProgress:
     """The state of one node.
 
     Attributes:
-        state: A node is "lost" if it has become unreachable during the command.
+        state: A node is "lost" if it has become unreachable during the command. It is "undone"
+            if it has gone back by itself, because its clients fared worse.
         detail: What the node waits for, or why it has failed.
     """
 
-    state: Literal["done", "waiting", "activating", "failed", "lost", "unreachable"]
+    state: Literal["done", "waiting", "activating", "failed", "undone", "lost", "unreachable"]
     detail: str = ""
 
 
@@ -125,13 +126,17 @@ def _node_progress(state: ConfigurationState, goal: Goal) -> NodeProgress:
     if state.activating:
         return NodeProgress("activating", keys and f"it restarts in place for {keys}")
     if _is_done(state, goal):
-        return NodeProgress("done", keys and f"stop and start it to change {keys}")
+        is_applied = goal.version and not goal.is_rollback
+        if is_applied and state.watching:
+            return NodeProgress("waiting", "it uses the version, and watches what its clients get")
+        details = keys and f"stop and start it to change {keys}", state.note if is_applied else ""
+        return NodeProgress("done", "; ".join(filter(None, details)))
     if not _trusts(state, goal):
         return NodeProgress("failed", f"its {PUBLIC_FILE} is missing, or doesn't have this key")
     if goal.version not in {"", state.rolled_back if goal.is_rollback else state.latest}:
         return NodeProgress("waiting")
     if state.refused:
-        return NodeProgress("failed", state.refused)
+        return NodeProgress("undone" if state.undone else "failed", state.refused)
     return NodeProgress("waiting", state.pending)
 
 

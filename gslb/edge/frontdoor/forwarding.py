@@ -23,6 +23,7 @@ from gslb.balancer.proxy.exchange import CompiledRoute, HttpExchange, OwnRespons
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.proxy import Proxy
 from gslb.balancer.proxy.region_failover import LOSSES_MAX, UNSENT
+from gslb.balancer.proxy.reports.channel import ControlChannel
 from gslb.balancer.proxy.reports.outcome_reporter import ERROR_LABELS
 from gslb.balancer.proxy.rules import Rules
 from gslb.balancer.proxy.stream import Stream
@@ -71,6 +72,7 @@ class ForwardingProxy(Proxy):
         wall_clock: Callable[[], float],
         default_buffer_bytes: int,
         clients: ClientConnections,
+        control: ControlChannel,
     ) -> None:
         """Create the proxy inside a running event loop. See Proxy and `steer` for the arguments."""
         self.limit = ForwardLimit(world.plan.forwarding.max_rate)
@@ -84,6 +86,7 @@ class ForwardingProxy(Proxy):
             wall_clock=wall_clock,
             default_buffer_bytes=default_buffer_bytes,
             clients=clients,
+            control=control,
         )
         self.steer(world, redirects, counters)
 
@@ -97,6 +100,7 @@ class ForwardingProxy(Proxy):
 
         if new is not old:
             forget_verified()
+            self.meter.configure(_with_balancer(new))
 
         # With hundreds of pools, comparing is much faster than configuring.
         if new is not old and (new.forwarding, new.access_log) != (old.forwarding, old.access_log):

@@ -13,10 +13,14 @@ already is gets an error (508).
 
 from __future__ import annotations
 
+import asyncio
+import math
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from http import HTTPStatus
 
 from gslb.balancer.limits.uploads import MEMORY_DEFAULT_BYTES
+from gslb.balancer.proxy.reports.channel import NO_CONTROL, ControlChannel
 from gslb.balancer.routing.rewrite import own_response_edits
 from gslb.common.request_logs.access_lines import AccessLines
 from gslb.common.request_logs.request_log import renewed
@@ -31,9 +35,10 @@ from gslb.http.listeners.http_server import HttpConnection
 from gslb.http.listeners.redirect_server import RedirectConnection, RedirectServer
 from gslb.http.own_responses import self_report_response
 from gslb.http.request import Request
-from gslb.http.request_head import HEAD_BYTES_MAX, TARGET_BYTES_MAX, RequestHead
+from gslb.http.request_head import HEAD_BYTES_MAX, TARGET_BYTES_MAX, Field, RequestHead
 from gslb.model import Address, World
 from gslb.steering.geo.locate import Locator
+from gslb.steering.hashing import client_unit
 
 
 class FrontDoor(RedirectServer):
@@ -57,6 +62,7 @@ class FrontDoor(RedirectServer):
         wall_clock: Callable[[], float] = time.time,
         default_buffer_bytes: int = MEMORY_DEFAULT_BYTES,
         clients: ClientConnections | None = None,
+        control: ControlChannel = NO_CONTROL,
     ) -> None:
         """Create the server inside a running event loop. See Proxy for the keyword arguments."""
         super().__init__(clock, wall_clock, clients)
@@ -69,6 +75,7 @@ class FrontDoor(RedirectServer):
             wall_clock=wall_clock,
             default_buffer_bytes=default_buffer_bytes,
             clients=self.clients,
+            control=control,
         )
         self.limit_log = self.proxy.runtime.limit_log
         self.swap(world, locator, counters)
@@ -130,8 +137,12 @@ class FrontDoor(RedirectServer):
 class FrontDoorConnection(RedirectConnection):
     """A client connection whose requests are answered with redirects."""
 
-    __slots__ = ()
+    __slots__ = ("_voted_at",)
     runtime: FrontDoor
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._voted_at = -math.inf
+        super().connection_made(transport)
 
     # The hot path
 
@@ -166,6 +177,8 @@ class FrontDoorConnection(RedirectConnection):
             return False
 
         self.deadline = runtime.keepalive_deadline
+        if self._voted_at != runtime.now:
+            self._vote(host.decode("ascii"), self.address, HTTPStatus.FOUND)
         method = data[:4].rstrip()
         response = self._redirect(redirect, method, target, service_host)
         self.log(self.address, method, host, target, response, redirect.region)
@@ -199,7 +212,24 @@ class FrontDoorConnection(RedirectConnection):
                 service_host.service, request, client, runtime.wall_s, service_host.claims
             )
         redirect = self._find_redirect(service_host, client, redirect).next_in_rotation()
+        self._vote(head.host.decode("ascii"), client, HTTPStatus.FOUND)
         return self._redirect(redirect, head.method, head.target, service_host), redirect.region
+
+    def _answer_error(
+        self, error: HttpError, client: Address, received: Request, specials: Sequence[Field]
+    ) -> None:
+        if received.host:
+            self._vote(received.host, client, error.status)
+        super()._answer_error(error, client, received, specials)
+
+    def _vote(self, host: str, client: Address, status: int) -> None:
+        """Count what a client has got, for the canary of a revision.
+
+        Only its network votes, so the hot path does this at most once between two sweeps.
+        """
+        self._voted_at = self.runtime.now
+        meter = self.runtime.proxy.meter
+        meter.count_own(meter.service_of(host), client_unit(int(client), client.version), status)
 
     def _redirect(
         self, redirect: PreparedRedirect, method: bytes, target: bytes, service_host: ServiceHost

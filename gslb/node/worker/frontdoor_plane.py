@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 
+from gslb.balancer.proxy.reports.channel import ControlChannel
 from gslb.common.telemetry import Counters
 from gslb.edge.frontdoor.frontdoor import FrontDoor
 from gslb.http.tls.material import TlsSecrets
@@ -12,7 +14,7 @@ from gslb.node.worker.data_plane import DataPlane
 from gslb.node.worker.geo_locator import GeoLocator
 from gslb.node.worker.listeners import Listeners
 from gslb.runtime.context import NodeContext
-from gslb.runtime.messages import Message, NewKeys, NewTables
+from gslb.runtime.messages import ClientOutcomes, Message, NewKeys, NewTables
 from gslb.runtime.shared_memory import Row
 
 
@@ -22,7 +24,12 @@ class FrontDoorPlane(DataPlane):
     The FrontDoor is created, and the listeners are opened, when the first World arrives.
     """
 
-    def __init__(self, context: NodeContext, index: int, row: Row) -> None:
+    def __init__(
+        self, context: NodeContext, index: int, row: Row, send: Callable[[Message], bool]
+    ) -> None:
+        self._control = ControlChannel(
+            send_client_outcomes=lambda samples, seconds: send(ClientOutcomes(samples, seconds))
+        )
         self._row = row
         self._unix_s = context.unix_s
         self._geo = GeoLocator(row.title)
@@ -43,6 +50,7 @@ class FrontDoorPlane(DataPlane):
                 wall_clock=self._unix_s,
                 default_buffer_bytes=self._listeners.default_buffer_bytes,
                 clients=self._listeners.clients,
+                control=self._control,
             )
             self._frontdoor = frontdoor
             frontdoor.proxy.certify(self._keys)

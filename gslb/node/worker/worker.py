@@ -332,7 +332,7 @@ def _create_plane(context: NodeContext, index: int, row: Row, send: Send) -> Dat
     if row.serves == HTTP:
         from gslb.node.worker.frontdoor_plane import FrontDoorPlane  # noqa: PLC0415 - see above
 
-        return FrontDoorPlane(context, index, row)
+        return FrontDoorPlane(context, index, row, send)
     from gslb.node.worker.region_plane import RegionPlane  # noqa: PLC0415 - see above
 
     return RegionPlane(context, index, row, send)

@@ -311,6 +311,20 @@ GUARDS = [
         "elif False:",
         "tests/unit/control/status/test_impact.py",
     ),
+    Guard(
+        23,
+        "gslb/control/rollout/canary.py",
+        "now_ms >= until_ms and not report.state.watching",
+        "now_ms >= until_ms",
+        "tests/unit/control/rollout/test_canary.py",
+    ),
+    Guard(
+        23,
+        "gslb/health/client_errors.py",
+        "return is_large and self.worse_networks >= NETWORKS_MIN",
+        "return is_large",
+        "tests/unit/health/test_client_errors.py",
+    ),
 ]
 
 

@@ -19,7 +19,7 @@ def _unreachable(*_: object) -> bool:
 class ControlChannel:
     """Each function sends one message, and returns False if control is unreachable.
 
-    By default nothing is sent, as at the front door, which reports nothing.
+    By default nothing is sent. The front door only reports what its clients have got.
 
     Attributes:
         send_outcomes: Reports the results of requests, for circuit breakers.

@@ -1,15 +1,19 @@
 """A new configuration reaches a canary edge first, and the others only if it works there."""
 
+from dataclasses import replace
+
 import pytest
 
 from gslb.control.rollout.canary import (
     BEGIN_MAX_MS,
     Canary,
     CanaryStep,
+    changed_first,
     evaluate_canary,
     evaluate_file_canary,
     has_missed_canary,
     refusal_by_peers,
+    undone_elsewhere,
 )
 from gslb.control.rollout.models import CONFIGURATION, ConfigurationReport, ConfigurationState
 
@@ -159,3 +163,26 @@ def test_without_the_store_the_first_region_goes_first():
     assert evaluate_canary(CANARY, "eu/b", REGIONS, None, 1_000).step is CanaryStep.APPLY
     assert evaluate_canary(CANARY, "us/a", REGIONS, None, 1_000).step is CanaryStep.WAIT
     assert evaluate_canary(CANARY, "us/a", REGIONS, None, 1_000 + MINUTE).step is CanaryStep.APPLY
+
+
+def test_the_others_wait_for_as_long_as_the_canary_watches_its_clients():
+    watching = {"b": report(NEW, 2_000, watching=True)}
+    assert step("a", watching, 2 * MINUTE) is CanaryStep.WAIT
+    assert not has_missed_canary(Canary(NEW, 2 * MINUTE, MINUTE), "a", watching)
+
+
+def test_a_version_that_any_node_has_undone_reaches_no_further_one():
+    reports = {"east/a": report("old", 0, latest=NEW, undone=True)}
+    assert "east/a has rolled it back" in undone_elsewhere(CANARY, reports)
+    assert not undone_elsewhere(Canary("newer", 1_000, MINUTE), reports)
+
+
+def test_a_region_that_changes_goes_first_and_each_knows_that_best_about_itself():
+    regions = "west", "east", "south"
+    assert changed_first(regions, {"south"}, NEW, "west/a", {}) == ("south", "west", "east")
+
+    # They have had different revisions, and each believes that only the other one changes.
+    unchanged = replace(report("old", 0, latest=NEW), changes_region=False)
+    at_west = changed_first(regions, {"east"}, NEW, "west/a", {"east/a": unchanged})
+    at_east = changed_first(regions, {"west"}, NEW, "east/a", {"west/a": unchanged})
+    assert at_west == at_east

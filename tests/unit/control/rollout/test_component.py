@@ -11,6 +11,7 @@ from gslb.config.files.texts import Revision
 from gslb.control.cluster.members import DISCOVERY_S, Members
 from gslb.control.rollout import component as reloads
 from gslb.control.rollout import peers
+from gslb.control.rollout.client_watch import ClientWatch
 from gslb.control.rollout.component import Rollout
 from gslb.errors import ConfigError
 from gslb.runtime.shared_memory import HUPS, HUPS_ANSWERED
@@ -26,6 +27,7 @@ class Plans:
 
     recent = SimpleNamespace(sample=dict)
     needs_restart = ()
+    config = None
 
     def __init__(self):
         self.revisions = Revisions(OLD)
@@ -74,7 +76,9 @@ def second(tmp_path):
     members = Members("edge-2", has_store=True)
     members.connected_at = time.monotonic() - DISCOVERY_S
     others = peers.Peers(context, SimpleNamespace(members=members, has_heard_all=None))
-    return Rollout(context, Plans(), Servers(), None, None, others, None)
+    return Rollout(
+        context, Plans(), Servers(), ClientWatch(None, None, None), None, None, others, None
+    )
 
 
 def first_reports(second, texts, problem=""):

@@ -1,0 +1,140 @@
+"""Decides whether a node's clients fare worse with a revision. client_watch.py collects the facts.
+
+The result is a finding, like those before a reload, so an operator can accept it by name. At an
+edge, DNS queries are no evidence, because anybody can forge them. Instead, the edge works out which
+services it would answer with SERVFAIL.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from urllib.parse import unquote
+
+from gslb.balancer.routing.pool_services import PoolServices
+from gslb.config.files.revisions import Baseline
+from gslb.health.client_errors import (
+    ALL_SERVICES,
+    ErrorLevel,
+    Votes,
+    is_shared,
+    main_error,
+    rise_of,
+    rises_by_service,
+    unexplained_rises,
+)
+from gslb.health.share_controller import NETWORKS_MIN
+from gslb.model import Client, ClientNetwork, Plan, Status
+from gslb.model.findings import ConfigFinding, is_accepted, unaccepted
+from gslb.steering.engine import decide, views
+
+MORE_ERRORS = "more-errors"
+OTHER_NAMES = "other-names"  # in the name of a finding, for the requests without a service
+# With these findings, an operator has accepted that the requests for a name fail.
+_ABOUT_NAMES = frozenset({"no-route", "no-region", "no-answer", "no-claim", "alias-removed"})
+
+
+def _finding(service: str, text: str) -> ConfigFinding:
+    if service == ALL_SERVICES:
+        return ConfigFinding.of(MORE_ERRORS, text=f"all services: {text}")
+    subject = service or OTHER_NAMES
+    return ConfigFinding.of(MORE_ERRORS, subject, text=f"{subject}: {text}")
+
+
+def levels_to_watch(
+    levels: Mapping[str, ErrorLevel],
+    confirmed: Collection[str],
+    plan: Plan,
+) -> dict[str, ErrorLevel]:
+    """Return the levels of the services for which no errors were confirmed.
+
+    Args:
+        levels: By service, before the revision.
+        confirmed: The values of `--accept`, and the whole names of the findings that they cover.
+        plan: Has the names and the region of the new revision.
+    """
+    region = plan.balancer.region if plan.balancer is not None else ""
+    excused = set[str]()
+    for name in confirmed:
+        match [unquote(part) for part in name.split("/")]:
+            case ["no-route", _, other] if region not in {"", other}:
+                pass
+            case [kind, host, *_] if kind in _ABOUT_NAMES:
+                excused.add(plan.service_of(host))
+            case ["no-servers", other, pool] if other == region:
+                excused.update(PoolServices(plan).by_pool.get(pool, ()), [""])
+    return {
+        service: level
+        for service, level in levels.items()
+        if service not in excused and not is_accepted(_finding(service, "").name, confirmed)
+    }
+
+
+def has_enough_clients(levels: Mapping[str, ErrorLevel]) -> bool:
+    """Whether a comparison with these levels can show anything."""
+    return sum(level.networks for level in levels.values()) >= NETWORKS_MIN
+
+
+def can_tell(baseline: Baseline, votes: Votes) -> bool:
+    """Whether it would have shown if all these requests had failed."""
+    rise = rise_of(baseline.errors, votes)
+    return rise is not None and rise.networks >= NETWORKS_MIN
+
+
+def servfail_services(plan: Plan, status: Status) -> tuple[str, ...]:
+    """Return the services for which a client of unknown location gets SERVFAIL; none at a region."""
+    if plan.balancer is not None:
+        return ()
+    return tuple(
+        name
+        for name, service in plan.services.items()
+        if decide(service, views(service, ClientNetwork()), Client(0), 4, status, 0.0).outcome
+        in {"unresolved", "restricted"}
+    )
+
+
+def worse_services(
+    baseline: Baseline, votes: Votes, servfail: Iterable[str], elsewhere: Mapping[str, float]
+) -> list[ConfigFinding]:
+    """Return the findings that speak against a revision at this moment.
+
+    Args:
+        baseline: What was known before it.
+        votes: Those since it became active.
+        servfail: The result of `servfail_services`.
+        elsewhere: The largest `reported_rises` of the nodes that don't watch a revision.
+    """
+
+    def findings() -> Iterator[ConfigFinding]:
+        for service in servfail:
+            if service in baseline.answered and not is_shared(service, 1.0, elsewhere):
+                yield _finding(service, "resolvers get SERVFAIL")
+
+        for service, rise in unexplained_rises(baseline.errors, votes, elsewhere).items():
+            judged = baseline.errors.keys() if service == ALL_SERVICES else {service}
+            error = main_error(vote for name in judged for vote in votes.get(name, ()))
+            text = (
+                f"{rise.after:.0%} of the requests from {rise.networks} client networks {error}, "
+                f"against {rise.before:.0%} with errors before the change"
+            )
+            yield _finding(service, text)
+
+    return unaccepted(findings(), baseline.accepted)
+
+
+def reported_rises(
+    baseline: Baseline, periods: Iterable[Votes], servfail: Iterable[str]
+) -> dict[str, float]:
+    """Return by how much the errors of each service have risen, if they have. The largest are first.
+
+    It is the most in any of the `periods`, and is rounded, so that the report rarely changes.
+    """
+    sizes = {service: 1.0 for service in servfail if service in baseline.answered}
+    for votes in periods:
+        total = rise_of(baseline.errors, votes)
+        for service, rise in (
+            *rises_by_service(baseline.errors, votes).items(),
+            (ALL_SERVICES, total),
+        ):
+            if rise is not None and rise.is_likely:
+                sizes[service] = max(sizes.get(service, 0.0), round(rise.size, 1))
+    return dict(sorted(sizes.items(), key=lambda item: -item[1]))

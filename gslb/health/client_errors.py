@@ -1,0 +1,231 @@
+"""Compares what a node's clients get now with what they got before, for the canary of a revision.
+
+It uses the votes of health/outcomes.py, but differs from steering in two ways. Every 4xx status is
+an error, too, because that is what a wrong route or access rule produces. And only what the node
+itself delivers counts, since forwarding to another region would hide its fault.
+
+Each client network has one vote, so a few clients can't make a revision look bad.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from statistics import fmean
+
+from gslb.health.outcomes import (
+    PRECISE_VOTES,
+    RECENT_VOTES,
+    OutcomeSample,
+    OutcomeWindow,
+    Served,
+    Vote,
+)
+from gslb.health.share_controller import NETWORKS_MIN
+
+ALL_SERVICES = "*"
+MARGIN = 0.1  # the least rise of the share of errors that counts against a revision
+# Every service is tested each second, so a rise needs many standard errors. That of another node
+# only excuses it, and needs fewer.
+CLEAR_ERRORS = 3.5
+LIKELY_ERRORS = 2.0
+
+Votes = Mapping[str, Sequence[Vote]]  # by service; "" has the requests for other names
+
+
+@dataclass(frozen=True, slots=True)
+class ErrorLevel:
+    """The errors of one service in some period.
+
+    Attributes:
+        share: The mean of the networks' shares of errors, from 0 to 1.
+        spread: Their standard deviation.
+        networks: How many networks have voted.
+        votes: How many votes they had: one in each sample.
+    """
+
+    share: float
+    spread: float
+    networks: int
+    votes: int
+
+
+@dataclass(frozen=True, slots=True)
+class Rise:
+    """How the share of errors has changed.
+
+    Attributes:
+        before: The share that these clients would have had at the earlier levels.
+        after: The share that they have.
+        error: The standard error of the difference.
+        networks: How many networks have voted since.
+        worse_networks: How many of them have more errors than was usual.
+    """
+
+    before: float
+    after: float
+    error: float
+    networks: int
+    worse_networks: int
+
+    @property
+    def size(self) -> float:
+        return self.after - self.before
+
+    @property
+    def is_clear(self) -> bool:
+        """Whether neither chance nor a few clients explain it."""
+        is_large = self.size >= max(MARGIN, CLEAR_ERRORS * self.error)
+        return is_large and self.worse_networks >= NETWORKS_MIN
+
+    @property
+    def is_likely(self) -> bool:
+        return self.size >= max(MARGIN / 2, LIKELY_ERRORS * self.error) and self.worse_networks > 1
+
+
+class DeliveredVotes:
+    """The recent votes on what one node has delivered itself. Times are monotonic seconds."""
+
+    def __init__(self) -> None:
+        self._windows = defaultdict[str, OutcomeWindow](OutcomeWindow)
+
+    def add(self, samples: Iterable[OutcomeSample], now: float) -> None:
+        for sample in samples:
+            if sample.group.served is Served.BY_NODE:
+                self._windows[sample.group.service].add(sample, now)
+
+    def expire(self, now: float) -> None:
+        for service, window in list(self._windows.items()):
+            window.expire(now)
+            if not window:
+                del self._windows[service]
+
+    def votes(self, now: float, since: float, enough: int = PRECISE_VOTES) -> Votes:
+        """Return the latest votes after `since`, for each service about `enough` of them."""
+        votes = {name: window.votes(now, since, enough) for name, window in self._windows.items()}
+        return {service: own for service, own in votes.items() if own}
+
+    def levels(self, now: float, since: float = -math.inf) -> dict[str, ErrorLevel]:
+        """Return the level of each service, for a later comparison."""
+        return {service: _level(votes) for service, votes in self.votes(now, since).items()}
+
+    def highest_levels(self, now: float) -> dict[str, ErrorLevel]:
+        """Like `levels`, but an incident that has only just begun counts in full."""
+        levels = self.levels(now)
+        for service, votes in self.votes(now, -math.inf, RECENT_VOTES).items():
+            latest = _level(votes)
+            if latest.share - levels[service].share >= MARGIN:
+                levels[service] = latest
+        return levels
+
+
+def _shares(votes: Iterable[Vote]) -> dict[int, float]:
+    """Return each network's share of errors."""
+    requests = defaultdict[int, int](int)
+    errors = defaultdict[int, int](int)
+    for vote in votes:
+        requests[vote.network] += vote.requests
+        errors[vote.network] += vote.bad + vote.refused
+    # A request that has turned bad may have been counted in a sample that isn't among these.
+    return {
+        network: errors[network] / max(1, count, errors[network])
+        for network, count in requests.items()
+    }
+
+
+def _spread(values: Collection[float]) -> float:
+    mean = fmean(values)
+    return math.sqrt(fmean([(value - mean) ** 2 for value in values]))
+
+
+def _level(votes: Sequence[Vote]) -> ErrorLevel:
+    shares = _shares(votes).values()
+    return ErrorLevel(fmean(shares), _spread(shares), len(shares), len(votes))
+
+
+def rise_of(before: Mapping[str, ErrorLevel], after: Votes) -> Rise | None:
+    """Compare the services that have both a level and votes. Return None if there are none.
+
+    Each vote is compared with the level of its own service. So the result doesn't change if a
+    service that had errors before merely gets a larger part of the requests.
+    """
+    services = before.keys() & after.keys()
+    if not services:
+        return None
+    usual = defaultdict[int, list[float]](list)
+    excess = defaultdict[int, list[float]](list)
+    for service in services:
+        for network, share in _shares(after[service]).items():
+            usual[network].append(before[service].share)
+            excess[network].append(share - before[service].share)
+    excesses = [fmean(own) for own in excess.values()]
+    old_share = fmean([fmean(own) for own in usual.values()])
+    new_share = old_share + fmean(excesses)
+
+    levels = [before[service] for service in services]
+    old_networks = sum(level.networks for level in levels)
+    old_spread = sum(level.spread * level.networks for level in levels) / old_networks
+    spread = max(old_spread, _spread(excesses))
+    network_error = spread * math.sqrt(1 / old_networks + 1 / len(excesses))
+
+    # A few votes may be all alike by chance, and then have no spread. So the error is at least that
+    # of a two-proportion z-test.
+    old_votes = sum(level.votes for level in levels)
+    new_votes = sum(len(after[service]) for service in services)
+    pooled = (old_share * old_votes + new_share * new_votes) / (old_votes + new_votes)
+    vote_error = math.sqrt(abs(pooled * (1 - pooled)) * (1 / old_votes + 1 / new_votes))
+
+    worse_networks = sum(one > 0 for one in excesses)
+    return Rise(old_share, new_share, max(network_error, vote_error), len(excesses), worse_networks)
+
+
+def rises_by_service(before: Mapping[str, ErrorLevel], after: Votes) -> dict[str, Rise]:
+    """Compare each service on its own."""
+    rises = {name: rise_of(before, {name: votes}) for name, votes in after.items()}
+    return {name: rise for name, rise in rises.items() if rise is not None}
+
+
+def unexplained_rises(
+    before: Mapping[str, ErrorLevel], after: Votes, elsewhere: Mapping[str, float]
+) -> dict[str, Rise]:
+    """Return the services whose clients fare clearly worse, for a reason that only this node has.
+
+    Services with too few clients of their own are also compared together, as ALL_SERVICES.
+
+    Args:
+        before: The levels before the revision. Other services aren't judged.
+        after: The votes since then.
+        elsewhere: By service, the largest rise at a node whose configuration hasn't changed.
+    """
+    rises = rises_by_service(before, after)
+    local = {
+        name: rise for name, rise in rises.items() if not is_shared(name, rise.size, elsewhere)
+    }
+    if clear := {name: rise for name, rise in local.items() if rise.is_clear}:
+        return clear
+    total = rise_of(before, {name: after[name] for name in after if name not in elsewhere})
+    if total is None or not total.is_clear or is_shared(ALL_SERVICES, total.size, elsewhere):
+        return {}
+    return {ALL_SERVICES: total}
+
+
+def is_shared(service: str, size: float, elsewhere: Mapping[str, float]) -> bool:
+    """Whether the errors of a service have risen about as much at another node.
+
+    Half is enough, since nodes notice an incident at different times. A smaller rise may be the
+    effect of the clients that this node sends away.
+    """
+    return service in elsewhere and elsewhere[service] >= size / 2
+
+
+def main_error(votes: Iterable[Vote]) -> str:
+    """Return what happens to most requests with an error, as the end of a sentence."""
+    kinds = defaultdict[str, float](float)
+    for vote in votes:
+        weight = 1 / max(1, vote.requests)
+        kinds["were refused with a 4xx status"] += vote.refused * weight
+        kinds["were slow"] += vote.slow * weight
+        kinds["failed"] += (vote.bad - vote.slow) * weight
+    return max(kinds, key=kinds.__getitem__, default="failed")

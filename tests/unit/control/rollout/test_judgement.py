@@ -1,0 +1,59 @@
+"""Which errors speak against a revision, and which ones an operator has confirmed."""
+
+import pytest
+
+from gslb.config.compile.plan import compile_plan
+from gslb.config.files.revisions import Baseline
+from gslb.control.rollout.judgement import levels_to_watch, reported_rises, worse_services
+from tests.support.client_votes import levels, votes
+from tests.support.config_files import loaded
+
+WWW = "www.example.com"
+API = "api.example.com"
+BEFORE = levels({WWW: votes(30), API: votes(30), "": votes(30)})
+
+
+@pytest.mark.parametrize(
+    ("confirmed", "excused"),
+    [
+        ("more-errors", {WWW, API, ""}),
+        (f"more-errors/{WWW}", {WWW}),
+        ("more-errors/other-names", {""}),
+        (f"no-route/{API}/east", {API}),
+        (f"no-route/{API}/west", set()),
+        ("no-answer/old.example.com", {""}),
+        ("no-servers/east/web", {WWW, API, ""}),
+        ("no-servers/west/web", set()),
+        ("no-route", set()),  # only the findings that it has covered count
+        (f"clients-move/{WWW}", set()),
+    ],
+)
+def test_a_confirmation_excuses_only_the_errors_that_it_names(tmp_path, confirmed, excused):
+    plan = compile_plan(loaded(tmp_path), generation=0, region="east", geo=None)
+    assert BEFORE.keys() - levels_to_watch(BEFORE, [confirmed], plan).keys() == excused
+
+
+def test_a_finding_says_what_the_clients_have_got():
+    (finding,) = worse_services(Baseline(errors=BEFORE), {WWW: votes(20, 0.9)}, (), {})
+    assert finding.name == f"more-errors/{WWW}"
+    assert finding.text == (
+        f"{WWW}: 90% of the requests from 20 client networks were refused with a 4xx status, "
+        "against 0% with errors before the change"
+    )
+
+
+def test_servfail_counts_only_if_it_is_new_and_only_at_this_edge():
+    def names(elsewhere, accepted=()):
+        baseline = Baseline(answered=(WWW,), accepted=accepted)
+        return [one.name for one in worse_services(baseline, {}, [WWW, API], elsewhere)]
+
+    assert names({}) == [f"more-errors/{WWW}"]
+    assert names({WWW: 1.0}) == []
+    assert names({}, accepted=("more-errors",)) == []
+
+
+def test_a_node_reports_the_services_whose_errors_have_risen():
+    baseline = Baseline(errors=BEFORE)
+    assert reported_rises(baseline, [{WWW: votes(30), API: votes(30)}], ()) == {}
+    periods = {WWW: votes(30, 0.3), API: votes(30)}, {WWW: votes(30, 0.8), API: votes(30)}
+    assert reported_rises(baseline, periods, ()) == {WWW: 0.8, "*": 0.4}

@@ -1,0 +1,106 @@
+"""Whether clients fare clearly worse than before."""
+
+import random
+
+import pytest
+
+from gslb.health.client_errors import ALL_SERVICES, DeliveredVotes, main_error, unexplained_rises
+from gslb.health.outcomes import SAMPLED_MAX, VOTES_S, Served, Vote, VoteTally
+from tests.support.client_votes import levels, random_votes, sample, votes
+
+
+def worse(before, after, **elsewhere):
+    return set(unexplained_rises(levels(before), after, elsewhere))
+
+
+@pytest.mark.parametrize(
+    ("networks", "before", "after", "is_worse"),
+    [
+        (8, 0.0, 1.0, True),
+        (4, 0.0, 1.0, False),
+        (200, 0.1, 0.3, True),
+        (2000, 0.0, 0.05, False),
+        (200, 1.0, 1.0, False),
+        (200, 0.8, 0.2, False),
+    ],
+)
+def test_a_rise_must_be_large_and_have_several_networks(networks, before, after, is_worse):
+    old = {"www": votes(networks, before, requests=20)}
+    assert bool(worse(old, {"www": votes(networks, after, requests=20)})) == is_worse
+
+
+@pytest.mark.parametrize("visitors", [0, 3, 50])
+def test_four_networks_veto_nothing_however_many_requests_they_send(visitors):
+    attack = votes(4, 1.0, requests=10_000, first=1000) * 60
+    assert not worse({"www": votes(50) * 8}, {"www": votes(visitors) + attack})
+
+
+@pytest.mark.parametrize("networks", [5, 8, 30, 200])
+@pytest.mark.parametrize("share", [0.05, 0.5])
+def test_chance_rarely_looks_like_a_rise(networks, share):
+    chance = random.Random(1)
+
+    def period():
+        return {"www": random_votes(chance, networks, share)}
+
+    assert sum(bool(worse(period(), period())) for _ in range(200)) == 0
+
+
+def test_a_broken_service_is_found_beside_a_much_busier_one():
+    before = {"www": votes(400), "api": votes(10)}
+    assert worse(before, {"www": votes(400), "api": votes(10, 1.0)}) == {"api"}
+
+
+def test_services_with_few_clients_are_judged_together():
+    before = {str(n): votes(2, first=2 * n) for n in range(10)}
+    after = {str(n): votes(2, 1.0, first=2 * n) for n in range(10)}
+    assert worse(before, after) == {ALL_SERVICES}
+    assert not worse(before, after, **{ALL_SERVICES: 0.9})
+
+
+def test_more_clients_of_a_service_that_failed_before_are_no_rise():
+    before = {"www": votes(300), "broken": votes(10, 1.0, first=300)}
+    assert not worse(before, {"www": votes(10), "broken": votes(300, 1.0, first=300)})
+
+
+def test_a_service_without_earlier_requests_is_not_judged():
+    assert not worse({"www": votes(10)}, {"www": votes(10), "": votes(100, 1.0, first=10)})
+
+
+def test_only_a_similar_rise_of_the_same_service_elsewhere_explains_it():
+    before, after = {"www": votes(50)}, {"www": votes(50, 1.0)}
+    assert not worse(before, after, www=0.6)
+    assert worse(before, after, www=0.3) == {"www"}
+    assert worse(before, after, api=1.0) == {"www"}
+
+
+def test_an_incident_that_has_just_begun_is_part_of_the_level():
+    delivered = DeliveredVotes()
+    for second in range(20):
+        delivered.add([sample("www", votes(20, float(second >= 18)))], second)
+    assert delivered.levels(19)["www"].share == pytest.approx(0.1)
+    assert delivered.highest_levels(19)["www"].share == 1.0
+
+
+def test_it_keeps_only_recent_samples_about_the_whole_node():
+    delivered = DeliveredVotes()
+    delivered.add([sample("www", votes(5)), sample("api", votes(5), Served.MOVED)], 0.0)
+    assert delivered.levels(0.0).keys() == {"www"}
+    delivered.expire(VOTES_S)
+    assert not delivered.levels(VOTES_S)
+
+
+def test_a_few_refusals_weigh_no_more_because_the_other_requests_are_sampled():
+    served, refused = VoteTally(), VoteTally()
+    for network in range(50 * SAMPLED_MAX):
+        served.add_good(network, b"/")
+    for network in range(-SAMPLED_MAX, 0):
+        refused.add_good(network, b"")
+        refused.add_refusal(network)
+    level = levels({"www": VoteTally.joint_votes([served, refused])})["www"]
+    assert level.share == pytest.approx(0.02, abs=0.01)
+
+
+def test_the_main_error_is_that_of_most_networks():
+    slow = [Vote(n, 1, 1, 1, 0) for n in range(3)]
+    assert main_error([*slow, *votes(2, 1.0, requests=500, first=3)]) == "were slow"
