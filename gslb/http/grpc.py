@@ -75,19 +75,15 @@ def outcome(fields: Iterable[tuple[bytes, bytes]]) -> int:
 
 def error_fields(status: int, fields: Iterable[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
     """Translate one of gslb's own errors into a gRPC response; [] if the head is a server's."""
-    kept = {
-        name: value
-        for name, value in fields
-        if name in (b"x-gslb-error", b"x-request-id", b"retry-after")
-    }
-    reason = kept.get(b"x-gslb-error")
+    kept = [field for field in fields if not field[0].startswith((b":", b"content-", b"grpc-"))]
+    reason = dict(kept).get(b"x-gslb-error")
     if reason is None:
         return []
     _, detail = ERRORS.get(reason.decode("latin-1"), (0, "the request was refused"))
     return [
         (b":status", b"200"),
         (b"content-type", b"application/grpc"),
-        *kept.items(),
+        *kept,
         (b"grpc-status", _GRPC_STATUSES.get(status, _UNAVAILABLE)),
         (b"grpc-message", b"gslb: " + detail.encode()),
     ]

@@ -7,8 +7,10 @@ code is also in `X-Gslb-Error`. An error reveals no servers and no addresses.
 from __future__ import annotations
 
 import json
+import re
 from http import HTTPStatus
 
+from gslb.http.region_hop import MISDIRECTED
 from gslb.http.request_head import ALLOWED_METHODS
 from gslb.model.routes import ErrorPage
 
@@ -17,6 +19,7 @@ HEALTH_AGENT = b"\r\nUser-Agent: gslb-health\r\n"  # identifies health checks
 PADDING = b" " * 1500  # makes a response longer than one packet
 RETRY_AFTER_S = 1
 _JSON = b"application/json"
+_find_reason = re.compile(rb"\nX-Gslb-Error: ([a-z_]++)\r", re.IGNORECASE).search
 
 # The codes of the proxy's own errors, with their status and detail.
 ERRORS = {
@@ -96,6 +99,26 @@ def error_response(
     return _response(
         status, page.content_type, page.body, date, lines, close=close, to_head=to_head
     )
+
+
+def handed_back(error: bytes) -> bytes:
+    """Give an error the status with which a region hands a request back to the node that sent it.
+
+    The rest stays as a client would get it, for the case that no other region can take the request.
+    """
+    return _with_status(error, MISDIRECTED)
+
+
+def restored_error(data: bytes, head_end: int) -> bytes:
+    """Undo `handed_back`. A response that is none of ERRORS stays as it is."""
+    match = _find_reason(data, 0, head_end)
+    error = ERRORS.get(match[1].decode()) if match else None
+    return data if error is None else _with_status(data, error[0])
+
+
+def _with_status(response: bytes, status: int) -> bytes:
+    phrase = HTTPStatus(status).phrase.encode()
+    return b"%b %d %b%b" % (response[:8], status, phrase, response[response.index(b"\r\n") :])
 
 
 def self_report_response(report: bytes, date: bytes, *, close: bool, to_head: bool) -> bytes:

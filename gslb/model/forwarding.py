@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from gslb.model.balancing import Balancer
+from gslb.model.routes import ErrorPage
 
 FrontDoorMode = Literal["auto", "redirect", "proxy"]
 
@@ -20,11 +21,13 @@ class Forwarding:
         balancer: A balancer without a region. It has a pool for each service in ``modes``, whose
             servers are the service's regions, under their names.
         max_rate: How many requests per second one worker forwards, or 0 for no limit.
+        error_pages: Those of each region, for the errors of requests that it doesn't answer.
     """
 
     modes: Mapping[str, FrontDoorMode] = field(default_factory=dict)
     balancer: Balancer = field(default_factory=lambda: Balancer("", (), {}))
     max_rate: int = 0
+    error_pages: Mapping[str, Mapping[int, ErrorPage]] = field(default_factory=dict)
 
     def mode_of(self, service: str) -> FrontDoorMode:
         return self.modes.get(service, "redirect")

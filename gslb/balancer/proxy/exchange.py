@@ -81,6 +81,7 @@ class CompiledRoute:
     Attributes:
         pool: Its first pool. It is None if the route answers by itself.
         deadlines: The Runtime, unless its timeouts differ from the balancer's.
+        error_edits: The changes to gslb's own errors, if it has `response_headers` of its own.
         is_conditional: Whether it has conditions beyond host and path.
         inspects_response: Whether even a plain response head must be parsed.
         checks: Those of the steps that also run before a body is buffered.
@@ -93,6 +94,7 @@ class CompiledRoute:
     deadlines: Deadlines
     actions: RouteActions | None = None
     compression: Compression | None = None
+    error_edits: HeaderEdits | None = None
     is_conditional: bool = False
     inspects_response: bool = False
     checks: tuple[Step, ...] = ()
@@ -108,7 +110,7 @@ class HttpExchange(Request):
     only for the fields that its steps set.
     """
 
-    route: CompiledRoute
+    route = cast("CompiledRoute", None)  # None until it is found, and if the head is invalid
     pool = cast("ProxyPool", None)  # in this region; None unless the route has one
 
     # These come from the special fields of the head.

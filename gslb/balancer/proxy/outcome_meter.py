@@ -24,7 +24,6 @@ from gslb.balancer.proxy.upstream_request import CONNECTING, QUEUED, WAITING
 from gslb.balancer.routing.pool_services import PoolServices
 from gslb.health.outcomes import OutcomeCounts, OutcomeSample, RequestGroup, Served, VoteTally
 from gslb.http.client_address import NOBODY, parse_address
-from gslb.http.region_hop import MISDIRECTED
 from gslb.model import Plan, PoolShare, ServicePool
 from gslb.steering.hashing import client_unit
 
@@ -158,8 +157,7 @@ class OutcomeMeter:
 
     def answered(self, exchange: HttpExchange, status: int) -> None:
         """Count a response of gslb's own. Those that stand for the failure of a pool are its outcome."""
-        is_failure = status >= HTTPStatus.INTERNAL_SERVER_ERROR or status == MISDIRECTED
-        if is_failure and exchange.pool is not None:
+        if status >= HTTPStatus.INTERNAL_SERVER_ERROR and exchange.pool is not None:
             self.failed(exchange)
         elif exchange.host and not exchange.request.is_check:
             pool = exchange.pool

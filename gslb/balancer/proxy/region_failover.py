@@ -27,7 +27,6 @@ from gslb.http import grpc, region_hop
 from gslb.http.client_address import NOBODY, parse_address
 from gslb.http.client_certificate import forwarded_certificate
 from gslb.http.forwarding import Peer, client_scheme, uses_tls
-from gslb.http.own_responses import ERRORS
 from gslb.http.probe_token import is_signed_check, probe_tokens
 from gslb.http.request import host_name
 from gslb.http.request_head import RequestHead, request_specials
@@ -354,16 +353,6 @@ class RegionFailover:
     def has_left(self, request: UpstreamRequest) -> bool:
         """Whether a request was sent to another region."""
         return request.pool is not None and request.pool.state.pool.name in self.pools
-
-    def error(self, reason: str, exchange: HttpExchange) -> tuple[int, str]:
-        """Return the status and the text of an error.
-
-        The status 421 lets the node that has forwarded the request serve it elsewhere.
-        """
-        status, detail = ERRORS[reason]
-        if exchange.hop is not None and may_be_sent_again(reason, exchange.request):
-            return region_hop.MISDIRECTED, detail
-        return status, detail
 
     def leave(
         self, exchange: HttpExchange, *, keeps_session: bool = False

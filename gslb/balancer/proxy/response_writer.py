@@ -13,10 +13,11 @@ from gslb.balancer.routing.fixed_response import FixedResponse
 from gslb.http.chunked import ChunkedEncoder
 from gslb.http.compression import Coder
 from gslb.http.forwarding import response_head
-from gslb.http.own_responses import PADDING, error_response, self_report_response
+from gslb.http.own_responses import PADDING, error_response, handed_back, self_report_response
 from gslb.http.request import Request
 from gslb.http.request_head import CHUNKED
 from gslb.http.response_head import UNTIL_CLOSE, ResponseHead
+from gslb.model.routes import ErrorPage
 
 
 class ResponseWriter:
@@ -134,11 +135,13 @@ class ResponseWriter:
         request_id: bytes,
         *,
         to_head: bool,
-        fields: bytes | None = None,
+        fields: bytes | None,
+        page: ErrorPage | None,
+        hands_back: bool,
     ) -> bytes:
-        """Build an error. `fields` replace the usual header fields of its status."""
+        """Build an error. See `error_response` and `handed_back` for the arguments."""
         date = self.runtime.date
-        return error_response(
+        error = error_response(
             status,
             reason,
             detail,
@@ -147,8 +150,9 @@ class ResponseWriter:
             close=self.closing,
             to_head=to_head,
             fields=fields,
-            page=self.runtime.balancer.error_pages.get(status),
+            page=page,
         )
+        return handed_back(error) if hands_back else error
 
     def fixed(
         self, answer: FixedResponse, request: Request, scheme: bytes, request_id: bytes

@@ -33,7 +33,12 @@ from gslb.balancer.routing.actions import compile_actions
 from gslb.balancer.routing.fixed_response import FixedResponse
 from gslb.balancer.routing.location import LocationRewrite
 from gslb.balancer.routing.request_limits import RequestLimits, request_limits
-from gslb.balancer.routing.rewrite import HeaderEdits, RequestRewrite, own_response_edits
+from gslb.balancer.routing.rewrite import (
+    HeaderEdits,
+    RequestRewrite,
+    combined_edits,
+    own_response_edits,
+)
 from gslb.balancer.routing.router import Router
 from gslb.balancer.routing.split import TrafficSplitter
 from gslb.balancer.sessions.stickiness import CookieStickiness
@@ -134,6 +139,9 @@ class Rules:
         if route.actions is not None and route.actions.split is not None:
             # A session in another region may belong to a pool that has no weight here.
             pools += [self.pools[name] for name in route.actions.split.unweighted]
+        if config.response_fields is not None:
+            edits = combined_edits(runtime.balancer.response_fields, config.response_fields)
+            route.error_edits = own_response_edits(edits)
         if config.compression is not None:
             route.compression = Compression(config.compression)
         retries_by_status = any(pool.state.pool.retries.statuses for pool in pools)

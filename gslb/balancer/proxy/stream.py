@@ -49,10 +49,11 @@ from gslb.http.forwarding import (
 )
 from gslb.http.own_responses import ERRORS, HEALTH_AGENT, WELL_KNOWN
 from gslb.http.probe_token import has_token
-from gslb.http.region_hop import is_check
+from gslb.http.region_hop import MISDIRECTED, is_check
 from gslb.http.request_head import CHUNKED, TARGET_BYTES_MAX, RequestHead
 from gslb.http.response_head import ResponseHead
 from gslb.model import BuiltinLimit, Server
+from gslb.model.routes import ErrorPage
 
 # These errors also count as failures for the route's circuit breaker.
 _NO_SERVER = frozenset({"no_healthy_server", "servers_full"})
@@ -468,7 +469,9 @@ class Stream:
         if reason == "no_healthy_server":
             # If this answer came from another region, report why the request left this one.
             reason = self.exchange.reason or reason
-        status, detail = self._shared.failover.error(reason, self.exchange)
+        status, detail = ERRORS[reason]
+        # The node that has forwarded the request may be able to serve it elsewhere.
+        hands_back = self.exchange.hop is not None and may_be_sent_again(reason, request)
 
         self._release(
             None, FAILURES.get(request.blamed(reason), GATEWAY if reason in _NO_SERVER else None)
@@ -476,9 +479,9 @@ class Stream:
         if pool is not None and label is not None:
             request.count_unserved(reason)
         elif not request.is_check:
-            self._runtime.count_refused(status)
+            self._runtime.count_refused(MISDIRECTED if hands_back else status)
 
-        self._send_error(status, reason, detail)
+        self._send_error(status, reason, detail, hands_back=hands_back)
 
     def successor(self, tried: Collection[str]) -> Server | None:
         """Return the server that takes over the request's sticky session, if it has one.
@@ -511,6 +514,13 @@ class Stream:
             and not is_second_hop
             and failover.applies("connect_timeout", request)
         )
+
+    def passes_on_region_error(self) -> bool:
+        """Whether the client gets the error of a region that hands the request back.
+
+        A region sends its own error instead, from its own route and error pages.
+        """
+        return False
 
     def _try_elsewhere(self, reason: str, pool: ProxyPool | None) -> bool:
         """Send a failed request to another region, or from there back to this one.
@@ -642,17 +652,35 @@ class Stream:
         self._send_error(error.status, error.reason, str(error))
 
     def _send_error(
-        self, status: int, reason: str, detail: str, fields: bytes | None = None
+        self,
+        status: int,
+        reason: str,
+        detail: str,
+        fields: bytes | None = None,
+        *,
+        hands_back: bool = False,
     ) -> None:
         """Write and log an error. `fields` replace the usual header fields of its status."""
         pool = self.request.pool
-        to_head = self.request.method == b"HEAD"
-        build = partial(self._writer.error, status, reason, detail, to_head=to_head, fields=fields)
+        build = partial(
+            self._writer.error,
+            status,
+            reason,
+            detail,
+            to_head=self.request.method == b"HEAD",
+            fields=fields,
+            page=self._error_page(status),
+            hands_back=hands_back,
+        )
         exchange = self.exchange
         self._meter.answered(exchange, status)
-        self._write_own_response(build, self._rules.own_edits)
-        log_unserved(exchange, status, reason, pool)
+        route_edits = exchange.route.error_edits if exchange.route else None
+        self._write_own_response(build, route_edits or self._rules.own_edits)
+        log_unserved(exchange, MISDIRECTED if hands_back else status, reason, pool)
         self._connection.response_done()
+
+    def _error_page(self, status: int) -> ErrorPage | None:
+        return self._runtime.balancer.error_pages.get(status)
 
     def _respond(self, response: OwnResponse) -> None:
         """Write and log a redirect or a fixed response."""

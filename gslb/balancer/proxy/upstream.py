@@ -21,7 +21,9 @@ from gslb.balancer.proxy.runtime import Deadlines, Runtime
 from gslb.balancer.selection.load_report import FIELD
 from gslb.errors import HttpError
 from gslb.http.chunked import ChunkedBody
+from gslb.http.own_responses import restored_error
 from gslb.http.proxy_protocol import ConnectionAddresses
+from gslb.http.region_hop import MISDIRECTED
 from gslb.http.request_head import CHUNKED
 from gslb.http.response_head import (
     PLAIN_RESPONSE,
@@ -97,6 +99,9 @@ class ResponseReceiver(Protocol):
 
     def take_load_report(self, value: bytes) -> None:
         """Called with the value of the load report header, if the response has one."""
+
+    def passes_on_region_error(self) -> bool:
+        """Called for a 421. Return True to get the error that it stands for; see `handed_back`."""
 
     def retries_status(self, status: int) -> bool:
         """Called for a status above 400. Return True to discard the response."""
@@ -601,6 +606,8 @@ class Upstream(SocketReader, asyncio.Protocol):
                 return
 
             self.buffer = b""
+            if head.status == MISDIRECTED and request.passes_on_region_error():
+                head = parse_response(restored_error(head.data, head.end)) or head
             data = head.data
 
             if head.status >= 200:

@@ -74,6 +74,7 @@ class RequestOwner(Protocol):
     def cancelled(self, reason: str, server: Server | None, upstream: Upstream | None) -> None: ...
     def successor(self, tried: Collection[str]) -> Server | None: ...
     def can_leave_region(self) -> bool: ...
+    def passes_on_region_error(self) -> bool: ...
     @property
     def wants_upgrade(self) -> bool: ...
 
@@ -538,6 +539,9 @@ class UpstreamRequest:
         self.upstream = None
         self.release_server(error.reason, str(error))
         self.fail(error.reason)
+
+    def passes_on_region_error(self) -> bool:
+        return self._stream.passes_on_region_error()
 
     def retries_status(self, status: int) -> bool:
         """Retry the request if its pool does so for this status.

@@ -51,6 +51,16 @@ UNTOUCHABLE_REQUEST = _CONNECTION_AND_FRAMING | FORWARDING | {"expect", "host"}
 UNTOUCHABLE_RESPONSE = _CONNECTION_AND_FRAMING | {"date"}
 # The edits for all routes leave these alone where gslb has written the response.
 DESCRIBING = frozenset({"content-type", "content-encoding", "location"})
+# No edits change these in gslb's errors. Those of a route are meant for the content of its servers,
+# and a CDN prefers its own caching headers to Cache-Control (RFC 9213).
+_KEPT_IN_ERRORS = DESCRIBING | {
+    "content-disposition",
+    "content-language",
+    "cache-control",
+    "cdn-cache-control",
+    "surrogate-control",
+    "expires",
+}
 _HOST_LINE = re.compile(rb"\r\nhost:[^\r\n]*", re.IGNORECASE)
 _GROUP_REFERENCE = re.compile(r"\\(.)", re.DOTALL)
 _HEAD_END = b"\r\n\r\n"
@@ -137,14 +147,14 @@ def combined_edits(for_all: HeadEdits | None, own: HeadEdits | None) -> HeadEdit
     return HeadEdits(first.set + own.set, first.add + own.add, first.remove + own.remove)
 
 
-def own_response_edits(for_all: HeadEdits | None) -> HeaderEdits | None:
+def own_response_edits(edits: HeadEdits | None) -> HeaderEdits | None:
     """Compile the edits for gslb's errors, and for its redirects to a region or to HTTPS.
 
     They can't make these responses cacheable, because a cache would keep an outage alive.
     """
-    if for_all is None:
+    if edits is None:
         return None
-    return HeaderEdits(without_fields(for_all, DESCRIBING | {"cache-control"}))
+    return HeaderEdits(without_fields(edits, _KEPT_IN_ERRORS))
 
 
 # Targets

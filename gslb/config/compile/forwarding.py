@@ -77,7 +77,12 @@ def compile_forwarding(
         admins=admins,
         response_fields=door.response_headers.rule() if door.response_headers else None,
     )
-    return Forwarding(modes, balancer, door.max_rate or 0)
+    error_pages = {
+        name: {int(status): page for status, page in section.error_pages.items()}
+        for name, section in config.balancers.items()
+        if modes and section.error_pages
+    }
+    return Forwarding(modes, balancer, door.max_rate or 0, error_pages)
 
 
 def frontdoor_modes(config: Config, door: FrontDoorSection) -> dict[str, FrontDoorMode]:

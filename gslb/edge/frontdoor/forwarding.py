@@ -44,6 +44,7 @@ from gslb.http import region_hop
 from gslb.http.client_address import NOBODY, parse_address
 from gslb.http.listeners.client_connections import ClientConnections
 from gslb.model import Balancer, BuiltinLimit, Forwarding, Plan, Server, State, Status, World
+from gslb.model.routes import ErrorPage
 
 # One request is tried in at most this many regions.
 REGIONS_TRIED_MAX = 4
@@ -238,6 +239,13 @@ class ForwardingRules(Rules):
     def serves_self_report(self, exchange: HttpExchange) -> bool:
         return exchange.method in SAFE and self._service_of(exchange) is None
 
+    def error_page(self, regions: Iterable[str], status: int) -> ErrorPage | None:
+        """Return the page of the first of these regions that has one for the status."""
+        pages = self._proxy.world.plan.forwarding.error_pages
+        return next(
+            (pages[name][status] for name in regions if status in pages.get(name, ())), None
+        )
+
     def _service_of(self, exchange: HttpExchange) -> ServiceHost | None:
         return self._proxy.redirects.service_host(exchange.host.encode())
 
@@ -429,6 +437,15 @@ class ForwardingStream(Stream):
         choice = self.next_region()
         pool = self.request.pool
         return choice is not None and pool is not None and choice.region not in pool.state.suspects
+
+    def passes_on_region_error(self) -> bool:
+        """Whether no region is left to try. Unlike ours, its error has the headers of its route."""
+        return not self.request.message or self.next_region() is None
+
+    def _error_page(self, status: int) -> ErrorPage | None:
+        """Stand in for the regions that have not answered."""
+        # The exchange of an invalid head is no ForwardedExchange.
+        return self._rules.error_page(getattr(self.exchange, "tried_regions", ()), status)
 
     def fail(self, reason: str) -> None:
         """Try the next region if the request is unsent or repeatable, or else send the error.

@@ -16,8 +16,8 @@ from gslb.config.compile.plan import compile_plan
 from gslb.config.load import load
 from gslb.http import region_hop
 from gslb.http.listeners.http2_connection import Http2Connection
-from gslb.model import Status, World
-from tests.support.frontdoor_cluster import CLIENT, WWW, abort, request
+from gslb.model import State, Status, World
+from tests.support.frontdoor_cluster import CLIENT, NAMES, WWW, abort, request
 from tests.support.http2_client import Http2Client, Reply
 from tests.support.proxy_harness import (
     OK,
@@ -160,6 +160,93 @@ async def test_an_error_page_replaces_the_body_of_our_own_errors(region, tmp_pat
     (tmp_path / "404.html").write_text("<p>New")
     region.running.proxy.swap(World(region.plan(route("/a"), **settings), Status()))
     assert (await region.ask("/b")).body == b"<p>New"
+
+
+CORS = {"set": {"Access-Control-Allow-Origin": "{header:Origin}"}}
+ORIGIN = "https://app.test"
+
+
+async def test_our_own_errors_get_the_headers_of_their_route(region):
+    unfit = ("Cache-Control", "CDN-Cache-Control", "Content-Type", "Content-Disposition")
+    edits = {"set": CORS["set"] | dict.fromkeys(unfit, "route")}
+    await region.run(
+        route("/api", response_headers=edits, limits=["once"], deny=[OUTSIDE]),
+        limits={"once": {"rate": "1/h", "burst": 1}},
+        response_headers=HSTS,
+    )
+    await region.server.stop()
+    connection = await region.connect()
+    for status, options in (
+        (403, {"source": OUTSIDE}),
+        (502, {}),
+        (429, {"connection": connection}),
+    ):
+        reply = await region.ask("/api", {"origin": ORIGIN}, **options)
+        assert (reply.status, reply.fields["access-control-allow-origin"]) == (status, ORIGIN)
+        assert "strict-transport-security" in reply.fields
+        assert [reply.fields.get(name.lower()) for name in unfit] == [
+            "no-store",
+            None,
+            "application/json",
+            None,
+        ]
+
+    for path in ("/missing", "/%zz"):
+        reply = await region.ask(path, {"origin": ORIGIN}, connection=connection)
+        assert "access-control-allow-origin" not in reply.fields
+
+
+async def test_a_refused_grpc_call_gets_the_headers_of_its_route(tmp_path, start, backend):
+    region = Region(tmp_path, start, backend, is_http2=True)
+    async with region.cleanup:
+        await region.run(route("/*", response_headers={"set": {"X-A": "route"}}, deny=[INSIDE]))
+        reply = await region.ask("/a.B/C", {"content-type": "application/grpc"}, body=[])
+    assert (reply.status, reply.fields["grpc-status"], reply.fields["x-a"]) == (200, "14", "route")
+    assert reply.fields["content-type"] == "application/grpc"
+
+
+async def run_with_pages(cluster, **balancer):
+    pages = {status: f"{status}.html" for status in (502, 503)}
+    for status, name in pages.items():
+        (cluster.folder / name).write_text(f"<p>{status}")
+    routes = [route("/*", response_headers=CORS)]
+    await cluster.run(balancer={"error_pages": pages, "routes": routes, **balancer})
+
+
+@pytest.mark.parametrize("region_failover", ["refuse", "proxy"])
+@pytest.mark.parametrize(
+    ("status", "reason"), [(503, "no_healthy_server"), (502, "connect_failed")]
+)
+async def test_the_error_of_the_last_region_reaches_the_visitors_of_the_front_door(
+    cluster, region_failover, status, reason
+):
+    await run_with_pages(cluster, region_failover=region_failover)
+    for name in NAMES:
+        if status == 503:
+            cluster.region_sees(name, servers={"web/s": State.DRAINING})
+        else:
+            await cluster.servers[name].stop()
+
+    found, fields, body = await cluster.ask("POST", f"Origin: {ORIGIN}")
+    assert (found, body) == (status, b"<p>%d" % status)
+    assert (fields["x-gslb-error"], fields["cache-control"]) == (reason, "no-store")
+    assert fields["access-control-allow-origin"] == ORIGIN
+
+
+async def test_the_json_of_the_last_region_has_the_status_that_the_visitor_gets(cluster):
+    await cluster.run()
+    for name in NAMES:
+        cluster.region_sees(name, servers={"web/s": State.DRAINING})
+    status, _, body = await cluster.ask("POST")
+    assert (status, json.loads(body)["status"]) == (503, 503)
+
+
+async def test_an_edge_that_reaches_no_region_sends_their_error_page(cluster):
+    await run_with_pages(cluster)
+    for name in NAMES:
+        cluster.kill(name)
+    status, fields, body = await cluster.ask("POST")
+    assert (status, fields["content-type"], body) == (502, "text/html; charset=utf-8", b"<p>502")
 
 
 @pytest.mark.parametrize("origin", ["", "http://app.internal", "http://127.0.0.1:{port}"])
