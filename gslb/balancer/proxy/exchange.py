@@ -129,6 +129,7 @@ class HttpExchange(Request):
     key: bytes | None = None  # what the pool's algorithm hashes
     server: Server | None = None  # None if all servers are full, or the session is not here
     session = NONE
+    cookie_session = b""  # the id of the session whose cookie the response sets
     lookup: Lookup | None = None  # of its session, if the request waits for one
     coding = ""  # the content coding that the client accepts, if the route compresses
     compressible = False  # whether the response is of a kind that is compressed

@@ -303,7 +303,7 @@ class StickySessions:
             session = exchange.session.session or stickiness.begin(
                 server, wall_s, os.urandom(ID_BYTES)
             )
-            return _with_session(head, stickiness, session, wall_s, secure=exchange.uses_tls)
+            return _with_session(exchange, head, stickiness, session, wall_s)
 
         # If the server sets its session cookie, learn it and add our own cookie for it. Otherwise
         # send our cookie only if the session has changed.
@@ -316,17 +316,15 @@ class StickySessions:
                     self._sessions.send_soon()
                 changed = stickiness.cookie.begin_for(value, server, wall_s)
             if changed is not None:
-                return _with_session(
-                    head, stickiness.cookie, changed, wall_s, secure=exchange.uses_tls
-                )
+                return _with_session(exchange, head, stickiness.cookie, changed, wall_s)
 
         return head
 
 
 def _with_session(
-    head: bytes, stickiness: CookieStickiness, session: Session, now: int, *, secure: bool
+    exchange: HttpExchange, head: bytes, stickiness: CookieStickiness, session: Session, now: int
 ) -> bytes:
     """Add our cookie for `session` to a head, unless a shared cache would give it to others."""
-    return with_cookie(
-        head, set_cookie(stickiness.sticky, stickiness.sealed(session), secure=secure), now
-    )
+    exchange.cookie_session = session.id
+    cookie = set_cookie(stickiness.sticky, stickiness.sealed(session), secure=exchange.uses_tls)
+    return with_cookie(head, cookie, now)

@@ -436,12 +436,17 @@ class Stream:
             HttpError: If the client did not ask for this protocol.
         """
         exchange = self.exchange
-        self._writer.respond(switch_head(data, head, exchange.upgrade))
+        sticky = self._shared.sticky
+        response = switch_head(data, head, exchange.upgrade)
+        # If the response comes from another region, that has set its own cookie.
+        if exchange.pool is self.request.pool:
+            response = sticky.add_cookie(exchange, response)
+        self._writer.respond(response)
         self._meter.responded(exchange, data)
 
         # In a drain, a tunnel leaves together with its session. Without a session, the request id
         # determines when it leaves.
-        session = self._shared.sticky.session_of(exchange) or exchange.request_id
+        session = exchange.cookie_session or sticky.session_of(exchange) or exchange.request_id
         unit = self._shared.failover.tunnel_unit(session)
         self._connection.switch_protocol(
             upstream, data[head.end :], unit, websocket=head.upgrade == b"websocket"

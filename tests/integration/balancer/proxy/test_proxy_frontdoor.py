@@ -11,7 +11,9 @@ from functools import partial
 import pytest
 
 from gslb.balancer.limits.load_shedding import CRITICAL, LoadShedder
+from gslb.balancer.sessions.session import session_unit
 from gslb.http.client_address import client_of
+from gslb.http.request import Request
 from gslb.http.tls.material import TlsSecrets
 from gslb.model import State
 from tests.support.certificates import Authority
@@ -260,6 +262,28 @@ async def test_a_session_stays_in_its_region_when_the_edge_chooses_another(clust
     cookie = "Cookie: " + fields["set-cookie"].partition(";")[0]
     assert (body, await cluster.who(), await cluster.who("GET", cookie)) == (b"ap", "eu", "ap")
     assert fields_of(cluster.servers["ap"].heads[-1])["x-forwarded-for"] == CLIENT
+
+
+async def test_a_websocket_begins_a_session(cluster):
+    await cluster.run(handlers={"ap": echoes}, pool={"sticky": {"by": "cookie"}})
+    cluster.edge_sees(states(2, eu=State.DOWN))
+    reader, writer = await cluster.connect()
+    writer.write(request("GET", *WEBSOCKET))
+    cookie = fields_of(await read_head(reader))["set-cookie"].partition(";")[0]
+
+    # In a drain, the tunnel leaves together with this session.
+    proxy, _ = cluster.regions["ap"]
+    (connection,) = proxy.connections
+    head = request("GET", f"Cookie: {cookie}", *WEBSOCKET)
+    session = proxy.sticky.session_in(proxy.pools["web"], Request(b"GET", WWW, b"/", head, b""))
+    assert connection.tunnel.session_unit == session_unit(session)
+
+    cluster.edge_sees(states(3))
+    reader, writer = await cluster.connect()
+    writer.write(head)
+    head = await read_head(reader)
+    assert head.startswith(b"HTTP/1.1 101 ")
+    assert "set-cookie" not in fields_of(head)
 
 
 # Reloads, drains and the limit
