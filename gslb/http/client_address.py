@@ -4,6 +4,8 @@ Every proxy appends the address that it saw to a header field. So the list is re
 and the first address that is not a trusted proxy is the client's. Addresses to the left of it may
 be forged, and so may all other fields: a proxy that writes X-Forwarded-For passes on a client's
 Forwarded unchanged.
+
+Any other field, such as CF-Connecting-IP, is no list: the proxy replaces it with one address.
 """
 
 from __future__ import annotations
@@ -18,6 +20,7 @@ from gslb.model import Address
 
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
+LISTS = ("x-forwarded-for", "forwarded")  # the fields to which every proxy appends
 HOPS_MAX = 32  # addresses that are read, from the right
 ADDRESS_CHARS_MAX = 128  # with brackets, a zone and a port
 PAIRS_MAX = 256  # pairs in one Forwarded field
@@ -106,6 +109,8 @@ def client_end(
     values = [field.value for field in specials if field.name == name]
     if name == b"forwarded":
         hops = [hop for value in values for hop in forwarded_hops(value)]
+    elif header not in LISTS:
+        hops = [(single_hop(b",".join(values)), b"")] if values else []
     else:
         listed = b",".join(values).split(b",")[-HOPS_MAX:] if any(values) else []
         hops = [(hop.strip().decode("latin-1"), b"") for hop in listed]
@@ -116,6 +121,15 @@ def client_end(
             return unknown or client, scheme
         client = address
     return client, scheme
+
+
+def single_hop(value: bytes) -> str:
+    """Return the address in a field that is no list, with its lines joined by commas.
+
+    Several addresses count as none. The proxy has then kept what the client has sent, and nothing
+    says which one is its own.
+    """
+    return "" if b"," in value else value.decode("latin-1")
 
 
 def forwarded_hops(value: bytes) -> list[tuple[str, bytes]]:

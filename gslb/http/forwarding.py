@@ -11,7 +11,7 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from gslb.http.client_address import HOPS_MAX, forwarded_hops
+from gslb.http.client_address import HOPS_MAX, LISTS, forwarded_hops, parse_address, single_hop
 from gslb.http.client_certificate import NO_CERTIFICATE, ClientCertificate
 from gslb.http.request_head import CHUNKED, HOST, Field, RequestHead
 from gslb.http.response_head import ResponseHead, bad_response
@@ -141,7 +141,7 @@ def request_head(
         for name, value, _, _ in dropped:
             if name in trusted_fields:
                 trusted_fields[name] += b", " + value
-            elif name in _FORWARDING_FIELDS:
+            elif name in _FORWARDING_FIELDS or name == peer.real_ip_header.encode():
                 trusted_fields[name] = value
 
     lines = [head.method + b" " + head.target + b" HTTP/1.1\r\n"]
@@ -197,6 +197,7 @@ def _is_dropped(name: bytes, head: RequestHead, peer: Peer) -> bool:
     if (
         name in _HOP_BY_HOP
         or name in _FORWARDING_FIELDS
+        or name == peer.real_ip_header.encode()
         or name == b"transfer-encoding"
         or b"_" in name
         or b"." in name
@@ -223,8 +224,8 @@ def _forwarding_lines(
 ) -> bytes:
     """Return the lines with the client's address, Host, scheme and certificate.
 
-    These are Forwarded (RFC 7239) and the older X- fields. All of them say the same, because
-    applications differ in which one they read.
+    These are Forwarded (RFC 7239) and the older X- fields, and any other `real_ip_header`. All of
+    them say the same, because applications differ in which one they read.
     """
     original_host = trusted_fields.get(b"x-forwarded-host", b"").partition(b",")[0]
     if HOST(original_host):
@@ -235,13 +236,16 @@ def _forwarding_lines(
     # Take the earlier hops from the field that the trusted proxy maintains, and derive the other.
     chain = b""  # the earlier hops in X-Forwarded-For
     elements = b""  # the same in Forwarded
-    if peer.real_ip_header == "forwarded":
-        if b"forwarded" in trusted_fields:
-            elements = trusted_fields[b"forwarded"] + b", "
-            hops = forwarded_hops(trusted_fields[b"forwarded"])
-            chain = b"".join(_from_forwarded_node(hop.encode("latin-1")) + b", " for hop, _ in hops)
-    elif b"x-forwarded-for" in trusted_fields:
-        chain = trusted_fields[b"x-forwarded-for"] + b", "
+    header = peer.real_ip_header.encode()
+    reported = trusted_fields.get(header)
+    if reported is not None and header == b"forwarded":
+        elements = reported + b", "
+        hops = forwarded_hops(reported)
+        chain = b"".join(_from_forwarded_node(hop.encode("latin-1")) + b", " for hop, _ in hops)
+    elif reported is not None:
+        if peer.real_ip_header not in LISTS:
+            reported = client if parse_address(single_hop(reported)) else b"unknown"
+        chain = reported + b", "
         elements = b"".join(
             b"for=%b, " % _to_forwarded_node(hop.strip())
             for hop in chain.split(b",")[-HOPS_MAX - 1 : -1]
@@ -254,6 +258,7 @@ def _forwarding_lines(
             peer.address,
             b"\r\nX-Real-IP: ",
             client,
+            b"" if header in _FORWARDING_FIELDS else b"\r\n%b: %b" % (header, client),
             b"\r\nX-Forwarded-Proto: ",
             scheme,
             b"\r\nX-Forwarded-Host: ",

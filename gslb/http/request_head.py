@@ -10,6 +10,7 @@ others. Offsets refer to the given bytes, so that a head can be forwarded as sli
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 from typing import NamedTuple, NoReturn
 
 from gslb.errors import HttpError
@@ -230,9 +231,17 @@ class RequestHead(NamedTuple):
     end: int
 
 
-# This pattern is applied to a head in lower case. Its literal newline lets the search skip from
-# line to line with memchr.
-_REQUEST_SPECIAL_LINE = re.compile(rb"\n(" + REQUEST_SPECIAL + rb"):[ \t]*+([^\r]*+)")
+@lru_cache(maxsize=16)
+def _special_line(extra_special: bytes) -> re.Pattern[bytes]:
+    """Return the pattern for a special field of a head in lower case.
+
+    Its literal newline lets the search skip from line to line with memchr. As in `names`, a
+    `-` also matches `_` and `.`. An empty `extra_special` matches no line of a valid head.
+    """
+    return re.compile(
+        rb"\n(%b|%b):[ \t]*+([^\r]*+)"
+        % (REQUEST_SPECIAL, re.escape(extra_special).replace(rb"\-", b"[-_.]"))
+    )
 
 
 def plain_request(methods: bytes, query: bytes, *lines: bytes) -> bytes:
@@ -250,9 +259,15 @@ def bad_request(reason: str, message: str, status: int = 400) -> HttpError:
     return HttpError(message, blame="client", status=status, reason=reason)
 
 
-def request_specials(head: bytes) -> tuple[Field, ...]:
+def request_specials(head: bytes, extra_special: bytes = b"") -> tuple[Field, ...]:
     """Return the special fields of a valid request head, in order."""
-    return special_fields(_REQUEST_SPECIAL_LINE, head)
+    return special_fields(_special_line(extra_special), head)
+
+
+def extra_special_for(real_ip_header: str) -> bytes:
+    """Return the name of a `real_ip_header` that PLAIN_REQUEST doesn't know as special, or b""."""
+    name = real_ip_header.encode()
+    return name if is_ordinary_name(name) else b""
 
 
 def special_fields(expression: re.Pattern[bytes], head: bytes) -> tuple[Field, ...]:
@@ -285,7 +300,11 @@ def connection_options(value: bytes) -> frozenset[bytes] | None:
 
 
 def parse_request(
-    data: bytes, head_bytes_max: int = HEAD_BYTES_MAX, scanned: int = 0, scheme: bytes = b"http"
+    data: bytes,
+    head_bytes_max: int = HEAD_BYTES_MAX,
+    scanned: int = 0,
+    scheme: bytes = b"http",
+    extra_special: bytes = b"",
 ) -> RequestHead | None:
     """Parse the request head at the start of `data`.
 
@@ -295,6 +314,7 @@ def parse_request(
         scanned: How many bytes of `data` earlier calls have seen.
         scheme: The scheme that an absolute target must have: b"https" on a TLS connection, and b""
             for any, if a proxy may have terminated TLS.
+        extra_special: The lower-case name of a further special field; see `extra_special_for`.
 
     Returns:
         The head, or None while it is incomplete.
@@ -322,7 +342,7 @@ def parse_request(
     if rest.count(b"\n") > fields_max + 1:
         raise bad_request("too_many_fields", f"more than {fields_max} header fields", 431)
 
-    return _build_head(method, target, minor, request_specials(head), end, scheme)
+    return _build_head(method, target, minor, request_specials(head, extra_special), end, scheme)
 
 
 def _check_partial(data: bytes, head_bytes_max: int, scanned: int) -> None:

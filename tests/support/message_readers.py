@@ -145,7 +145,7 @@ def read_request(data: bytes) -> None:
     request = Request(head.method, head.host.decode(), head.target, data, b"192.0.2.1")
     priority_of(0, request.header(b"x-test"), trusted=False)
     session_of(request, b"session", "pool", 60.0, (b"secret",), 1)
-    for header in ("forwarded", "x-forwarded-for"):
+    for header in ("forwarded", "x-forwarded-for", "x-real-ip"):
         client_end(head.specials, NOBODY, TRUSTED, header)
     COMPRESSION.accepted(request)
     request.query(b"q")
@@ -236,6 +236,7 @@ X-Test: a b
     b"""POST http://a.example/?q HTTP/1.1
 Host: a
 X-Forwarded-For: 192.0.2.1, ::1
+X-Real-IP: 192.0.2.1
 Forwarded: for="[::1]:4";a=b
 Transfer-Encoding: chunked
 X-Gslb-Hop: 1;from=eu;at=1;for=::1;proto=http;sig=a

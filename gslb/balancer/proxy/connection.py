@@ -126,6 +126,10 @@ class Connection(ClientSide):
     def _accept_plain(self, data: bytes, head: PlainHead, end: int) -> None:
         """Dispatch a request whose head, `data[:end]`, is forwarded as it came."""
         runtime = self.runtime
+        if runtime.extra_special:
+            self._parse(data)
+            return
+
         request = self.request
         stream = self.stream
         number = runtime.number + 1

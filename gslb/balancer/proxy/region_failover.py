@@ -24,7 +24,7 @@ from gslb.balancer.sessions.session import Session, lives_in, session_unit, stat
 from gslb.balancer.sessions.stickiness import MOVES, STAYS
 from gslb.common.telemetry import Cells, Counters
 from gslb.http import grpc, region_hop
-from gslb.http.client_address import NOBODY, parse_address
+from gslb.http.client_address import LISTS, NOBODY, parse_address
 from gslb.http.client_certificate import forwarded_certificate
 from gslb.http.forwarding import Peer, client_scheme, uses_tls
 from gslb.http.probe_token import is_signed_check, probe_tokens
@@ -614,7 +614,9 @@ class RegionFailover:
 
         specials = request_specials(request[: request.index(b"\r\n\r\n") + 4])
         # Never vouch for the proxy in place of an unknown client: access rules rely on the address.
-        address, forwarded_scheme = self._runtime.client_end(peer, specials, NOBODY)
+        # This is the head for a server, in which only the lists still show that it is unknown.
+        header = peer.real_ip_header if peer.real_ip_header in LISTS else "x-forwarded-for"
+        address, forwarded_scheme = self._runtime.client_end(peer, specials, NOBODY, header)
         has_tls = uses_tls(client_scheme(specials, peer, forwarded_scheme))
         return region_hop.RegionHop(
             address, b"https" if has_tls else b"http", certificate_digest=digest

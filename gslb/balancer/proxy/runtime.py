@@ -18,7 +18,7 @@ from gslb.http.client_address import NOBODY, client_end, is_trusted, parse_addre
 from gslb.http.forwarding import Peer
 from gslb.http.listeners.client_connections import ClientConnections
 from gslb.http.listeners.http_server import HttpConnection, HttpServer
-from gslb.http.request_head import Field
+from gslb.http.request_head import Field, extra_special_for
 from gslb.http.scheduler import TurnWatch, get_scheduler
 from gslb.model import Address, Balancer, BuiltinLimit, Plan, Timeouts
 
@@ -75,6 +75,7 @@ class Runtime(HttpServer):
         self.default_host = region.authority.encode() if region is not None else b"localhost"
         self.upgrades = frozenset(token.encode() for token in balancer.upgrades)
         self._trusted_networks = parse_networks(balancer.trusted_proxies)
+        self.extra_special = extra_special_for(balancer.real_ip_header)
         self.limit_log.configure(counters, at_edge=not balancer.region)
         index = counters.index
         self._cells = counters.cells
@@ -95,15 +96,23 @@ class Runtime(HttpServer):
         self._sent_cell = index("gslb_http_sent_bytes_total")
 
     def client_end(
-        self, peer: Peer, specials: Sequence[Field], unknown: Address | None = None
+        self,
+        peer: Peer,
+        specials: Sequence[Field],
+        unknown: Address | None = None,
+        header: str = "",
     ) -> tuple[bytes, bytes]:
         """Return the canonical address and the scheme of a client behind trusted proxies.
 
-        See `client_address.client_end` for `unknown`.
+        See `client_address.client_end` for `unknown`. `header` replaces `real_ip_header`.
         """
         address = parse_address(peer.address.decode()) or NOBODY
         client, scheme = client_end(
-            specials, address, self._trusted_networks, self.balancer.real_ip_header, unknown
+            specials,
+            address,
+            self._trusted_networks,
+            header or self.balancer.real_ip_header,
+            unknown,
         )
         return str(client).encode(), scheme
 

@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any
 
 from annotated_types import MaxLen
 from pydantic import AfterValidator, BeforeValidator
 
+from gslb.balancer.routing.rewrite import UNTOUCHABLE_REQUEST
 from gslb.common.request_logs.access_lines import AccessLines
 from gslb.edge.dns.query_lines import QueryLines
 from gslb.model import Listener, RequestLogRule
-from gslb.model.keys import Hint, WrittenAs, doc, refusal
+from gslb.model.keys import Hint, WrittenAs, doc, fitting, refusal
 from gslb.model.types import Network, Percentage
 
 LISTENS_MAX = 64
@@ -78,14 +80,28 @@ class QueryLog(RequestLogRule):
 
 # Shared by front door and balancer
 
+_is_field_name = re.compile(r"(?!x-gslb-|client-cert)[a-z0-9-]{1,64}").fullmatch
+_NO_ADDRESS = UNTOUCHABLE_REQUEST - {"forwarded", "x-forwarded-for", "x-real-ip"}
+
+
+def _can_name_client(header: str) -> bool:
+    return _is_field_name(header.lower()) is not None and header.lower() not in _NO_ADDRESS
+
+
 TrustedProxies = Annotated[
     tuple[Network, ...],
     MaxLen(PROXIES_MAX),
     doc("proxies in front of this one, which give the client's address in `real_ip_header`"),
 ]
 RealIpHeader = Annotated[
-    Literal["X-Forwarded-For", "Forwarded"],
-    doc("the field that all `trusted_proxies` write; clients can forge the other one"),
+    str,
+    Hint("field name"),
+    fitting(
+        _can_name_client,
+        "can't name the client",
+        "write a header such as X-Forwarded-For, Forwarded or CF-Connecting-IP",
+    ),
+    doc("the field that all `trusted_proxies` write; clients can forge any other one"),
 ]
 OptionalAccessLog = Annotated[
     AccessLog | None, doc("a log of all requests: see docs/reference/logs.md")

@@ -35,7 +35,13 @@ from gslb.http.listeners.http_server import HttpConnection
 from gslb.http.listeners.redirect_server import RedirectConnection, RedirectServer
 from gslb.http.own_responses import self_report_response
 from gslb.http.request import Request
-from gslb.http.request_head import HEAD_BYTES_MAX, TARGET_BYTES_MAX, Field, RequestHead
+from gslb.http.request_head import (
+    HEAD_BYTES_MAX,
+    TARGET_BYTES_MAX,
+    Field,
+    RequestHead,
+    extra_special_for,
+)
 from gslb.model import Address, World
 from gslb.steering.geo.locate import Locator
 from gslb.steering.hashing import client_unit
@@ -99,6 +105,7 @@ class FrontDoor(RedirectServer):
         self.edit_response = edits.apply_to_message if edits is not None else None
         self.trusted = parse_networks(world.plan.trusted_proxies)
         self.real_ip_header = world.plan.real_ip_header
+        self.extra_special = extra_special_for(self.real_ip_header)
         self.cell_302 = counters.index("gslb_frontdoor_requests_total", code=302)
         self.cell_307 = counters.index("gslb_frontdoor_requests_total", code=307)
         self._active_cell = counters.index("gslb_frontdoor_active_connections")
@@ -168,6 +175,7 @@ class FrontDoorConnection(RedirectConnection):
             or service_host.mode == "proxy"
             or runtime.redirects.has_session_cookies(service_host.service)
             or runtime.needs_variables
+            or runtime.extra_special
             or len(target) > TARGET_BYTES_MAX
         ):
             return False

@@ -101,6 +101,9 @@ class HttpServer:
         self.keepalive_s = KEEPALIVE_S
         self.idle_s = KEEPALIVE_S
         self.head_bytes_max = HEAD_BYTES_MAX
+        # See `parse_request`. The patterns for plain requests would overlook this field, so every
+        # request is parsed while there is one.
+        self.extra_special = b""
 
     @property
     def active(self) -> int:
@@ -269,7 +272,9 @@ class HttpConnection(asyncio.Protocol, ABC):
 
         self._begin()
         try:
-            head = parse_request(data, runtime.head_bytes_max, scanned, self._target_scheme)
+            head = parse_request(
+                data, runtime.head_bytes_max, scanned, self._target_scheme, runtime.extra_special
+            )
             if head is not None:
                 self._accept(data, head)
                 return

@@ -41,6 +41,7 @@ CONFIGURED = {
     "gslb.http.cookies._set",
     "gslb.http.request._cookie",
     "gslb.http.request._field",
+    "gslb.http.request_head._special_line",
     "gslb.steering.hashing.name64",
     "gslb.steering.cables.model_text",
     "gslb.steering.cables._cable_map",

@@ -93,6 +93,11 @@ FORGED = "192.0.2.66"
             [("forwarded", f'for={FORGED}, a="'), ("forwarded", "for=198.51.100.7")],
             "198.51.100.7",
         ),
+        # a field for one address has two, or the proxy hasn't written it
+        ("x-real-ip", [("x-real-ip", f"{FORGED}%"), ("x-real-ip", "198.51.100.7")], "10.0.0.1"),
+        ("x-real-ip", [("x-real-ip", f"198.51.100.7, {FORGED}")], "10.0.0.1"),
+        ("x-real-ip", [("x-real-ip", f"{FORGED}, 10.0.0.2")], "10.0.0.1"),
+        ("x-real-ip", [("x-forwarded-for", FORGED)], "10.0.0.1"),
         # the last proxy hides its client
         ("forwarded", [("forwarded", f"for={FORGED}, proto=https")], "10.0.0.1"),
         ("forwarded", [("forwarded", f"for={FORGED}, ")], "10.0.0.1"),

@@ -14,6 +14,7 @@ import pytest
 from gslb.balancer.routing.access import AccessControl
 from gslb.config.compile.plan import compile_plan
 from gslb.config.load import load
+from gslb.errors import ConfigError
 from gslb.http import region_hop
 from gslb.http.listeners.http2_connection import Http2Connection
 from gslb.model import State, Status, World
@@ -319,6 +320,58 @@ async def test_the_client_behind_a_trusted_proxy_counts(region, header, statuses
     await region.run(route("/*", allow=allow), trusted_proxies=[PROXY], real_ip_header=header)
     for value, status in statuses.items():
         assert await region.status("/", {header.lower(): value}, source=PROXY) == status, value
+
+
+@pytest.mark.parametrize("header", ["CF-Connecting-IP", "X-Real-IP", "X-Client-IP"])
+async def test_any_header_can_name_the_client(region, header):
+    routes = route("/in", allow=[INTERNAL]), route("/*")
+    await region.run(*routes, trusted_proxies=[PROXY], real_ip_header=header)
+    name = header.lower()
+    assert await region.status("/in", {name: OUTSIDE}, source=PROXY) == 403
+    assert await region.status("/in", {name: "unknown"}, source=PROXY) == 403
+    assert await region.status("/in", {name: INSIDE}, source=OUTSIDE) == 403
+
+    forged = {name.replace("-", "_"): "192.0.2.66", "x-forwarded-for": "192.0.2.66"}
+    await region.ask("/in", {name: INSIDE, **forged}, source=PROXY)
+    await region.ask("/", {name: "192.0.2.66"}, source=OUTSIDE)
+    await region.ask("/", forged, source=OUTSIDE)
+    assert not any(b"192.0.2.66" in head for head in region.server.heads)
+    assert [
+        (fields[name], fields["x-real-ip"], fields["x-forwarded-for"])
+        for fields in map(fields_of, region.server.heads)
+    ] == [(INSIDE, INSIDE, f"{INSIDE}, {PROXY}"), *[(OUTSIDE,) * 3] * 2]
+
+
+async def test_any_header_can_name_the_client_at_the_front_door(cluster):
+    door = {"trusted_proxies": [CLIENT], "real_ip_header": "Fastly-Client-IP"}
+    door["response_headers"] = {"set": {"X-For": "{client}"}}
+    await cluster.run(balancer={"allow": [INTERNAL, CLIENT]}, door=door)
+    inside = f"Fastly-Client-IP: {INSIDE}"
+    assert (await cluster.ask("GET", inside))[1]["x-for"] == INSIDE
+    assert await cluster.who("POST", inside) == "eu"
+    assert fields_of(cluster.servers["eu"].heads[0])["x-real-ip"] == INSIDE
+    assert await cluster.who("POST", f"Fastly-Client-IP: {OUTSIDE}") == 403
+    assert await cluster.who("POST", inside, inside) == 403
+
+
+@pytest.mark.parametrize(("value", "client"), [(INSIDE, INSIDE), ("unknown", "0.0.0.0")])
+async def test_another_region_gets_the_client_that_any_header_names(cluster, value, client):
+    trusting = {"trusted_proxies": ["127.0.0.1"], "real_ip_header": "CF-Connecting-IP"}
+    await cluster.run(balancer={"region_failover": "proxy", **trusting})
+    cluster.region_sees("eu", draining=True)
+    reader, writer = await asyncio.open_connection("127.0.0.1", cluster.ports["eu"])
+    cluster.stops.append(partial(abort, writer))
+    writer.write(request("GET", f"CF-Connecting-IP: {value}"))
+    assert (await one_response(reader))[2] == b"ap"
+    assert fields_of(cluster.servers["ap"].heads[0])["cf-connecting-ip"] == client
+
+
+@pytest.mark.parametrize(
+    "header", ["Host", "X-Forwarded-Proto", "X-Gslb-Hop", "Client-Cert", "a.b"]
+)
+async def test_a_header_with_another_meaning_cant_name_the_client(region, header):
+    with pytest.raises(ConfigError, match="can't name the client"):
+        await region.run(route("/*"), real_ip_header=header)
 
 
 async def test_the_client_behind_an_edge_counts_and_goes_to_no_other_region(cluster):
