@@ -1,4 +1,4 @@
-"""Variables in the values of headers, such as `{client}`.
+"""Variables in the values of headers and in the access log, such as `{client}`.
 
 They have the same names and meanings as the fields of the access log and the variables of
 redirects. `{header:NAME}`, `{cookie:NAME}` and `{query:NAME}` are written like the keys of limits.
@@ -69,6 +69,13 @@ class UnknownVariable(ValueError):
         self.name = name
 
 
+class ForgeableVariable(ValueError):
+    """A template has a variable that looks like the client's certificate."""
+
+    def __init__(self) -> None:
+        super().__init__("this variable would have what a client has written, not its certificate")
+
+
 class HeaderTemplate:
     """The value of a header, which may contain variables. `{{` and `}}` are literal braces.
 
@@ -76,7 +83,7 @@ class HeaderTemplate:
         constant: The value, if it has no variable.
 
     Raises:
-        ValueError: A brace has no partner, or a variable is unknown (UnknownVariable).
+        ValueError: A brace has no partner, or see `compile_variable`.
     """
 
     __slots__ = ("_parts", "constant")
@@ -88,7 +95,7 @@ class HeaderTemplate:
             if conversion:
                 raise UnknownVariable(f"{kind}!{conversion}")
             if kind is not None:
-                self._parts.append(_compile_variable(kind, name or ""))
+                self._parts.append(compile_variable(f"{kind}:{name}" if name else kind))
 
         literals = [part for part in self._parts if isinstance(part, bytes)]
         self.constant = b"".join(literals) if len(literals) == len(self._parts) else None
@@ -99,11 +106,19 @@ class HeaderTemplate:
         return b"".join(parts).translate(_CONTROL_TO_SPACE).strip(b" ")
 
 
-def _compile_variable(kind: str, name: str) -> _Lookup:
+def compile_variable(variable: str) -> _Lookup:
+    """Return the function that finds a variable's value, which may have any bytes.
+
+    Raises:
+        ValueError: An UnknownVariable or a ForgeableVariable.
+    """
+    if variable.lower().replace("_", "-").startswith("header:client-cert"):
+        raise ForgeableVariable
+    kind, _, name = variable.partition(":")
     if kind in _PLAIN and not name:
         return _PLAIN[kind]
     if kind not in _BY_NAME or not _is_name(name):
-        raise UnknownVariable(f"{kind}:{name}" if name else kind)
+        raise UnknownVariable(variable)
     find = _BY_NAME[kind]
     encoded = name.encode()
     return lambda request: find(request, encoded)

@@ -23,7 +23,6 @@ from gslb.balancer.routing.rewrite import HeaderEdits, RequestRewrite, TargetRew
 from gslb.balancer.selection.load_report import REPORT_BYTES_MAX, parse_report
 from gslb.balancer.sessions.session import session_of
 from gslb.common.patterns import PatternSet
-from gslb.common.request_logs.access_lines import Details
 from gslb.common.request_logs.line_format import escaped
 from gslb.common.resolver.dns_query import parse_reply
 from gslb.control.balancing.sessions import records as session_records
@@ -57,6 +56,7 @@ from gslb.health.probe_options import ProbeOptions
 from gslb.health.region_view import RegionHealth
 from gslb.health.targets import AddressSet, Reach, Targets
 from gslb.http import grpc
+from gslb.http.access_lines import AccessLines, Details
 from gslb.http.chunked import ChunkedBody, ChunkedEncoder, ObservedChunks, PayloadCounter
 from gslb.http.client_address import NOBODY, client_end, parse_networks
 from gslb.http.client_certificate import forwarded_certificate
@@ -126,6 +126,7 @@ PATHS = PatternSet(("/a/[^/]*", ".*b.*c.*"))
 COMPRESSION = Compression(CompressionRule(types=frozenset({"text/*"}), min_bytes=0))
 EDITS = HeaderEdits(HeadEdits((("X-A", "b"),), (), ("X-Test",)))
 TEMPLATE = HeaderTemplate("{target} {header:X-Test} {cookie:session} {query:q}")
+LOG_LINES = AccessLines("json_extended")
 RESTRICTED = Route("web", path="/a/*", access=AccessRule(deny=NetworkSet.of(["0.0.0.0/0"])))
 ACCESS = AccessControl(Balancer("eu", (RESTRICTED,), {}), (b"secret",))
 REWRITE = RequestRewrite(
@@ -157,8 +158,9 @@ def read_request(data: bytes) -> None:
     sent = request_head(data, head, peer, b"host", b"id", upgrades(head, frozenset({b"websocket"})))
     REWRITE.apply(without_cookie(sent, b"session"), head.target)
     escaped(data)
-    Details().with_headers(request.header)
-    TEMPLATE.of(RequestVariables(request, has_tls=False, request_id=b"id", region="eu"))
+    variables = RequestVariables(request, has_tls=False, request_id=b"id", region="eu")
+    LOG_LINES.with_variables(Details(), variables)
+    TEMPLATE.of(variables)
     ACCESS.refusal(RESTRICTED, request, NOBODY, has_certificate=False)
     check_signature(b"secret", head.method, request.host, head.target)
     is_chunked(sent)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from gslb.balancer.proxy.exchange import HttpExchange
 from gslb.balancer.proxy.pool import ProxyPool
-from gslb.common.request_logs.access_lines import Details
+from gslb.http.access_lines import Details
 from gslb.model import Server
 
 CLIENT_CLOSED = 499  # the status of a request without a response, as nginx logs it
@@ -22,13 +22,13 @@ def log_response(
 
     number_or_details: int | Details = request.number
     retries = request.retries
-    if retries is not None or exchange.assigned_id or log.lines.has_headers:
+    if retries is not None or exchange.assigned_id or log.lines.has_variables:
         details = Details(exchange.request_id)
         if retries is not None:
             retry_s = retries.tried_at - request.started
             details = details._replace(tries=len(retries.tried), retry_seconds=retry_s)
-        if log.lines.has_headers:
-            details = details.with_headers(exchange.header)
+        if log.lines.has_variables:
+            details = log.lines.with_variables(details, exchange.variables())
         number_or_details = details
 
     record = (
@@ -82,8 +82,8 @@ def log_unserved(
         return
 
     details = Details(exchange.request_id, reason, len(exchange.tried))
-    if log.lines.has_headers:
-        details = details.with_headers(exchange.header)
+    if log.lines.has_variables:
+        details = log.lines.with_variables(details, exchange.variables())
     pool_name = ""
     seconds = 0.0
     if pool is not None:

@@ -11,9 +11,9 @@ from collections.abc import Callable, Mapping, Sequence
 from gslb.balancer.failed_requests import FailureTable
 from gslb.balancer.routing.request_limits import RequestLimits
 from gslb.common.metrics import CODES
-from gslb.common.request_logs.access_lines import AccessLines
 from gslb.common.request_logs.request_log import renewed
 from gslb.common.telemetry import Counters
+from gslb.http.access_lines import AccessLines
 from gslb.http.client_address import NOBODY, client_end, is_trusted, parse_address, parse_networks
 from gslb.http.forwarding import Peer
 from gslb.http.listeners.client_connections import ClientConnections

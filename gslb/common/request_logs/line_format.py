@@ -75,10 +75,10 @@ class LineFormat:
         indexes = {name: index for index, name in enumerate(variable)}
         text = ""
         picked: list[int] = []
-        for literal, field, options, cast in _parse_template(template):
+        for literal, field in _parse_template(template):
             text += literal.replace("%", "%%")
             if field is not None:
-                if field not in fields or options or cast:
+                if field not in fields:
                     raise ValueError(
                         f"braces may contain only the name of a field: {', '.join(fields)}"
                     )
@@ -102,17 +102,20 @@ class LineFormat:
         return self._line_format * records % tuple(values)
 
 
-def _parse_template(template: str) -> list[tuple[str, str | None, str | None, str | None]]:
-    """Split a template into literal texts and fields, as `string.Formatter.parse` does."""
+def _parse_template(template: str) -> list[tuple[str, str | None]]:
+    """Split a template into literal texts, each with all that the braces after it contain."""
     try:
-        return list(Formatter().parse(template))
+        return [
+            (literal, name and name + (f"!{cast}" if cast else "") + (f":{rest}" if rest else ""))
+            for literal, name, rest, cast in Formatter().parse(template)
+        ]
     except ValueError as error:
         raise ValueError(f"{error}: write {{{{ and }}}} for braces that are no field") from None
 
 
 def template_fields(template: str) -> set[str]:
     """Return the names that a template has in braces. Raises ValueError if it is malformed."""
-    return {field for _, field, _, _ in _parse_template(template) if field}
+    return {field for _, field in _parse_template(template) if field}
 
 
 def json_template(fields: Mapping[str, str]) -> str:

@@ -11,8 +11,8 @@ from annotated_types import MaxLen
 from pydantic import AfterValidator, BeforeValidator
 
 from gslb.balancer.routing.rewrite import UNTOUCHABLE_REQUEST
-from gslb.common.request_logs.access_lines import AccessLines
 from gslb.edge.dns.query_lines import QueryLines
+from gslb.http.access_lines import AccessLines
 from gslb.model import Listener, RequestLogRule
 from gslb.model.keys import Hint, WrittenAs, doc, fitting, refusal
 from gslb.model.types import Network, Percentage
@@ -56,7 +56,7 @@ class AccessLog(RequestLogRule):
         Hint("`json`, `json_extended` or template"),
         doc(
             "`json_extended` adds User-Agent and Referer; a template is like `{client} {method} "
-            "{target} {status}`"
+            "{target} {status} {header:traceparent}`"
         ),
     ] = "json"
     sample: Annotated[

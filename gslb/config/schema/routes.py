@@ -25,7 +25,7 @@ from gslb.config.schema.limits import LIMITS_MAX
 from gslb.config.schema.match import MatchSection, field_value, plain_path, regex
 from gslb.config.schema.plugins import refusal_at, suggest
 from gslb.http.request_head import HOST, is_strict_target
-from gslb.http.variables import VARIABLES, HeaderTemplate, UnknownVariable
+from gslb.http.variables import VARIABLES, ForgeableVariable, HeaderTemplate, UnknownVariable
 from gslb.model import (
     AccessRule,
     BreakerRule,
@@ -67,14 +67,11 @@ def _validate_template(value: object) -> str:
         HeaderTemplate(text)
     except UnknownVariable as error:
         raise refusal(str(error), f"{suggest(error.name, VARIABLES)}; {braces}") from None
+    except ForgeableVariable as error:
+        remedy = "let the server read the headers Client-Cert and Client-Cert-Subject"
+        raise refusal(str(error), remedy) from None
     except ValueError:
         raise refusal("a brace in this value has no partner", braces) from None
-
-    if "{header:client-cert" in text.lower().replace("_", "-"):
-        raise refusal(
-            "this variable would have what a client has written, not its certificate",
-            "let the server read the headers Client-Cert and Client-Cert-Subject",
-        )
     return text
 
 

@@ -22,13 +22,13 @@ from http import HTTPStatus
 from gslb.balancer.limits.uploads import MEMORY_DEFAULT_BYTES
 from gslb.balancer.proxy.reports.channel import NO_CONTROL, ControlChannel
 from gslb.balancer.routing.rewrite import own_response_edits
-from gslb.common.request_logs.access_lines import AccessLines
 from gslb.common.request_logs.request_log import renewed
 from gslb.common.telemetry import Counters
 from gslb.edge.frontdoor.forwarding import ForwardingProxy
 from gslb.edge.frontdoor.modes import PLAIN_NAVIGATION, SAFE, is_forwarded
 from gslb.edge.frontdoor.redirects import PreparedRedirect, Redirects, ServiceHost, checked
 from gslb.errors import HttpError
+from gslb.http.access_lines import AccessLines
 from gslb.http.client_address import is_trusted, parse_networks
 from gslb.http.listeners.client_connections import ClientConnections
 from gslb.http.listeners.http_server import HttpConnection

@@ -19,9 +19,9 @@ from email.utils import formatdate
 from typing import cast
 
 from gslb.common.limit_log import LimitLog
-from gslb.common.request_logs.access_lines import AccessLines
 from gslb.common.request_logs.request_log import RequestLog
 from gslb.errors import HttpError
+from gslb.http.access_lines import AccessLines
 from gslb.http.client_address import NOBODY, parse_address
 from gslb.http.listeners.client_connections import ClientConnections
 from gslb.http.listeners.client_socket import LINGER_S, LINGER_TOTAL_S, ClientSocket, peer_address

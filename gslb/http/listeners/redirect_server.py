@@ -14,8 +14,8 @@ from collections.abc import Callable, Sequence
 from typing import cast
 
 from gslb.common.limit_log import LimitLog
-from gslb.common.request_logs.access_lines import Details
 from gslb.errors import HttpError
+from gslb.http.access_lines import Details
 from gslb.http.client_address import Network, client_end, is_trusted
 from gslb.http.forwarding import Peer, client_scheme, uses_tls
 from gslb.http.listeners.client_connections import ClientConnections
@@ -56,9 +56,9 @@ class RedirectServer(HttpServer, ABC):
 
     @property
     def needs_variables(self) -> bool:
-        """Whether responses are edited, or the access log has headers of the request."""
+        """Whether responses are edited, or the access log has variables."""
         log = self.access_log
-        return self.edit_response is not None or (log is not None and log.lines.has_headers)
+        return self.edit_response is not None or (log is not None and log.lines.has_variables)
 
     @abstractmethod
     def count(self, status: int) -> None:
@@ -168,20 +168,23 @@ class RedirectConnection(HttpConnection, ABC):
     def _edited(
         self, response: bytes, details: Details, received: Request, specials: Sequence[Field]
     ) -> tuple[bytes, Details]:
-        """Apply `response_headers` to a response, and add the request's headers to `details`."""
+        """Apply `response_headers` to a response, and add the log's variables to `details`."""
         runtime = self.runtime
+        if not runtime.needs_variables:
+            return response, details
+
+        peer = Peer(b"", is_trusted(self.address, runtime.trusted), self._scheme)
+        _, named = client_end(specials, self.address, runtime.trusted, runtime.real_ip_header)
+        variables = RequestVariables(
+            received,
+            has_tls=uses_tls(client_scheme(specials, peer, named)),
+            request_id=details.request_id,
+            region=runtime.region,
+        )
         if runtime.edit_response is not None:
-            peer = Peer(b"", is_trusted(self.address, runtime.trusted), self._scheme)
-            _, named = client_end(specials, self.address, runtime.trusted, runtime.real_ip_header)
-            variables = RequestVariables(
-                received,
-                has_tls=uses_tls(client_scheme(specials, peer, named)),
-                request_id=details.request_id,
-                region=runtime.region,
-            )
             response = runtime.edit_response(response, variables)
-        if runtime.access_log is not None and runtime.access_log.lines.has_headers:
-            details = details.with_headers(received.header)
+        if runtime.access_log is not None:
+            details = runtime.access_log.lines.with_variables(details, variables)
         return response, details
 
     def _answer_error(

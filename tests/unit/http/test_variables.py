@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gslb.common.request_logs.access_lines import FIELDS
+from gslb.http.access_lines import FIELDS
 from gslb.http.request import Request
 from gslb.http.variables import VARIABLES, HeaderTemplate, RequestVariables, UnknownVariable
 

@@ -777,7 +777,28 @@ async def test_the_log_has_user_agent_and_referer(region, tmp_path):
     ]
 
 
-async def test_the_front_doors_log_has_them_too(cluster, tmp_path):
+async def test_the_log_has_the_variables_of_routes(region, tmp_path):
+    file = tmp_path / "access.log"
+    template = '{region} {scheme} {path} "{header:traceparent}" {cookie:user} {query:q} {status}'
+    routes = route("/a", rewrite={"path": "/new"}, request_headers={"remove": ["Traceparent"]})
+    await region.run(routes, access_log={"file": str(file), "format": template})
+    await region.ask("/a?q=1&token=secret", {"traceparent": '00-"\t-01', "cookie": "user=ann"})
+    await region.ask("/missing?token=secret")
+    assert await lines_of(file, 2) == [
+        'eu http /a "00-\\"\\t-01" ann 1 200',
+        'eu http /missing ""   404',
+    ]
+
+
+async def test_the_front_doors_log_has_variables(cluster, tmp_path):
+    file = tmp_path / "access.log"
+    await cluster.run(door={"access_log": {"file": str(file), "format": "{path} {header:X-A}"}})
+    await cluster.ask("GET", "X-A: redirected")
+    await cluster.ask("POST", "X-A: forwarded")
+    assert sorted(await lines_of(file, 2)) == ["/a forwarded", "/a redirected"]
+
+
+async def test_the_front_doors_log_has_user_agent(cluster, tmp_path):
     file = tmp_path / "access.log"
     await cluster.run(door={"access_log": {"file": str(file), "format": "json_extended"}})
     await cluster.ask("GET", "User-Agent: redirected")

@@ -6,7 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gslb.common.request_logs.access_lines import FIELDS, AccessLines, Details
+from gslb.http.access_lines import FIELDS, AccessLines, Details
+from gslb.http.request import Request
+from gslb.http.variables import RequestVariables
 
 AT = 1_767_225_599.25  # 2025-12-31T23:59:59.250Z
 RECORD = (
@@ -97,7 +99,21 @@ def test_templates(template, line):
 
 
 @pytest.mark.parametrize(
-    "template", ["{nothing}", "{client!r}", "{client:>9}", "{", "a}", "{0}", "{client.x}", "a\nb"]
+    "template",
+    [
+        "{nothing}",
+        "{client!r}",
+        "{client:>9}",
+        "{",
+        "a}",
+        "{0}",
+        "{client.x}",
+        "a\nb",
+        "{}",
+        "{header}",
+        "{header:a b}",
+        "{header:Client-Cert}",
+    ],
 )
 def test_a_wrong_template_is_refused_in_words(template):
     with pytest.raises(ValueError, match=r"[a-z]{3}"):
@@ -132,20 +148,39 @@ def test_a_line_fits_into_a_pipe():
         assert json.loads(line)["target"][:1] == "/"
 
 
+def request(target: bytes = b"/", **headers: bytes) -> RequestVariables:
+    lines = [b"%b: %b" % (name.replace("_", "-").encode(), headers[name]) for name in headers]
+    received = Request(b"GET", "a", target, b"\r\n".join((b"", *lines, b"\r\n")), b"")
+    return RequestVariables(received, has_tls=False, request_id=b"id", region="eu")
+
+
 @given(st.binary(max_size=60))
-def test_no_header_breaks_a_line(value):
-    details = Details(b"id").with_headers({b"user-agent": value}.get)
-    lines = formatted(AccessLines("json_extended", b""), RECORD, with_details(details))
-    assert [(entry["user_agent"], entry["referer"]) for entry in map(json.loads, lines)] == [
-        ("", ""),
-        (value.decode("utf-8", "replace"), ""),
+def test_no_variable_breaks_a_line(value):
+    lines = AccessLines('["{path}", "{referer}"]', b"")
+    details = lines.with_variables(Details(), request(value))
+    records = RECORD, with_details(Details()), with_details(details)
+    assert [*map(json.loads, formatted(lines, *records))] == [
+        ["", ""],
+        ["", ""],
+        [value.partition(b"?")[0].decode("utf-8", "replace"), ""],
     ]
 
 
 @pytest.mark.parametrize("unit", [b"x", b'"', b"\xff"])
 def test_a_line_with_headers_fits_into_a_pipe(unit):
-    details = Details(b'"' * 128, "first_byte_timeout").with_headers(lambda _: unit * 8000)
+    lines = AccessLines("json_extended", b"")
+    received = request(user_agent=unit * 8000, referer=unit * 8000)
+    details = lines.with_variables(Details(b'"' * 128, "first_byte_timeout"), received)
     record = (AT, details, *RECORD[2:4], "h" * 261, b"/" * 8000, *RECORD[6:])
-    (line,) = formatted(AccessLines("json_extended", b""), record)
+    (line,) = formatted(lines, record)
     assert len(line) < 4096
     assert json.loads(line)["referer"]
+
+
+def test_many_long_variables_fit_into_a_pipe_and_leave_room_for_a_short_one():
+    headers = dict.fromkeys("abcdefghij", b"x" * 8000) | {"z": b"short"}
+    lines = AccessLines("{target}" + "".join(f" {{header:{name}}}" for name in headers), b"")
+    details = lines.with_variables(Details(), request(**headers))
+    (line,) = formatted(lines, (AT, details, *with_target(b"/" * 8000)[2:]))
+    assert len(line) < 4096
+    assert line.endswith(b"x short\n")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from itertools import chain, groupby
 from typing import Any, NamedTuple
 
@@ -16,6 +16,7 @@ from gslb.common.request_logs.line_format import (
     needs_escaping,
     template_fields,
 )
+from gslb.http.variables import VARIABLES, RequestVariables, UnknownVariable, compile_variable
 
 FIELDS = {
     "time": kinds.TIME,
@@ -33,10 +34,13 @@ FIELDS = {
     "tries": kinds.INTEGER,
     "retry_seconds": kinds.SECONDS,
 }
-# These fields make a request search its head, so the format `json` doesn't have them.
-HEADER_FIELDS = {"user_agent": kinds.TEXT, "referer": kinds.TEXT}
+# These fields are other names of variables. They make a request search its head, so the format
+# `json` doesn't have them.
+HEADER_FIELDS = {"user_agent": "header:user-agent", "referer": "header:referer"}
 JSON_EXTENDED = "json_extended"
-HEADER_BYTES_MAX = 512  # with both headers, a line still fits into PIPE_BUF
+VARIABLE_BYTES_MAX = 512
+# With this much for the target and all variables together, a line still fits into PIPE_BUF.
+CLIENT_BYTES_MAX = VALUE_BYTES_MAX + 2 * VARIABLE_BYTES_MAX
 
 
 class Details(NamedTuple):
@@ -47,16 +51,7 @@ class Details(NamedTuple):
     reason: str = ""  # why gslb responded itself, or why the response is incomplete
     tries: int = 1
     retry_seconds: float = 0.0  # the duration of all tries before the last one
-    # Only if `AccessLines.has_headers`, these have the request's headers: see `with_headers`.
-    user_agent: bytes = b""
-    referer: bytes = b""
-
-    def with_headers(self, header: Callable[[bytes], bytes | None]) -> Details:
-        """Add the headers of a request, which `header` finds by their names."""
-        return self._replace(
-            user_agent=escaped(header(b"user-agent") or b"", HEADER_BYTES_MAX),
-            referer=escaped(header(b"referer") or b"", HEADER_BYTES_MAX),
-        )
+    variables: Sequence[bytes] = ()  # see `AccessLines.with_variables`
 
 
 # One request and its response. It is a plain tuple, because one is created for each request.
@@ -86,12 +81,12 @@ class AccessLines:
     """Formats access records. Those without `Details` take a faster path.
 
     Args:
-        template: "json", "json_extended", or a template for `LineFormat`.
+        template: "json", "json_extended", or a template with FIELDS and variables.
         id_prefix: Precedes a request's number to form its ID. None if requests have no IDs and go
             to no server.
 
     Attributes:
-        has_headers: Whether the lines have one of HEADER_FIELDS.
+        has_variables: Whether the lines have variables that are not among FIELDS.
 
     Raises:
         ValueError: If the template is invalid, with a message for its author.
@@ -101,18 +96,34 @@ class AccessLines:
         if template == kinds.JSON:
             template = json_template(FIELDS)
         elif template == JSON_EXTENDED:
-            template = json_template(FIELDS | HEADER_FIELDS)
-        self.has_headers = not template_fields(template).isdisjoint(HEADER_FIELDS)
+            template = json_template(FIELDS | dict.fromkeys(HEADER_FIELDS, kinds.TEXT))
+
+        used = template_fields(template)
+        variables = sorted(used - FIELDS.keys())
+        try:
+            self._lookups = [compile_variable(HEADER_FIELDS.get(name, name)) for name in variables]
+        except UnknownVariable as error:
+            known = ", ".join(dict.fromkeys((*FIELDS, *HEADER_FIELDS, *VARIABLES)))
+            raise ValueError(f"{error}; use one of {known}") from None
+        self.has_variables = bool(variables)
+        self._variables_bytes_max = CLIENT_BYTES_MAX - (VALUE_BYTES_MAX if "target" in used else 0)
+
         usual = {**FIELDS, "reason": "", "tries": "0", "retry_seconds": "0"}
-        usual |= dict.fromkeys(HEADER_FIELDS, "")
+        usual |= dict.fromkeys(variables, "")
         if id_prefix is not None:
             usual |= {"request_id": id_prefix.decode("ascii") + kinds.HEXADECIMAL, "tries": "1"}
         self._usual_format = LineFormat(template, usual)
-        self._detailed_format = LineFormat(
-            template, FIELDS | HEADER_FIELDS if self.has_headers else FIELDS
-        )
-        self._expand = _with_details_and_headers if self.has_headers else _with_details
+        self._detailed_format = LineFormat(template, FIELDS | dict.fromkeys(variables, kinds.TEXT))
         self.width = self._usual_format.width
+
+    def with_variables(self, details: Details, request: RequestVariables) -> Details:
+        """Add the escaped values of the template's variables."""
+        found = [lookup(request) or b"" for lookup in self._lookups]
+        values = [escaped(value, VARIABLE_BYTES_MAX) for value in found]
+        # With equal shares, a client can't push one value out of the line with another.
+        if sum(map(len, values)) > self._variables_bytes_max:
+            values = [escaped(value, self._variables_bytes_max // len(found)) for value in found]
+        return details._replace(variables=values)
 
     def __call__(self, values: list[Any]) -> bytes:
         """Format records whose values are concatenated in one list.
@@ -141,15 +152,11 @@ class AccessLines:
                 texts.append(self._usual_format([*chain.from_iterable(group)]))
         return b"".join(texts)
 
-
-def _with_details(time: bytes, details: Details, *others: Any) -> tuple[Any, ...]:
-    """Return the values of a record, with its `Details` expanded into separate fields."""
-    request_id, reason, tries, retry_seconds, _, _ = details
-    return time, escaped(request_id), *others, reason.encode(), tries, retry_seconds
-
-
-def _with_details_and_headers(time: bytes, details: Details, *others: Any) -> tuple[Any, ...]:
-    return *_with_details(time, details, *others), details.user_agent, details.referer
+    def _expand(self, time: bytes, details: Details, *others: Any) -> tuple[Any, ...]:
+        """Return the values of a record, with its `Details` expanded into separate fields."""
+        request_id, reason, tries, retry_seconds, variables = details
+        variables = variables or [b""] * len(self._lookups)
+        return time, escaped(request_id), *others, reason.encode(), tries, retry_seconds, *variables
 
 
 def _format_times(ends: Iterable[float]) -> list[bytes]:
