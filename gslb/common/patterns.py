@@ -79,7 +79,12 @@ def is_glob(path: str) -> bool:
 
 
 def glob_pattern(glob: str) -> str:
-    """Convert a glob to a regular expression: ``*`` matches within a segment, ``**`` anything."""
+    """Convert a glob to a regular expression: ``*`` matches within a segment, ``**`` anything.
+
+    A final ``/*`` matches everything below, as it does in a path without other stars.
+    """
+    if glob.endswith("/*"):
+        glob += "*"
     parts = []
     for part in _STARS.split(glob):
         if part == "*":

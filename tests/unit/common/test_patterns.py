@@ -24,6 +24,8 @@ from gslb.common.patterns import (
         ("/a.c*/x", "/abc/x", False),
         ("/*.png", "/a.png", True),
         ("/*.png", "/a/b.png", False),
+        ("/users/*/admin/*", "/users/a/admin/b/c", True),
+        ("/users/*/admin/*", "/users/a/b/admin/c", False),
         ("/[a]*x", "/[a]yx", True),
     ],
 )
