@@ -11,6 +11,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Sequence
 from functools import lru_cache
+from itertools import takewhile
 from typing import Any
 
 import re2
@@ -22,6 +23,7 @@ MATCHERS_MAX = 1024  # compiled patterns that are kept
 PATTERN_MEMORY_BYTES_MAX = 1 << 20  # one compiled pattern, with its memory while matching
 SET_MEMORY_BYTES_MAX = 16 << 20  # all patterns of one host together
 
+_PREFIX_BYTES_MAX = 256
 _STARS = re.compile(r"(\*+)")
 
 
@@ -96,6 +98,16 @@ def glob_pattern(glob: str) -> str:
     return "".join(parts)
 
 
+def literal_prefix(pattern: str) -> str:
+    """Return a text with which all matches of a valid pattern begin. It may be empty."""
+    try:
+        lowest, highest = compile_pattern(pattern).possiblematchrange(_PREFIX_BYTES_MAX)
+    except re2.error:  # it has no bounds
+        return ""
+    common = takewhile(lambda pair: pair[0] == pair[1], zip(lowest, highest, strict=False))
+    return "".join(chr(code) for code, _ in common)
+
+
 class PatternSet:
     """Matches many patterns in one pass, so that a thousand cost little more than ten.
 
@@ -108,7 +120,8 @@ class PatternSet:
     def __init__(self, patterns: Sequence[str]) -> None:
         self._set = re2.Set.FullMatchSet(_options(SET_MEMORY_BYTES_MAX))
         for pattern in patterns:
-            compile_pattern(pattern)  # has the better error message
+            # This has the better error message. A flag that gslb adds must not make it too long.
+            compile_pattern(pattern.removeprefix("(?i)"))
             self._set.Add(pattern.encode("ascii"))
         try:
             self._set.Compile()

@@ -15,12 +15,14 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import lru_cache
 from hashlib import blake2b
+from urllib.parse import unquote_to_bytes
 
 from gslb.balancer.limits.sliding_window import SlidingWindow
 from gslb.balancer.limits.table import CounterTable
 from gslb.balancer.limits.token_bucket import TokenBucket
 from gslb.balancer.request_key import KINDS, RequestKey, parse_key
-from gslb.http.request import Request
+from gslb.balancer.routing.path_readings import path_key
+from gslb.http.request import Request, host_name
 from gslb.model import RateLimit
 
 KEY_BYTES_MAX = 64  # longer keys are hashed: clients can't make keys expensive
@@ -66,7 +68,14 @@ class LimitKey:
         if key.kind == "client_ip":
             address = request.address
             return network(address, self._prefix) if _COLON in address else address
-        return short(key.of(request) or NOBODY)
+
+        # Spellings that mean the same to a server have one key, or each would have its own limit.
+        if key.kind == "path":
+            return short(path_key(request.path.decode("ascii")).encode())
+        if key.kind == "host":
+            return short(host_name(request.host).encode())
+        value = key.of(request) or NOBODY
+        return short(unquote_to_bytes(value.replace(b"+", b" ")) if key.kind == "query" else value)
 
 
 def short(key: bytes) -> bytes:

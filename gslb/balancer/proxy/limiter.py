@@ -21,10 +21,12 @@ from gslb.balancer.limits.concurrency import (
     GradientLimit,
 )
 from gslb.balancer.limits.load_shedding import CRITICAL, PRIORITIES, LoadShedder, priority_of
-from gslb.balancer.limits.rate import LimitKey, Usage, counter_of
+from gslb.balancer.limits.rate import NOBODY, LimitKey, Usage, counter_of
 from gslb.balancer.limits.table import CounterTable
-from gslb.balancer.proxy.exchange import HttpExchange, Refusal, Step
+from gslb.balancer.proxy.exchange import HttpExchange, Refusal, Step, Verdict
 from gslb.balancer.proxy.runtime import Runtime
+from gslb.balancer.routing.path_readings import may_be_any_path
+from gslb.balancer.routing.possible_routes import PossibleRoutes
 from gslb.common.metrics import LIMITED
 from gslb.common.telemetry import Cells, Counters
 from gslb.http.own_responses import RETRY_AFTER_S
@@ -132,6 +134,11 @@ class Limiter:
         self.probe_tokens: Sequence[bytes] = ()
         self._limits = Limits()
 
+        # For the `id` of each route that names limits, their steps by `_count_of`.
+        self._route_steps: dict[int, dict[tuple[str, int], Step]] = {}
+        self._route_counts: set[tuple[str, int]] = set()
+        self._possible: PossibleRoutes
+
         # What control hasn't been told yet, by the name of the counter.
         self._usage: dict[bytes, Usage] = {}
 
@@ -167,6 +174,17 @@ class Limiter:
         self._configure_concurrency(old_limits.concurrency, new_limits.concurrency, counters)
         self._limits = new_limits
         self._bind_metrics(counters)
+
+        limited = [route for route in balancer.routes if route.limits]
+        if limited:
+            self._possible = PossibleRoutes(balancer.routes, lambda route: bool(route.limits))
+        self._route_steps = {
+            id(route): {
+                self._count_of(name, route): self.steps(route, [name])[0] for name in route.limits
+            }
+            for route in limited
+        }
+        self._route_counts = {count for steps in self._route_steps.values() for count in steps}
 
     def _configure_concurrency(
         self,
@@ -228,10 +246,40 @@ class Limiter:
         limiters = [self.concurrency[name] for name in unique if name in self.concurrency]
         return steps + [partial(self._limit_concurrency, limiter) for limiter in limiters]
 
+    def steps_of_other_routes(self, route: Route, names: Sequence[str]) -> list[Step]:
+        """Return the step for the limits of the routes to which a request may belong, too.
+
+        Without it, `/LOGIN` would evade the limit of `/login`. `names` are the limits that `route`
+        applies anyway. If no other route has more, there is no step.
+        """
+        own = {self._count_of(name, route) for name in names}
+        if self._route_counts <= own:
+            return []
+        route_steps = self._route_steps
+        possible = self._possible
+
+        def limit_as_other_routes(exchange: HttpExchange) -> Verdict | None:
+            others = possible.beside(route, exchange)
+            if not others:
+                return None
+            steps = {
+                count: step for other in others for count, step in route_steps[id(other)].items()
+            }
+            verdicts = (step(exchange) for count, step in steps.items() if count not in own)
+            return next((verdict for verdict in verdicts if verdict is not None), None)
+
+        return [limit_as_other_routes]
+
+    def _count_of(self, name: str, route: Route) -> tuple[str, int]:
+        """Identify what a limit counts for a route, so that no request is counted in it twice."""
+        is_by_route = name in self.rates and self.rates[name].key.kind == "route"
+        return name, id(route) if is_by_route else 0
+
     def _rate_step(self, rate: RateLimiter, route: Route) -> Step:
         runtime = self.runtime
         name = rate.limit.name
         has_exemptions = name in self.exempt
+        is_by_path = rate.limit.key == "path"
 
         # Limits that count by route use this hash as their key. It is the same on every node.
         match = (route.hosts, route.path, route.pattern, sorted(route.methods), route.conditions)
@@ -243,6 +291,9 @@ class Limiter:
             key = rate.key.of(exchange, route_id)
             # Not the start of the request: other workers may have counted later ones since then.
             wait_s = rate.counter.admit(key, runtime.clock(), runtime.wall_clock())
+            # `//1/login`, `//2/login` and so on may all be `/login`, so they also share a key.
+            if is_by_path and not wait_s and may_be_any_path(exchange.path.decode("ascii")):
+                wait_s = rate.counter.admit(NOBODY, runtime.clock(), runtime.wall_clock())
             return self._refuse(name, rate.refusal(wait_s)) if wait_s else None
 
         return limit_rate

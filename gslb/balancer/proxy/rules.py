@@ -194,6 +194,8 @@ class Rules:
         if len(config.pools) == 1:
             limits += route.pool.state.pool.limits
         yield from self._limiter.steps(config, limits)
+        if config.pools:
+            yield from self._limiter.steps_of_other_routes(config, limits)
 
         if breaker is not None:
             yield partial(_ask_breaker, breaker)

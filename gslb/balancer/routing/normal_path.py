@@ -17,18 +17,12 @@ _CHARACTERS = {
     for code in range(256)
 }
 _ESCAPE = re.compile("%([0-9A-Fa-f]{2})")
-_SEGMENT_PARAMETERS = re.compile(";[^/]*")
-
-
-def decoded_path(path: str) -> str:
-    """Decode the escapes of a valid path, except those that stay in its normal form."""
-    return _ESCAPE.sub(lambda escape: _CHARACTERS[escape[1].upper()], path)
 
 
 def normal_path(path: str) -> str:
     """Return the normal form of a valid path, which is the same for all its spellings."""
     if "%" in path:
-        path = decoded_path(path)
+        path = _ESCAPE.sub(lambda escape: _CHARACTERS[escape[1].upper()], path)
     if "//" not in path and "/." not in path:
         return path
     segments: list[str] = []
@@ -41,28 +35,3 @@ def normal_path(path: str) -> str:
     if last == "..":
         del segments[-1:]
     return "/".join(("", *segments, "" if last in (".", "..") else last))
-
-
-def lenient_paths(received: str) -> set[str]:
-    """Return the ways in which servers may read a valid path, in lower case, before normalization.
-
-    Tomcat ignores what follows `;` in a segment, and IIS reads a backslash as `/`. For Express and
-    Rails, neither is special, and an escaped slash doesn't end a segment.
-    """
-    received = received.lower()
-    if "%" not in received and ";" not in received and "\\" not in received:
-        return {received}
-
-    # Tomcat removes parameters before it decodes the path, so `%2f` doesn't end one.
-    spellings = {received, _SEGMENT_PARAMETERS.sub("", received)}
-    decoded = (decoded_path(path).replace("\\", "/") for path in spellings)
-    paths = [_SEGMENT_PARAMETERS.sub("", path) for path in decoded]
-    paths += decoded_path(received), decoded_path(received.replace("%2f", "%252f"))
-    return {path.lower() for path in paths}
-
-
-def has_parent_segment(received: str) -> bool:
-    """Return whether a server may find the segment `..` in a valid path."""
-    if ".." not in received and "%2" not in received:
-        return False
-    return any("/../" in path + "/" for path in lenient_paths(received))

@@ -10,7 +10,8 @@ from __future__ import annotations
 import re
 from collections.abc import Collection
 
-from gslb.balancer.routing.normal_path import has_parent_segment, normal_path
+from gslb.balancer.routing.normal_path import normal_path
+from gslb.balancer.routing.path_readings import has_parent_segment
 from gslb.common.patterns import compile_pattern
 from gslb.errors import HttpError
 from gslb.http.request import Request

@@ -10,6 +10,7 @@ from gslb.common.patterns import (
     compile_pattern,
     glob_pattern,
     is_glob,
+    literal_prefix,
 )
 
 
@@ -95,3 +96,11 @@ def test_a_set_matches_all_that_fit():
 def test_a_set_is_bounded():
     with pytest.raises(ValueError, match="need more than 16 MiB"):
         PatternSet([f"/{number}(a{{1,400}}b?){{1,2}}" for number in range(200)])
+
+
+@pytest.mark.parametrize(
+    ("pattern", "prefix"),
+    [("^/v[0-9]+/.*", "/v"), ("/ab?", "/a"), ("/a|/b", "/"), ("(?i)/a", "/"), (r".*\.php", "")],
+)
+def test_all_matches_begin_with_the_literal_prefix(pattern, prefix):
+    assert literal_prefix(pattern) == prefix

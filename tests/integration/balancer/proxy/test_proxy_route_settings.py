@@ -17,7 +17,7 @@ from gslb.config.load import load
 from gslb.errors import ConfigError
 from gslb.http import region_hop
 from gslb.http.listeners.http2_connection import Http2Connection
-from gslb.model import State, Status, World
+from gslb.model import Route, State, Status, World
 from tests.support.frontdoor_cluster import CLIENT, NAMES, WWW, abort, request
 from tests.support.http2_client import Http2Client, Reply
 from tests.support.proxy_harness import (
@@ -25,7 +25,10 @@ from tests.support.proxy_harness import (
     answer_ok,
     fields_of,
     one_response,
+    plan_of,
+    pool_of,
     read_head,
+    talk,
     until,
 )
 
@@ -284,6 +287,65 @@ async def test_a_refused_client_gets_403_and_no_other_route(region):
     paths = "/a", "/b", "/admin/x", "/c"
     statuses = [await region.status(path, connection=connection) for path in paths]
     assert statuses == [200, 200, 403, 200]
+
+
+OTHER_SPELLINGS = "//x/admin", "///x/admin", "/\\x/admin", "/admin.json", "/ADMIN/", "/admin;x"
+NEIGHBOURS = "/administrator", "/admin-guide", "/p/admin%2Fa", "/bucket//admin", "/a;jsessionid=1"
+
+
+async def test_a_path_must_pass_the_rules_of_each_route_that_a_server_may_read(region):
+    await region.run(route("/admin", allow=[INTERNAL]), route("/*"))
+    for path in OTHER_SPELLINGS:
+        assert await region.status(path, source=OUTSIDE) == 403, path
+        assert await region.status(path) == 200, path
+    for path in NEIGHBOURS:
+        assert await region.status(path, source=OUTSIDE) == 200, path
+    sent = [head.split()[1].decode() for head in region.server.heads]
+    assert sent == [*OTHER_SPELLINGS, *NEIGHBOURS]
+
+
+async def test_a_rewrite_turns_no_open_path_into_a_restricted_one(region):
+    admin = route("/app/admin", allow=[INTERNAL], rewrite={"path": "/admin"})
+    await region.run(admin, route("/app/*", rewrite={"prefix": "/"}))
+    assert await region.status("/app///x/admin", source=OUTSIDE) == 403
+    assert await region.status("/app///x/admin") == 200
+    assert [head.split()[1] for head in region.server.heads] == [b"//x/admin"]
+
+
+@pytest.mark.parametrize("origin", ["", f"http://{WWW}"], ids=["origin-form", "absolute-form"])
+async def test_other_spellings_are_refused_through_the_front_door_too(cluster, origin):
+    await cluster.run(balancer={"routes": [route("/admin", deny=[CLIENT]), route("/*")]})
+    for path in OTHER_SPELLINGS:
+        assert await cluster.who("POST", target=origin + path) == 403, path
+    for path in NEIGHBOURS:
+        assert await cluster.who("POST", target=origin + path) == "eu", path
+
+
+async def test_an_absolute_target_is_read_like_any_other(start, backend):
+    routes = Route("web", path="/admin", requires_certificate=True), Route("web")
+    running = await start(plan_of(pool_of([await backend()]), routes=routes))
+    for path in OTHER_SPELLINGS:
+        sent = request("GET", "Connection: close", target=f"http://{WWW}{path}")
+        assert (await talk(running.port, sent)).startswith(b"HTTP/1.1 403 "), path
+
+
+@pytest.mark.parametrize("key", ["client_ip", "route", "path"])
+async def test_no_spelling_evades_the_limit_of_a_route(region, key):
+    limits = {"few": {"rate": "1/h", "burst": 2, "key": key}}
+    await region.run(route("/admin", limits=["few"]), route("/*"), limits=limits)
+    assert [await region.status(path) for path in ("/admin", "/Admin")] == [200, 200]
+    for path in ("/admin", "/ADMIN", "/admin/", "/admin.json", "/admin;x", "//admin", "/./admin"):
+        assert await region.status(path) == 429, path
+    for path in NEIGHBOURS:
+        assert await region.status(path) == 200, path
+
+
+@pytest.mark.parametrize("key", ["client_ip", "path"])
+async def test_paths_that_may_be_any_path_count_together_and_once(region, key):
+    limits = {name: {"rate": "1/h", "burst": 2, "key": key} for name in ("own", "other")}
+    routes = route(["/a", "/b"], limits=["own", "other"]), route("/*", limits=["own"])
+    await region.run(*routes, limits=limits)
+    assert [await region.status(f"//{host}/a") for host in "xyz"] == [200, 200, 429]
 
 
 async def test_the_balancers_rule_covers_everything_but_the_self_report(region):

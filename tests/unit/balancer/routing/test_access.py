@@ -77,6 +77,31 @@ def permits(target, client=OUTSIDE, *, method=b"GET", host="a.test", lines=b"", 
         "/users/a/secret/",
         "/users/group%2Fa/secret",
         "/USERS/group\\a/secret",
+        # Node's URL takes `x` for a host.
+        "//x/admin/x",
+        "///x/metrics",
+        "/\\x/metrics",
+        "/%5Cx/metrics",
+        "/%09/x/metrics",
+        "/metrics.json",
+        "/METRICS.tar.gz/",
+        "/metrics/.json",
+        "/metrics%2ejson",
+        "/metrics.json;x",
+        "/users/a/secret.json",
+        "/setup.php.json",
+        "/metrics.",
+        "/admin./x",
+        "/metrics%20",
+        "/metrics%3Fx",
+        "/metrics%23x",
+        "/met%09rics",
+        "/metrics%0ax",
+        "/%2561dmin/x",
+        "/x/%252e%252e/admin/x",
+        "/x/.%09./admin/x",
+        "/CAF%C3%89/x",
+        "/metric%C5%BF",
     ],
 )
 def test_every_spelling_is_restricted(target):
@@ -97,7 +122,36 @@ def test_the_neighbours_of_restricted_paths_stay_open(target):
     assert permits(target)
 
 
-@pytest.mark.parametrize("target", ["/open/", "/open/a%2fb;c", "/Open/x/"])
+@pytest.mark.parametrize(
+    "target",
+    [
+        "/administrator",
+        "/admin-guide/x;jsessionid=1",
+        "/metrics-guide.html",
+        "/metrics%20guide",
+        "/%6detricsx",
+        "/;jsessionid=1",
+        "/v4/projects/admin%2Fmetrics/repository/files/a%2Fb%2Ejson",
+        "/bucket//admin//metrics/",
+        "/users/a%2Fb/secretary",
+        "/%40scope%2Fpackage",
+        "/wiki/100%25",
+        "/compare/a...b",
+        "/.well-known/metrics",
+    ],
+)
+def test_the_paths_of_ordinary_applications_stay_open(target):
+    assert permits(target)
+
+
+@pytest.mark.parametrize("target", ["/%6fpen/x", "/open%2Fx", "//open/x", "/open/%252e%252e/x"])
+def test_a_path_that_only_some_servers_read_as_an_open_one_is_restricted(target):
+    assert not permits(target, host="closed.test")
+
+
+@pytest.mark.parametrize(
+    "target", ["/open/a.js", "/open//a", "/open/", "/open/a%2fb;c", "/Open/x/"]
+)
 def test_open_paths_stay_open_if_all_others_are_restricted(target):
     assert permits(target, host="closed.test")
     assert not permits("/x" + target, host="closed.test")

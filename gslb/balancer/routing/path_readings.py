@@ -1,0 +1,107 @@
+r"""Tells how much of a path all servers read alike.
+
+Servers get a path as the client sent it, and they disagree about it. Tomcat drops what follows `;`
+in a segment, IIS reads `\` as `/`, Express doesn't decode `%2F`, Node's `URL` takes the `x` of
+`//x/admin` for a host, and a proxy in front of any of them may decode it once more. A list of such
+spellings is never complete, so this module lists what is *plain* instead, and doubts all the rest.
+
+Two things are certain about the readings of any other path. They begin with its plain prefix, and
+they consist of its words, because servers decode and drop text, but don't invent any. The exception
+is a path that can undo its own beginning: see `may_be_any_path`.
+"""
+
+from __future__ import annotations
+
+import re
+from urllib.parse import quote, unquote
+
+from gslb.balancer.routing.normal_path import normal_path
+
+# A CDN, a web server and a framework may each decode a path.
+DECODINGS_MAX = 3
+
+# These are the characters to which no server gives a meaning, and the escapes that clients write
+# for punctuation and for text that isn't ASCII. Nobody needs to escape a letter or a digit.
+_TEXT = (
+    r"(?:[-\w!\"$&'()*+,:<=>@\[\]^`{|}~]++"
+    r"|%(?i:2[1246-9a-c]|3[ac-e]|[46]0|5[bde]|7[b-e]|[89a-f][0-9a-f]))"
+)
+# A slash, a dot or a space is plain only if text follows. Servers merge slashes and resolve dot
+# segments, and some trim the spaces around a segment and the dots at its end.
+_match_plain = re.compile(rf"(?:(?:/\.*+|(?:\.|%20)*){_TEXT})*/?", re.ASCII).match
+
+_NON_ASCII = re.compile(r"(?:%[89a-f][0-9a-f])+")
+_CONTROL = re.compile(r"[\x00-\x1f]")
+_find_parent = re.compile(r"[/\\]\.\.(?:[/\\;?# ]|\Z)").search
+_WORD = re.compile(r"[-\w*]+(?: +[-\w*]+)*")
+
+
+def plain_prefix(path: str) -> str:
+    """Return the beginning of a valid path that all servers read alike. Usually that is all of it."""
+    match = _match_plain(path)
+    assert match is not None
+    return match[0]
+
+
+def folded_path(path: str) -> str:
+    """Return a path in lower case, including its escaped letters. Express and IIS ignore case."""
+    return _NON_ASCII.sub(_folded_escapes, path.lower())
+
+
+def _folded_escapes(escapes: re.Match[str]) -> str:
+    text = unquote(escapes[0], errors="surrogateescape")
+    return quote(_folded(text), errors="surrogateescape").lower()
+
+
+def _folded(text: str) -> str:
+    # Some letters meet only in upper case, such as `i` and the Turkish one without a dot.
+    return text.upper().lower()
+
+
+def _decoded(path: str) -> str:
+    for _ in range(DECODINGS_MAX):
+        path = unquote(path)
+    return path
+
+
+def has_parent_segment(path: str) -> bool:
+    """Return whether a server may find the segment `..` in a valid path."""
+    if ".." not in path and "%" not in path:
+        return False
+    # Parsers of URLs skip tabs and line breaks.
+    return _find_parent(_CONTROL.sub("", _decoded(path))) is not None
+
+
+def may_be_any_path(path: str) -> bool:
+    """Return whether a server may drop even the plain prefix of a path, as a host or for a `..`."""
+    return path.startswith(("//", "/\\")) or has_parent_segment(path)
+
+
+def words(path: str) -> str:
+    """Return the words of a path or a glob, decoded and in lower case, each between slashes."""
+    text = _folded(_decoded(path))
+    # A control character may end a word, or be skipped.
+    if _CONTROL.search(text):
+        text += "/" + _CONTROL.sub("", text)
+    return "/".join(("", *_WORD.findall(text), ""))
+
+
+def without_suffixes(path: str) -> list[str]:
+    """Return the shorter paths for which a server may take a plain one, the longest first.
+
+    Express and Rails ignore a final slash. Rails reads what follows the last dot as the format of
+    the response, and Spring did so with what follows the first dot of the last segment.
+    """
+    base = path.rstrip("/")
+    shorter = [base] if base and base != path else []
+    folder, _, name = base.rpartition("/")
+    if "." in name:
+        stems = dict.fromkeys((name.rpartition(".")[0], name.partition(".")[0]))
+        shorter += [f"{folder}/{stem}" if stem else folder or "/" for stem in stems]
+    return shorter
+
+
+def path_key(path: str) -> str:
+    """Return the key under which a rate limit counts the spellings of a path together."""
+    path = folded_path(plain_prefix(normal_path(path))).rstrip("/")
+    return next(iter(without_suffixes(path)), path) or "/"

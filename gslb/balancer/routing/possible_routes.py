@@ -1,0 +1,164 @@
+"""Finds the routes to which a server may think that a request belongs.
+
+A request has one route, but its server may read the path as that of another (path_readings.py).
+Access rules and limits would be easy to evade if those of that route didn't apply, too. So both ask
+this module, which errs on the side of naming a route too many:
+
+- A plain path belongs to the routes that match it in any case, and without its final slash or its
+  dot suffix.
+- Any other path also belongs to each route that could match something that begins with its plain
+  prefix, and consists of its words.
+- A path that may be any path belongs to all routes of its host, whatever their conditions. If it
+  comes to one listener, it may lead to what only the route of another listener exposes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
+from itertools import takewhile
+from typing import NamedTuple
+
+from gslb.balancer.routing.normal_path import normal_path
+from gslb.balancer.routing.path_readings import (
+    folded_path,
+    may_be_any_path,
+    plain_prefix,
+    without_suffixes,
+    words,
+)
+from gslb.balancer.routing.router import Router
+from gslb.common.patterns import literal_prefix
+from gslb.http.request import Request
+from gslb.model import Route
+
+# If a route matches a prefix with this after it, it is taken to match whatever follows the prefix.
+# That is exact for a path, and a regular expression would have to be written to defeat it.
+_ANYTHING = "/".join("~09azAZ!$&'()+,-:;=@\\_") + "/%25.~"
+
+
+class _Outline(NamedTuple):
+    """What all paths of a route have in common.
+
+    Attributes:
+        position: The route's place in the declared order.
+        start: They begin with this, in lower case.
+        is_exact: Nothing follows `start`.
+        parts: Their `words` contain each of these. A regular expression has none.
+    """
+
+    route: Route
+    position: int
+    start: str
+    is_exact: bool
+    parts: tuple[str, ...]
+
+    @classmethod
+    def of(cls, route: Route, position: int) -> _Outline:
+        literal = literal_prefix(route.pattern) if route.pattern else route.path.partition("*")[0]
+        start = literal.partition("%")[0].lower()
+        is_exact = bool(route.path) and start == route.path.lower()
+        parts = (part for word in words(route.path).split("/") for part in f"/{word}/".split("*"))
+        return cls(route, position, start, is_exact, tuple(p for p in parts if p.strip("/")))
+
+    def fits(self, prefix: str, path_words: str) -> bool:
+        """Return whether one of the paths may begin with `prefix`, and consist of these words."""
+        overlaps = self.start.startswith(prefix) or (
+            not self.is_exact and prefix.startswith(self.start)
+        )
+        return overlaps and all(part in path_words for part in self.parts)
+
+
+class PossibleRoutes:
+    """Finds the guarded routes whose rules a request must pass, beside those of its own route.
+
+    Args:
+        routes: All routes of the balancer, in order.
+        is_guarded: Whether a route has rules of the kind that the caller applies.
+    """
+
+    __slots__ = ("_folded", "_is_guarded", "_outlines", "_positions")
+
+    def __init__(self, routes: Sequence[Route], is_guarded: Callable[[Route], bool]) -> None:
+        self._is_guarded = is_guarded
+        self._positions = {id(route): position for position, route in enumerate(routes)}
+
+        pairs = [(form, route) for route in routes for form in _forms(route, is_guarded(route))]
+        self._folded = Router([form for form, _ in pairs], [route for _, route in pairs])
+
+        # This router selects only by the host and the conditions.
+        outlines = [_Outline.of(route, at) for at, route in enumerate(routes) if is_guarded(route)]
+        self._outlines = Router(
+            [replace(outline.route, path="", pattern="") for outline in outlines], outlines
+        )
+
+    def beside(self, own: Route | None, request: Request) -> list[Route]:
+        """Return the routes for a request. They may include `own`, its route, and duplicates."""
+        path = request.path.decode("ascii")
+        prefix = plain_prefix(path)
+        if prefix == path:
+            return self._of_plain(own, request, path)
+        if may_be_any_path(path):
+            return [outline.route for outline in self._outlines.of_host(request.host)]
+        below = self._below(own, request, prefix, words(path))
+        return [*self._of_plain(own, request, prefix), *below]
+
+    def _of_plain(self, own: Route | None, request: Request, path: str) -> list[Route]:
+        """Return the routes of a plain path."""
+        # The operator can open `/admin.css` beside `/admin` with a route for exactly that path.
+        is_named = own is not None and own.path == path and not path.endswith("/")
+        # A regular expression may name an escaped letter in upper case.
+        spellings = {path.lower(), folded_path(path)} if "%" in path else (path.lower(),)
+
+        router = self._folded
+        routes: list[Route] = []
+        for whole in spellings:
+            # The first match isn't enough: an open `/Docs/*` would hide a restricted `/docs/*`.
+            if router.find(request.host, whole) is not own:
+                routes += self._before(own, request, whole)
+            if is_named or ("." not in whole and not whole.endswith("/")):
+                continue
+            for shorter in without_suffixes(whole):
+                if router.find(request.host, shorter) is own:
+                    continue
+                if matching := self._before(own, request, shorter):
+                    # A route that also matches the whole path has been dealt with. It may be a
+                    # restricted route for all other paths, which must not close an open `/docs/*`.
+                    seen = set(map(id, router.matching(request, whole)))
+                    routes += [route for route in matching if id(route) not in seen]
+        return routes
+
+    def _before(self, own: Route | None, request: Request, path: str) -> list[Route]:
+        """Return the guarded routes that match a path in lower case, until `own` does."""
+        matching = takewhile(lambda route: route is not own, self._folded.matching(request, path))
+        return list(filter(self._is_guarded, matching))
+
+    def _below(
+        self, own: Route | None, request: Request, prefix: str, path_words: str
+    ) -> Iterator[Route]:
+        """Yield the routes of the paths that begin with `prefix`, and consist of these words."""
+        prefix = normal_path(folded_path(prefix))
+        # If the request's own route takes all of these paths, no later one gets any.
+        takes_all = any(one is own for one in self._folded.matching(request, prefix + _ANYTHING))
+        for outline in self._outlines.matching(request, "/"):
+            if takes_all and outline.position > self._positions[id(own)]:
+                return
+            if outline.fits(prefix, path_words):
+                yield outline.route
+
+
+def _forms(route: Route, is_guarded: bool) -> Iterator[Route]:
+    """Yield routes that match the lower-case form of each plain path that belongs to `route`."""
+    if route.pattern:
+        yield replace(route, pattern=f"(?i){route.pattern}")
+        return
+
+    path = normal_path(folded_path(route.path))
+    yield replace(route, path=path)
+    if not is_guarded or path.endswith("*"):
+        return
+    if path.endswith("/") and path != "/":
+        yield replace(route, path=path[:-1])
+    # Apache and PHP run the script `/admin.php` for `/admin.php/x`.
+    if "." in path.rpartition("/")[2]:
+        yield replace(route, path=f"{path}/*")
