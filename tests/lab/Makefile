@@ -10,7 +10,7 @@ export PATH := $(PATH):/usr/sbin:/sbin
 unexport PYTHONDONTWRITEBYTECODE
 
 .NOTPARALLEL:
-.PHONY: help .venv fresh guards image screenshots compare-failures sessions cluster clients drill-report attack combinations differential failover-load deployment apps testssl acme-faults kubernetes fuzz fuzz-codec fuzz-udp soak newest oldest
+.PHONY: help .venv fresh guards image screenshots compare-failures sessions cluster clients drill-report attack combinations differential failover-load deployment apps paths testssl acme-faults kubernetes fuzz fuzz-codec fuzz-udp soak newest oldest
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' tests/lab/Makefile | sed -E 's/:[^#]*## */\t/' | expand -t 18
@@ -92,6 +92,12 @@ apps: .venv  ## run git, S3, Django, etcd, a browser and databases behind gslb; 
 	@# Debian has no SeaweedFS. Without it and without micromamba, S3 fails.
 	-command -v weed .cache/seaweedfs/bin/weed || micromamba create -qy -p .cache/seaweedfs -c conda-forge seaweedfs
 	PATH="$$PATH:$(ROOT)/.cache/seaweedfs/bin" $(BIN)/python -m tests.lab.interop.apps $(APPS)
+
+paths: .venv  ## look for a spelling of a restricted path that passes, with real servers; SEED=7 tries others
+	.ci/apt nginx:nginx go:golang-go node:nodejs /usr/share/nodejs/express:node-express javac:default-jdk-headless \
+		/usr/share/java/tomcat10-embed-core.jar:libtomcat10-embed-java \
+		/usr/lib/python3/dist-packages/gunicorn:python3-gunicorn /usr/lib/python3/dist-packages/flask:python3-flask
+	$(BIN)/python -m tests.lab.interop.paths $(if $(SEED),--seed $(SEED))
 
 testssl: .venv  ## scan a TLS listener and nginx with testssl.sh: it must find nothing more in gslb; TESTSSL="--protocols" runs some sections
 	.ci/apt testssl:testssl.sh nginx:nginx
