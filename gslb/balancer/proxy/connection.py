@@ -383,18 +383,29 @@ class Connection(ClientSide):
     def eof_received(self) -> bool:
         """Handle the client's half-close, and return whether the connection stays open.
 
-        With TLS, the transport closes the connection in any case.
+        With TLS, this is a close_notify. Unlike a FIN, it doesn't suggest that the client has left,
+        so the response may take any time. A client that leaves closes its socket, too, and the
+        proxy's sweep looks for that on paused connections.
         """
-        if self.phase == DEFERRED and self._scheme != b"https":
+        if self.phase == DEFERRED:
             # The EOF is read again when the request has started.
             self.socket.pause(PIPELINED)
             return True
 
         # Stay open only for a complete request that awaits its response.
-        if self.phase != BUSY or self.request.body_left or self._scheme == b"https":
+        if self.phase != BUSY:
+            return False
+        is_close_notify = self._scheme == b"https" and not self.socket.is_stream
+        if self.request.body_left:
+            if is_close_notify and self.request.phase == STREAMING:
+                self.abort()  # our close_notify would make an early response look complete
             return False
 
-        self.leave()
+        if is_close_notify:
+            self.socket.pause(PIPELINED)
+            self._close_after_response()
+        else:
+            self.leave()
         return True
 
     def leave(self) -> None:

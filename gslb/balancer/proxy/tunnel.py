@@ -207,7 +207,7 @@ class TunnelEnd(asyncio.Protocol):
     def eof_received(self) -> bool:
         """Pass a half-close on to the other end, and return whether this end stays open.
 
-        TLS doesn't support half-closing, so a tunnel with TLS ends instead.
+        Our TLS transport can't send a half-close, so the tunnel ends if the other end has TLS.
         """
         self.ended = True
         other = self.other
@@ -215,7 +215,7 @@ class TunnelEnd(asyncio.Protocol):
             return False
 
         other.transport.write_eof()
-        return self.transport.can_write_eof()
+        return True
 
     def connection_lost(self, exc: Exception | None) -> None:
         del exc

@@ -126,6 +126,11 @@ class Http2Connection(Multiplexer):
         """See ClientConnection."""
         self.transport.abort()
 
+    def eof_received(self) -> None:
+        """End unfinished responses without a close_notify. They need the client's WINDOW_UPDATEs."""
+        if self.streams:
+            self.abort()
+
     def connection_lost(self, exc: Exception | None) -> None:
         if self._counted_in is not None:
             self._counted_in[0].remove(self)

@@ -36,8 +36,9 @@ _NO_PROTOCOL = asyncio.Protocol()
 class TlsTransport(asyncio.Transport, asyncio.Protocol):
     """The protocol of a TCP transport, and the transport of the application's protocol.
 
-    That protocol gets `eof_received` only for a close_notify, so it can detect truncation. The
-    connection then closes, whatever the method returns.
+    That protocol gets `eof_received` only for a close_notify, so it can detect truncation. If
+    the method returns True, the protocol may go on writing (RFC 8446 §6.1). Reading is then paused,
+    and like a socket, the transport reports the end again whenever it is resumed.
 
     Args:
         tcp: The TCP transport. It buffers what was written, and so controls the back-pressure.
@@ -118,8 +119,10 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self.abort()
         elif self._has_close_notify:
             if not self._is_paused and not self.is_closing():
-                self._protocol.eof_received()
-                self.close()
+                if self._protocol.eof_received():
+                    self.pause_reading()
+                else:
+                    self.close()
         elif has_more:
             self._end_turn()
 

@@ -16,6 +16,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from gslb.http import socket_reader
 from tests.support.certificates import Authority
 from tests.support.proxy_harness import open_listener, until
+from tests.support.tls_client import TlsClient
 
 pytestmark = pytest.mark.quick_clock
 
@@ -54,46 +55,6 @@ class Application(asyncio.Protocol):
         self.lost.set_result(exc)
 
 
-class Client:
-    """A TLS client that reads, writes and closes only when the test says so."""
-
-    def __init__(self, sock, context):
-        self.sock = sock
-        self.first_read = b""
-        self.incoming = ssl.MemoryBIO()
-        self.outgoing = ssl.MemoryBIO()
-        self.tls = context.wrap_bio(self.incoming, self.outgoing, server_hostname="127.0.0.1")
-
-    def encrypt(self, data):
-        self.tls.write(data)
-        return self.outgoing.read()
-
-    def close_notify(self):
-        with contextlib.suppress(ssl.SSLWantReadError):
-            self.tls.unwrap()
-        return self.outgoing.read()
-
-    async def send(self, records):
-        await asyncio.get_running_loop().sock_sendall(self.sock, records)
-
-    async def complete(self, operation, *arguments):
-        while True:
-            with contextlib.suppress(ssl.SSLWantReadError):
-                return operation(*arguments)
-            await self.send(self.outgoing.read())
-            data = await asyncio.get_running_loop().sock_recv(self.sock, 16_384)
-            assert data, "closed without close_notify"
-            self.first_read = self.first_read or data
-            self.incoming.write(data)
-
-    async def read(self, size):
-        """Returns fewer bytes only after a close_notify."""
-        data = bytearray()
-        while len(data) < size and (part := await self.complete(self.tls.read, size - len(data))):
-            data += part
-        return data
-
-
 @pytest.fixture
 async def connect(tmp_path, monkeypatch):
     """Returns both ends of a new connection. `early` is sent with the end of the handshake."""
@@ -121,7 +82,7 @@ async def connect(tmp_path, monkeypatch):
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 16_384)
         sock.connect(listener.sockets[0].getsockname())
         sock.setblocking(False)
-        client = Client(sock, context)
+        client = TlsClient(sock, context)
         await client.complete(client.tls.do_handshake)
         await client.send(client.encrypt(early))
         return client, await accepted.get()

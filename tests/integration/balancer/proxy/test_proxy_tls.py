@@ -139,7 +139,7 @@ async def test_a_refusal_arrives_while_the_client_is_still_sending(start, backen
     await until(lambda: not running.proxy.connections)
 
 
-async def test_a_close_notify_in_the_middle_closes_the_connection(start, backend, dial, caplog):
+async def test_a_client_that_leaves_after_close_notify_is_noticed(start, backend, dial, caplog):
     release = asyncio.Event()
 
     async def slow(backend, reader, writer):
@@ -152,6 +152,7 @@ async def test_a_close_notify_in_the_middle_closes_the_connection(start, backend
     writer.write(GET)
     await until(lambda: any(client.request.upstream for client in running.proxy.connections))
     writer.close()
+    end_of_tcp(writer)
     await until(lambda: not running.proxy.connections)
     release.set()
     assert not caplog.records
