@@ -733,18 +733,21 @@ class Stream:
 
     # Releasing
 
-    def cancelled(self, reason: str, server: Server | None, upstream: Upstream | None) -> None:
+    def cancelled(
+        self, reason: str, logged_as: str, server: Server | None, upstream: Upstream | None
+    ) -> None:
         """Release a request that has ended without a complete response.
 
         Args:
             reason: As in `own_responses.ERRORS`; empty if no server has failed.
+            logged_as: What the access log says if `reason` is empty.
             server: The server that had the request.
             upstream: The connection on which it was sent.
         """
         exchange = self.exchange
         if exchange.log_target and server is not None:
             exchange.tried = (server.id,)
-            exchange.cancel_reason = reason
+            exchange.cancel_reason = reason or logged_as
             if upstream is not None and self.request.phase == STREAMING:
                 exchange.sent_status = int(upstream.status_line[9:12])
         self._release(None, FAILURES.get(self.request.blamed(reason)))

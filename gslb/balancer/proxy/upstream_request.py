@@ -71,7 +71,9 @@ class RequestOwner(Protocol):
     def response_done(self, status_line: bytes, seconds: float, server: Server | None) -> None: ...
     def call_failed(self) -> None: ...
     def fail(self, reason: str) -> None: ...
-    def cancelled(self, reason: str, server: Server | None, upstream: Upstream | None) -> None: ...
+    def cancelled(
+        self, reason: str, logged_as: str, server: Server | None, upstream: Upstream | None
+    ) -> None: ...
     def successor(self, tried: Collection[str]) -> Server | None: ...
     def can_leave_region(self) -> bool: ...
     def passes_on_region_error(self) -> bool: ...
@@ -581,7 +583,7 @@ class UpstreamRequest:
             self.pool.failed("truncated")
         self.release_server("truncated", fault)
 
-        self._stream.cancelled("truncated", server, upstream)
+        self._stream.cancelled("truncated", "", server, upstream)
         self._downstream.abort(truncated=True)
 
     def make_retries(self) -> RequestRetries:
@@ -635,8 +637,10 @@ class UpstreamRequest:
                 self.mark_paced()
 
             # Blame the server only if it isn't waiting for the client to read or to send.
-            is_server_stalled = not self._downstream.write_paused and not self.body_left
-            self.cancel("idle_timeout" if is_server_stalled else "")
+            if self._downstream.write_paused or self.body_left:
+                self.cancel(logged_as="client_idle_timeout")
+            else:
+                self.cancel("idle_timeout")
             self._downstream.abort(truncated=True)
         elif self.phase == QUEUED:
             self.attempt += 1
@@ -668,7 +672,7 @@ class UpstreamRequest:
 
         self._downstream.report_timeout(BuiltinLimit.TOTAL_TIMEOUT)
         is_streaming = self.phase == STREAMING
-        self.cancel("" if is_streaming else "total_timeout")
+        self.cancel("" if is_streaming else "total_timeout", logged_as="total_timeout")
         if is_streaming:
             self._downstream.abort(truncated=True)
         else:
@@ -689,14 +693,19 @@ class UpstreamRequest:
             self._drop_upstream()
             self._retry_or_fail("reset", "upstream_closed")
 
-    def cancel(self, reason: str = "") -> None:
-        """Cancel the request in any phase; `reason` as for `release_server`."""
+    def cancel(self, reason: str = "", *, logged_as: str = "") -> None:
+        """Cancel the request in any phase.
+
+        Args:
+            reason: As for `release_server`.
+            logged_as: The reason for the access log, if no server has failed.
+        """
         self.attempt += 1
         server = self.server
         upstream = self.upstream
         self._drop_upstream()
         self.release_server(reason)
-        self._stream.cancelled(reason, server, upstream)
+        self._stream.cancelled(reason, logged_as, server, upstream)
 
     def _drop_upstream(self) -> None:
         """Close the connection to the server, if the request has one."""

@@ -214,6 +214,25 @@ async def test_a_client_that_leaves_is_not_logged_with_the_reason_of_its_previou
     assert [line["reason"] for line in lines] == ["total_timeout", "client_closed"]
 
 
+@pytest.mark.parametrize(
+    ("timeouts", "reason"),
+    [(Timeouts(idle_s=1.0), "client_idle_timeout"), (Timeouts(total_s=5.0), "total_timeout")],
+)
+async def test_a_reader_that_is_cut_off_is_logged_with_the_timeout(
+    start, backend, logged, timeouts, reason
+):
+    async def sends_much(_, reader, writer):
+        await read_head(reader)
+        writer.write(b"HTTP/1.1 200 OK\r\n\r\n" + bytes(32 << 20))
+        await reader.read()
+
+    running = await start(logged(plan_of(pool_of([await backend(sends_much)]), timeouts=timeouts)))
+    with socket.create_connection(("127.0.0.1", running.port)) as sock:
+        sock.sendall(CLOSING % (b"/", b""))
+        [line] = await logged.lines(1)
+    assert (line["status"], line["reason"]) == (200, reason)
+
+
 async def test_a_reload_starts_and_ends_the_log_on_open_connections(start, backend, logged):
     plan = plan_of(pool_of([await backend()]))
     running = await start(plan)
