@@ -227,10 +227,9 @@ def served_by(secure, context, session):
         return sock.session, sock.session_reused
 
 
-@pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
-def test_sessions_are_resumed_at_every_worker_and_after_a_replacement(secure, version):
+def test_sessions_are_resumed_at_every_worker_and_after_a_replacement(secure):
     context = ssl.create_default_context(cafile=str(secure.authority.file))
-    context.minimum_version = context.maximum_version = version
+    context.minimum_version = ssl.TLSVersion.TLSv1_3
     session, reused = served_by(secure, context, None)
     assert not reused
     for _ in range(20):  # the kernel spreads connections over both workers
@@ -252,11 +251,10 @@ def test_sessions_are_resumed_at_every_worker_and_after_a_replacement(secure, ve
         assert reused, "the parent's ticket keys outlive the workers"
 
 
-def test_openssl_resumes_too(secure, tmp_path):
-    kept = tmp_path / "session"
-    assert "New, TLS" in secure.s_client("-sess_out", str(kept), "-tls1_2")
-    for _ in range(2):
-        assert "Reused, TLS" in secure.s_client("-sess_in", str(kept), "-tls1_2")
+def test_openssl_gets_no_ticket_for_tls_1_2(secure):
+    output = secure.s_client("-tls1_2")
+    assert "New, TLSv1.2" in output
+    assert "TLS session ticket" not in output
 
 
 @pytest.fixture

@@ -86,6 +86,7 @@ from gslb.http.region_hop import verify
 from gslb.http.request import Request
 from gslb.http.request_head import CHUNKED, HEAD_BYTES_MAX, PLAIN_REQUEST, parse_request
 from gslb.http.response_head import PLAIN_RESPONSE, RESPONSE_HEAD_BYTES_MAX, parse_response
+from gslb.http.tls.client_hello import offers_tls_1_3
 from gslb.http.variables import HeaderTemplate, RequestVariables
 from gslb.http.websocket import frames_end
 from gslb.kubernetes.documents import parse_document
@@ -468,6 +469,9 @@ READERS = {
             lambda size, frame=frame: HTTP2_POST + frame * (size // len(frame))
             for frame in (b"\0\0\1\0\0\0\0\0\1x", b"\0\0\4\x08\0\0\0\0\1\0\0\0\1")
         ),
+    ),
+    "ClientHello": Reader(
+        offers_tls_1_3, 32_768, (b"\x16\3\1\x40\0" + bytes(44) + b"\0\x2b\0\3\2\3\4",)
     ),
     "PROXY protocol": Reader(
         lambda data: ProxyHeader().take(data),

@@ -25,7 +25,8 @@ from gslb.http.probe_token import has_token
 from gslb.http.request import host_name
 from gslb.http.scheduler import OVERLOADED_S, Task, get_scheduler
 from gslb.http.socket_reader import closed_by_peer
-from gslb.http.tls.contexts import HTTP2
+from gslb.http.tls.contexts import HTTP2, context_for_hello
+from gslb.http.tls.transport import TlsTransport
 from gslb.model import BuiltinLimit
 
 BEGUN_MAX = 16  # sockets of one client that get a transport at once in a burst
@@ -220,6 +221,9 @@ class _ClientHandshake(TlsHandshake):
         if surplus is not None:
             surplus.abort()
         return surplus is not self
+
+    def _create_transport(self, data: bytes) -> TlsTransport:
+        return TlsTransport(self.transport, context_for_hello(self._context, data), None)
 
     def _enqueue(self, step: Task, data: bytes) -> None:
         scheduler = get_scheduler()

@@ -98,7 +98,7 @@ class TlsHandshake(asyncio.BufferedProtocol, ABC):
         self._received = b""
         try:
             if self._tls is None:
-                self._tls = TlsTransport(self.transport, self._context, self._server_hostname)
+                self._tls = self._create_transport(data)
             is_complete = self._tls.do_handshake(data)
         except (ssl.SSLError, ValueError) as error:
             self._failed(error)
@@ -109,6 +109,10 @@ class TlsHandshake(asyncio.BufferedProtocol, ABC):
             self._succeeded(self._tls)
         else:
             self.transport.resume_reading()
+
+    def _create_transport(self, data: bytes) -> TlsTransport:
+        """Called in the first step, with what the peer has sent."""
+        return TlsTransport(self.transport, self._context, self._server_hostname)
 
     def _admit(self) -> bool:
         """Called before the first step. Return whether the handshake may start."""

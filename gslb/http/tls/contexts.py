@@ -5,10 +5,17 @@ context, and takes them from the context with which a connection began. So the s
 listener's context before it forks, and this context is never replaced. The tickets of one worker
 are then valid at all others, at their successors, and after a reload.
 
-A listener with `client_ca` is the exception. OpenSSL doesn't verify a client again when it resumes
-a session, and renews its ticket each time. So a client could stay after its certificate has expired
-or its CA was removed, or resume a session from before certificates were required. Such a listener
-therefore issues no tickets, and gets a new context, without cached sessions, with each change.
+So the keys don't change while a node runs, and only TLS 1.3 gets tickets. A ticket of TLS 1.2
+contains the session's own secret, and whoever got the keys could decrypt all recorded sessions. TLS
+1.3 exchanges new keys when it resumes. OpenSSL has one option for the tickets of both versions, and
+Python can't set it for a connection. A connection therefore begins with the shared context only if
+its ClientHello offers TLS 1.3. Others begin with a context without tickets, which resumes by session
+ID from the worker's own cache.
+
+A listener with `client_ca` issues no tickets at all. OpenSSL doesn't verify a client again when it
+resumes a session, and renews its ticket each time. So a client could stay after its certificate has
+expired or its CA was removed, or resume a session from before certificates were required. For the
+same reason, the context without tickets is replaced with each change, which empties its cache.
 
 The certificates of a name have their own context, to which the SNI callback switches. It is created
 at the first handshake that needs it, since that takes 1 ms and 21 KiB. If there are many, the least
@@ -29,6 +36,7 @@ from typing import Generic, TypeVar
 
 from gslb.common import linux
 from gslb.errors import TlsError
+from gslb.http.tls.client_hello import offers_tls_1_3
 from gslb.http.tls.material import CertifiedKey, TlsSecrets
 from gslb.model import ListenTls, ServerTls
 from gslb.model.listeners import DEFAULT_CIPHERS
@@ -54,6 +62,18 @@ Alternatives = tuple[CertifiedKey, ...]
 log = logging.getLogger("gslb.worker")
 
 
+class _ListenerContext(ssl.SSLContext):
+    """A context with which connections can begin."""
+
+    with_tickets: ssl.SSLContext | None = None  # replaces it for TLS 1.3
+
+
+def context_for_hello(context: ssl.SSLContext, hello: bytes) -> ssl.SSLContext:
+    """Return the context with which a client begins, from its listener's and its first bytes."""
+    with_tickets = context.with_tickets if isinstance(context, _ListenerContext) else None
+    return with_tickets if with_tickets is not None and offers_tls_1_3(hello) else context
+
+
 class TlsTerminator:
     """Holds the TLS settings and the certificates of one listener.
 
@@ -61,14 +81,14 @@ class TlsTerminator:
     tickets. Each process then calls `update` whenever the settings or the certificates change.
 
     Attributes:
-        context: The context with which every connection begins. During the handshake, the
-            connection switches to the context of the certificate for its server name. `update` may
-            replace it.
+        context: The context with which connections begin: see `context_for_hello`. During the
+            handshake, a connection switches to the context of the certificate for its server name.
+            `update` replaces it.
     """
 
     def __init__(self) -> None:
         self._shared_context = self._first_context()
-        self.context = self._shared_context
+        self.context: ssl.SSLContext = self._context_without_tickets()
 
         self._names: SniTable[Alternatives] = SniTable(())
         self._context_of: Callable[[Alternatives], ssl.SSLContext | None] = lambda _: None
@@ -88,21 +108,23 @@ class TlsTerminator:
         if inputs == self._inputs:
             return
 
-        context = self._context_without_tickets() if tls.client_ca else self._shared_context
+        context = self._context_without_tickets()
         self._configure(context, tls, keys, http2)
+        if not tls.client_ca:
+            self._configure(self._shared_context, tls, keys, http2)
+            context.with_tickets = self._shared_context
         self.context = context
         self._names = certificates_by_name(available)
         self._context_of = lru_cache(CONTEXTS_MAX)(partial(self._create_context, tls, keys, http2))
         self._inputs = inputs
 
-    def _first_context(self) -> ssl.SSLContext:
-        """Create a context with which connections can begin."""
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    def _first_context(self) -> _ListenerContext:
+        context = _ListenerContext(ssl.PROTOCOL_TLS_SERVER)
         context.options |= ssl.OP_NO_RENEGOTIATION
         context.sni_callback = self._select_certificate
         return context
 
-    def _context_without_tickets(self) -> ssl.SSLContext:
+    def _context_without_tickets(self) -> _ListenerContext:
         context = self._first_context()
         context.options |= ssl.OP_NO_TICKET  # for TLS 1.2
         context.num_tickets = 0  # for TLS 1.3

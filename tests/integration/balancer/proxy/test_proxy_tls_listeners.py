@@ -254,7 +254,7 @@ async def test_resuming_a_session_does_not_bypass_new_settings(
     listener = await listen(proxy)
     anonymous = client_context(None, version)
     _, session = await listener.send(anonymous)
-    assert session.has_ticket
+    assert session.has_ticket == (version == ssl.TLSVersion.TLSv1_3)
 
     listener.configure(client_ca=authority.file)
     assert (await listener.send(anonymous, session=session))[0] == 0
@@ -492,10 +492,9 @@ async def test_a_closed_connection_is_freed_without_a_garbage_collection(
     listener = await listen((await start(plan_of(pool_of([server])))).proxy)
 
     alive = weakref.WeakSet()
-    select = listener.handshakes.context.sni_callback
-    listener.handshakes.context.sni_callback = lambda tls, *rest: (
-        alive.add(tls) or select(tls, *rest)
-    )
+    context = listener.handshakes.context.with_tickets
+    select = context.sni_callback
+    context.sni_callback = lambda tls, *rest: alive.add(tls) or select(tls, *rest)
     gc.disable()
     try:
         status, _ = await listener.send(client_context(), *upgrade)
