@@ -11,6 +11,7 @@ from enum import Enum, unique
 OPEN_FILES = "LimitNOFILE"  # systemd's name for `ulimit -n`
 LOCAL_PORT_RANGE = "net.ipv4.ip_local_port_range"
 SOCKET_OPTION_MEMORY = "net.core.optmem_max"
+NO_KEY = "none"  # for a limit that only abuse reaches
 
 
 @unique
@@ -54,6 +55,11 @@ class BuiltinLimit(Enum):
         "the head of a request is too large, its target is too long, or it has too many fields",
         "balancer.buffers.head",
         "edge.frontdoor.buffers.head",
+    )
+    TLS_RECORDS = (
+        "a peer sends too many TLS records without data, such as KeyUpdate: its connection is closed",
+        NO_KEY,
+        NO_KEY,
     )
     BUFFERED_BODY = (
         (

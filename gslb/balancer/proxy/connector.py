@@ -30,6 +30,7 @@ from gslb.balancer.proxy.upstream import (
     Upstream,
 )
 from gslb.common.distance import SYN_RETRANSMISSION_S, travel_allowance_s
+from gslb.common.limit_log import LimitLog
 from gslb.common.logs import is_repeat
 from gslb.errors import HttpError
 from gslb.http.listeners.tls_handshake import TlsHandshake
@@ -298,6 +299,7 @@ class Connector:
                 raise ssl.SSLError("a reload has changed the TLS settings of this server")
             handshake = _ServerHandshake(
                 context,
+                self._runtime.limit_log,
                 connections.server_name,
                 protocol,
                 header,
@@ -565,6 +567,7 @@ class _ServerHandshake(TlsHandshake):
 
     Args:
         context: The TLS context.
+        limit_log: The worker's.
         name: The name that the server's certificate must have.
         protocol: Gets the connection afterwards.
         header: The PROXY header, which is sent before TLS starts.
@@ -579,12 +582,13 @@ class _ServerHandshake(TlsHandshake):
     def __init__(
         self,
         context: ssl.SSLContext,
+        limit_log: LimitLog,
         name: str,
         protocol: asyncio.Protocol,
         header: bytes,
         is_surplus: Callable[[], bool],
     ) -> None:
-        super().__init__(context, name)
+        super().__init__(context, limit_log, name)
         self._protocol = protocol
         self._header = header
         self._is_surplus = is_surplus

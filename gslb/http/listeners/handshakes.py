@@ -13,7 +13,7 @@ import time
 from collections import Counter
 from collections.abc import Callable
 from functools import partial
-from typing import cast
+from typing import Any, cast
 
 from gslb.common.limit_log import LimitLog
 from gslb.http.client_address import NOBODY, parse_address
@@ -26,7 +26,6 @@ from gslb.http.request import host_name
 from gslb.http.scheduler import OVERLOADED_S, Task, get_scheduler
 from gslb.http.socket_reader import closed_by_peer
 from gslb.http.tls.contexts import HTTP2, context_for_hello
-from gslb.http.tls.transport import TlsTransport
 from gslb.model import BuiltinLimit
 
 BEGUN_MAX = 16  # sockets of one client that get a transport at once in a burst
@@ -181,7 +180,7 @@ class _ClientHandshake(TlsHandshake):
     """The TLS handshake with one client. It is a ClientConnection."""
 
     def __init__(self, handshakes: Handshakes, context: ssl.SSLContext, source: str) -> None:
-        super().__init__(context)
+        super().__init__(context, handshakes.limit_log)
         self._handshakes = handshakes
         self._source = source
         self._began = time.monotonic()
@@ -222,8 +221,11 @@ class _ClientHandshake(TlsHandshake):
             surplus.abort()
         return surplus is not self
 
-    def _create_transport(self, data: bytes) -> TlsTransport:
-        return TlsTransport(self.transport, context_for_hello(self._context, data), None)
+    def _context_for(self, data: bytes) -> ssl.SSLContext:
+        return context_for_hello(self._context, data)
+
+    def _peer(self) -> dict[str, Any]:
+        return {"client": self._address}
 
     def _enqueue(self, step: Task, data: bytes) -> None:
         scheduler = get_scheduler()

@@ -10,15 +10,17 @@ from __future__ import annotations
 import asyncio
 import ssl
 from abc import ABC, abstractmethod
-from typing import cast
+from functools import partial
+from typing import Any, cast
 
+from gslb.common.limit_log import LimitLog
 from gslb.http.scheduler import Task
 from gslb.http.socket_reader import open_socket
-from gslb.http.tls.transport import RECORD_BYTES_MAX, TlsTransport
+from gslb.http.tls.transport import RECORD_BYTES_MAX, RECORD_HEADER_BYTES, TlsTransport
+from gslb.model import BuiltinLimit
 
 READ_BYTES = 16_384  # for one step; while that waits in a queue, the rest stays in the kernel
 HANDSHAKE_RECORD = 22
-RECORD_HEADER_BYTES = 5
 
 _read_buffer = memoryview(bytearray(READ_BYTES))  # used by one connection at a time
 
@@ -36,10 +38,14 @@ class TlsHandshake(asyncio.BufferedProtocol, ABC):
 
     Args:
         context: The TLS context.
+        limit_log: Is told if the peer floods the connection later.
         server_hostname: The name that the server's certificate must have; None on the server side.
     """
 
-    def __init__(self, context: ssl.SSLContext, server_hostname: str | None = None) -> None:
+    def __init__(
+        self, context: ssl.SSLContext, limit_log: LimitLog, server_hostname: str | None = None
+    ) -> None:
+        self._limit_log = limit_log
         self._context = context
         self._server_hostname = server_hostname
         self._tls: TlsTransport | None = None  # created at the first step, to save memory
@@ -57,6 +63,10 @@ class TlsHandshake(asyncio.BufferedProtocol, ABC):
     @abstractmethod
     def _failed(self, error: Exception) -> None:
         """Called if TLS fails, and also when the connection closes during the handshake."""
+
+    def _peer(self) -> dict[str, Any]:
+        """Return the log's field that names the peer."""
+        return {"server": self._server_hostname}
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast("asyncio.Transport", transport)
@@ -98,7 +108,13 @@ class TlsHandshake(asyncio.BufferedProtocol, ABC):
         self._received = b""
         try:
             if self._tls is None:
-                self._tls = self._create_transport(data)
+                # Unlike a method, this doesn't keep the handshake alive.
+                on_flood = partial(
+                    self._limit_log.reached, BuiltinLimit.TLS_RECORDS, **self._peer()
+                )
+                self._tls = TlsTransport(
+                    self.transport, self._context_for(data), self._server_hostname, on_flood
+                )
             is_complete = self._tls.do_handshake(data)
         except (ssl.SSLError, ValueError) as error:
             self._failed(error)
@@ -110,9 +126,9 @@ class TlsHandshake(asyncio.BufferedProtocol, ABC):
         else:
             self.transport.resume_reading()
 
-    def _create_transport(self, data: bytes) -> TlsTransport:
+    def _context_for(self, data: bytes) -> ssl.SSLContext:
         """Called in the first step, with what the peer has sent."""
-        return TlsTransport(self.transport, self._context, self._server_hostname)
+        return self._context
 
     def _admit(self) -> bool:
         """Called before the first step. Return whether the handshake may start."""

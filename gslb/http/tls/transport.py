@@ -9,26 +9,26 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import logging
 import ssl
 import sys
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any, cast
 
-from gslb.common.logs import is_repeat
 from gslb.http.scheduler import get_scheduler
 from gslb.http.socket_reader import LONG_READ_BYTES, CloseTimeout
 
 RECORD_BYTES_MAX = 16_384  # of plaintext (RFC 8446 §5.1)
+RECORD_HEADER_BYTES = 5  # the last two are the length of the rest
 ENCRYPTED_RECORD_BYTES = RECORD_BYTES_MAX + 256
 # A connection decrypts for this long in one turn. 256 KB in records of one byte would take 35 ms.
 STEP_S = 0.001
 # What TLS itself may send in reply to records, which no back-pressure limits. OpenSSL answers each
 # attempt to renegotiate with an alert. A server that renegotiates gets a handshake of a few KiB.
 REPLY_BYTES_MAX = 65_536
-
-log = logging.getLogger("gslb.limits")
+# Records without data, such as KeyUpdate, cost CPU time, but no limit of HTTP sees them. A peer may
+# send this many at once. It regains one with each second, and one with each record of data.
+DATALESS_RECORDS_MAX = 100
 
 _NO_PROTOCOL = asyncio.Protocol()
 
@@ -44,14 +44,20 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         tcp: The TCP transport. It buffers what was written, and so controls the back-pressure.
         context: The TLS context.
         server_hostname: The name that the server's certificate must have; None on the server side.
+        on_flood: Called if the connection is aborted for too many records without data.
 
     Raises:
         ValueError: `server_hostname` is invalid.
     """
 
     def __init__(
-        self, tcp: asyncio.Transport, context: ssl.SSLContext, server_hostname: str | None
+        self,
+        tcp: asyncio.Transport,
+        context: ssl.SSLContext,
+        server_hostname: str | None,
+        on_flood: Callable[[], None],
     ) -> None:
+        self._on_flood = on_flood
         self._tcp = tcp
         self._incoming = ssl.MemoryBIO()
         self._outgoing = ssl.MemoryBIO()
@@ -66,6 +72,9 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         # The part of the last read that isn't in `_incoming` yet. The socket isn't read again until
         # everything is delivered, so that its end can't overtake the data.
         self._backlog: bytes | memoryview = b""
+        self._partial_header = b""  # of a record; it waits for the next read
+        self._missing_bytes = 0  # of the record that is partly in `_incoming`
+        self._regained_at = 0.0  # when the peer has all DATALESS_RECORDS_MAX again
         self._is_paused = False
         self._is_scheduled = False  # `_continue_reading` will be called
         self._has_close_notify = False
@@ -86,6 +95,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         finally:
             self._flush()  # after an error, this is the alert
 
+        self._backlog = self._incoming.read()  # OpenSSL stops at the end of a record
         self._tls_info["peercert"] = self._tls.getpeercert()
         self._tcp.set_protocol(self)
         self.resume_reading()
@@ -95,7 +105,8 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         if self._close_timeout is None:
-            self._backlog = data
+            self._backlog = self._partial_header + data
+            self._partial_header = b""
             self._deliver()
         if len(data) > LONG_READ_BYTES:
             self._end_turn()
@@ -113,7 +124,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             if plaintext := self._decrypt():
                 protocol.data_received(plaintext)
             # Without a limit, OpenSSL keeps no part of a record.
-            has_more = bool(self._backlog or self._incoming.pending)
+            has_more = bool(self._backlog)
 
         if self._error is not None:
             self.abort()
@@ -128,34 +139,46 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
 
     def _decrypt(self, room: int = sys.maxsize) -> bytes:
         """Decrypt up to `room` bytes for up to STEP_S, and note a close_notify or an error."""
-        incoming = self._incoming
         backlog = self._backlog
         records = []
         ends_at = time.monotonic() + STEP_S
         while room and not self._has_close_notify:
-            # Move enough of the backlog to `incoming` for one whole record.
-            missing = ENCRYPTED_RECORD_BYTES - incoming.pending
-            if len(backlog) <= missing:
-                incoming.write(backlog)
-                backlog = b""
-            elif missing > 0:
-                backlog = memoryview(backlog)
-                incoming.write(backlog[:missing])
-                backlog = backlog[missing:]
+            # Give OpenSSL only one record. It would skip any number of those without data.
+            if not self._tls.pending():
+                size = self._missing_bytes
+                if not size:
+                    if len(backlog) < RECORD_HEADER_BYTES:
+                        self._partial_header += backlog
+                        backlog = b""
+                        break
+                    size = RECORD_HEADER_BYTES + (backlog[3] << 8 | backlog[4])
+
+                if len(backlog) <= size:
+                    self._missing_bytes = size - self._incoming.write(backlog)
+                    backlog = b""
+                    if self._missing_bytes and size <= ENCRYPTED_RECORD_BYTES:
+                        break  # reading would only raise. OpenSSL refuses a larger record at once
+                else:
+                    self._missing_bytes = 0
+                    backlog = memoryview(backlog)
+                    self._incoming.write(backlog[:size])
+                    backlog = backlog[size:]
 
             try:
                 record = self._tls.read(room if room < RECORD_BYTES_MAX else RECORD_BYTES_MAX)  # noqa: FURB136 - min() is slower
             except ssl.SSLWantReadError:
-                break
+                if self._missing_bytes or not self._admit_dataless_record():
+                    break
             except ssl.SSLError as error:
                 self._error = error.with_traceback(None)  # which would be a reference cycle
                 break
+            else:
+                records.append(record)
+                room -= len(record)
+                self._has_close_notify = not record
+                self._regained_at -= 1.0
 
-            records.append(record)
-            room -= len(record)
-            self._has_close_notify = not record
-            has_more = backlog or incoming.pending
-            if not has_more or time.monotonic() > ends_at:
+            if not backlog or time.monotonic() > ends_at:
                 break
 
         self._backlog = backlog
@@ -163,14 +186,25 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self._send_reply()
         return b"".join(records)
 
+    def _admit_dataless_record(self) -> bool:
+        """Count a record without data, and return whether the connection may go on."""
+        now = time.monotonic()
+        self._regained_at = max(self._regained_at, now) + 1.0
+        if self._regained_at > now + DATALESS_RECORDS_MAX:
+            self._end_flood()
+        return self._error is None
+
+    def _end_flood(self) -> None:
+        if self._error is None:
+            self._error = ssl.SSLError("too many TLS records without data")
+            self._on_flood()
+
     def _send_reply(self) -> None:
         """Send TLS's own answer to what was read, such as an alert."""
         self._reply_bytes += self._outgoing.pending
         self._flush()
         if self._reply_bytes > REPLY_BYTES_MAX:
-            self._error = ssl.SSLError("too many attempts to renegotiate")
-            if not is_repeat("TLS renegotiation"):
-                log.warning("closing a TLS connection: too many attempts to renegotiate")
+            self._end_flood()
 
     def _end_turn(self) -> None:
         """Read no more until the other connections have had their turn."""
@@ -215,7 +249,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
 
     def get_read_buffer_size(self) -> int:
         """Return the size of the data that was read, but not yet delivered."""
-        return len(self._backlog) + self._incoming.pending + self._tls.pending()
+        return len(self._backlog) + self._tls.pending()
 
     # Writing
 

@@ -9,11 +9,14 @@ import os
 import socket
 import ssl
 import weakref
+from itertools import islice
+from types import SimpleNamespace
 
 import pytest
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from gslb.http import socket_reader
+from gslb.http.tls.transport import TlsTransport
 from tests.support.certificates import Authority
 from tests.support.proxy_harness import open_listener, until
 from tests.support.tls_client import TlsClient
@@ -276,9 +279,23 @@ def tls12_records(client, key_log, messages):
         yield start + len(body).to_bytes(2) + body
 
 
-@pytest.mark.parametrize(("attempts", "is_closed"), [(10, False), (4000, True)])
-async def test_a_flood_of_renegotiations_ends_the_connection(
-    connect, tmp_path, attempts, is_closed
+RENEGOTIATION = 22, b"\1\0\0\0"
+WARNING = 21, b"\1\x5a"  # user_canceled
+EMPTY = 23, b""
+
+
+@pytest.mark.parametrize(
+    ("messages", "is_closed"),
+    [
+        ([RENEGOTIATION] * 10, False),
+        ([RENEGOTIATION] * 4000, True),
+        ([(22, RENEGOTIATION[1] * 4000)], True),
+        (([WARNING, EMPTY] * 4 + [(23, b".")]) * 500, True),  # OpenSSL counts those in a row
+        ([EMPTY, (23, b".")] * 2000, False),
+    ],
+)
+async def test_a_flood_of_records_without_data_ends_the_connection(
+    connect, tmp_path, caplog, messages, is_closed
 ):
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
@@ -288,8 +305,65 @@ async def test_a_flood_of_renegotiations_ends_the_connection(
     context.keylog_filename = tmp_path / "key.log"
     client, application = await connect(context=context)
 
-    messages = [(22, b"\1\0\0\0")] * attempts + [(23, b"request")]
+    messages = [*messages, (23, b"request")]
     with contextlib.suppress(ConnectionError):
         await client.send(b"".join(tls12_records(client, tmp_path / "key.log", messages)))
-    await until(lambda: application.received or application.lost.done())
+    await until(lambda: application.received.endswith(b"request") or application.lost.done())
     assert application.lost.done() == is_closed
+    logged = [(record.limit, str(record.client)) for record in caplog.records]
+    assert logged == [("tls_records", "127.0.0.1")] * is_closed
+
+
+def key_updates(key_log):
+    """Encrypts one KeyUpdate after another (RFC 8446 §7), which Python's client can't send."""
+
+    def expand(label, size):
+        info = size.to_bytes(2) + bytes([6 + len(label)]) + b"tls13 " + label + b"\0"
+        return hmac.digest(secret, info + b"\1", "sha384")[:size]
+
+    words = key_log.read_text().split()
+    secret = bytes.fromhex(words[words.index("CLIENT_TRAFFIC_SECRET_0") + 2])
+    header = b"\x17\3\3\0\x16"
+    while True:
+        cipher = AESGCM(expand(b"key", 32))
+        yield header + cipher.encrypt(expand(b"iv", 12), b"\x18\0\0\1\1\x16", header)
+        secret = expand(b"traffic upd", 48)
+
+
+@pytest.mark.parametrize(("interval_s", "is_closed"), [(0.5, True), (1.0, False)])
+async def test_key_updates_are_limited_by_their_rate(
+    connect, tmp_path, monkeypatch, interval_s, is_closed
+):
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    context.keylog_filename = tmp_path / "key.log"
+    client, application = await connect(context=context)
+
+    # Each record arrives `interval_s` after the previous one.
+    count = 0
+    admit = TlsTransport._admit_dataless_record
+
+    def admit_later(transport):
+        nonlocal count
+        count += 1
+        return admit(transport)
+
+    clock = SimpleNamespace(monotonic=lambda: count * interval_s)
+    monkeypatch.setattr("gslb.http.tls.transport.time", clock)
+    monkeypatch.setattr(TlsTransport, "_admit_dataless_record", admit_later)
+
+    await client.send(b"".join(islice(key_updates(tmp_path / "key.log"), 500)))
+    await until(lambda: count == 500 or application.lost.done())
+    assert application.transport.is_closing() == is_closed
+    assert count == (200 if is_closed else 500)
+
+
+async def test_records_may_be_split_anywhere(connect):
+    client, application = await connect()
+    for size in range(1, 30):
+        records = b"".join(client.encrypt(b"abc") for _ in range(4))
+        for start in range(0, len(records), size):
+            application.transport.data_received(records[start : start + size])
+            await until(lambda: not application.transport.get_read_buffer_size())
+    assert application.received == b"abc" * 4 * 29

@@ -8,6 +8,7 @@ from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.region import RegionFile
 from gslb.model.builtin_limits import (
     LOCAL_PORT_RANGE,
+    NO_KEY,
     OPEN_FILES,
     SOCKET_OPTION_MEMORY,
     BuiltinLimit,
@@ -36,12 +37,16 @@ def exists(file: type, key: str) -> bool:
 @pytest.mark.parametrize("limit", BuiltinLimit)
 def test_builtin_limit_names_existing_config_keys(limit):
     assert limit.region_key or limit.edge_key
-    assert limit.region_key in ("", OPEN_FILES, LOCAL_PORT_RANGE) or exists(
+    assert limit.region_key in ("", NO_KEY, OPEN_FILES, LOCAL_PORT_RANGE) or exists(
         RegionFile, limit.region_key
     )
-    assert limit.edge_key in ("", OPEN_FILES, LOCAL_PORT_RANGE, SOCKET_OPTION_MEMORY) or exists(
-        ClusterFile, limit.edge_key
-    )
+    assert limit.edge_key in (
+        "",
+        NO_KEY,
+        OPEN_FILES,
+        LOCAL_PORT_RANGE,
+        SOCKET_OPTION_MEMORY,
+    ) or exists(ClusterFile, limit.edge_key)
 
 
 def test_a_key_of_another_kind_of_node_is_recognised():
