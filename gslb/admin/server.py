@@ -30,6 +30,7 @@ from gslb.admin.accept_queue import AcceptQueue, default_capacity, refuse
 from gslb.admin.handlers import Handler
 from gslb.balancer.own_address import is_loopback
 from gslb.common.fair_share import Evictable, eviction_order
+from gslb.common.limit_log import LimitLog
 from gslb.http.client_address import NOBODY, client_of, parse_address
 from gslb.http.listeners.acceptor import ListeningSocket
 from gslb.http.listeners.client_connections import ClientConnections
@@ -106,6 +107,7 @@ class AdminServer:
         self._listener: ListeningSocket | None = None
         self._accept_queue = AcceptQueue(self._on_accepted, default_capacity())
         self._opening_connections = ClientConnections(CONNECTIONS_MAX)
+        self._limit_log = LimitLog()
         self._connections: dict[web.RequestHandler, _Connection] = {}
 
     async def start(self) -> None:
@@ -177,6 +179,7 @@ class AdminServer:
             scheme=scheme,
             context=context,
             head_s=IDLE_MAX_S,
+            limit_log=self._limit_log,
         ).begin(sock, source)
 
     def _create_protocol(self, _scheme: bytes, source: str) -> asyncio.Protocol:

@@ -1,6 +1,7 @@
 """Reports that a built-in limit was reached, in the metrics and in the log.
 
-The log line names the configuration key that raises the limit.
+The log line names the configuration key that raises the limit. Connections that fail before their
+first request are reported here, too, because no access log has them.
 """
 
 from __future__ import annotations
@@ -10,10 +11,14 @@ import time
 from collections.abc import Callable
 
 from gslb.common.logs import LogThrottle
+from gslb.common.metrics import HandshakeFailure
 from gslb.common.telemetry import Counters
 from gslb.model import BuiltinLimit
 
+HANDSHAKE_LINES_MAX = 10  # in a minute
+
 log = logging.getLogger("gslb.limits")
+listener_log = logging.getLogger("gslb.listeners")
 
 
 class LimitLog:
@@ -34,6 +39,7 @@ class LimitLog:
         self._counters: Counters | None = None
         self._cells: dict[BuiltinLimit, int] = {}
         self._throttle = LogThrottle()
+        self._handshake_throttle = LogThrottle(keys_max=HANDSHAKE_LINES_MAX)
 
     def configure(self, counters: Counters, *, at_edge: bool) -> None:
         """Switch to the counters of a new Plan."""
@@ -62,3 +68,16 @@ class LimitLog:
         log.warning(
             "limit reached: %s", limit.effect, extra={"limit": limit.label, "key": key, **details}
         )
+
+    def handshake_failed(self, reason: HandshakeFailure, detail: str, client: object) -> None:
+        """Report a client that has failed in the TLS handshake or at the PROXY header.
+
+        Each `detail` is logged once a minute, so that a scanner doesn't hide the other failures.
+        """
+        if self._counters is not None:
+            metric = "gslb_client_handshake_failures_total"
+            self._counters.add(self._counters.index(metric, reason=reason))
+        if self._handshake_throttle.allows(detail, self._clock()):
+            listener_log.info(
+                "handshake failed: %s", detail, extra={"reason": reason, "client": client}
+            )

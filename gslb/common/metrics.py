@@ -11,12 +11,15 @@ import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Literal
+from typing import Literal, get_args
 
 from gslb.model import Balancer, BuiltinLimit, Plan
 
 OTHER = "other"
 Labels = tuple[str, ...]
+HandshakeFailure = Literal[
+    "tls_error", "tls_closed", "tls_timeout", "plain_http", "proxy_header", "proxy_network"
+]
 SECONDS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0)
 TIME_RATIO = 1.1  # the largest ratio between two adjacent bounds of TIMES
 
@@ -502,6 +505,14 @@ _ALL = (
         ("scope", "result"),
         ("closed", "refused"),
         lambda _: (("worker",), ("client",)),
+    ),
+    Metric(
+        "gslb_client_handshake_failures_total",
+        "counter",
+        "Client connections that failed in the TLS handshake or at the PROXY header.",
+        ("reason",),
+        get_args(HandshakeFailure),
+        lambda _: ((),),
     ),
     Metric(
         "gslb_limit_reached_total",

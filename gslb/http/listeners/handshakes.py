@@ -16,6 +16,7 @@ from functools import partial
 from typing import Any, cast
 
 from gslb.common.limit_log import LimitLog
+from gslb.common.metrics import HandshakeFailure
 from gslb.http.client_address import NOBODY, parse_address
 from gslb.http.listeners.client_connections import PROXY, ClientConnections
 from gslb.http.listeners.client_socket import peer_address
@@ -23,13 +24,15 @@ from gslb.http.listeners.http_server import HttpConnection
 from gslb.http.listeners.tls_handshake import TlsHandshake
 from gslb.http.probe_token import has_token
 from gslb.http.request import host_name
+from gslb.http.request_head import bad_request
 from gslb.http.scheduler import OVERLOADED_S, Task, get_scheduler
 from gslb.http.socket_reader import closed_by_peer
-from gslb.http.tls.contexts import HTTP2, context_for_hello
+from gslb.http.tls.contexts import HTTP2, context_for_hello, tls_reason
 from gslb.model import BuiltinLimit
 
 BEGUN_MAX = 16  # sockets of one client that get a transport at once in a burst
 PROBERS_MAX = 4_096
+HTTPS_REQUIRED = "a plain HTTP request was sent to an HTTPS port"
 
 Serve = Callable[[bytes, str], asyncio.Protocol]
 
@@ -157,6 +160,17 @@ class Handshakes:
             return _http2(serve, lambda host: self._serves(tls, host_name(host)))
         return serve()
 
+    def refuse_plain(self, transport: asyncio.Transport, source: str, data: bytes) -> None:
+        """Answer plain HTTP at a TLS port like any other invalid request."""
+        protocol = self._serve(b"http", source)
+        if not isinstance(protocol, HttpConnection):
+            transport.abort()
+            return
+        transport.resume_reading()
+        protocol.connection_made(transport)
+        if not transport.is_closing():
+            protocol.refuse(bad_request("https_required", HTTPS_REQUIRED), data)
+
 
 class _ParkedSocket:
     """An accepted socket that waits for its client's turn. It is a ClientConnection."""
@@ -186,6 +200,7 @@ class _ClientHandshake(TlsHandshake):
         self._began = time.monotonic()
         self._has_hello = False
         self._is_probe = False
+        self._has_ended = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
@@ -200,6 +215,7 @@ class _ClientHandshake(TlsHandshake):
         return None if self.is_queued else self._began
 
     def abort(self) -> None:
+        self._has_ended = True  # whoever aborts it reports why
         self.transport.abort()
 
     def _time_out(self) -> None:
@@ -208,6 +224,7 @@ class _ClientHandshake(TlsHandshake):
                 self._handshakes.head_s, self._time_out
             )
         else:
+            self._report("tls_timeout", "the TLS handshake took longer than timeouts.head")
             self.abort()
 
     def _admit(self) -> bool:
@@ -228,6 +245,12 @@ class _ClientHandshake(TlsHandshake):
         return {"client": self._address}
 
     def _enqueue(self, step: Task, data: bytes) -> None:
+        if not self._has_hello and data[:1].isupper():  # a method; TLS begins with the byte 22
+            self._report("plain_http", HTTPS_REQUIRED)
+            self._end()
+            self._handshakes.refuse_plain(self.transport, self._source, data)
+            return
+
         scheduler = get_scheduler()
         clients = self._handshakes.clients
         client = clients.client_of(self._address)
@@ -250,9 +273,23 @@ class _ClientHandshake(TlsHandshake):
         protocol.connection_made(encrypted)
 
     def _failed(self, error: Exception) -> None:
+        if isinstance(error, ssl.SSLCertVerificationError):
+            self._report("tls_error", f"invalid client certificate: {error.verify_message}")
+        elif isinstance(error, ssl.SSLError) and error.reason == "CALLBACK_FAILED":
+            self._report("tls_error", "there is no certificate, or the server name is not ASCII")
+        elif isinstance(error, ssl.SSLError):
+            self._report("tls_error", tls_reason(error))
+        else:
+            self._report("tls_closed", "the client closed the connection in the TLS handshake")
         self._end()
 
+    def _report(self, reason: HandshakeFailure, detail: str) -> None:
+        """Report the failure once, unless the client has sent nothing, as a TCP check does."""
+        if not self._has_ended and (self._has_hello or self._received):
+            self._handshakes.limit_log.handshake_failed(reason, detail, self._address)
+
     def _end(self) -> None:
+        self._has_ended = True
         self._timer.cancel()
         self._handshakes.clients.remove(self)
         if self._handshakes.in_progress is not None:

@@ -13,6 +13,7 @@ import socket
 import time
 from collections.abc import Iterable
 
+from gslb.common.limit_log import LimitLog
 from gslb.errors import HttpError
 from gslb.http.client_address import NOBODY, is_trusted, parse_address, parse_networks
 from gslb.http.listeners.acceptor import ListeningSocket, OnSocket
@@ -38,11 +39,19 @@ class ProxyProtocolAcceptor:
         clients: All connections of the worker. Until its header arrives, a connection counts as the
             proxy's.
         head_s: The timeout for a header.
+        limit_log: The worker's; by default, one that only logs.
     """
 
     def __init__(
-        self, sock: socket.socket, on_socket: OnSocket, clients: ClientConnections, *, head_s: float
+        self,
+        sock: socket.socket,
+        on_socket: OnSocket,
+        clients: ClientConnections,
+        *,
+        head_s: float,
+        limit_log: LimitLog | None = None,
     ) -> None:
+        self.limit_log = limit_log or LimitLog()
         self.on_socket = on_socket
         self.clients = clients
         self.head_s = head_s
@@ -60,6 +69,8 @@ class ProxyProtocolAcceptor:
     def _accept(self, sock: socket.socket, peer: str) -> None:
         address = parse_address(peer) if sock.family != socket.AF_UNIX else None
         if address is not None and not is_trusted(address, self._networks):
+            detail = "the address is not in the listener's proxy_protocol"
+            self.limit_log.handshake_failed("proxy_network", detail, peer)
             sock.close()
             return
         pending = _Pending(self, sock, peer)
@@ -80,24 +91,33 @@ class _Pending:
         self._header = ProxyHeader()
         self.waits_since = time.monotonic()
         self._loop = asyncio.get_running_loop()
-        self._timer = self._loop.call_later(acceptor.head_s, self.abort)
+        self._timer = self._loop.call_later(
+            acceptor.head_s, self._fail, "no PROXY header arrived within timeouts.head"
+        )
         self._loop.add_reader(sock.fileno(), self._readable)
 
     def _readable(self) -> None:
         try:
             data = self._sock.recv(_HEADER_BYTES_MAX, socket.MSG_PEEK)
-            if not data:
+            if not data:  # such as a TCP check by the proxy
                 self.abort()
                 return
             length = self._header.take(data)
             self._sock.recv(length)
         except (BlockingIOError, InterruptedError):
             return
-        except (OSError, HttpError):
+        except OSError:
             self.abort()
+            return
+        except HttpError as error:
+            self._fail(str(error))
             return
         if self._header.ends is not None:
             self._end(self._header.ends)
+
+    def _fail(self, detail: str) -> None:
+        self._acceptor.limit_log.handshake_failed("proxy_header", detail, self._peer)
+        self.abort()
 
     def abort(self) -> None:
         self._end(None)

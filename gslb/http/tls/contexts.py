@@ -28,6 +28,7 @@ from __future__ import annotations
 import logging
 import os
 import ssl
+import sys
 import tempfile
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
@@ -74,6 +75,23 @@ def context_for_hello(context: ssl.SSLContext, hello: bytes) -> ssl.SSLContext:
     return with_tickets if with_tickets is not None and offers_tls_1_3(hello) else context
 
 
+class _HideNameErrors:
+    """A `sys.unraisablehook` that drops the errors about server names that are not ASCII.
+
+    Python fails such a handshake before it calls the SNI callback, and prints a traceback, which
+    would let any client fill the log. The failure is reported like any other.
+    """
+
+    def __init__(self) -> None:
+        self._previous = sys.unraisablehook
+
+    def __call__(self, error: sys.UnraisableHookArgs) -> None:
+        trace = error.exc_traceback
+        in_handshake = trace is not None and trace.tb_frame.f_code.co_name == "do_handshake"
+        if not (in_handshake and error.exc_type is UnicodeDecodeError):
+            self._previous(error)
+
+
 class TlsTerminator:
     """Holds the TLS settings and the certificates of one listener.
 
@@ -87,6 +105,9 @@ class TlsTerminator:
     """
 
     def __init__(self) -> None:
+        if not isinstance(sys.unraisablehook, _HideNameErrors):
+            sys.unraisablehook = _HideNameErrors()
+
         self._shared_context = self._first_context()
         self.context: ssl.SSLContext = self._context_without_tickets()
 

@@ -111,7 +111,13 @@ class Listeners:
         )
         self._handshakes[listener.address] = handshakes
         if listener.proxy_networks:
-            acceptor = ProxyProtocolAcceptor(sock, handshakes.begin, self.clients, head_s=head_s)
+            acceptor = ProxyProtocolAcceptor(
+                sock,
+                handshakes.begin,
+                self.clients,
+                head_s=head_s,
+                limit_log=self._limits.limit_log,
+            )
             acceptor.allow(listener.proxy_networks)
             self._acceptors[listener.address] = acceptor
             self._stop_accepting_callbacks.append(acceptor.close)

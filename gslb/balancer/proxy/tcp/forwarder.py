@@ -150,7 +150,11 @@ class TcpListener:
         self._acceptor: ProxyProtocolAcceptor | None = None
         if listener.proxy_networks:
             self._acceptor = ProxyProtocolAcceptor(
-                sock, self._start_session, forwarder.clients, head_s=head_s
+                sock,
+                self._start_session,
+                forwarder.clients,
+                head_s=head_s,
+                limit_log=forwarder.limit_log,
             )
             self._acceptor.allow(listener.proxy_networks)
         self._listening = self._acceptor or ListeningSocket(sock, self._start_session)
