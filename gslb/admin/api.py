@@ -64,7 +64,7 @@ from gslb.config.files.revisions import AUTHOR_MAX
 from gslb.errors import ChangeRefused, ConfigError, DatabaseUnavailable, GslbError
 from gslb.model import AdminAccess
 from gslb.model.answer_sample import AnswersResponse
-from gslb.model.findings import parse_names
+from gslb.model.findings import RESTORE, parse_names
 
 # One identity may have this many concurrent requests. Further requests get 503.
 REQUESTS_MAX = 64
@@ -244,19 +244,21 @@ class AdminApi:
         finally:
             self._active_requests[identity] -= 1
 
+    def _is_local(self, request: web.Request) -> bool:
+        return self._trusted or is_loopback(request.remote or "")
+
     def _check_access(self, request: web.Request) -> web.Response | None:
         """Store the request's identity, and return an error response unless it is allowed."""
         access = self._access()
         token = _token(request)
         identity = self._identify(token, request) if token else None
-        is_local = self._trusted or is_loopback(request.remote or "")
         request[IDENTITY] = identity or (SHARED if self._trusted else READER)
 
         access_request = AccessRequest(
             request.method,
             _route(request),
             request.headers,
-            is_local=is_local,
+            is_local=self._is_local(request),
             dry_run=is_dry_run(request),
         )
         refused = denial(
@@ -380,11 +382,15 @@ class AdminApi:
         # Shield the computation, so that a cancelled request doesn't cancel it for the others.
         return await asyncio.shield(self._answers_future)
 
-    async def _reload(self, query: ReloadQuery) -> ReloadResult:
+    async def _reload(self, request: web.Request, query: ReloadQuery) -> ReloadResult:
         """Reload the configuration, and respond with the result.
 
         The reload reads the files after this request has arrived.
         """
+        accepted = parse_names(query.accept)
+        # A stolen token must not bring back other credentials.
+        if any(name.startswith(RESTORE) for name in accepted) and not self._is_local(request):
+            raise ChangeRefused("only `gslb apply`, or a command on this host, can restore", 403)
         if self._pending_reloads >= RELOADS_MAX:
             raise web.HTTPServiceUnavailable(
                 reason=f"{RELOADS_MAX} requests are waiting for a reload",
@@ -393,7 +399,6 @@ class AdminApi:
 
         self._pending_reloads += 1
         try:
-            accepted = parse_names(query.accept)
             skip_canary = query.skip_canary == "yes"
             return await self._node.reload(
                 accepted=accepted, skip_canary=skip_canary, author=query.author[:AUTHOR_MAX]

@@ -39,8 +39,9 @@ from gslb.config.files.bundle import (
 from gslb.config.files.bundle_texts import packed_for_bundle
 from gslb.config.files.deploy_keys import PRIVATE_FILE, DeployKey
 from gslb.config.files.revisions import AUTHOR_MAX
+from gslb.config.files.revocations import to_sign
 from gslb.config.files.source import KeyChecks
-from gslb.config.files.texts import ConfigTexts
+from gslb.config.files.texts import ConfigTexts, Revision
 from gslb.config.load import load
 from gslb.config.schema.config import Config
 from gslb.control.rollout.bundle_versions import next_serial
@@ -184,21 +185,26 @@ def _apply(  # noqa: PLR0913 - the options of the command
         accepted=tuple(sorted(parse_names(",".join(accept)))),
         skip_canary=skip_canary,
     )
-    preview = sign(manifest, packed, key, preview=True)
-    if len(preview.manifest) > MANIFEST_MAX:
-        raise GslbError("--accept is too long: name only the first parts of some findings")
-    _show_plan(session, manifest, serialized(preview))
+    preview = _checked(sign(manifest, packed, key, preview=True))
+    revoked = _show_plan(session, manifest, serialized(preview))
+    manifest = replace(manifest, revoked=to_sign(revoked, config))
     if dry_run:
         return "Nothing was changed: this is a dry run."
     session.confirm(f"Apply this to the cluster {config.cluster}?", yes=yes)
 
     session.roll_call()
-    bundle = sign(replace(manifest, version=_next_version(highest)), packed, key)
+    bundle = _checked(sign(replace(manifest, version=_next_version(highest)), packed, key))
     session.result.version = bundle.version
     _send(session, serialized(bundle), bundle.version, highest)
     session.say(f"Sent version {bundle.version}.")
     others = _follow(session, config, manifest_of(bundle.manifest), kept, timeout_s)
     return f"All reachable nodes use version {bundle.version}.{others}"
+
+
+def _checked(bundle: Revision) -> Revision:
+    if len(bundle.manifest) > MANIFEST_MAX:
+        raise GslbError("--accept is too long: name only the first parts of some findings")
+    return bundle
 
 
 def _follow(
@@ -236,8 +242,8 @@ def _already_in_use(
     return newest if is_used else None
 
 
-def _show_plan(session: RolloutSession, manifest: Manifest, preview_bundle: bytes) -> None:
-    """Let each node that responds check a bundle, and print what it would change."""
+def _show_plan(session: RolloutSession, manifest: Manifest, preview_bundle: bytes) -> list[str]:
+    """Let the nodes check a bundle, and print the changes. Return what they would have revoked."""
     previews = [
         session.preview(url, "/bundle", BundlePreview, body=preview_bundle)
         for url in session.overviews
@@ -249,6 +255,8 @@ def _show_plan(session: RolloutSession, manifest: Manifest, preview_bundle: byte
     session.say(f"Compared with {_version_name(manifest.replaces)}:")
     for line in [f"changed: {key}" for key in result.settings] or ["no setting has changed"]:
         session.say(f"  {line}")
+    for name in dict.fromkeys(name for preview in previews for name in preview.revokes):
+        session.say(f"  revokes: {name} (a rollback doesn't undo this)")
     for line in result.changes or [NO_IMPACT]:
         session.say(f"  {line}")
     result.notes = list(dict.fromkeys(note for preview in previews for note in preview.notes))
@@ -266,6 +274,7 @@ def _show_plan(session: RolloutSession, manifest: Manifest, preview_bundle: byte
         option = accept_option(findings, manifest.accepted)
         advice = f"Nothing was changed. If this is intended, repeat the command with\n  {option}"
         raise Ended(EXIT_ERROR, "\n  ".join(lines) + f"\n{advice}")
+    return [one for preview in previews for one in preview.revoked]
 
 
 def _send(session: RolloutSession, data: bytes, version: str, highest: str) -> None:

@@ -13,7 +13,7 @@ from gslb.admin.config_responses import AdminUrls
 from gslb.cli.answers import request_first
 from gslb.cli.cluster import find_access
 from gslb.cli.init import add_hosts, format_ports, host_instructions, host_options, redis_notes
-from gslb.cli.options import DIRECTORY, exit_on_signals
+from gslb.cli.options import DIRECTORY, accept_findings_option, exit_on_signals
 from gslb.config.compile.plan import compile_plan
 from gslb.config.files.zone_names import nameservers
 from gslb.config.schema.config import Config
@@ -49,7 +49,8 @@ def _cluster_folder() -> Iterator[ClusterFolder]:
 @hosts.command()
 @click.argument("names", nargs=-1, metavar="[NAME]...")
 @click.option("--user", help="The account for ssh [default: as in your ssh configuration].")
-def install(names: Sequence[str], user: str | None) -> None:
+@accept_findings_option
+def install(names: Sequence[str], user: str | None, accept: Sequence[str]) -> None:
     """Set up hosts with ssh, or update their secrets.
 
     Sends each host its files, and runs `sudo gslb install` there. Without NAME, it does this for
@@ -62,7 +63,9 @@ def install(names: Sequence[str], user: str | None) -> None:
             address = host.addresses[0]
             click.echo(f"{' and '.join(host.nodes)} at {address}:")
             try:
-                install_remotely(f"{user}@{address}" if user else address, folder.files_for(name))
+                install_remotely(
+                    f"{user}@{address}" if user else address, folder.files_for(name), accept
+                )
             except GslbError as error:  # a dead host must not keep new keys from the others
                 click.echo(error, err=True)
                 failed.append(host.name)

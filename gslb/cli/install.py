@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from pathlib import Path
 
 import click
 
-from gslb.cli.options import DIRECTORY
+from gslb.cli.options import DIRECTORY, accept_findings_option
+from gslb.model.findings import parse_names
 from gslb.tools.installation import install_host
 
 
 @click.command()
 @click.argument("folder", type=DIRECTORY)
-def install(folder: Path) -> None:
+@accept_findings_option
+def install(folder: Path, accept: Sequence[str]) -> None:
     """Install this host's folder, and start its services.
 
     `gslb hosts install` runs this for you; otherwise FOLDER is from `gslb hosts export`. Copies it
@@ -20,4 +23,4 @@ def install(folder: Path) -> None:
 
     Running nodes get the new secrets without losing a request, and keep their configuration.
     """
-    install_host(folder, click.echo)
+    install_host(folder, click.echo, sorted(parse_names(",".join(accept))))

@@ -23,6 +23,7 @@ from gslb.model.keys import doc
 
 LISTED_MAX = 10  # findings of one kind
 NEEDS_CONFIRMATION = "this needs a confirmation"
+RESTORE = "restore"  # the kind for a revoked credential: see config/files/revocations.py
 
 
 @dataclass(frozen=True, slots=True)

@@ -52,6 +52,7 @@ StateFileName = Literal[
     "targets",
     "configuration",
     "bundle",
+    "credentials",
     "recent-networks",
     "known-resolvers",
     "leaders",
@@ -78,6 +79,7 @@ class StateDirectory:
     method raises because of the disk.
 
     Attributes:
+        disk: The folder on the disk. `path` is another one while the state is in memory.
         lock: The descriptor of the lock file.
         unsaved: The files that can't be written, with the reasons.
     """
@@ -102,6 +104,7 @@ class StateDirectory:
             )
 
         disk = Path(path) / node
+        self.disk = disk
         self.path = disk
         self.unsaved: dict[str, str] = {}
         # The content of the files that couldn't be written, for `retry`.

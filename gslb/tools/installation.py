@@ -12,17 +12,22 @@ import stat
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from gslb.admin import client
 from gslb.admin.unix_socket import installed_sockets
+from gslb.config.files import revocations
+from gslb.config.files.deploy_keys import read_public_keys
+from gslb.config.files.ledger_file import revoked_in
 from gslb.config.files.source import KeyChecks
 from gslb.config.files.texts import ConfigTexts
 from gslb.config.load import load
 from gslb.config.schema.config import MAIN_FILE
+from gslb.control.rollout.models import RolloutStatus
 from gslb.errors import GslbError
+from gslb.model.findings import accept_option, unaccepted
 from gslb.tools.credentials import public_key_of
 from gslb.tools.init import redis_files
 from gslb.tools.init.host_folders import ADMIN_CERTIFICATE, NODE_KEY
@@ -30,11 +35,13 @@ from gslb.tools.init.host_folders import ADMIN_CERTIFICATE, NODE_KEY
 # The units have these paths and this group.
 PROGRAM = Path("/opt/gslb/bin/gslb")
 CONFIG_DIRECTORY = Path("/etc/gslb")
+CACHE_DIRECTORY = Path("/var/cache")
 GROUP = "gslb"
 SYSTEMD_MARK = Path("/run/systemd/system")  # exists if systemd runs: sd_booted(3)
 REDIS_UNIT = "gslb-redis.service"
 REDIS_FILES = (*redis_files.SERVER_FILES, redis_files.CLIENT_FILE)
 
+REFUSED = 422  # the HTTP status of a configuration that a node doesn't accept
 START_S = 120.0
 POLL_S = 0.2
 LOG_LINES = 15
@@ -77,8 +84,12 @@ def services_of(folder: Path) -> list[HostService]:
     return services
 
 
-def install_host(folder: Path, report: Callable[[str], object]) -> None:
+def install_host(
+    folder: Path, report: Callable[[str], object], accepted: Sequence[str] = ()
+) -> None:
     """Install a host's folder, start its services, and wait for them. ``report`` gets each step.
+
+    ``accepted`` names the revoked credentials that the folder may restore.
 
     Raises:
         GslbError: If a requirement is missing, in which case nothing has changed; or if a service
@@ -89,6 +100,7 @@ def install_host(folder: Path, report: Callable[[str], object]) -> None:
         files = read_folder(folder)
         _check_requirements(services)
         _refuse_other_host(files)
+        refuse_revoked(folder, services, accepted)
 
         nodes = [service for service in services if service.role]
         running = [node for node in nodes if _is_running(node)]
@@ -104,9 +116,11 @@ def install_host(folder: Path, report: Callable[[str], object]) -> None:
         if has_new_redis and HostService(REDIS_UNIT) in services:
             _run("systemctl", "try-restart", REDIS_UNIT)
         for node in running:
-            _reload(node)
+            _reload(node, accepted)
         for service in services:
             _start(service)
+            if accepted and service.role and service not in running:
+                _reload(service, accepted)  # a start restores nothing
             report(f"{service.unit} is running, and starts at boot")
     except OSError as error:
         raise GslbError(f"{error.filename or folder}: {error.strerror}") from None
@@ -176,6 +190,18 @@ def _refuse_other_host(files: dict[str, bytes]) -> None:
     )
 
 
+def refuse_revoked(folder: Path, services: Sequence[HostService], accepted: Sequence[str]) -> None:
+    """Raise `GslbError` if a folder has credentials that a node of this host knows as revoked."""
+    caches = [CACHE_DIRECTORY / f"gslb-{one.role}-{one.name}" for one in services if one.role]
+    revoked = [fingerprint for cache in caches for fingerprint in revoked_in(cache)]
+    names = revocations.owners(load(folder, environment={}), revoked, read_public_keys(folder))
+    if findings := unaccepted(revocations.restore_findings(names), accepted):
+        raise GslbError(
+            f"this folder is outdated, so nothing was changed: {'; '.join(one.text for one in findings)}. "
+            f"Use the current folder, or repeat the command with {accept_option(findings, accepted)}"
+        )
+
+
 def _without_configuration(folder: Path, files: dict[str, bytes]) -> dict[str, bytes]:
     """Return the files that `gslb apply` doesn't send."""
     texts = ConfigTexts(folder)
@@ -200,17 +226,25 @@ def _is_running(node: HostService) -> bool:
     return True
 
 
-def _reload(node: HostService) -> None:
+def _reload(node: HostService, accepted: Sequence[str]) -> None:
     """Make a node read its secrets again. Unlike a signal, this tells whether it has."""
     try:
-        client.request_json(
-            node.admin_url, "/reload", method="POST", timeout_s=START_S, author=client.operator()
-        )
+        reload_secrets(node.admin_url, accepted)
     except GslbError as error:
-        raise GslbError(
-            f"{node.unit} may still use the old secrets: {error}. `gslb status` shows the reason; "
-            "if an apply has failed, run `gslb rollback` first"
-        ) from None
+        raise GslbError(f"{node.unit} may still use the old secrets: {error}") from None
+
+
+def reload_secrets(admin_url: str, accepted: Sequence[str] = ()) -> None:
+    """Reload a node. It may refuse its newest revision, but not its secrets. Raises `GslbError`."""
+    query = {"author": client.operator(), "accept": ",".join(accepted)}
+    try:
+        client.request_json(admin_url, "/reload", method="POST", timeout_s=START_S, **query)
+    except client.NodeRefused as error:
+        if error.status != REFUSED:
+            raise
+        status = client.request(admin_url, "/status", RolloutStatus)
+        if status.configuration.secrets_unread:
+            raise GslbError(status.configuration.secrets_unread) from None
 
 
 def _group_id() -> int:

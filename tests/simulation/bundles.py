@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -10,6 +10,7 @@ from gslb.config.files.deploy_keys import PRIVATE_FILE, PUBLIC_FILE, DeployKey
 from gslb.config.files.texts import Revision
 from gslb.control.rollout.bundles.models import BUNDLE_TEXTS
 from tests.simulation.cluster import Cluster
+from tests.simulation.helpers import configure, node_status, run_json
 
 DEPLOY_KEY = DeployKey(bytes(range(32)))
 OTHER_KEY = DeployKey(bytes(32))
@@ -31,6 +32,29 @@ def use_bundles(cluster: Cluster) -> None:
 def apply_command(cluster: Cluster, *options: str) -> list[str]:
     """Return the arguments that apply the operator's configuration."""
     return ["apply", str(config_directory(cluster)), "--yes", "--author", "ada", *options]
+
+
+def with_bundles(
+    new_cluster: Callable[..., Cluster], canary: str = "0s", region_count: int = 1, **size: int
+) -> Cluster:
+    """Return a small cluster with a deploy key, whose nodes restart in place."""
+    cluster = new_cluster(region_count=region_count, servers_per_region=1, **size)
+    configure(cluster)
+    cluster.file("gslb.yaml").add("reload", {"canary": canary})
+    use_bundles(cluster)
+    for node in cluster.nodes.values():
+        node.restarts_in_place = True
+    return cluster
+
+
+def apply(cluster: Cluster, *options: str) -> Any:
+    """Apply the operator's configuration, and return the JSON output."""
+    return run_json(cluster, *apply_command(cluster, *options))
+
+
+def configuration(cluster: Cluster, node: str = "edge-1") -> Any:
+    """Return the state of a node's configuration."""
+    return node_status(cluster, node)["configuration"]
 
 
 def packed_configuration(cluster: Cluster) -> str:

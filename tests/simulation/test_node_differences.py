@@ -31,10 +31,10 @@ def node_problems(cluster):
 def test_a_node_with_another_cookie_key_is_named_until_it_has_the_right_one(new_cluster):
     cluster = start_with_cookie_key(new_cluster, canary="0s")
 
-    def reload_dublin_with(key):
+    def reload_dublin_with(key, *options):
         cluster.file("cookie.key").path.write_text(key)
         cluster.deploy("dublin")
-        cluster.output("reload", on="dublin")
+        cluster.output("reload", *options, on="dublin")
 
     def notifications():
         return [alert for alert in cluster.trace.notifications if alert.subject == "cookie"]
@@ -45,7 +45,7 @@ def test_a_node_with_another_cookie_key_is_named_until_it_has_the_right_one(new_
     assert text in alert.text
     assert text in " ".join(cluster.gslb("status").stdout.split())
 
-    reload_dublin_with("a" * 32)
+    reload_dublin_with("a" * 32, "--accept", "restore/cookie-key")
     cluster.until(lambda: len(notifications()) > 1, within_s=15)
     assert [alert.status for alert in notifications()] == ["firing", "resolved"]
     cluster.until(lambda: node_problems(cluster) == [[], [], []], within_s=COMPARISON_S, poll_s=1)
@@ -151,7 +151,7 @@ def test_nobody_is_accused_after_a_wrong_cluster_key_is_repaired(new_cluster):
 
     key_file.write_text("a" * 32)
     cluster.deploy("edge-2")
-    cluster.output("reload", on="edge-2")
+    cluster.output("reload", "--accept", "restore/cluster-key", on="edge-2")
     cluster.wait(4)
     assert not cluster.problems()
     cluster.wait(10)

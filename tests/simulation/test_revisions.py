@@ -10,29 +10,11 @@ from gslb.admin.operators import fingerprint
 from gslb.config.files.deploy_keys import PUBLIC_FILE
 from gslb.errors import ConfigError
 from gslb.tools.demo.clients import NoAnswer, get
-from tests.simulation.bundles import OTHER_KEY, apply_command, use_bundles
+from tests.simulation.bundles import OTHER_KEY, apply, apply_command, configuration, with_bundles
 from tests.simulation.cluster import address, admin_url
 from tests.simulation.config_edits import send_all_clients_to
-from tests.simulation.helpers import configure, node_status, run_json, start
+from tests.simulation.helpers import node_status, start
 from tests.simulation.trace import NEAREST
-
-
-def with_bundles(new_cluster, canary="0s", region_count=1, **size):
-    cluster = new_cluster(region_count=region_count, servers_per_region=1, **size)
-    configure(cluster)
-    cluster.file("gslb.yaml").add("reload", {"canary": canary})
-    use_bundles(cluster)
-    for node in cluster.nodes.values():
-        node.restarts_in_place = True
-    return cluster
-
-
-def apply(cluster, *options):
-    return run_json(cluster, *apply_command(cluster, *options))
-
-
-def configuration(cluster, node="edge-1"):
-    return node_status(cluster, node)["configuration"]
 
 
 def occupy(cluster, host, port):
@@ -153,7 +135,8 @@ def test_a_failed_restart_restores_no_token(new_cluster, monkeypatch):
     file.remove("admin")
     file.set("edge/frontdoor/listen", ["0.0.0.0:81"])
     assert "doesn't start" in cluster.output(*apply_command(cluster), exit_code=1)
-    assert "eve" not in cluster.output("config", "gslb.yaml")
+    rollout = cluster.nodes["edge-1"]._control.components.reloads
+    assert rollout.access().operators.keys() == {"operator"}
 
 
 def test_dns_does_not_need_the_admin_port(new_cluster):

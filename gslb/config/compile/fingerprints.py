@@ -33,7 +33,7 @@ _PER_HOST_MARKS = (
 )
 # Keys that may differ between hosts, by section. `secrets` have their own fingerprints.
 _PER_HOST_KEYS = {
-    "Config": {"state", "edge", "edges", "secrets", "log", "regions", "zone_images"},
+    "Config": {"state", "edge", "edges", "secrets", "log", "regions", "zone_images", "withheld"},
     "AlertsSection": {"receivers"},
     "BalancerSection": {"workers", "listen", "admin", "zone", "access_log"},
 }
@@ -61,9 +61,11 @@ def fingerprints(config: Config, *, edge: bool) -> dict[str, str]:
     if not secrets.cluster:
         return result
     result["cluster_key"] = fingerprint("")
+    result["old_cluster_keys"] = fingerprint(sorted(secrets.cluster[1:]))
     if secrets.cookie or not edge:  # an edge can do without it
         result["cookie"] = fingerprint(secrets.cookie)
     if edge:
+        result["admin_token"] = fingerprint(secrets.admin_token)
         result["dns_cookie"] = fingerprint(secrets.dns_cookie)
         result["update_keys"] = fingerprint(
             {

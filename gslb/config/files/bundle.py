@@ -44,6 +44,7 @@ class Manifest:
             rollback returns; "" if the nodes used their files.
         author: The operator.
         accepted: The findings that the operator has accepted: see model/findings.py.
+        revoked: The fingerprints of the latest revoked tokens and node keys: see revocations.py.
         skip_canary: Whether all nodes may apply it at once.
         key: The public key that has signed it.
         digest: The SHA-256 of the compressed texts.
@@ -54,6 +55,7 @@ class Manifest:
     replaces: str = ""
     author: str = ""
     accepted: tuple[str, ...] = ()
+    revoked: tuple[str, ...] = ()
     skip_canary: bool = False
     key: str = ""
     digest: str = ""

@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from array import array
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import TypeVar
@@ -24,7 +24,9 @@ from gslb.common.tasks import SerialExecutor
 from gslb.common.telemetry import SERVER_CELLS, SeriesTable
 from gslb.common.text import some_names
 from gslb.config.compile.plan import compile_plan, needs_restart
+from gslb.config.files.ledger_file import LedgerFile
 from gslb.config.files.revisions import STATE_FILE, Revisions
+from gslb.config.files.revocations import using, without_revoked
 from gslb.config.files.texts import Revision
 from gslb.config.schema.config import Config
 from gslb.control.plans.changed_settings import changed_settings
@@ -75,6 +77,7 @@ class Plans(Component):
         locator: Finds the locations of clients for that Plan.
         config: The active configuration.
         revisions: The source texts of the active configuration and of the previous one.
+        ledger_file: The credentials that were revoked.
         since_ms: When the active configuration was applied, on the node's clock.
         reload_lock: Held while a configuration or a GeoIP database is read and applied.
         registry_rows: The servers that were registered or changed through the admin API.
@@ -111,6 +114,7 @@ class Plans(Component):
         series, rows = inherited.get(SERVERS, (SeriesTable(), {}))
         self.config: Config = inherited.get(CONFIG, context.config)
         self.revisions: Revisions = revisions
+        self.ledger_file = LedgerFile(context.directory, context.environment)
         self.since_ms: int = since_ms
         # How many processes the supervisor had replaced when the configuration was applied.
         self._replaced_processes_at_apply: int = replaced
@@ -319,10 +323,13 @@ class Plans(Component):
 
     # For the rollout
 
-    async def read(self, saved: Revision | None = None) -> tuple[Config, Revision]:
+    async def read(
+        self, saved: Revision | None = None, accepted: Collection[str] = ()
+    ) -> tuple[Config, Revision]:
         """Load the files on disk, or a `saved` copy, and return the configuration and its texts.
 
         The GeoIP files must exist, except for a saved copy that isn't new: the node has its own.
+        Revoked credentials are taken out, unless the findings `accepted` restore them.
 
         Raises:
             ConfigError: It is invalid, or doesn't contain this node.
@@ -331,7 +338,7 @@ class Plans(Component):
 
         def read() -> tuple[Config, Revision]:
             config, texts = self._context.read(saved, geo_files=is_new)
-            return config, saved or texts.pack()
+            return without_revoked(config, self.ledger_file.ledger, accepted), saved or texts.pack()
 
         try:
             config, texts = await self.in_thread(read)
@@ -366,6 +373,7 @@ class Plans(Component):
     async def apply(self, config: Config, revisions: Revisions, author: str = "") -> None:
         """Apply `config`, whose texts are in `revisions`, for the operator `author` if known."""
         plan = self._compile(config)
+        self.ledger_file.save(using(self.ledger_file.ledger, config, revisions.active.version))
         previous = self.config
         self.config = config
         self._set_plan(plan)

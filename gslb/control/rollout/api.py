@@ -10,6 +10,7 @@ from aiohttp import web
 from gslb.admin.api import BUNDLE_PATH, read_large_body
 from gslb.admin.handlers import Operations
 from gslb.common.events import emit
+from gslb.config.files import revocations
 from gslb.config.files.bundle import BUNDLE_BYTES_MAX, manifest_of
 from gslb.config.files.deploy_keys import PUBLIC_FILE
 from gslb.config.files.texts import Revision
@@ -97,8 +98,11 @@ class RolloutApi(Component):
         """
         plans = self._plans
         bundle = await self._read(request, preview=True)
-        config, _ = await plans.read(bundle)
+        accepted = manifest_of(bundle.manifest).accepted
+        config, _ = await plans.read(bundle, accepted)
         findings = await client_findings(plans, config)
+        findings += revocations.restore_findings(config.withheld)
+        revoked = revocations.stepped_forward(plans.ledger_file.ledger, config).revoked
         if config.balancers and plans.recent.sample():
             # Region nodes get no queries, so they compare with the even sample of clients. They
             # shouldn't ask about a move only when the edges have applied it.
@@ -109,7 +113,9 @@ class RolloutApi(Component):
             settings=settings[:LISTED_MAX],
             changes=await plans.in_thread(lambda: describe_changes(plans, config)),
             notes=notes[:LISTED_MAX],
-            findings=unaccepted(findings, manifest_of(bundle.manifest).accepted),
+            findings=unaccepted(findings, accepted),
+            revokes=revocations.owners(plans.config, revoked)[:LISTED_MAX],
+            revoked=revocations.public(revoked),
         )
 
     async def _accept(self, request: web.Request, query: BundleQuery) -> RolloutOverview:

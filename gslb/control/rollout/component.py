@@ -20,7 +20,6 @@ from gslb.admin.reload_responses import ReloadResult
 from gslb.common.events import RESTART_REFUSED, emit
 from gslb.common.json_documents import to_json
 from gslb.config.files.revisions import Baseline, Revisions, Rollback
-from gslb.config.files.revocations import keeping_revocations
 from gslb.config.files.texts import Revision
 from gslb.config.schema.config import Config
 from gslb.control.cluster.nodes.worker_monitor import WorkerMonitor
@@ -40,6 +39,7 @@ from gslb.control.rollout.canary import (
 )
 from gslb.control.rollout.client_precheck import client_findings
 from gslb.control.rollout.client_watch import ClientWatch
+from gslb.control.rollout.credentials import CredentialKeeper
 from gslb.control.rollout.decisions import ReloadRequest
 from gslb.control.rollout.models import (
     CONFIGURATION,
@@ -123,7 +123,10 @@ class Rollout(Component):
         self._header = context.scoreboard.rows[0].header
         self._directory = str(context.config_directory)
         self.source = ConfigSource(
-            context.config_directory, lambda: plans.revisions, context.unix_s
+            context.config_directory, lambda: plans.revisions, context.unix_s, plans.ledger_file
+        )
+        self._credentials = CredentialKeeper(
+            plans, self.source, lambda new: self._with_restart(plans.revisions, new, is_new=False)
         )
         self._reload_counts = {"ok": 0, "refused": 0}
         # The reload that is queued, but hasn't begun to read the files yet.
@@ -153,6 +156,7 @@ class Rollout(Component):
                 await self._follow_rollback()
                 if self._candidate and not self.source.allows(self.pending_version):
                     self._candidate = None  # the source has a newer one
+                await self._credentials.enforce(is_pending=self._candidate is not None)
                 with contextlib.suppress(ConfigError), self._refusing():
                     if self._candidate:
                         await self._advance(self._candidate)
@@ -176,7 +180,7 @@ class Rollout(Component):
         It is read after this call has begun. `request` applies to all callers that share the reload.
 
         Raises:
-            ConfigError: The revision was refused, and nothing has changed.
+            ConfigError: The revision was refused. The active one has only read its secrets again.
         """
         if request is not None:
             self._queued_requests.append(request)
@@ -209,14 +213,20 @@ class Rollout(Component):
                 await self._follow_rollback()
                 with self._refusing():
                     await self._finish_restart()  # only what has started may become `previous`
-                    self.source.read_keys()
-                    config, revision = await self.plans.read(self.source.revision())
+                    self.source.read_keys(request.accepted)
+                    saved = self.source.revision()
+                    accepted = request.accepted | self.source.options(saved).accepted
+                    config, revision = await self.plans.read(saved, accepted)
+                self._credentials.receive(config, revision)
                 await self._offer(revision)
                 with self._refusing(revision.version):
                     canary = await self._roll_out(config, revision, request)
                 return ReloadResult(
                     self._context.node, self.plans.plan.generation, self.state().pending, canary
                 )
+            except ConfigError:
+                await self._credentials.read_secrets(request.accepted)
+                raise
             finally:
                 self._header[HUPS_ANSWERED] = hups
                 self._is_reload_due = False
@@ -234,6 +244,7 @@ class Rollout(Component):
         confirmed: Sequence[ConfigFinding] = ()
         if not self._held_back:  # a held node has nothing to compare with
             confirmed = await self.check(config, revision, request)
+        self._credentials.admit(config, revision)
         if request.accepted:
             await self.plans.save_revisions(
                 decisions.confirmed(self.plans.revisions, request.accepted, context.now_ms())
@@ -279,6 +290,7 @@ class Rollout(Component):
         findings = []
         if options.catches_up_with != revision.version:
             findings = await client_findings(self.plans, config)
+            findings += self._credentials.findings(config, revision)
             refuse_unaccepted(findings, options.accepted, self._context.config_directory)
         if revision.version != self.plans.revisions.active.version:
             findings += await self._check_servers(config, options)
@@ -583,10 +595,7 @@ class Rollout(Component):
 
     async def _give_up(self, failure: str, findings: Sequence[str] = ()) -> None:
         """Leave a revision that doesn't work, and raise the reason as a ConfigError."""
-        revisions = self.plans.revisions
-        if revisions.phase == "restarting":
-            revisions = await asyncio.to_thread(keeping_revocations, revisions)
-        await self._revert(revisions, failure, findings)
+        await self._revert(self.plans.revisions, failure, findings)
         raise self._error(decisions.objection(self.plans.revisions, self.plans.revisions.latest))
 
     async def _revert(
@@ -645,6 +654,7 @@ class Rollout(Component):
             rolled_back=revisions.rollback.version,
             needs_restart=tuple(self.plans.needs_restart),
             reload_due=self._is_reload_due,
+            secrets_unread=self._credentials.unread,
         )
         candidate = self._candidate
         if candidate is None or self.pending_version != state.latest:
@@ -693,6 +703,7 @@ class Rollout(Component):
         if refused := self.state().refused:
             text = f"the new configuration isn't in use at {{nodes}}: {refused}"
             yield Problem("config_refused", "configuration", text)
+        yield from self._credentials.problems()
 
     def describe(self) -> RolloutStatus:
         return RolloutStatus(self.state(), ReloadCounts(**self._reload_counts))

@@ -50,6 +50,7 @@ class ConfigurationState:
     rolled_back: Annotated[Version, doc("the version of the last rollback")] = ""
     needs_restart: Annotated[Names, doc("the changed settings that need a restart")] = ()
     keys: Annotated[Names, doc("the beginning of each key in `deploy.pub`")] = ()
+    secrets_unread: Annotated[Text, doc("why the last reload has left the old secrets")] = ""
     reload_due: Annotated[
         bool, Strict(), doc("whether the node has just started, and has yet to reload")
     ] = False

@@ -46,11 +46,12 @@ class ReloadPreviews:
         changes = []
         async with self._lock:
             try:
-                config, revision = await plans.read(saved)
+                config, revision = await plans.read(saved, request.accepted if request else ())
                 changes = await asyncio.to_thread(describe_changes, plans, config)
-                if saved == plans.revisions.previous:  # it may bring back a token or a key
+                if saved == plans.revisions.previous:
                     keys = await asyncio.to_thread(changed_settings, plans.config, config)
                     changes += [f"changed: {key}" for key in keys[:CHANGES_MAX]]
+                    changes += [f"stays revoked: {name}" for name in config.withheld[:CHANGES_MAX]]
                     self._rollout.check_addresses(config)
                 if request is not None:
                     await self._rollout.check(config, revision, request)

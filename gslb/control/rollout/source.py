@@ -8,14 +8,16 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Literal
 
 from gslb.common.json_documents import JsonObject, from_json, to_json
 from gslb.config.files.bundle import Manifest, bundle_version, manifest_of, serial_at
 from gslb.config.files.deploy_keys import has_public_keys, read_public_keys
+from gslb.config.files.ledger_file import LedgerFile
 from gslb.config.files.revisions import BUNDLE_FILE, Revisions
+from gslb.config.files.revocations import with_deploy_keys
 from gslb.config.files.texts import Revision
 from gslb.control.rollout.bundle_versions import is_out_of_reach
 from gslb.control.rollout.decisions import ReloadRequest, objection
@@ -33,9 +35,11 @@ class ConfigSource:
         config_directory: Has `deploy.pub`.
         revisions: Returns the node's current and previous configuration.
         unix_s: Returns the time.
+        ledger_file: Has the revoked keys.
 
     Attributes:
         keys: The public deploy keys.
+        has_revoked_key: Whether `deploy.pub` also lists a revoked one.
         newest: The newest bundle. Its `packed` is "" until the texts have arrived.
         highest: Only a higher version can become the newest. This is the version of the newest
             bundle, unless the key of that one has been removed.
@@ -46,11 +50,14 @@ class ConfigSource:
         config_directory: Path,
         revisions: Callable[[], Revisions],
         unix_s: Callable[[], float],
+        ledger_file: LedgerFile,
     ) -> None:
         self._config_directory = config_directory
         self._revisions = revisions
         self._unix_s = unix_s
+        self._ledger_file = ledger_file
         self._has_key_file = False
+        self.has_revoked_key = False
         self.keys: tuple[str, ...] = ()
         self.newest = Revision()
         self.highest = ""
@@ -71,10 +78,17 @@ class ConfigSource:
         if current.manifest and manifest_of(current.manifest).key in self.keys:
             self.offer(current)
 
-    def read_keys(self) -> None:
-        """Read `deploy.pub` again. Raises ConfigError."""
-        self.keys = read_public_keys(self._config_directory)
+    def read_keys(self, accepted: Collection[str] = ()) -> None:
+        """Read `deploy.pub` again. `accepted` may restore a revoked key. Raises ConfigError."""
+        keys = read_public_keys(self._config_directory)
         self._has_key_file = has_public_keys(self._config_directory)
+        self.has_revoked_key = False
+        if self._has_key_file:  # a return to files revokes nothing
+            ledger, is_complete = with_deploy_keys(self._ledger_file.ledger, keys, accepted)
+            self._ledger_file.save(ledger)
+            keys = ledger.deploy_keys
+            self.has_revoked_key = not is_complete
+        self.keys = keys
         if self.manifest is not None and self.manifest.key not in self.keys:
             # A thief of the key may have signed the highest possible version. Versions begin with
             # the time, so this admits new bundles, but no old ones.
@@ -132,9 +146,10 @@ class ConfigSource:
         """
         return not self.is_bundles or version == self.newest.version
 
-    def options(self, revision: Revision) -> ReloadRequest:
+    def options(self, revision: Revision | None) -> ReloadRequest:
         """Return the options that the author of a new revision has signed."""
-        if not revision.manifest or revision.version == self._revisions().active.version:
+        active = self._revisions().active
+        if revision is None or not revision.manifest or revision.version == active.version:
             return ReloadRequest()
         manifest = manifest_of(revision.manifest)
         return ReloadRequest(frozenset(manifest.accepted), manifest.skip_canary, manifest.author)

@@ -13,11 +13,12 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from gslb.config.files import revocations
 from gslb.config.files.bundle import manifest_of
 from gslb.config.files.deploy_keys import has_public_keys, read_public_keys
 from gslb.config.files.key_directory import KeyDirectory
+from gslb.config.files.ledger_file import LedgerFile
 from gslb.config.files.revisions import BUNDLE_FILE, STATE_FILE, Revisions
-from gslb.config.files.revocations import keeping_revocations
 from gslb.config.files.texts import Revision
 from gslb.config.schema.config import Config
 from gslb.control.dns.dnssec.rings import newest_ring, saved_zones
@@ -71,10 +72,11 @@ def choose_start(
         if path is None or not (path / name / STATE_FILE).is_file():
             raise
         directory = StateDirectory(path, name, inherited.lock_of)
-        return _Starter(node, directory, check, dry_run=inherited.dry_run).without_files(error)
+        starter = _Starter(node, directory, check, dry_run=inherited.dry_run)
+        return starter.without_revoked(starter.without_files(error))
     directory = StateDirectory(config.state.directory, name, inherited.lock_of)
     starter = _Starter(node, directory, check, dry_run=inherited.dry_run)
-    return starter.with_files(config, texts.pack())
+    return starter.without_revoked(starter.with_files(config, texts.pack()))
 
 
 class _Starter:
@@ -91,6 +93,8 @@ class _Starter:
         self._check = check
         self._dry_run = dry_run
         self._saved = Revisions.saved(state)
+        self._ledger_file = LedgerFile(state, node.environment)
+        self._ledger = self._ledger_file.ledger
         active = self._saved.active
         knows_bundle = active.manifest or (active.version and (state.path / BUNDLE_FILE).exists())
         self._ignores_files = bool(knows_bundle) and has_public_keys(node.config_directory)
@@ -104,6 +108,11 @@ class _Starter:
             if self._is_pinned or self._needs_reload(config, files):
                 return self._resume()
             revisions = replace(revisions, phase="joining")
+            # Files that are all that is left of the state, or that have revoked credentials, may
+            # be older than those in use. They must not revoke the current ones.
+            is_current = not revocations.without_revoked(config, self._ledger).withheld
+            if self._saved.active.version and is_current:
+                self._ledger = revocations.stepped_forward(self._ledger, config)
         try:
             self._check(config)
         except NodeError as error:
@@ -114,6 +123,14 @@ class _Starter:
         if not self._saved.active.version or (self._dry_run and not self._is_pinned):
             raise error
         return self._resume()
+
+    def without_revoked(self, start: StartConfig) -> StartConfig:
+        """Take the revoked credentials out of the chosen revision, and record the others."""
+        config = revocations.without_revoked(start.config, self._ledger)
+        if not self._dry_run:
+            version = start.revisions.active.version
+            self._ledger_file.save(revocations.using(self._ledger, config, version))
+        return replace(start, config=config)
 
     def _needs_reload(self, config: Config, files: Revision) -> bool:
         """Return whether new files must go through a reload, from a revision that works."""
@@ -143,14 +160,16 @@ class _Starter:
         if revisions.previous.version and not self._dry_run and self._trusts(revisions.previous):
             failure = f"it doesn't start: {getattr(error, 'summary', error)}"
             with contextlib.suppress(*_UNUSABLE):
-                return self._load(decisions.reverted(keeping_revocations(revisions), failure))
+                return self._load(decisions.reverted(revisions, failure))
         raise error
 
     def _trusts(self, revision: Revision) -> bool:
         """Return False for a bundle whose deploy key has been revoked."""
         if not revision.manifest:
             return True
-        return manifest_of(revision.manifest).key in read_public_keys(self._node.config_directory)
+        keys = read_public_keys(self._node.config_directory)
+        ledger, _ = revocations.with_deploy_keys(self._ledger, keys)
+        return manifest_of(revision.manifest).key in ledger.deploy_keys
 
 
 def _must_be_signed_first(zone: str, old: Config, new: Config) -> bool:

@@ -4,20 +4,24 @@ from __future__ import annotations
 
 import io
 import secrets
+import shlex
 import subprocess
 import tarfile
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from gslb.errors import GslbError
 
 
-def install_remotely(destination: str, files: Mapping[str, bytes]) -> None:
+def install_remotely(
+    destination: str, files: Mapping[str, bytes], accept: Sequence[str] = ()
+) -> None:
     """Copy a host's files to it, install them, and remove the copy. Raises `GslbError`."""
     folder = f"gslb-install-{secrets.token_hex(4)}"
     # These are two sessions, because sudo may need a terminal, which would garble the archive.
     _ssh(destination, f"umask 077 && mkdir {folder} && tar -xmf - -C {folder}", data=_tar(files))
     cleanup = f"trap 'rm -r {folder}' EXIT; trap 'exit 1' HUP INT TERM"
-    _ssh("-t", destination, f"{cleanup}; sudo gslb install {folder}")
+    options = "".join(f" --accept {shlex.quote(names)}" for names in accept)
+    _ssh("-t", destination, f"{cleanup}; sudo gslb install {folder}{options}")
 
 
 def _tar(files: Mapping[str, bytes]) -> bytes:

@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
-RULES = range(1, 22)  # the numbers of that list
+RULES = range(1, 23)  # the numbers of that list
 FENCE_PROPERTY = "tests/integration/steering/test_fence_property.py"
 SIMULATED_TESTS = "tests/simulation/test_rules.py"
 LAST_CAPACITY_TESTS = "tests/simulation/test_last_capacity.py"
@@ -310,6 +310,20 @@ GUARDS = [
         "elif not has_requests:",
         "elif False:",
         "tests/unit/control/status/test_impact.py",
+    ),
+    Guard(
+        22,
+        "gslb/control/plans/component.py",
+        "without_revoked(config, self.ledger_file.ledger, accepted)",
+        "config",
+        "tests/simulation/test_revocations.py -k a_rollback_restores_no_token",
+    ),
+    Guard(
+        22,
+        "gslb/control/rollout/start_config.py",
+        "revocations.without_revoked(start.config, self._ledger)",
+        "start.config",
+        "tests/simulation/test_revocations.py -k damaged_state",
     ),
     Guard(
         23,

@@ -1,5 +1,6 @@
 """`gslb hosts`. tests/e2e/test_tutorial.py installs real hosts."""
 
+import contextlib
 import errno
 import re
 import shlex
@@ -15,8 +16,12 @@ from gslb.admin.access_file import Access
 from gslb.admin.config_responses import AdminUrls, configured_nodes
 from gslb.cli.main import cli
 from gslb.common.json_documents import to_json
+from gslb.config.files.deploy_keys import read_public_keys
+from gslb.config.files.ledger_file import LedgerFile
+from gslb.config.files.revocations import Ledger, fingerprints_of
 from gslb.config.load import load
 from gslb.errors import ConfigError
+from gslb.store.directory import StateDirectory
 from gslb.tools import installation
 from gslb.tools.init.host_folders import ClusterFolder
 from gslb.tools.init.yaml_edit import YamlText
@@ -229,6 +234,32 @@ def test_install_names_the_hosts_that_it_has_no_files_for():
 def test_install_continues_after_a_dead_host_and_names_it():
     assert "repeat `gslb hosts install edge-1`" in gslb("hosts install --user me", exit_code=2)
     assert Path("done").read_text() == "me@198.51.100.53\nme@192.0.2.80\nme@198.51.100.80\n"
+
+
+@pytest.mark.usefixtures("remote_hosts")
+def test_install_passes_a_confirmation_to_the_hosts(tmp_path):
+    (tmp_path / "ssh").write_text('#!/bin/sh\necho "$3" >> done\n')
+    gslb("hosts install oslo --accept 'restore/a;b'")
+    assert Path("done").read_text().endswith(" --accept 'restore/a;b'\n")
+
+
+def test_install_refuses_an_older_folder_and_names_what_would_return(tmp_path, monkeypatch):
+    folder = export("oslo")
+    cache = tmp_path / "cache/gslb-region-oslo"
+    old_keys = {"deploy-key": read_public_keys(folder), "cookie-key": ("other",)}
+    old_keys["cluster-key"] = load(folder, environment={}).secrets.cluster
+    with contextlib.closing(StateDirectory(tmp_path, "oslo")) as state:
+        ledger_file = LedgerFile(state, {"CACHE_DIRECTORY": str(cache)})
+        ledger_file.save(Ledger(revoked=fingerprints_of(old_keys)))
+    monkeypatch.setattr(installation, "CACHE_DIRECTORY", cache.parent)
+    monkeypatch.setattr(installation, "CONFIG_DIRECTORY", tmp_path / "etc")
+    monkeypatch.setattr(installation, "_check_requirements", lambda _: None)  # root and systemd
+
+    output = gslb(f"install {folder} --accept restore/deploy-key", exit_code=2)
+    assert "nothing was changed: cluster-key was revoked, and would return." in output
+    assert "--accept restore/cluster-key,restore/deploy-key" in output
+    assert not (tmp_path / "etc").exists()
+    installation.refuse_revoked(folder, installation.services_of(folder), ["restore"])
 
 
 def test_the_advised_mode_is_one_that_the_units_can_read(monkeypatch):

@@ -12,6 +12,7 @@ from typing import Any
 
 from gslb import __version__
 from gslb.config.compile.fingerprints import fingerprints
+from gslb.config.files.revocations import fingerprint
 from gslb.config.schema.config import Config
 from gslb.control.cluster.members import Members
 from gslb.control.cluster.nodes.differences import Difference, NodeComparison, comparable_entries
@@ -69,6 +70,8 @@ class NodeMonitor(Component):
             "asn": _database_version(geo.asns.database),
         }
         self._summary = {**self._fingerprints, **databases, "version": __version__}
+        if keys := self._plans.ledger_file.ledger.deploy_keys:
+            self._summary["deploy_keys"] = fingerprint("keys", " ".join(sorted(keys)))
 
     def compare(self, now: float) -> None:
         """Compare the summaries of all nodes that haven't left."""

@@ -27,6 +27,9 @@ KINDS = {
     "configuration": "gslb.yaml",
     "regions": "region files",
     "cluster_key": "cluster key",
+    "old_cluster_keys": "list of cluster keys",
+    "deploy_keys": "deploy.pub",
+    "admin_token": "admin token",
     "cookie": "cookie key",
     "dns_cookie": "DNS cookie key",
     "update_keys": "key for dynamic updates",
@@ -36,9 +39,14 @@ KINDS = {
 }
 # The majority may be the nodes that a change hasn't reached yet, so no remedy says to follow it.
 _DEFAULT_REMEDY = "give all nodes the intended one, and reload them"
+_INSTALL = "run `gslb hosts install` in the current folder, or give all nodes the intended {}"
 _REMEDIES = {
-    "cookie": "sessions are lost; give all nodes the intended `secrets.cookie`, and reload them",
-    "dns_cookie": "give all edges the intended `secrets.dns_cookie`, and restart them",
+    **dict.fromkeys(
+        ("cluster_key", "old_cluster_keys", "deploy_keys", "admin_token", "update_keys"),
+        _INSTALL.format("one, and reload them"),
+    ),
+    "cookie": "sessions are lost; " + _INSTALL.format("`secrets.cookie`, and reload them"),
+    "dns_cookie": _INSTALL.format("`secrets.dns_cookie`, and restart them"),
     "geo": "give all nodes the newest file",
     "asn": "give all nodes the newest file",
     "version": "upgrade the older nodes",
@@ -92,7 +100,7 @@ class NodeComparison:
             canary_s: `reload.canary`.
             now: The time.
         """
-        allowed_s = {"version": UPGRADE_S, "geo": UPDATE_S, "asn": UPDATE_S}
+        allowed_s = {"version": UPGRADE_S, "geo": UPDATE_S, "asn": UPDATE_S, "deploy_keys": 0.0}
         since = {}
         differences = []
         for entry, values in _values_by_entry(summaries).items():

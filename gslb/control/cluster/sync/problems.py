@@ -12,7 +12,7 @@ NODES_MAX = 5  # nodes that have a problem of their own
 WRONG_SIGNATURE_WINDOW_S = 60.0  # a value with a wrong signature is reported for this time
 # A node with a wrong key is rejected without a break. A forgery is soon overwritten by its node.
 WRONG_KEY_MIN_S = 3.0
-REMEDY = "give all nodes the intended `secrets.cluster`, and reload them"
+REMEDY = "give all nodes the intended `secrets.cluster`, and reload them (`gslb hosts install`)"
 
 
 def store_trouble(endpoint: StoreEndpointStatus) -> str:

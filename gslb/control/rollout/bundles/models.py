@@ -69,3 +69,7 @@ class BundlePreview:
     changes: Annotated[Sequence[str], doc("the changes for clients, as in `gslb plan`")] = ()
     notes: Annotated[Sequence[str], doc("the new notes of `gslb check`")] = ()
     findings: Annotated[Sequence[ConfigFinding], doc("what the operator has yet to accept")] = ()
+    revokes: Annotated[Sequence[str], doc("the credentials in use that it would revoke")] = ()
+    revoked: Annotated[
+        Sequence[str], doc("the fingerprints of revoked tokens and node keys, for its manifest")
+    ] = ()

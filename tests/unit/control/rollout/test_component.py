@@ -2,12 +2,16 @@
 
 import asyncio
 import time
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
 from gslb.config.files.revisions import Revisions
-from gslb.config.files.texts import Revision
+from gslb.config.files.revocations import Ledger
+from gslb.config.files.texts import ConfigTexts, Revision
+from gslb.config.load import ConfigFolder
+from gslb.config.schema.config import Config
 from gslb.control.cluster.members import DISCOVERY_S, Members
 from gslb.control.rollout import component as reloads
 from gslb.control.rollout import peers
@@ -27,15 +31,19 @@ class Plans:
 
     recent = SimpleNamespace(sample=dict)
     needs_restart = ()
-    config = None
+    config = Config.model_validate_json(
+        '{"cluster": "test", "edges": {"edge-1": {}, "edge-2": {}}}',
+        context=ConfigFolder(Path(), None, ConfigTexts(Path())),
+    )
+    ledger_file = SimpleNamespace(ledger=Ledger(), save=lambda _: None)
 
     def __init__(self):
         self.revisions = Revisions(OLD)
         self.plan = SimpleNamespace(generation=4)
         self.reload_lock = asyncio.Lock()
 
-    async def read(self, saved):
-        return SimpleNamespace(reload=SimpleNamespace(canary=60.0), edges=("edge-1", "edge-2")), NEW
+    async def read(self, saved, accepted):
+        return self.config, NEW
 
     async def in_thread(self, work):
         """Skips the comparison of what clients get."""

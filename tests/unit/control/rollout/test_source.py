@@ -6,6 +6,7 @@ import pytest
 
 from gslb.config.files.bundle import Manifest, sign
 from gslb.config.files.deploy_keys import DeployKey
+from gslb.config.files.ledger_file import LedgerFile
 from gslb.config.files.revisions import Revisions, Rollback
 from gslb.control.rollout.decisions import supersedes
 from gslb.control.rollout.source import ConfigSource
@@ -27,7 +28,10 @@ def node(tmp_path):
     directory = StateDirectory(tmp_path, "edge-1")
 
     def start():
-        source = ConfigSource(tmp_path, lambda: node.revisions, lambda: START_OF_2026_S)
+        ledger_file = LedgerFile(directory, {})
+        source = ConfigSource(
+            tmp_path, lambda: node.revisions, lambda: START_OF_2026_S, ledger_file
+        )
         source.restore(directory)
         return source
 
