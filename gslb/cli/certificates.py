@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import TypeVar
 
 import click
 
 from gslb.admin import client
+from gslb.admin.access_file import AdminUrl
 from gslb.cli import render
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, Responses, request_all, show
 from gslb.cli.cluster import edge_urls, node_urls
@@ -16,13 +18,16 @@ from gslb.cli.options import node_options
 from gslb.cli.terminal import escape
 from gslb.control.certificates.acme.models import (
     AutomaticCertificate,
+    LeakedCertificate,
     PendingOrder,
     RenewalResponse,
 )
 from gslb.errors import GslbError
 from gslb.model.units import rough_duration
 
-REVOCATION_TIMEOUT_S = 60.0  # the edge waits for the CA
+T = TypeVar("T")
+
+CA_TIMEOUT_S = 60.0  # the edge may wait for the CA
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,6 +36,7 @@ class CertificateList:
 
     automatic_certificates: Sequence[AutomaticCertificate] = ()
     certificate_orders: Sequence[PendingOrder] = ()
+    leaked_certificates: Sequence[LeakedCertificate] = ()
 
 
 @click.group(invoke_without_command=True)
@@ -41,37 +47,55 @@ def certificates(
 ) -> int | None:
     """Show the automatic certificates, and why one is missing.
 
-    Exits with 0 if all are valid, and with 1 if one is missing or has expired, or no node responds.
+    Exits with 0 if all are valid. Exits with 1 if one is missing, has expired, or has leaked and
+    isn't revoked yet, or if no node responds.
     """
     if context.invoked_subcommand is not None:
         return None
     responses = request_all(node_urls(directory, node, as_json=as_json), "/status", CertificateList)
     responses.show(_print_certificates, as_json=as_json)
-    are_valid = all(
-        (certificate.expires_in_s or 0) > 0
+    leaks = _leaks(responses)
+    are_valid = all(leak.is_revoked for leak in leaks.values()) and all(
+        (certificate.expires_in_s or 0) > 0 and (certificate.name, certificate.version) not in leaks
         for response in responses.received.values()
         for certificate in response.automatic_certificates
     )
     return EXIT_OK if responses.received and are_valid else EXIT_FAILURE
 
 
+def _leaks(responses: Responses[CertificateList]) -> dict[tuple[str, int], LeakedCertificate]:
+    """Return them by name and version. Only the edge that an operator has told knows of a leak."""
+    return {
+        (leak.name, leak.version): leak
+        for response in responses.received.values()
+        for leak in response.leaked_certificates
+    }
+
+
 def _print_certificates(responses: Responses[CertificateList]) -> None:
+    leaks = _leaks(responses)
     render.print_failures(responses.failures)
     rows = render.table("node", "name", "certificate", "next")
     for node, response in responses.received.items():
         orders = {order.name: order for order in response.certificate_orders}
         for certificate in response.automatic_certificates:
             next_step = _next_step(certificate, orders.get(certificate.name))
-            rows.add_row(
-                escape(node), escape(certificate.name), _validity(certificate), escape(next_step)
-            )
+            validity = _validity(certificate, leaks.get((certificate.name, certificate.version)))
+            rows.add_row(escape(node), escape(certificate.name), validity, escape(next_step))
     if rows.row_count:
         render.console.print(rows)
     elif responses.received:
         render.console.print("There are no automatic certificates.")
+    for leak in leaks.values():
+        if not leak.is_revoked:
+            reason = leak.error or "it waits until all nodes use the new one"
+            text = f"The leaked certificate for {leak.name} isn't revoked yet: {reason}"
+            render.console.print(escape(text))
 
 
-def _validity(certificate: AutomaticCertificate) -> str:
+def _validity(certificate: AutomaticCertificate, leak: LeakedCertificate | None) -> str:
+    if leak is not None:
+        return "[red]revoked[/]" if leak.is_revoked else "[red]leaked[/]"
     if certificate.expires_in_s is None:
         return "[yellow]missing[/]"
     if certificate.expires_in_s <= 0:
@@ -95,7 +119,7 @@ def renew(name: str, directory: Path, node: str | None, as_json: bool) -> int:
 
     This ends the pause after a failed order. Run it at an edge.
     """
-    show(_request_renewal(name, directory, node, revoke=False), _print_renewal, as_json=as_json)
+    show(request_renewal(name, directory, node, revoke=False), _print_renewal, as_json=as_json)
     return EXIT_OK
 
 
@@ -103,31 +127,34 @@ def renew(name: str, directory: Path, node: str | None, as_json: bool) -> int:
 @click.argument("name")
 @node_options
 def revoke(name: str, directory: Path, node: str | None, as_json: bool) -> int:
-    """Revoke the certificate for NAME because its key has leaked, and replace it.
+    """Replace the certificate for NAME because its key has leaked, and then revoke it.
 
     Run it at an edge.
     """
-    show(_request_renewal(name, directory, node, revoke=True), _print_renewal, as_json=as_json)
+    show(request_renewal(name, directory, node, revoke=True), _print_renewal, as_json=as_json)
     return EXIT_OK
 
 
-def _request_renewal(
+def request_renewal(
     name: str, directory: Path, node: str | None, *, revoke: bool
 ) -> RenewalResponse:
-    """Send the request to one edge. Raises GslbError."""
-    body = {"name": name.lower().removesuffix("."), "revoke": revoke, "author": client.operator()}
-    for url in edge_urls(directory, node):
+    """Ask an edge for a new certificate. Raises GslbError."""
+    body = {"name": name.lower().removesuffix("."), "revoke": revoke}
+    return post_to_edge(edge_urls(directory, node), "/certificates/renew", RenewalResponse, body)
+
+
+def post_to_edge(
+    urls: Sequence[AdminUrl], path: str, response_type: type[T], body: Mapping[str, object]
+) -> T:
+    """Send a change to the first edge that responds. Raises GslbError."""
+    body = {**body, "author": client.operator()}
+    for url in urls:
         try:
             return client.request(
-                url,
-                "/certificates/renew",
-                RenewalResponse,
-                method="POST",
-                body=body,
-                timeout_s=REVOCATION_TIMEOUT_S,
+                url, path, response_type, method="POST", body=body, timeout_s=CA_TIMEOUT_S
             )
         except client.NodeUnreachable:
-            if node:
+            if len(urls) == 1:
                 raise
     raise GslbError(
         "no edge responds: run the command at an edge or beside access.json, or use --node"
@@ -135,6 +162,5 @@ def _request_renewal(
 
 
 def _print_renewal(response: RenewalResponse) -> None:
-    if response.revoked:
-        render.console.print(f"The certificate for {escape(response.name)} is revoked.")
-    render.console.print("A new one will be ordered. To follow this, run: gslb certificates")
+    then = ", and the old one is revoked after that" if response.will_revoke else ""
+    render.console.print(f"A new one will be ordered{then}. To follow this, run: gslb certificates")

@@ -42,9 +42,10 @@ def test_from_the_first_start_to_a_revocation_and_a_restart(tmp_path):
 
             result = box.gslb("certificates", "revoke", WWW)
             assert result.returncode == 0, result.stderr
+            until(lambda: served_serial(box, region) != leaked, 60, "a new certificate")
+            until(lambda: box.gslb("certificates").returncode == 0, 60, "the revocation")
             status = json.loads(pebble.manage(f"/cert-status-by-serial/{leaked:x}"))
             assert (status["Status"], status["Reason"]) == ("Revoked", 1)
-            until(lambda: served_serial(box, region) != leaked, 60, "a new certificate")
             replacement = served_serial(box, region)
 
     with running(box.cluster(), "eu-west-backends", "eu-west"):

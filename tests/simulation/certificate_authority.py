@@ -54,6 +54,7 @@ class SimulatedCa:
         unreachable_from: The edges that can't connect to it.
         windows: Its advice for renewals, by serial number.
         uses_other_key: Whether it issues certificates for a key of its own.
+        validation_s: How long it takes to validate a challenge.
     """
 
     def __init__(self, cluster: Cluster) -> None:
@@ -68,6 +69,7 @@ class SimulatedCa:
         self.unreachable_from: set[str] = set()
         self.windows: dict[int, RenewalWindow] = {}
         self.uses_other_key = False
+        self.validation_s = 0.0
         issuer.connect = lambda *_: _Session(self)
 
     @property
@@ -166,12 +168,13 @@ class _Session:
             return self._ca.issue(self._order, request), 0.0
         assert self._ca.edges_without(f"token-{self._order.at_s}") == []
         self._is_validated = True
-        return "", 0.0
+        return "", self._ca.validation_s
 
     def renewal_window(self, chain: str) -> RenewalWindow | None:
         return self._ca.windows.get(_serial(chain))
 
     def revoke(self, chain: str, key: str) -> None:
+        self.register()
         self._ca.revoked.append(_serial(chain))
 
 

@@ -395,14 +395,59 @@ def test_the_cas_window_decides_when_to_renew(new_cluster):
     wait_for_serial(cluster, 2, within_s=5)
 
 
-def test_a_leaked_key_is_revoked_and_replaced_at_any_edge(new_cluster):
+def test_a_leaked_key_is_replaced_and_only_then_revoked_at_any_edge(new_cluster):
     cluster, ca = small(new_cluster, edge_count=2)
     cluster.start()
     wait_for_serial(cluster, 1)
     assert cluster.gslb("certificates", "revoke", OTHER, on="edge-2").exit_code == 2
-    assert "is revoked" in cluster.output("certificates", "revoke", NEAREST, on="edge-2")
-    assert ca.revoked == [1]
-    wait_for_serial(cluster, 2)
+    ca.refusals[NEAREST] = OrderError("ca.test refuses")
+    cluster.output("certificates", "revoke", NEAREST, on="edge-2")
+    cluster.wait(8)
+    cluster.kill("edge-2")
+    cluster.start("edge-2")
+    cluster.wait(1)
+    shown = cluster.output("certificates", on="edge-2", exit_code=1)
+    assert "leaked" in shown
+    assert "valid" not in shown
+
+    del ca.refusals[NEAREST]
+    cluster.output("certificates", "renew", NEAREST, on="edge-2")
+    wait_for_serial(cluster, 3)
+    assert ca.revoked == []
+    ca.unreachable_from = {"edge-2"}
+    [problem] = cluster.until(lambda: certificate_problems(cluster, "edge-2"), 10, 0.5)
+    assert f"can't revoke the leaked certificate for {NEAREST}" in problem.text
+    ca.unreachable_from = set()
+    cluster.until(lambda: ca.revoked == [1], 10, 0.5)
+    cluster.wait(1)
+    assert "leaked" not in cluster.output("certificates", on="edge-2")
+
+
+def test_a_slow_order_leaves_the_nodes_their_time_to_switch(new_cluster):
+    cluster, ca = small(new_cluster)
+    cluster.start()
+    wait_for_serial(cluster, 1)
+    ca.validation_s = 6
+    cluster.output("certificates", "revoke", NEAREST)
+    cluster.until(lambda: ca.revoked == [1], 2 * ORDERED_S, 0.1)
+    assert served_serial(cluster, "dublin") == 2
+
+
+def test_a_revoked_certificate_isnt_valid_when_its_name_returns(new_cluster):
+    cluster, ca = small(new_cluster)
+    add_service(cluster, OTHER)
+    cluster.start()
+    serial = cluster.until(lambda: served_serial(cluster, "dublin", OTHER), ORDERED_S, 0.5)
+    cluster.file("gslb.yaml").remove(f"services/{OTHER}")
+    reload_all(cluster)
+    cluster.output("certificates", "revoke", OTHER)
+    cluster.until(lambda: ca.revoked == [serial], ORDERED_S, 0.5)
+
+    add_service(cluster, OTHER)
+    reload_all(cluster)
+    assert "revoked" in cluster.output("certificates", exit_code=1)
+    wait_for_serial(cluster, 3, name=OTHER)
+    assert ca.revoked == [serial]
 
 
 def test_a_trusted_certificate_isnt_replaced_by_one_that_clients_would_reject(new_cluster):

@@ -133,6 +133,22 @@ class AcmeClient:
                     body=messages.Registration(), uri=existing.location
                 )
 
+    def deactivate(self) -> bool:
+        """Deactivate the account of this key for good (RFC 8555 §7.3.6). Return whether it exists."""
+        with self._explained():
+            try:
+                lookup = messages.NewRegistration(only_return_existing=True)
+                url = self._post(self._directory["newAccount"], lookup).headers["Location"]
+            except messages.Error as error:
+                if error.code not in {"accountDoesNotExist", "unauthorized"}:
+                    raise
+                return error.code == "unauthorized"  # as for one that is deactivated already
+            self._network.account = messages.RegistrationResource(
+                body=messages.Registration(), uri=url
+            )
+            self._post(url, messages.UpdateRegistration(status="deactivated"))
+        return True
+
     def _binding(self) -> dict[str, Any] | None:
         external = self._settings.external_account
         if external is None:

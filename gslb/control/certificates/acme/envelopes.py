@@ -36,6 +36,7 @@ from gslb.http.tls.material import CertificateInfo, CertifiedKey
 from gslb.model import host_of
 
 _NONCE_BYTES = 12
+_P256_ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
 # OpenSSL's X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_CERT_HAS_EXPIRED.
 _WRONG_DATE = frozenset({9, 10})
 
@@ -43,6 +44,18 @@ _WRONG_DATE = frozenset({9, 10})
 def new_key() -> str:
     """Generate an ECDSA key for a certificate or an account, in PEM."""
     return _pem(ec.generate_private_key(ec.SECP256R1()))
+
+
+def account_key_of(node_key: str) -> str:
+    """Derive the key of an edge's account from its `secrets.node`, in PEM.
+
+    Only its key can deactivate an account. A random one would exist only on the edge, so after a
+    compromise the attacker would keep the account, and with it the names that it has validated. The
+    operator has a copy of the node's key.
+    """
+    # With 64 more bits than the order, the remainder has no bias (FIPS 186-5 §A.2.1).
+    bits = HKDF(SHA256(), 40, salt=None, info=b"gslb ACME account").derive(node_key.encode())
+    return _pem(ec.derive_private_key(int.from_bytes(bits) % (_P256_ORDER - 1) + 1, ec.SECP256R1()))
 
 
 def new_request(name: str) -> tuple[str, bytes]:

@@ -3,6 +3,9 @@
 Every edge has this component; peers.py decides which of them acts. An order is recorded on disk
 and reported to the other edges before it is placed. So the pause after it also holds if this edge
 crashes or another one takes over.
+
+A certificate whose key has leaked is revoked only when the nodes have switched to its replacement.
+Otherwise clients that check revocations would be refused, for as long as the order fails.
 """
 
 from __future__ import annotations
@@ -13,7 +16,7 @@ import math
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
@@ -29,8 +32,12 @@ from gslb.control.certificates.acme.component import AutomaticCertificates
 from gslb.control.certificates.acme.models import (
     ISSUER,
     CertificateChain,
+    DeactivationRequest,
+    DeactivationResponse,
     HeldCertificate,
     IssuerStatus,
+    Leak,
+    LeakedCertificate,
     OrderAttempt,
     OrderError,
     PendingOrder,
@@ -40,7 +47,7 @@ from gslb.control.certificates.acme.models import (
     SavedOrders,
     digest_of,
 )
-from gslb.control.certificates.acme.problems import failed_orders
+from gslb.control.certificates.acme.problems import failed_orders, failed_revocations
 from gslb.control.cluster.members import DISCOVERY_S, Members
 from gslb.control.plans.component import Plans
 from gslb.errors import ChangeRefused, TlsError
@@ -104,6 +111,10 @@ class _Renewal:
     is_urgent: bool = False
 
 
+def _key_of(held: HeldCertificate) -> tuple[str, int]:
+    return held.public.name, held.version
+
+
 class CertificateIssuer(Component):
     """Obtains the certificates that are missing or due, and gives them to `certificates`."""
 
@@ -126,10 +137,13 @@ class CertificateIssuer(Component):
         self._settings = ""  # see IssuerReport
         self._attempts: dict[str, OrderAttempt] = {}
         self._withdrawn: dict[str, int] = {}
+        self._leaks: dict[tuple[str, int], Leak] = {}  # by name and version
         context.directory.restore("acme", self._restore)
 
         self._renewals: dict[str, _Renewal] = {}
         self._outage = _Setback()  # of the CA
+        self._unrevoked = _Setback()
+        self._in_use_until: dict[tuple[str, int], float] = {}  # of the leaks that are replaced
         self._session: tuple[AcmeSection, AcmeClient] | None = None
         self._executor = SerialExecutor("acme")
         self._is_busy = False
@@ -150,7 +164,7 @@ class CertificateIssuer(Component):
         for table in (self._attempts, self._renewals, self._withdrawn):
             for name in table.keys() - names.keys():
                 del table[name]
-        if names:
+        if names or self._leaks:
             self._has_names.set()
 
     @property
@@ -166,9 +180,13 @@ class CertificateIssuer(Component):
         self._settings = saved.settings
         self._attempts = dict(saved.attempts)
         self._withdrawn = dict(saved.withdrawn)
+        self._leaks = {_key_of(leak.certificate): leak for leak in saved.leaks}
 
     def _save(self) -> None:
-        saved = SavedOrders(self._account_key, self._settings, self._attempts, self._withdrawn)
+        leaks = list(self._leaks.values())
+        saved = SavedOrders(
+            self._account_key, self._settings, self._attempts, self._withdrawn, leaks
+        )
         self._context.directory.save("acme", to_json(saved))
 
     # What is due
@@ -185,7 +203,8 @@ class CertificateIssuer(Component):
         return attempt if attempt.version >= self._certificates.version_of(name) else OrderAttempt()
 
     def _is_withdrawn(self, name: str) -> bool:
-        return self._withdrawn.get(name) == self._certificates.version_of(name)
+        version = self._certificates.version_of(name)
+        return self._withdrawn.get(name) == version or (name, version) in self._leaks
 
     def _due_names(self) -> list[str]:
         unix_s = self._context.unix_s()
@@ -245,6 +264,7 @@ class CertificateIssuer(Component):
         self._merge_attempts()
         if not self._is_informed(now):
             return False
+        await self._revoke_next(now)
         due = self._due_names()
         ready = [name for name in due if self._may_order(name, now)]
         has_setback = any(self._renewal(name).delegation.until > now for name in due)
@@ -407,14 +427,62 @@ class CertificateIssuer(Component):
     def _log_failure(self, name: str, error: OrderError) -> None:
         emit(log, "certificate", name, "failed", f"can't obtain a certificate for {name}: {error}")
 
+    # Leaked keys
+
+    async def _revoke_next(self, now: float) -> None:
+        """Revoke one leaked certificate that no node uses any more."""
+        self._forget_leaks()
+        unused = [key for key in self._leaks if not self._may_be_in_use(key, now)]
+        key = next((key for key in unused if not self._leaks[key].is_revoked), None)
+        if key is None or now < self._unrevoked.until:
+            return
+        leak = self._leaks[key]
+        held = leak.certificate
+        try:
+            ca = await self._connect()
+            await self._call(partial(ca.revoke, held.public.chain, held.key))
+        except OrderError as error:
+            self._unrevoked = self._unrevoked.repeated(error)
+            self._leaks[key] = self._leaks.pop(key)  # so that it can't hold up the others
+            return
+        self._unrevoked = _Setback()
+        self._leaks[key] = replace(leak, is_revoked=True)
+        self._save()
+        text = f"{leak.author} has revoked the certificate {held.info.label}"
+        emit(log, "certificate", held.public.name, "revoked", text, author=leak.author)
+
+    def _may_be_in_use(self, key: tuple[str, int], now: float) -> bool:
+        """Return whether a node may still present a certificate. Regions don't report their switch."""
+        name, version = key
+        if name not in self._certificates.names:
+            return False
+        newest = self._certificates.version_of(name)
+        if newest <= version or peers.is_awaited(name, newest, self._certificates.peers):
+            self._in_use_until.pop(key, None)
+            return True
+        switch_s = DISCOVERY_S + 2 * self._plans.config.reload.canary
+        return now < self._in_use_until.setdefault(key, now + switch_s)
+
+    def _forget_leaks(self) -> None:
+        """Keep a revoked certificate in mind until it is replaced: a removed name may return."""
+        for (name, version), leak in list(self._leaks.items()):
+            is_done = leak.is_revoked and self._certificates.version_of(name) != version
+            if is_done or leak.certificate.info.expires < self._context.unix_s():
+                del self._leaks[name, version]
+                self._in_use_until.pop((name, version), None)
+                self._save()
+
     # The CA
 
     async def _connect(self) -> AcmeClient:
         settings = self._plans.config.acme
         if not self._account_key:
-            from gslb.control.certificates.acme.envelopes import new_key  # noqa: PLC0415 - see _issue
+            from gslb.control.certificates.acme import envelopes  # noqa: PLC0415 - see _issue
 
-            self._account_key = new_key()
+            node_key = self._plans.config.secrets.node
+            self._account_key = (
+                envelopes.account_key_of(node_key) if node_key else envelopes.new_key()
+            )
             self._save()
         if self._session is None or self._session[0] != settings:
             self._session = (
@@ -477,34 +545,52 @@ class CertificateIssuer(Component):
     def add_routes(self, api: Operations) -> None:
         summary = "Replace an automatic certificate and its key, and optionally revoke it (edges)"
         api.change("POST", "/certificates/renew", summary, self._renew, self._preview_renewal)
+        summary = "Deactivate the ACME account of a compromised edge (edges)"
+        path = "/certificates/deactivate-account"
+        api.change("POST", path, summary, self._deactivate, self._preview_deactivation)
 
     def _preview_renewal(self, body: RenewalRequest) -> RenewalResponse:
         if body.revoke and body.name not in self._certificates.newest:
             raise ChangeRefused(f"this edge has no certificate for {body.name!r}", 404, "name")
         if not body.revoke and body.name not in self._certificates.names:
             raise ChangeRefused(f"{body.name!r} gets no automatic certificate", 404, "name")
-        return RenewalResponse(body.name, revoked=False)
+        return RenewalResponse(body.name, will_revoke=body.revoke)
 
-    async def _renew(self, body: RenewalRequest) -> RenewalResponse:
-        """Order a replacement in any case: a leaked key must go even if the CA doesn't revoke."""
-        self._preview_renewal(body)
+    def _renew(self, body: RenewalRequest) -> RenewalResponse:
+        response = self._preview_renewal(body)
         name = body.name
-        held = self._certificates.newest.get(name)
+        if body.revoke:
+            held = self._certificates.newest[name]
+            self._leaks.setdefault(_key_of(held), Leak(held, body.author))
+            self._unrevoked = _Setback()
+            self._has_names.set()
         if name in self._certificates.names:
             self._withdrawn[name] = self._certificates.version_of(name)
             self._renewal(name).is_urgent = True
-            self._save()
             text = f"{body.author} has requested a new certificate for {name}"
             emit(log, "certificate", name, "withdrawn", text, author=body.author)
-        if held is not None and body.revoke:
-            try:
-                ca = await self._connect()
-                await self._call(partial(ca.revoke, held.public.chain, held.key))
-            except OrderError as error:
-                raise ChangeRefused(f"it was not revoked: {error}", 409, "name") from None
-            text = f"{body.author} has revoked the certificate {held.info.label}"
-            emit(log, "certificate", name, "revoked", text, author=body.author)
-        return RenewalResponse(name, revoked=body.revoke)
+        self._save()
+        return response
+
+    def _preview_deactivation(self, body: DeactivationRequest) -> DeactivationResponse:
+        if body.node_key == self._plans.config.secrets.node:
+            raise ChangeRefused("this is the key of this edge", 409, "node_key")
+        return DeactivationResponse(had_account=False)
+
+    async def _deactivate(self, body: DeactivationRequest) -> DeactivationResponse:
+        from gslb.control.certificates.acme.envelopes import account_key_of  # noqa: PLC0415 - see _issue
+
+        self._preview_deactivation(body)
+        key = account_key_of(body.node_key)
+        try:
+            ca = await self._call(partial(connect, self._plans.config.acme, key))
+            had_account = await self._call(ca.deactivate)
+        except OrderError as error:
+            raise ChangeRefused(f"it was not deactivated: {error}", 409, "node_key") from None
+        if had_account:
+            text = f"{body.author} has deactivated the ACME account of a compromised edge"
+            emit(log, "certificate", "CA", "deactivated", text, author=body.author)
+        return DeactivationResponse(had_account)
 
     def _error(self, name: str) -> str:
         """Return why a name that is due has no new certificate; "" if nothing has failed."""
@@ -523,6 +609,8 @@ class CertificateIssuer(Component):
         if not snapshot.is_starting or self._members.is_connected:
             errors = {name: error for name in self._due_names() if (error := self._error(name))}
             yield from failed_orders(errors)
+        unrevoked = [name for (name, _), leak in self._leaks.items() if not leak.is_revoked]
+        yield from failed_revocations(unrevoked, self._unrevoked.error)
 
     def describe(self) -> IssuerStatus:
         now = time.monotonic()
@@ -532,7 +620,16 @@ class CertificateIssuer(Component):
             )
             for name in self._due_names()
         ]
-        return IssuerStatus(orders)
+        leaks = [
+            LeakedCertificate(
+                name=name,
+                version=version,
+                is_revoked=leak.is_revoked,
+                error="" if leak.is_revoked else self._unrevoked.error,
+            )
+            for (name, version), leak in self._leaks.items()
+        ]
+        return IssuerStatus(orders, leaks)
 
     def gauge(self, put: Callable[..., None]) -> None:
         for result in RESULTS:

@@ -179,6 +179,15 @@ ISSUER: ReportField[IssuerReport | None] = declare_field(
 
 
 @dataclass(frozen=True, slots=True)
+class Leak:
+    """A certificate whose key has leaked, according to an operator."""
+
+    certificate: HeldCertificate
+    author: str
+    is_revoked: bool = False
+
+
+@dataclass(frozen=True, slots=True)
 class SavedOrders:
     """The state file `acme` of an edge.
 
@@ -187,12 +196,14 @@ class SavedOrders:
         settings: See IssuerReport.
         attempts: By name.
         withdrawn: The versions that an operator wants replaced, by name.
+        leaks: Those that are not yet both replaced and revoked.
     """
 
     account_key: str = field(default="", repr=False)
     settings: str = ""
     attempts: Mapping[str, OrderAttempt] = field(default_factory=dict)
     withdrawn: Mapping[str, int] = field(default_factory=dict)
+    leaks: Sequence[Leak] = ()
 
 
 # The admin API
@@ -226,20 +237,29 @@ class PendingOrder:
     retry_in_s: Annotated[int, doc("the time until the next attempt")] = 0
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LeakedCertificate:
+    """A certificate whose key has leaked, until it is both replaced and revoked."""
+
+    name: Annotated[str, doc("the host name or the wildcard")]
+    version: Annotated[int, doc("as in `automatic_certificates`")]
+    is_revoked: Annotated[bool, doc("whether the CA has revoked it")] = False
+    error: Annotated[str, doc("why the CA hasn't; empty if nothing has failed")] = ""
+
+
 @dataclass(frozen=True, slots=True)
 class IssuerStatus:
     """The orders of an edge."""
 
     certificate_orders: Sequence[PendingOrder] = ()
+    leaked_certificates: Sequence[LeakedCertificate] = ()
 
 
 class RenewalRequest(StrictModel):
     """A request to replace a certificate and its key now."""
 
     name: Annotated[str, MinLen(1), MaxLen(HOST_NAME_MAX + 2), doc("the host name or the wildcard")]
-    revoke: Annotated[bool, doc("whether to revoke the current one, since its key has leaked")] = (
-        False
-    )
+    revoke: Annotated[bool, doc("whether its key has leaked: it is revoked once replaced")] = False
     author: Annotated[
         str, MaxLen(TEXT_MAX), doc("the author, if the token doesn't identify one")
     ] = "anonymous"
@@ -250,4 +270,20 @@ class RenewalResponse:
     """The result of such a request. The new certificate is ordered in the background."""
 
     name: Annotated[str, doc("the host name or the wildcard")]
-    revoked: Annotated[bool, doc("whether the CA has revoked the current certificate")]
+    will_revoke: Annotated[bool, doc("whether the current certificate is revoked after that")]
+
+
+class DeactivationRequest(StrictModel):
+    """A request to deactivate the ACME account of a compromised edge."""
+
+    node_key: Annotated[str, MinLen(1), MaxLen(64), doc("the `secrets.node` of that edge")]
+    author: Annotated[
+        str, MaxLen(TEXT_MAX), doc("the author, if the token doesn't identify one")
+    ] = "anonymous"
+
+
+@dataclass(frozen=True, slots=True)
+class DeactivationResponse:
+    """The result of such a request."""
+
+    had_account: Annotated[bool, doc("false if the CA knows no account with that edge's key")]

@@ -52,6 +52,12 @@ def version_at_edges(name: str, peers: Iterable[CertificatePeer]) -> int:
     return max(versions, default=0)
 
 
+def is_awaited(name: str, version: int, peers: Iterable[CertificatePeer]) -> bool:
+    """Return whether a node still lacks this version of a certificate."""
+    digest = digest_of(name)
+    return any(peer.inventory.versions.get(digest, version) < version for peer in peers)
+
+
 # Who orders
 
 

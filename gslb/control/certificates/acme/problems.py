@@ -5,7 +5,7 @@ The thresholds are shares of a certificate's lifetime, which may be as short as 
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 
 from gslb.common.text import some_names
 from gslb.control.certificates.acme.schedule import DAY_S
@@ -27,6 +27,13 @@ def failed_orders(errors: Mapping[str, str]) -> Iterator[Problem]:
     for error, names in by_error.items():
         text = f"can't obtain a certificate for {some_names(names)}: {error}"
         yield Problem("certificate_renewal", f"{min(names)} order", text)
+
+
+def failed_revocations(names: Sequence[str], error: str) -> Iterator[Problem]:
+    """Report the leaked certificates that the CA hasn't revoked."""
+    if names and error:
+        text = f"can't revoke the leaked certificate for {some_names(names)}: {error}"
+        yield Problem("certificate_renewal", f"{min(names)} revocation", text)
 
 
 def unrenewed_certificates(in_use: Mapping[str, CertificateInfo], now: float) -> Iterator[Problem]:

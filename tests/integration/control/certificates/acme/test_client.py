@@ -11,10 +11,11 @@ from cryptography import x509
 
 from gslb.config.schema.acme import AcmeSection
 from gslb.control.certificates.acme.client import DETAIL_MAX, RESPONSE_MAX_BYTES, AcmeClient
-from gslb.control.certificates.acme.envelopes import new_key
+from gslb.control.certificates.acme.envelopes import account_key_of, new_key
 from gslb.control.certificates.acme.models import OrderError
 from tests.support.certificates import Authority
-from tests.support.sandbox import free_port
+from tests.support.pebble import Pebble
+from tests.support.sandbox import free_port, until
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -119,3 +120,26 @@ def test_the_ca_cant_send_the_edge_to_a_service_without_tls(stub, tmp_path):
         client.begin("a.test", "")
     assert stub.requests == []
     assert "names a URL without HTTPS" in str(caught.value)
+
+
+@pytest.mark.needs("pebble")
+def test_the_key_of_a_node_is_enough_to_deactivate_its_account(tmp_path):
+    with Pebble(tmp_path, ("127.0.0.1", free_port())) as pebble:
+        until(lambda: bool(pebble.manage("/roots/0")), 20, "Pebble listens")
+        until(lambda: "Listening" in pebble.log, 20, "Pebble listens")
+        settings = AcmeSection.model_construct(
+            directory=pebble.url, ca=str(pebble.ca), agree_to_terms=True
+        )
+
+        def client_of(node_key):
+            return AcmeClient(settings, account_key_of(node_key))
+
+        thief, other = client_of("stolen"), client_of("other")
+        thief.register()
+        other.register()
+        assert not client_of("unused").deactivate()
+        assert client_of("stolen").deactivate()
+        assert client_of("stolen").deactivate()
+        assert other.begin("a.test", "")
+        with pytest.raises(OrderError, match="deactivated"):
+            thief.begin("a.test", "")
