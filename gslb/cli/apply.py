@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import secrets
 import time
 from collections.abc import Callable, Sequence
@@ -58,6 +59,8 @@ from gslb.model.findings import ConfigFinding, accept_option, parse_names
 from gslb.model.identifiers import is_region_node
 
 CONFLICT = 409
+KEY_VARIABLE = "GSLB_DEPLOY_KEY_FILE"
+AT_ONCE_MAX_S = 180.0  # without a canary, but with a restart in place
 NO_IMPACT = "no client moves, and every name keeps its answers"
 
 
@@ -126,7 +129,7 @@ def _run(command: Callable[[RolloutSession], str], *, as_json: bool) -> int:
     "--key",
     "key_file",
     type=FILE,
-    envvar="GSLB_DEPLOY_KEY_FILE",
+    envvar=KEY_VARIABLE,
     help=f"The file with the private deploy key [default: {PRIVATE_FILE} beside DIR].",
 )
 @accept_findings_option
@@ -145,6 +148,26 @@ def apply(directory: Path, key_file: Path | None, as_json: bool, **options: Any)
     that has kept it from being sent.
     """
     return _run(lambda session: _apply(session, directory, key_file, **options), as_json=as_json)
+
+
+def apply_at_once(directory: Path, accept: Sequence[str], former_tokens: Sequence[str]) -> None:
+    """Do what ``gslb apply --skip-canary --yes`` does. Raises `GslbError`."""
+    session = RolloutSession(as_json=False, former_tokens=former_tokens)
+    key_file = os.environ.get(KEY_VARIABLE)
+    summary = _apply(
+        session,
+        directory,
+        Path(key_file) if key_file else None,
+        accept=accept,
+        skip_canary=True,
+        yes=True,
+        dry_run=False,
+        timeout_s=AT_ONCE_MAX_S,
+        author=None,
+        nodes=(),
+        without=(),
+    )
+    session.say(summary)
 
 
 def _apply(  # noqa: PLR0913 - the options of the command
@@ -166,8 +189,9 @@ def _apply(  # noqa: PLR0913 - the options of the command
     folder = directory.resolve().parent
     key = DeployKey.read(key_file or folder / PRIVATE_FILE)
     session.connect(_chosen_urls(directory, nodes, without))
-    # Nodes that this configuration removes have no say.
-    kept = Goal(only={*config.edges, *config.balancers} if config.edges else ())
+    # Nodes that this configuration removes, or leaves without a key, have no say.
+    keyless = {name for name, keys in config.node_keys.items() if not keys}
+    kept = Goal(only={*config.edges, *config.balancers} - keyless if config.edges else ())
     views = {url: view for url, view in session.overviews.items() if kept.includes(view.node)}
     session.overviews = views or session.overviews
 
@@ -212,7 +236,7 @@ def _follow(
 ) -> str:
     others = session.follow(replace(kept, version=bundle.version, bundle=bundle), timeout_s)
     done = [node for node, progress in session.result.nodes.items() if progress.state == "done"]
-    if config.balancers and not any(map(is_region_node, done)):
+    if any(map(kept.includes, config.balancers)) and not any(map(is_region_node, done)):
         raise Ended(EXIT_FAILURE, f"No region uses version {bundle.version}.{others}")
     return others
 

@@ -5,13 +5,14 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from http import HTTPStatus
 from typing import Any, TypeVar
 
 import click
 
 from gslb.admin import client
-from gslb.admin.access_file import AdminUrl
+from gslb.admin.access_file import ACCESS_FILE, AccessUrl, AdminUrl
 from gslb.admin.responses import ErrorResponse
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK
 from gslb.common import json_documents
@@ -77,10 +78,17 @@ class Ended(GslbError):
 
 
 class RolloutSession:
-    """One run of a command: its nodes, its output and its result."""
+    """One run of a command: its nodes, its output and its result.
 
-    def __init__(self, *, as_json: bool, urls: Sequence[AdminUrl] = ()) -> None:
+    `former_tokens` are for the nodes that don't know the token in the access file yet.
+    """
+
+    def __init__(
+        self, *, as_json: bool, urls: Sequence[AdminUrl] = (), former_tokens: Sequence[str] = ()
+    ) -> None:
         self._as_json = as_json
+        self._former_tokens = former_tokens
+        self._unauthorized: set[str] = set()  # the URLs that have refused the token in a poll
         self._urls = {str(url): url for url in urls}
         self._shown: set[tuple[str, NodeProgress]] = set()
         self._names: dict[str, str] = {}  # of the nodes, by URL
@@ -116,7 +124,17 @@ class RolloutSession:
     # Requests
 
     def request(self, url: str, path: str, response_type: type[T], **options: Any) -> T:
-        return client.request(self._urls[url], path, response_type, **options)
+        node = self._urls[url]
+        # The current token is also tried last, because the node may have switched meanwhile.
+        current = [node.token] if self._former_tokens and isinstance(node, AccessUrl) else []
+        for token in (*self._former_tokens, *current):
+            try:
+                return client.request(node, path, response_type, **options)
+            except client.NodeRefused as error:
+                if error.status != HTTPStatus.UNAUTHORIZED or not isinstance(node, AccessUrl):
+                    raise
+                node = replace(node, token=token)
+        return client.request(node, path, response_type, **options)
 
     def post(self, url: str, path: str, response_type: type[T], **options: Any) -> T:
         """Send a change or a dry run. A refusal names the node."""
@@ -157,12 +175,15 @@ class RolloutSession:
         """Replace `overviews` with the current ones of these nodes, and return the errors."""
         errors: dict[str, GslbError] = {}
         self.overviews = {}
+        self._unauthorized = set()
         elapsed_s = time.monotonic() - self._began
         for url in urls:
             try:
                 self.overviews[url] = self.request(url, "/rollout", RolloutOverview)
             except client.NodeRefused as error:
                 errors[url] = GslbError(f"{url}: {error}")
+                if error.status == HTTPStatus.UNAUTHORIZED:
+                    self._unauthorized.add(url)
             except (client.NodeUnreachable, client.InvalidResponse) as error:
                 errors[url] = error
         self._reached |= heard_within(self.views, elapsed_s)
@@ -205,6 +226,7 @@ class RolloutSession:
         while True:
             polled_at = time.monotonic()
             self.poll(urls)
+            self._check_token()
             if self.overviews:
                 responded_at = polled_at
             is_reconnecting = not self.overviews and polled_at < responded_at + RECONNECT_MAX_S
@@ -235,6 +257,15 @@ class RolloutSession:
         if unreachable and not any(view.has_redis for view in self.views):
             return f" Unreachable, and can't catch up without Redis: {unreachable}."
         return unreachable and f" Unreachable, and will catch up on return: {unreachable}."
+
+    def _check_token(self) -> None:
+        """End the command if the change has revoked its token: it would never see the result."""
+        if self._unauthorized:
+            raise Ended(
+                EXIT_FAILURE,
+                "This change has revoked your token. The nodes continue without this command: put "
+                f"a valid token into {ACCESS_FILE}, and check the result with `gslb status`.",
+            )
 
     def _check_arrived(self, bundle: Manifest) -> None:
         """End the command if no node has the bundle, as after an upload without a response."""

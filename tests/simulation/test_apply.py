@@ -25,7 +25,7 @@ from tests.simulation.bundles import (
     upload,
     use_bundles,
 )
-from tests.simulation.config_edits import remove_redis, send_all_clients_to
+from tests.simulation.config_edits import remove_redis, send_all_clients_to, use_node_keys
 from tests.simulation.helpers import configure, start
 from tests.simulation.processes import clock, current_process
 from tests.simulation.topology import STORE
@@ -396,6 +396,34 @@ def test_an_invalid_response_of_one_edge_ends_neither_apply_nor_rollback(new_clu
     assert versions(cluster) == {version}
     run(cluster, "rollback", "--yes", *nodes)
     assert versions(cluster) == {files}
+
+
+def test_apply_ends_at_once_when_it_has_revoked_its_own_token(new_cluster, monkeypatch):
+    sent_at = []
+
+    def respond(forward, options):
+        if sent_at:
+            raise client.NodeRefused("the node needs your token", 401, {})
+        if options.get("method") == "POST" and "dry_run" not in options:
+            sent_at.append(clock.elapsed_s)
+        return forward()
+
+    cluster = started(new_cluster, edge_count=1)
+    with_broken_edge(monkeypatch, respond)
+    output = cluster.output(*apply_command(cluster, "--node", BROKEN), exit_code=1)
+    assert "has revoked your token" in output
+    assert clock.elapsed_s < sent_at[0] + 2
+
+
+def test_apply_does_not_wait_for_a_node_whose_key_it_revokes(new_cluster):
+    cluster = new_cluster(edge_count=2, region_count=2, servers_per_region=1)
+    configure(cluster)
+    use_node_keys(cluster)
+    use_bundles(cluster)
+    start(cluster)
+    cluster.file("gslb.yaml").update("node_keys", **{"edge-2": [], "virginia": []})
+    result = run(cluster, *apply_command(cluster, "--skip-canary"))
+    assert set(result["nodes"]) == {"edge-1", "dublin/a"}
 
 
 def test_an_edge_that_blocks_all_changes_can_be_left_out(new_cluster, monkeypatch):

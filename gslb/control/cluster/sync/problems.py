@@ -43,7 +43,7 @@ def wrong_keys(
         endpoint: The endpoint of the store.
     """
     agreeing = len({node, *accepted} - {*ignored})
-    advice = f"{REMEDY}; if it is the same, another program is writing to {endpoint}"
+    advice = f"{REMEDY}; if it is the same, `node_keys` lacks its key, or another program is writing to {endpoint}"
 
     def key_differs(subject: str, others: int) -> Problem:
         text = f"the cluster key of {subject} differs from that of {others} other nodes: {advice}"
