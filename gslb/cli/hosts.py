@@ -4,29 +4,32 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
 from pathlib import Path
 
 import click
 
 from gslb.admin.config_responses import AdminUrls
-from gslb.cli.answers import request_first
+from gslb.cli.answers import EXIT_OK, request_first
 from gslb.cli.cluster import find_access
 from gslb.cli.init import add_hosts, format_ports, host_instructions, host_options, redis_notes
 from gslb.cli.options import DIRECTORY, accept_findings_option, exit_on_signals
-from gslb.config.compile.plan import compile_plan
-from gslb.config.files.zone_names import nameservers
+from gslb.cli.recovery import recover
 from gslb.config.schema.config import Config
-from gslb.control.plans.comparison.comparison import compare_plans
 from gslb.errors import GslbError, UnknownName
-from gslb.model.findings import ConfigFinding, accept_option, unaccepted
-from gslb.steering.geo.locate import Locator
-from gslb.tools.delegation.formats import zone_file
-from gslb.tools.delegation.parent_records import delegation_records, parent_zone
+from gslb.model.findings import accept_option, unaccepted
 from gslb.tools.init import redis_files
-from gslb.tools.init.changes import ClusterChange, current_layout
+from gslb.tools.init.changes import (
+    ClusterChange,
+    current_layout,
+    delegation_steps,
+    expected_findings,
+)
 from gslb.tools.init.host_folders import CONFIG, HOSTS, ClusterFolder, write_host_folder
-from gslb.tools.init.remote import install_remotely
+from gslb.tools.init.remote import install_hosts
+
+_user_option = click.option(
+    "--user", help="The account for ssh [default: as in your ssh configuration]."
+)
 
 
 @click.group()
@@ -48,7 +51,7 @@ def _cluster_folder() -> Iterator[ClusterFolder]:
 
 @hosts.command()
 @click.argument("names", nargs=-1, metavar="[NAME]...")
-@click.option("--user", help="The account for ssh [default: as in your ssh configuration].")
+@_user_option
 @accept_findings_option
 def install(names: Sequence[str], user: str | None, accept: Sequence[str]) -> None:
     """Set up hosts with ssh, or update their secrets.
@@ -56,19 +59,9 @@ def install(names: Sequence[str], user: str | None, accept: Sequence[str]) -> No
     Sends each host its files, and runs `sudo gslb install` there. Without NAME, it does this for
     all hosts in turn. A running host loses no request.
     """
-    failed = []
     with _cluster_folder() as folder:
-        for name in dict.fromkeys(map(folder.host_of, names)) or folder.hosts:
-            host = folder.hosts[name]
-            address = host.addresses[0]
-            click.echo(f"{' and '.join(host.nodes)} at {address}:")
-            try:
-                install_remotely(
-                    f"{user}@{address}" if user else address, folder.files_for(name), accept
-                )
-            except GslbError as error:  # a dead host must not keep new keys from the others
-                click.echo(error, err=True)
-                failed.append(host.name)
+        chosen = dict.fromkeys(map(folder.host_of, names)) or folder.hosts
+        failed = install_hosts(folder, chosen, user, click.echo, accept)
         if not names and (skipped := _nodes_without_host(folder)):
             click.echo(
                 f"warning: skipped {', '.join(skipped)}: part of the cluster, but missing in {HOSTS}/. "
@@ -140,17 +133,40 @@ def add(
             *steps,
             f"Run `sudo deploy/install` on each new host, at an edge with --redis. Then:\n  gslb hosts install {names}",
         ]
-    _print_steps([*steps, *_delegation_steps("add", config, folder.config)])
+    _print_steps([*steps, *delegation_steps("add", config, folder.config)])
 
 
 @hosts.command()
-@click.argument("name")
+@click.argument("names", nargs=-1, required=True, metavar="NAME...")
 @click.option("--yes", "-y", is_flag=True, help="Don't ask before deleting files.")
-def remove(name: str, yes: bool) -> None:
+@click.option(
+    "--compromised",
+    is_flag=True,
+    help="An attacker has these hosts: lock them out now, and replace all that they knew.",
+)
+@_user_option
+@accept_findings_option
+def remove(
+    names: Sequence[str], yes: bool, compromised: bool, user: str | None, accept: Sequence[str]
+) -> int:
     """Remove an edge or a region from the files, and print the next steps.
 
     This deletes the region's file, and the keys of the host. The cluster doesn't change yet.
+
+    With --compromised, it removes all nodes of the named hosts from the running cluster, without a
+    canary, and replaces tokens, shared secrets and certificates. It never contacts these hosts. If
+    it stops early, it exits with 1, and continues when you repeat it.
     """
+    if compromised:
+        with _cluster_folder() as folder:
+            return recover(folder, names, yes=yes, user=user, accept=accept)
+    if len(names) > 1 or user or accept:
+        raise click.UsageError("several names, --user and --accept are only for --compromised")
+    _remove(names[0], yes=yes)
+    return EXIT_OK
+
+
+def _remove(name: str, *, yes: bool) -> None:
     with _cluster_folder() as folder:
         before = folder.config
         if name not in before.edges and name not in before.regions:
@@ -164,7 +180,7 @@ def remove(name: str, yes: bool) -> None:
         change.commit()
 
     if name in before.edges:
-        steps = [*_delegation_steps("delete", before, config), "Wait for the TTL of these records."]
+        steps = [*delegation_steps("delete", before, config), "Wait for the TTL of these records."]
         units = f"gslb-edge@{name} gslb-redis"
     else:
         steps = [f"Move its clients:\n  gslb drain {name} --for 1d --wait 5m"]
@@ -179,30 +195,9 @@ def remove(name: str, yes: bool) -> None:
 
 def _apply_step(before: Config, after: Config) -> str:
     """Return the step that applies a change. It accepts the effects of this change, and no others."""
-    old, new = (compile_plan(one, generation=1, region=None, geo=None) for one in (before, after))
-    comparison = compare_plans(old, Locator(None, old.services), new, Locator(None, new.services))
-    # Only the edges know how many clients move.
-    findings = list(replace(comparison, moves={}).large_changes(0.0))
-    findings += [
-        ConfigFinding.of("clients-move", name, text="")
-        for name, service in after.services.items()
-        if service.regions != before.services[name].regions
-    ]
+    findings = expected_findings(before, after)
     option = f" {accept_option(unaccepted(findings, ()))}" if findings else ""
     return f"Apply the change:\n  gslb apply {CONFIG}{option}"
-
-
-def _delegation_steps(verb: str, larger: Config, smaller: Config) -> Iterator[str]:
-    """Yield a step for each zone that has more name servers in one configuration."""
-    for origin, zone in larger.zones.items():
-        common = nameservers(smaller.zones[origin], origin)
-        extra = {
-            name: glue for name, glue in nameservers(zone, origin).items() if name not in common
-        }
-        if extra:
-            where = f"In {parent_zone(origin)}" if parent_zone(origin) else "At your registrar"
-            records = zone_file(delegation_records(origin, extra, int(zone.ttl)))
-            yield f"{where}, {verb} these records:\n{records}"
 
 
 def _print_steps(steps: Sequence[str]) -> None:

@@ -472,25 +472,26 @@ def _read_secret(value: object, info: ValidationInfo) -> str:
 
 
 def _read_keys(value: object, info: ValidationInfo) -> tuple[str, ...]:
-    """Read one secret or a list of them. The first one signs, and all of them verify."""
+    """Read one secret or a list of them. The first one signs, and all of them verify.
+
+    A file may have one on each line, so that a rotation doesn't change the configuration.
+    """
     sources = value if isinstance(value, list) else [value]
     if not 0 < len(sources) <= KEYS_MAX:
         raise refusal(
             "there are too many keys, or none",
             f"write 1 to {KEYS_MAX}: the first signs, all verify",
         )
-    return tuple(_read_secret(source, info) for source in sources)
-
-
-def _cluster_keys(value: object, info: ValidationInfo) -> tuple[str, ...]:
-    """Read keys, which must be too long to be guessed from their signatures.
-
-    A file may have one on each line, so that a rotation doesn't change the configuration.
-    """
-    lines = "\n".join(_read_keys(value, info)).splitlines()
+    lines = "\n".join(_read_secret(source, info) for source in sources).splitlines()
     keys = tuple(filter(None, map(str.strip, lines)))
     if len(keys) > KEYS_MAX:
         raise refusal(f"there are more than {KEYS_MAX} keys", "remove the old ones")
+    return keys
+
+
+def _cluster_keys(value: object, info: ValidationInfo) -> tuple[str, ...]:
+    """Read keys, which must be too long to be guessed from their signatures."""
+    keys = _read_keys(value, info)
     if min(map(len, keys)) < CLUSTER_KEY_MIN:
         raise refusal(
             f"a key is shorter than {CLUSTER_KEY_MIN} characters",

@@ -9,13 +9,14 @@ import asyncio
 import contextlib
 import re
 import time
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Mapping
 from dataclasses import dataclass
 from typing import Final, TypedDict, TypeVar, cast
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 from redis.asyncio import Redis
 from redis.asyncio.cluster import ClusterNode, RedisCluster
+from redis.asyncio.connection import SSLConnection
 from redis.asyncio.retry import Retry
 from redis.asyncio.sentinel import Sentinel
 from redis.backoff import NoBackoff
@@ -135,9 +136,21 @@ def _no_retry() -> Retry:
 def _single_client(url: str) -> Redis:
     if not url.startswith(("redis://", "rediss://", "unix://")):
         raise StateError(f"{public(url)!r} is not a Redis URL: {_REMEDY}")
-    return Redis.from_url(
+    client = Redis.from_url(
         url, max_connections=CONNECTIONS_MAX, retry=_no_retry(), **_connection_options()
     )
+    if client.connection_pool.connection_class is SSLConnection:
+        client.connection_pool.connection_class = _RenewingConnection
+    return client
+
+
+class _RenewingConnection(SSLConnection):
+    """Uses the current certificate files whenever it connects, and not those of its first time."""
+
+    def _connection_arguments(self) -> Mapping[str, object]:
+        # While this reference exists, redis-py reuses the context, unless its files have changed.
+        _previous, self.ssl_context.context = self.ssl_context.context, None
+        return super()._connection_arguments()
 
 
 def _split_url(url: str, scheme: str) -> _MultiHostUrl:

@@ -5,23 +5,29 @@ from __future__ import annotations
 import os
 import shutil
 import tempfile
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 from urllib.parse import urlsplit
 
 from gslb.admin.access_file import ACCESS_FILE, Access
+from gslb.admin.operators import fingerprint
 from gslb.config.compile.plan import compile_plan
 from gslb.config.files import yaml_reader
 from gslb.config.files.texts import ConfigTexts
 from gslb.config.files.zone_names import absolute, nameservers
 from gslb.config.schema.config import MAIN_FILE, Config
+from gslb.control.plans.comparison.comparison import compare_plans
 from gslb.errors import ConfigError, GslbError
 from gslb.health.checks.http import HttpCheck
+from gslb.model.findings import ConfigFinding
 from gslb.model.types import host_name
 from gslb.model.units import host_port
-from gslb.tools.credentials import public_key_of
+from gslb.steering.geo.locate import Locator
+from gslb.tools.credentials import new_token, public_key_of
+from gslb.tools.delegation.formats import zone_file
+from gslb.tools.delegation.parent_records import delegation_records, parent_zone
 from gslb.tools.init import redis_files, yaml_files
 from gslb.tools.init.folder import admin_url, below, new_host_files, write_files
 from gslb.tools.init.host_folders import (
@@ -57,6 +63,32 @@ def current_layout(folder: ClusterFolder) -> ClusterLayout:
         if any(rules) and len(set(map(frozenset, rules))) == 1:
             layout.access[key] = rules[0]
     return layout
+
+
+def expected_findings(before: Config, after: Config) -> list[ConfigFinding]:
+    """Return the findings that `gslb apply` may have about added or removed nodes."""
+    old, new = (compile_plan(one, generation=1, region=None, geo=None) for one in (before, after))
+    comparison = compare_plans(old, Locator(None, old.services), new, Locator(None, new.services))
+    # Only the edges know how many clients move.
+    findings = list(replace(comparison, moves={}).large_changes(0.0))
+    return findings + [
+        ConfigFinding.of("clients-move", name, text="")
+        for name, service in after.services.items()
+        if service.regions != before.services[name].regions
+    ]
+
+
+def delegation_steps(verb: str, larger: Config, smaller: Config) -> Iterator[str]:
+    """Yield a step for each zone that has more name servers in one configuration."""
+    for origin, zone in larger.zones.items():
+        common = nameservers(smaller.zones[origin], origin)
+        extra = {
+            name: glue for name, glue in nameservers(zone, origin).items() if name not in common
+        }
+        if extra:
+            where = f"In {parent_zone(origin)}" if parent_zone(origin) else "At your registrar"
+            records = zone_file(delegation_records(origin, extra, int(zone.ttl)))
+            yield f"{where}, {verb} these records:\n{records}"
 
 
 class ClusterChange:
@@ -161,7 +193,10 @@ class ClusterChange:
         self._main.remove(["state", "redis"], lambda url: url.startswith(redis))
         for zone, listed in self._nameserver_entries(name).items():
             self._main.remove(["zones", zone, "nameservers"], listed.__eq__)
-        for url in self._access.nodes:
+        self._forget_admin_urls(addresses)
+
+    def _forget_admin_urls(self, addresses: tuple[str, ...]) -> None:
+        for url in list(self._admin_urls):
             if urlsplit(url).hostname in addresses:
                 del self._admin_urls[url]
 
@@ -190,6 +225,37 @@ class ClusterChange:
                     entries[zone] = key
         return entries
 
+    # Revoking
+
+    def revoke_host(self, name: str) -> None:
+        """Leave the nodes of a host without a key. No command reaches the host any more."""
+        host = self._folder.hosts[name]
+        for node in host.nodes:
+            self._main.put(["node_keys"], node, "[]")
+        self._forget_admin_urls(host.addresses)
+        self.removed.append(f"{HOSTS}/{name}")
+        if not self._admin_urls:
+            raise GslbError("no other edge would be left: set up a new cluster with `gslb init`")
+
+    def replace_token(self, token: str, *, revokes_others: bool) -> list[str]:
+        """Give the holder of `token` a new one. Return the other holders whose tokens are revoked."""
+        config = self._folder.config
+        operators = config.admin.operators
+        own = next((name for name in operators if operators[name].token == fingerprint(token)), "")
+        others = [name for name in operators if revokes_others and name != own]
+        self._access = replace(self._access, token=new_token())
+        entry = f"{{token: {yaml_files.scalar(fingerprint(self._access.token))}, scope: operate}}"
+        self._main.put(["admin", "operators"], own or "recovery", entry)
+        for name in others:
+            self._main.remove(["admin", "operators"], name.__eq__)
+        if config.secrets.admin_token:  # all hosts have it
+            self._main.remove(["secrets"], "admin_token".__eq__)
+            others.append("secrets.admin_token")
+        return others
+
+    def add_comment(self, text: str) -> None:
+        self._main.text += f"# {text}\n"
+
     # Writing
 
     def check(self) -> Config:
@@ -211,16 +277,17 @@ class ClusterChange:
             compile_plan(config, generation=1, region=region, geo=None)
         return config
 
-    def commit(self) -> None:
-        """Change the files, after `check`."""
+    def commit(self, others: Mapping[str, str] | None = None) -> None:
+        """Change the files, after `check`, together with these other ones."""
         changed = {
             ACCESS_FILE: replace(self._access, nodes=self._admin_urls).text,
             f"{CONFIG}/{MAIN_FILE}": self._main.text,
+            **(others or {}),
         }
-        _replace_files(self._folder.path, self._added | changed, self.removed)
+        replace_files(self._folder.path, self._added | changed, self.removed)
 
 
-def _replace_files(directory: Path, files: Mapping[str, str], removed: list[str]) -> None:
+def replace_files(directory: Path, files: Mapping[str, str], removed: list[str]) -> None:
     """Write and remove files. After an error or an interruption, all are as they were."""
     with (
         tempfile.TemporaryDirectory(prefix=".gslb-", dir=directory) as staging,

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import secrets
 import shutil
 import ssl
 import tempfile
@@ -41,6 +40,7 @@ from gslb.tools.init.host_folders import (
     write_host_folder,
 )
 from gslb.tools.init.layout import ClusterLayout, Host
+from gslb.tools.init.shared_secrets import new_shared_secrets
 from gslb.tools.init.yaml_files import ADMIN_PORT, ALERTS_FILE, yaml_files
 
 SCHEMA = "schema"
@@ -86,11 +86,7 @@ def create_cluster(directory: Path, layout: ClusterLayout) -> Config:
 def _generate_files(layout: ClusterLayout) -> dict[str, str]:
     """Return the text of each file by its path, with new secrets."""
     authority_key = redis_files.new_key()
-    shared = {
-        "cluster.key": f"{secrets.token_hex(32)}\n",
-        "cookie.key": f"{secrets.token_hex(32)}\n",
-        **redis_files.client_files(authority_key),
-    }
+    shared = new_shared_secrets() | redis_files.authority_file(authority_key)
     if layout.receiver:
         shared[ALERTS_FILE] = f"{layout.receiver.secret}\n"
     files = below(SECRETS, shared)

@@ -55,17 +55,18 @@ def new_key() -> str:
     ).decode()
 
 
-def client_files(authority_key: str) -> dict[str, str]:
-    """Generate the files for all nodes.
+def authority_file(authority_key: str) -> dict[str, str]:
+    """Generate the certificate with which nodes verify each Redis."""
+    return {AUTHORITY_FILE: _certificate(AUTHORITY_NAME, authority_key)}
+
+
+def client_files() -> dict[str, str]:
+    """Generate the login of all nodes.
 
     The client certificate is self-signed, so that the certificate of one Redis opens no other.
     """
     key = new_key()
-    return {
-        AUTHORITY_FILE: _certificate(AUTHORITY_NAME, authority_key),
-        CLIENT_FILE: _certificate("gslb nodes", key),
-        CLIENT_KEY_FILE: key,
-    }
+    return {CLIENT_FILE: _certificate("gslb nodes", key), CLIENT_KEY_FILE: key}
 
 
 def server_files(address: str, authority_key: str) -> dict[str, str]:

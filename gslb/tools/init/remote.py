@@ -7,9 +7,33 @@ import secrets
 import shlex
 import subprocess
 import tarfile
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from gslb.errors import GslbError
+from gslb.tools.init.host_folders import ClusterFolder
+
+
+def install_hosts(
+    folder: ClusterFolder,
+    names: Iterable[str],
+    user: str | None,
+    report: Callable[..., object],
+    accept: Sequence[str] = (),
+) -> list[str]:
+    """Install these hosts in turn, and return those that have failed. ``report`` is like `click.echo`."""
+    failed = []
+    for name in names:
+        host = folder.hosts[name]
+        address = host.addresses[0]
+        report(f"{' and '.join(host.nodes)} at {address}:")
+        try:
+            install_remotely(
+                f"{user}@{address}" if user else address, folder.files_for(name), accept
+            )
+        except GslbError as error:  # a dead host must not keep new keys from the others
+            report(error, err=True)
+            failed.append(host.name)
+    return failed
 
 
 def install_remotely(

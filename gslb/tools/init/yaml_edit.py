@@ -13,6 +13,7 @@ from ruamel.yaml import YAML
 from ruamel.yaml.nodes import CollectionNode, MappingNode, Node
 
 from gslb.errors import GslbError
+from gslb.tools.init.yaml_files import scalar
 
 _COMMA = re.compile(r"(?P<before>(?:\s|#[^\n]*+)*+), *")
 
@@ -55,6 +56,13 @@ class YamlText:
             start, end = self._block_span(entries[-1])
             indentation = self.text[start : entries[-1].key.start_mark.index]  # with a list's dash
             self._replace(end, end, f"{indentation}{entry}\n")
+
+    def put(self, path: Sequence[str], key: str, value: str) -> None:
+        """Set an entry of a mapping, which becomes its last one. Raises `GslbError`."""
+        is_replaced = key in self.names(*path)
+        self.append(path, f"{scalar(key)}: {value}")
+        if is_replaced:
+            self.remove(path, key.__eq__)
 
     def remove(self, path: Sequence[str], matches: Callable[[str], bool]) -> None:
         """Remove the first entry whose key or item matches, if there is one."""

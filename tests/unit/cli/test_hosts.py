@@ -3,18 +3,15 @@
 import contextlib
 import errno
 import re
-import shlex
 import shutil
 import subprocess
 from pathlib import Path
 
 import pytest
-from click.testing import CliRunner
 
 from gslb.admin import client
 from gslb.admin.access_file import Access
 from gslb.admin.config_responses import AdminUrls, configured_nodes
-from gslb.cli.main import cli
 from gslb.common.json_documents import to_json
 from gslb.config.files.deploy_keys import read_public_keys
 from gslb.config.files.ledger_file import LedgerFile
@@ -25,27 +22,10 @@ from gslb.store.directory import StateDirectory
 from gslb.tools import installation
 from gslb.tools.init.host_folders import ClusterFolder
 from gslb.tools.init.yaml_edit import YamlText
+from tests.support.cluster_folder import MAIN, export, gslb, snapshot
 from tests.support.config_file import ConfigFile
 
 PARIS = "--region Paris 203.0.113.80 10.0.0.1:8000"
-MAIN = Path("config/gslb.yaml")
-
-
-def gslb(line, exit_code=0, answer="y\n"):
-    result = CliRunner().invoke(cli, shlex.split(line), input=answer, catch_exceptions=False)
-    assert result.exit_code == exit_code, result.output
-    return result.output
-
-
-def snapshot(directory="."):
-    paths = Path(directory).rglob("*")
-    return {str(one.relative_to(directory)): one.is_dir() or one.read_text() for one in paths}
-
-
-def export(name):
-    shutil.rmtree("../host", ignore_errors=True)
-    gslb(f"hosts export {name} ../host")
-    return Path("../host")
 
 
 def units(name):

@@ -334,7 +334,7 @@ def test_install_explains_a_wrong_folder_and_a_host_without_systemd(cluster, her
 
 def test_install_hides_a_private_key_in_a_pem_file_from_other_accounts():
     key = redis_files.new_key()
-    certificate = redis_files.client_files(key)["redis-ca.pem"]
+    certificate = redis_files.authority_file(key)["redis-ca.pem"]
     assert installation.file_mode("fullchain.pem", certificate.encode()) == 0o644
     assert installation.file_mode("privkey.pem", key.encode()) == 0o640
     assert installation.file_mode("combined.pem", (certificate + key).encode()) == 0o640

@@ -1,0 +1,201 @@
+"""``gslb hosts remove --compromised``: locks hosts out of the cluster, and replaces what they knew.
+
+The order matters. The keys go first, in a change that needs no decision and no restart, since the
+attacker could undo anything else. New secrets and certificates follow only when the nodes ignore
+the attacker, who would otherwise get them, too.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from functools import partial
+from http import HTTPStatus
+from pathlib import Path
+
+import click
+
+from gslb.admin import client
+from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, request_all
+from gslb.cli.apply import apply_at_once
+from gslb.cli.certificates import CertificateList, post_to_edge, request_renewal
+from gslb.cli.cluster import edge_urls, node_urls
+from gslb.control.certificates.acme.models import DeactivationResponse
+from gslb.errors import GslbError
+from gslb.tools.init import recovery as files
+from gslb.tools.init.host_folders import CONFIG, ClusterFolder
+from gslb.tools.init.recovery import RECOVERY_FILE, Recovery
+from gslb.tools.init.remote import install_hosts
+from gslb.tools.init.shared_secrets import accept_new, drop_old, use_new
+
+POLL_S = 2.0
+FAILING_MAX_S = 90.0  # an edge repeats a failed order after a minute
+STALLED_MAX_S = 600.0  # without an error or a revocation, in addition to the canaries
+CONFIG_DIRECTORY = Path(CONFIG)
+
+# A step either changes files, and saves the record with them, or can be repeated without harm.
+Step = Callable[[ClusterFolder, Recovery], None]
+
+
+def recover(
+    folder: ClusterFolder,
+    names: Sequence[str],
+    *,
+    yes: bool,
+    user: str | None,
+    accept: Sequence[str],
+) -> int:
+    """Begin or continue a recovery, and return the exit code. Raises `GslbError` and `OSError`."""
+    directory = folder.path
+    recovery = Recovery.read(directory)
+    if hosts := sorted({folder.host_of(name) for name in names if name not in recovery.nodes}):
+        if not yes:
+            nodes = ", ".join(node for host in hosts for node in folder.hosts[host].nodes)
+            question = f"Remove {nodes} for good, and apply {CONFIG}/ as it is, without a canary?"
+            click.confirm(question, abort=True, err=True)
+        files.revoke(folder, recovery, hosts)
+
+    steps = _steps(user, accept)
+    try:
+        while (recovery := Recovery.read(directory)).steps_done < len(steps):
+            title, step = steps[recovery.steps_done]
+            if title:
+                click.echo(f"\n== {title}")
+            recovery = replace(recovery, steps_done=recovery.steps_done + 1)
+            folder = ClusterFolder(directory)
+            step(folder, recovery)
+            if Recovery.read(directory).steps_done < recovery.steps_done:
+                files.save(folder, recovery)
+    except GslbError as error:
+        _print_tasks([*recovery.delegation, *recovery.tasks])
+        command = f"gslb hosts remove {' '.join(recovery.nodes)} --compromised"
+        click.echo(f"\nThe recovery isn't finished: {error}\nTo continue, run: {command}", err=True)
+        return EXIT_FAILURE
+    _print_tasks(recovery.tasks)
+    click.echo(f"\nThe cluster has recovered from the compromise of {', '.join(recovery.nodes)}.")
+    (directory / RECOVERY_FILE).unlink()
+    return EXIT_OK
+
+
+def _steps(user: str | None, accept: Sequence[str]) -> list[tuple[str, Step]]:
+    """Return the steps after `files.revoke`. One without a title belongs to that before it."""
+    apply = partial(_apply, accept)
+    install = partial(_install, user)
+    return [
+        ("Revoking the keys and tokens", apply),
+        ("Moving the clients", _remove_nodes),
+        ("", apply),
+        ("Making sure that a rollback doesn't bring them back", files.note_removal),
+        ("", apply),
+        ("Distributing new shared secrets", partial(files.rotate, accept_new)),
+        ("", install),
+        ("Switching to the new secrets", partial(files.rotate, use_new)),
+        ("", install),
+        ("Dropping the old secrets", partial(files.rotate, drop_old)),
+        ("", install),
+        ("", _deactivate_accounts),
+        ("", _pause_for_parent_zone),
+        ("Replacing the automatic certificates, and revoking the old ones", _report_leaks),
+        ("", _wait_for_certificates),
+    ]
+
+
+def _apply(accept: Sequence[str], _: ClusterFolder, recovery: Recovery) -> None:
+    apply_at_once(CONFIG_DIRECTORY, [*recovery.accepted, *accept], recovery.former_tokens)
+
+
+def _remove_nodes(folder: ClusterFolder, recovery: Recovery) -> None:
+    try:
+        files.remove_nodes(folder, recovery)
+    except GslbError as error:  # such as a policy that names the region
+        raise GslbError(
+            f"{error}\nThe attacker still gets clients. Correct this in {CONFIG}/ now."
+        ) from None
+
+
+def _install(user: str | None, folder: ClusterFolder, _: Recovery) -> None:
+    if failed := install_hosts(folder, folder.hosts, user, click.echo):
+        raise GslbError(f"repair or remove {', '.join(failed)}: each host needs the new secrets")
+
+
+def _deactivate_accounts(_: ClusterFolder, recovery: Recovery) -> None:
+    """Each edge has its own account, so the others keep theirs."""
+    for key in recovery.edge_keys:
+        click.echo("\n== Deactivating the edge's ACME account")
+        urls = edge_urls(CONFIG_DIRECTORY, None)
+        path = "/certificates/deactivate-account"
+        if post_to_edge(urls, path, DeactivationResponse, {"node_key": key}).had_account:
+            click.echo("The account is deactivated.")
+        else:
+            click.echo(
+                "The CA has no account with its key. If this edge has ever ordered a certificate, "
+                "the key was changed: ask the CA to deactivate that account."
+            )
+
+
+def _pause_for_parent_zone(folder: ClusterFolder, recovery: Recovery) -> None:
+    """Stop once. The CA would ask the attacker's name server, and limits failed validations."""
+    if recovery.delegation:
+        files.save(folder, recovery)
+        raise GslbError(
+            "resolvers and the CA still ask the attacker's name server. Delete the records above, "
+            "and continue when `gslb zone delegation ZONE --verify` finds no error."
+        )
+
+
+def _report_leaks(_: ClusterFolder, recovery: Recovery) -> None:
+    for name in recovery.certificates:
+        _request(name, revoke=True)
+
+
+def _request(name: str, *, revoke: bool) -> None:
+    try:
+        request_renewal(name, CONFIG_DIRECTORY, None, revoke=revoke)
+    except client.NodeRefused as error:
+        if error.status != HTTPStatus.NOT_FOUND:
+            raise
+        click.echo(f"warning: {error}", err=True)
+
+
+def _wait_for_certificates(folder: ClusterFolder, recovery: Recovery) -> None:
+    """Wait until the edges have revoked all leaked certificates. They continue without this."""
+    working_at = progress_at = time.monotonic()
+    stalled_max_s = STALLED_MAX_S + 2 * folder.config.reload.canary
+    retried: set[str] = set()
+    shown = 0
+    while recovery.certificates:
+        responses = request_all(node_urls(CONFIG_DIRECTORY, None), "/status", CertificateList)
+        edges = responses.received.values()
+        leaks = [leak for edge in edges for leak in edge.leaked_certificates if not leak.is_revoked]
+        if not leaks and not responses.failures:
+            return
+        if len(leaks) != shown:
+            shown = len(leaks)
+            progress_at = time.monotonic()
+            click.echo(f"{shown} left")
+
+        names = {leak.name for leak in leaks}
+        orders = [order for edge in edges for order in edge.certificate_orders]
+        failed = {
+            order.name: order.error for order in orders if order.error and order.name in names
+        }
+        for name in failed.keys() - retried:  # the operator may have corrected the cause
+            retried.add(name)
+            _request(name, revoke=False)
+        errors = [f"{name}: {error}" for name, error in failed.items()]
+        errors += [f"{leak.name}: {leak.error}" for leak in leaks if leak.error]
+        errors += [failure.message for failure in responses.failures.values()]
+        if not errors:
+            working_at = time.monotonic()
+        elif time.monotonic() > working_at + FAILING_MAX_S:
+            raise GslbError("\n  ".join(["the edges keep trying, but:", *errors]))
+        if time.monotonic() > progress_at + stalled_max_s:
+            raise GslbError("the edges make no progress: see `gslb certificates`")
+        time.sleep(POLL_S)
+
+
+def _print_tasks(tasks: Sequence[str]) -> None:
+    click.echo("\nOnly you can do the following:")
+    for number, task in enumerate(tasks, 1):
+        click.echo(f"{number}. {task}")

@@ -1,0 +1,193 @@
+"""Changes the folder of a cluster after a compromise, and records how far the recovery has got.
+
+The record is written together with the files of each step. So after an interruption, no step is
+lost or made twice. cli/recovery.py has the order of the steps.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+from gslb.admin.access_file import ACCESS_FILE, Access
+from gslb.common import json_documents
+from gslb.config.compile.certificate_names import automatic_names
+from gslb.config.compile.plan import compile_plan
+from gslb.config.files.deploy_keys import PUBLIC_FILE
+from gslb.errors import GslbError
+from gslb.tools.init import redis_files, shared_secrets
+from gslb.tools.init.changes import (
+    ClusterChange,
+    delegation_steps,
+    expected_findings,
+    replace_files,
+)
+from gslb.tools.init.folder import below
+from gslb.tools.init.host_folders import (
+    ADMIN_CERTIFICATE,
+    HOSTS,
+    NODE_KEY,
+    SECRETS,
+    ClusterFolder,
+)
+
+RECOVERY_FILE = f"{HOSTS}/recovery.json"  # Git ignores that folder
+# These are public, or useless once their host is removed.
+_HARMLESS = {
+    PUBLIC_FILE,
+    NODE_KEY,
+    ADMIN_CERTIFICATE,
+    "admin.key",
+    redis_files.AUTHORITY_FILE,
+    *redis_files.SERVER_FILES,
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Recovery:
+    """An unfinished recovery.
+
+    Attributes:
+        steps_done: The number of finished steps.
+        nodes: The edges and regions on the compromised hosts.
+        former_tokens: The operator's, which nodes accept until they get the first change.
+        edge_keys: The `secrets.node` of the compromised edges, which leads to their ACME accounts.
+        certificates: The names whose automatic certificates these hosts had.
+        accepted: The findings that the removal of the nodes may cause.
+        delegation: What to change in the parent zones.
+        tasks: What else only the operator can do.
+    """
+
+    steps_done: int = 0
+    nodes: Sequence[str] = ()
+    former_tokens: Sequence[str] = field(default=(), repr=False)
+    edge_keys: Sequence[str] = field(default=(), repr=False)
+    certificates: Sequence[str] = ()
+    accepted: Sequence[str] = ()
+    delegation: Sequence[str] = ()
+    tasks: Sequence[str] = ()
+
+    @classmethod
+    def read(cls, directory: Path) -> Recovery:
+        """Read the record of a folder; an empty one if it has none. Raises `GslbError`."""
+        try:
+            return json_documents.from_json(
+                cls, json.loads((directory / RECOVERY_FILE).read_text())
+            )
+        except FileNotFoundError:
+            return cls()
+        except ValueError:  # don't show the error: it may quote a token
+            raise GslbError(f"{RECOVERY_FILE} is damaged") from None
+
+    @property
+    def file(self) -> dict[str, str]:
+        return {RECOVERY_FILE: json_documents.dumps(self, indent=2)}
+
+
+def revoke(folder: ClusterFolder, recovery: Recovery, hosts: Collection[str]) -> None:
+    """Revoke the keys of these hosts, and the tokens that they may know.
+
+    An unfinished recovery begins again, because these hosts may have got its new secrets.
+    """
+    config = folder.config
+    change = ClusterChange(folder)
+    for host in hosts:
+        change.revoke_host(host)
+    nodes = [node for host in hosts for node in folder.hosts[host].nodes]
+    edges = [host for host in hosts if folder.hosts[host].edge]
+
+    # Commands and the dashboard send their tokens to the edges.
+    token = Access.read(folder.path / ACCESS_FILE).token or os.environ.get("GSLB_ADMIN_TOKEN", "")
+    holders = change.replace_token(token, revokes_others=bool(edges))
+    change.check()
+
+    names = automatic_names(config, compile_plan(config, generation=1, region=None, geo=None))
+    certificates = [name for name in names if edges or names[name].regions.intersection(nodes)]
+    keys = [(folder.path / HOSTS / host / NODE_KEY).read_text().strip() for host in edges]
+    tasks = _tasks(folder, hosts, holders, has_edge=bool(edges))
+    recovery = replace(
+        recovery,
+        steps_done=0,
+        nodes=[*recovery.nodes, *nodes],
+        former_tokens=[token, *recovery.former_tokens],
+        edge_keys=[*recovery.edge_keys, *(keys if names else ())],
+        certificates=sorted({*recovery.certificates, *certificates}),
+        tasks=list(dict.fromkeys([*recovery.tasks, *tasks])),
+    )
+    change.commit(recovery.file)
+
+
+def _tasks(
+    folder: ClusterFolder, hosts: Collection[str], holders: Sequence[str], *, has_edge: bool
+) -> Iterator[str]:
+    config = folder.config
+    yield "Shut down the compromised hosts, and remove their access to your servers and networks."
+    yield "Remove the overrides and silences in `gslb status` that you haven't set."
+    yield f"Your token in {ACCESS_FILE} is new. Replace all copies and backups of this folder."
+    if holders:
+        yield f"These tokens are revoked: {', '.join(holders)}. Run `gslb generate token NAME` for new ones."
+
+    files = {name for host in hosts for name in folder.files_for(host)}
+    files -= {*_HARMLESS, *folder.texts.contents, *shared_secrets.new_shared_secrets()}
+    if files:
+        yield (
+            f"The attacker has these files: {', '.join(sorted(files))}. Replace the secrets in them, "
+            "run `gslb hosts install`, and revoke your own certificates."
+        )
+    yield "Replace any secret in the YAML files or the environment, such as a Redis password."
+    if not has_edge:
+        return
+    if any(zone.dnssec for zone in config.zones.values()):
+        yield "Replace the DNSSEC keys and the DS records: see docs/reference/dnssec.md."
+    if any(zone.secondaries for zone in config.zones.values()):
+        yield "Remove the edge from the primaries of your secondary name servers."
+    yield (
+        "Look for certificates that you haven't ordered in the Certificate Transparency logs, and "
+        "for forged dynamic records: see docs/concepts/state.md."
+    )
+
+
+# Each of these steps gets the record as it is to be saved with its files.
+
+
+def remove_nodes(folder: ClusterFolder, recovery: Recovery) -> None:
+    """Remove the compromised edges and regions, as `gslb hosts remove` does."""
+    before = folder.config
+    change = ClusterChange(folder)
+    for node in recovery.nodes:
+        if node in before.edges or node in before.regions:
+            change.remove(node)
+    after = change.check()
+    accepted = {finding.name for finding in expected_findings(before, after)}
+    # Clients inside a fence are better off without an answer than with the attacker.
+    accepted |= {name.replace("clients-move/", "no-region/") for name in accepted}
+    recovery = replace(
+        recovery,
+        accepted=sorted({*recovery.accepted, *accepted}),
+        delegation=[*recovery.delegation, *delegation_steps("delete", before, after)],
+    )
+    change.commit(recovery.file)
+
+
+def note_removal(folder: ClusterFolder, recovery: Recovery) -> None:
+    """Add a comment. Once that is applied, `gslb rollback` undoes it instead of the removal."""
+    change = ClusterChange(folder)
+    change.add_comment(f"Removed after a compromise: {', '.join(recovery.nodes)}")
+    change.check()
+    change.commit(recovery.file)
+
+
+def rotate(stage: shared_secrets.Stage, folder: ClusterFolder, recovery: Recovery) -> None:
+    """Take the shared secrets through one stage of their replacement."""
+    paths = (folder.path / SECRETS / name for name in shared_secrets.new_shared_secrets())
+    files = {path.name: path.read_text() for path in paths if path.exists()}
+    changed = below(SECRETS, shared_secrets.after(stage, files))
+    replace_files(folder.path, changed | recovery.file, [])
+
+
+def save(folder: ClusterFolder, recovery: Recovery) -> None:
+    """Record a step that changes no files."""
+    replace_files(folder.path, recovery.file, [])

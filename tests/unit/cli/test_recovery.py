@@ -1,0 +1,180 @@
+"""`gslb hosts remove --compromised`, with stand-ins for the nodes. tests/lab/deployment has real ones."""
+
+import itertools
+import shutil
+from pathlib import Path
+
+import pytest
+
+from gslb.admin import client
+from gslb.admin.access_file import Access
+from gslb.admin.operators import fingerprint
+from gslb.cli import recovery
+from gslb.cli.rollout import RolloutSession
+from gslb.config.load import load
+from gslb.errors import GslbError
+from gslb.tools.init import remote
+from gslb.tools.init.host_folders import ClusterFolder
+from tests.support.cluster_folder import MAIN, export, gslb, snapshot
+from tests.support.config_file import ConfigFile
+
+RECOVER = "hosts remove oslo --compromised"
+ATTACKER = "192.0.2.53"  # has edge-1 and oslo
+SHARED = ("cluster.key", "cookie.key", "redis-client.pem", "redis-client.key")
+
+
+class Nodes:
+    """Records what the command sends. The call with the number `fails_at` fails."""
+
+    def __init__(self):
+        self.calls = []
+        self.applied = []
+        self.installed = []
+        self.fails_at = None
+        self._numbers = itertools.count()
+
+    def _call(self, *call):
+        if next(self._numbers) == self.fails_at:
+            raise GslbError("the network is down")
+        self.calls.append(call)
+
+    def apply(self, directory, accept, former_tokens):
+        self._call("apply", *Access.read(Path("access.json")).nodes)
+        self.applied.append(ClusterFolder(Path()).config)
+
+    def install(self, destination, files, accept):
+        self._call("install", destination)
+        self.installed.append({name: files[name].decode() for name in SHARED})
+
+    def request(self, url, path, **options):
+        if path == "/status":
+            return {}
+        body = options["body"]
+        self._call(path, str(url), body.get("name") or body["node_key"])
+        return {"name": body.get("name", ""), "will_revoke": True, "had_account": True}
+
+
+@pytest.fixture(scope="module")
+def original(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("recovery")
+    gslb(
+        f"init {directory} --domain app.example.com --edge {ATTACKER} --edge 198.51.100.53 "
+        f"--region Oslo {ATTACKER} a:1 --region Rome 198.51.100.80 a:1 "
+        "--region Paris 203.0.113.80 a:1 --agree-to-terms"
+    )
+    ConfigFile(directory / MAIN).add("admin/operators/ada", {"token": fingerprint("ada")})
+    (directory / "secrets/www.key").write_text("of the operator")
+    return directory
+
+
+@pytest.fixture
+def nodes(original, tmp_path, monkeypatch):
+    monkeypatch.chdir(shutil.copytree(original, tmp_path / "cluster"))
+    nodes = Nodes()
+    monkeypatch.setattr(recovery, "apply_at_once", nodes.apply)
+    monkeypatch.setattr(remote, "install_remotely", nodes.install)
+    monkeypatch.setattr(client, "request_json", nodes.request)
+    return nodes
+
+
+def shared_secrets():
+    return {name: Path("secrets", name).read_text() for name in SHARED}
+
+
+def test_keys_go_first_then_clients_secrets_and_certificates(nodes):
+    stolen = shared_secrets()
+    node_key = Path("hosts/edge-1/node.key").read_text().strip()
+    old_token = Access.read(Path("access.json")).token
+    output = gslb(RECOVER, exit_code=1)
+    assert "In example.com, delete these records" in output
+    assert "tokens are revoked: ada." in output
+    assert "has these files: www.key." in output
+    calls = [kind for kind, *_ in nodes.calls]
+    assert calls == [*3 * ["apply"], *9 * ["install"], "/certificates/deactivate-account"]
+    assert nodes.calls[-1][2] == node_key
+
+    revoked, removed, rollback_target = nodes.applied
+    assert revoked.node_keys["edge-1"] == revoked.node_keys["oslo"] == ()
+    token = Access.read(Path("access.json")).token
+    assert token != old_token
+    assert [one.token for one in revoked.admin.operators.values()] == [fingerprint(token)]
+    for config in (removed, rollback_target):
+        assert list(config.regions) == ["paris", "rome"]
+        assert list(config.zones["app.example.com"].nameservers) == ["ns2"]
+    assert ATTACKER not in MAIN.read_text()
+
+    new = shared_secrets()
+    assert all(stolen[name] not in new[name] for name in SHARED)
+    assert nodes.installed[::3] == [
+        {name: stolen[name] + new[name] for name in SHARED},
+        {name: new[name] + stolen[name] for name in SHARED},
+        new,
+    ]
+
+    assert "has recovered" in gslb(RECOVER)
+    names = [name for _, _, name in nodes.calls[len(calls) :]]
+    assert names == [f"{name}app.example.com" for name in ("", "oslo.", "paris.", "rome.")]
+    assert ATTACKER not in str(nodes.calls)
+    assert not Path("hosts/recovery.json").exists()
+
+
+def test_a_region_needs_no_pause_and_leaves_the_tokens_of_others(nodes):
+    assert "has recovered" in gslb("hosts remove rome --compromised")
+    assert set(nodes.applied[0].admin.operators) == {"ada", "owner"}
+    assert "/certificates/deactivate-account" not in str(nodes.calls)
+
+
+@pytest.mark.parametrize("fails_at", [0, 1, 4, 7, 10, 12, 14])
+def test_it_continues_after_a_failure(nodes, fails_at):
+    nodes.fails_at = fails_at
+    stolen = shared_secrets()
+    outputs = [gslb(RECOVER, exit_code=1), gslb(RECOVER, exit_code=1), gslb(RECOVER)]
+    assert "the network is down" in "".join(outputs)
+    assert len(nodes.applied) == 3
+    new = shared_secrets()["cluster.key"]
+    stages = dict.fromkeys(files["cluster.key"] for files in nodes.installed)
+    assert list(stages) == [stolen["cluster.key"] + new, new + stolen["cluster.key"], new]
+
+
+def test_a_second_host_loses_the_new_secrets_that_it_has_got(nodes):
+    nodes.fails_at = 7
+    gslb(RECOVER, exit_code=1)
+    config = load(export("rome"), environment={})
+    assert len(config.secrets.cookie) == 2
+    gslb("hosts remove rome --compromised", exit_code=1)
+    after = load(export("paris"), environment={})
+    assert list(after.regions) == ["paris"]
+    assert not {*config.secrets.cluster, *config.secrets.cookie} & {
+        *after.secrets.cluster,
+        *after.secrets.cookie,
+    }
+
+
+def test_the_keys_are_revoked_even_if_the_removal_needs_a_decision(nodes):
+    MAIN.write_text(MAIN.read_text() + "  own.app.example.com: {regions: [oslo]}\n")
+    assert "The attacker still gets clients" in gslb(RECOVER, exit_code=1)
+    [config] = nodes.applied
+    assert config.node_keys["oslo"] == ()
+
+
+def test_nothing_changes_without_a_confirmation_or_another_edge(nodes):
+    before = snapshot()
+    assert "Remove edge-1, oslo for good" in gslb(RECOVER, exit_code=1, answer="n\n")
+    assert "no other edge" in gslb("hosts remove edge-1 edge-2 --compromised", exit_code=2)
+    assert (snapshot(), nodes.calls) == (before, [])
+
+
+@pytest.mark.parametrize("valid", [["new"], ["old"], ["old", "new", "new"]])
+def test_a_rollout_is_followed_while_its_token_is_replaced(monkeypatch, valid):
+    """`valid` has the token that the node accepts at each request."""
+    accepted = itertools.cycle(valid)
+
+    def request(url, path, response_type):
+        if url.token != next(accepted):
+            raise client.NodeRefused("the node needs your token", 401, {})
+        return "response"
+
+    monkeypatch.setattr(client, "request", request)
+    [url] = Access({"https://edge": ""}, "new").urls.values()
+    session = RolloutSession(as_json=False, urls=[url], former_tokens=["old"])
+    assert session.request(url.url, "/rollout", str) == "response"
