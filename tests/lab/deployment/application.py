@@ -15,6 +15,7 @@ from aiohttp import web
 
 PORT = 8000
 WORK_PATH = "/?work"  # the tutorial's server ignores the query
+BROKEN_PATH = "/broken"  # always gets a 500
 CAPACITY_PER_S = 50
 WORKERS = 8
 QUEUE_MAX = 2 * CAPACITY_PER_S  # two seconds of work
@@ -30,6 +31,8 @@ class Application:
     async def respond(self, request: web.Request) -> web.Response:
         if self._unfinished >= WORKERS + QUEUE_MAX:
             return web.Response(status=503, text=self._text)
+        if request.path == BROKEN_PATH:
+            return web.Response(status=500, text=self._text)
         is_work = request.path_qs == WORK_PATH
         self._unfinished += 1
         async with self._workers:

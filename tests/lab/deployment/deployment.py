@@ -3,6 +3,7 @@
 import contextlib
 import itertools
 import shlex
+import signal
 import subprocess
 import sys
 import time
@@ -174,6 +175,12 @@ class Deployment:
         zones = {"example.com": PARENT_ZONE + records}
         self.network.start("nsd", PROVIDER, *nsd(self.folder / "nsd", ADDRESSES[PROVIDER], zones))
         self.wait_for(f"dig @{ADDRESSES[PROVIDER]} example.com SOA", ["hostmaster"])
+
+    def expire_caches(self) -> None:
+        """All resolvers forget what they know, as after the TTL of a delegation."""
+        for name, process in self.network.running.items():
+            if name.endswith(".unbound"):
+                process.send_signal(signal.SIGHUP)
 
     def start_application(self, site: Site) -> None:
         """Starts application.py in a region. It has no unit, so it doesn't start at boot."""

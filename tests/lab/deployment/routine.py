@@ -1,4 +1,7 @@
-"""The routine tasks of an operator, with the commands of the guides. None may fail a request or page anybody."""
+"""The routine tasks of an operator, with the commands of the guides.
+
+None may fail a request or page anybody, except for the changes that are meant to be broken.
+"""
 
 import contextlib
 import re
@@ -10,7 +13,9 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from functools import partial
 
 from gslb import __version__
-from tests.lab.deployment.clients import Clients, summary
+from tests.lab.deployment.application import BROKEN_PATH
+from tests.lab.deployment.attacker import Attacker
+from tests.lab.deployment.clients import Clients, failed_share, summary
 from tests.lab.deployment.deployment import DOMAIN, WAIT_S, Deployment, log
 from tests.lab.deployment.monitor import Monitor
 from tests.lab.deployment.scenario import CURL, FAILURES, afterwards
@@ -31,9 +36,11 @@ STEPS = (
     "restore",
     "bad-admin-address",
     "bad-dns-address",
+    "broken-changes",
     "reboot",
     "remove-region",
     "remove-edge",
+    "compromise",
 )
 DOWNTIME_S = 30.0  # of a host that reboots; long enough for its alerts
 REQUESTS_PER_S = 5  # from each site
@@ -42,6 +49,14 @@ QUIET_S = 120.0
 NEW_VERSION = f"{__version__}.post1"
 WHEELS = ROOT / ".cache/wheels"
 MISSING_ADDRESS = "203.0.113.9"
+# Health checks pass with each of these routes, and the preview has no finding. By the status that clients get.
+BROKEN_ROUTES = {
+    500: f"[{{match: {{}}, pool: web, rewrite: {{path: {BROKEN_PATH}}}}}]",
+    404: "[{match: {query: {work: {present: false}}}, pool: web}]",
+    403: "[{match: {}, pool: web, allow: [172.16.0.0/12]}]",
+}
+BUSY_REQUESTS_PER_S = 15
+UNDONE_MAX_S = 15.0
 FIRST_EVENT = (
     "import sqlite3; print(next(sqlite3.connect('timeline.db').execute('SELECT * FROM events')))"
 )
@@ -83,7 +98,11 @@ class Routine:
         self._wait_until_quiet()
         with self._clients.running():
             for name in names:
-                yield name, partial(self._measure, getattr(self, name.replace("-", "_")))
+                if name == "broken-changes":
+                    for status in BROKEN_ROUTES:
+                        yield f"a change that causes {status}", partial(self.broken_change, status)
+                else:
+                    yield name, partial(self._measure, getattr(self, name.replace("-", "_")))
 
     def _measure(self, step: Callable[[], None]) -> str:
         started_s = time.monotonic()
@@ -132,14 +151,18 @@ class Routine:
     def remove_edge(self) -> None:
         """Follows the steps that the command prints, but doesn't wait an hour for the TTL."""
         output = self._run(f"gslb hosts remove {self._sydney.edge} --yes")
-        records = self._deployment.delegation
-        for record in RECORD.findall(output):
-            records = records.replace(record, "")
-        self._deployment.delegate(records)
+        self._undelegate(output)
         [apply] = re.findall(r"gslb apply .*", output)
         self._uninstall(self._sydney.edge)  # this must also stop it
         self._run(f"{apply} --yes")
         self._verify_delegation()
+
+    def _undelegate(self, output: str) -> None:
+        """Deletes the records that a command has printed from the parent zone."""
+        records = self._deployment.delegation
+        for record in RECORD.findall(output):
+            records = records.replace(record, "")
+        self._deployment.delegate(records)
 
     def _verify_delegation(self) -> None:
         verify = step_with("gslb zone delegation")
@@ -273,6 +296,70 @@ class Routine:
             self._run(apply, shown=[MISSING_ADDRESS], exit_codes=[1, 2])
             self._run(f"{apply} --accept missing-address", exit_codes=[1, 2])
             self._reboot(self._frankfurt.edge, downtime_s=0)
+
+    def broken_change(self, status: int) -> str:
+        """All regions get routes that fail every request. Only the canary may ever use them."""
+        deployment = self._deployment
+        deployment.replace_tutorial_servers()
+        self._wait_until_quiet()
+        with contextlib.ExitStack() as stack:
+            stack.callback(setattr, self._clients, "rates", self._clients.rates)
+            self._clients.rates = dict.fromkeys(deployment.sites, BUSY_REQUESTS_PER_S)
+            time.sleep(2 * AFTERMATH_S)  # the canary compares with the time before the change
+
+            apply = step_with("gslb apply").command
+            stack.callback(self._run, apply)
+            good = "\nbalancer:\n"
+            bad = f"{good}  routes: {BROKEN_ROUTES[status]}\n"
+            for name in self._regions.keys() & self._hosts:
+                config = ConfigFile(deployment.cluster / f"config/{name}.yaml")
+                config.replace_text(good, bad)
+                stack.callback(config.replace_text, bad, good)
+            started_s = time.monotonic()
+            self._run(apply, exit_codes=[1])  # with 2, it was never sent
+            apply_s = time.monotonic() - started_s
+            time.sleep(3 * AFTERMATH_S)  # longer than a canary, after which others would follow
+            requests = self._clients.finished_since(started_s)
+
+        log(summary(requests))
+        failed = [request for request in requests if request.failure]
+        assert any(f"status {status}" in one.failure for one in failed), f"no client got a {status}"
+        addresses = {request.failure.rpartition(" at ")[2] for request in failed}
+        assert len(addresses) == 1, f"requests have failed at {', '.join(sorted(addresses))}"
+        times_s = [request.started_s for request in failed]
+        broken_s = max(times_s) - min(times_s)
+        remark = (
+            f"undone after {broken_s:.1f} s, apply failed after {apply_s:.0f} s, {len(failed)} of "
+            f"{len(requests)} requests failed ({failed_share(requests):.1%})"
+        )
+        assert broken_s <= UNDONE_MAX_S, remark
+        self._wait_until_quiet()
+        return remark
+
+    # An attacker
+
+    def compromise(self) -> None:
+        """The attacker has the first edge, which has ordered the certificates, and its region. Both keep running."""
+        deployment = self._deployment
+        attacker = Attacker(deployment, self._frankfurt)
+        self._run("cp -a . ../old-folder")
+        self._hosts = [host for host in self._hosts if host not in self._frankfurt.hosts]
+
+        [recover] = commands("init.md", "Recovering from a compromised host")
+        shown = ["The account is deactivated", "delete these records"]
+        self._undelegate(self._run(recover, shown=shown, exit_codes=[1]))
+        deployment.expire_caches()
+        self._verify_delegation()
+        self._run(recover, shown=["has recovered"])
+        self._run("gslb certificates")
+        attacker.verify_locked_out(self._hosts)
+
+        self._run("gslb rollback --yes")
+        attacker.verify_locked_out(self._hosts)
+        self._run(
+            f"cd ../old-folder && gslb hosts install {' '.join(self._hosts)}", exit_codes=[1, 2]
+        )
+        attacker.verify_locked_out(self._hosts)
 
     # Maintenance
 
