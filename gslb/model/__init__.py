@@ -28,6 +28,7 @@ from gslb.model.balancing import (
     Registration,
     Retries,
     Server,
+    ServiceNames,
     SessionCookie,
     Sticky,
     Timeouts,
@@ -74,6 +75,7 @@ from gslb.model.steering import (
     State,
     WhenAllDown,
     below,
+    closest,
     host_of,
 )
 from gslb.model.world import (
@@ -83,7 +85,6 @@ from gslb.model.world import (
     RegionStatus,
     Status,
     World,
-    closest,
     service_of,
 )
 from gslb.model.zones import (

@@ -18,7 +18,7 @@ from gslb.model.keys import IN_FILES, FromText, Hint, Internal, NullIs, WrittenA
 from gslb.model.limits import Limits
 from gslb.model.listeners import ServerTls
 from gslb.model.routes import SLOW_DOC, ErrorPage, HeadEdits, Route, RouteTimeouts
-from gslb.model.steering import Service
+from gslb.model.steering import Service, below, closest
 from gslb.model.types import (
     FAILBACK_DELAY,
     PORT_MAX,
@@ -550,6 +550,33 @@ class RegionFailoverRule:
 
 
 @dataclass(frozen=True, slots=True)
+class ServiceNames:
+    """The names from which a front door redirects clients to one region.
+
+    Attributes:
+        by_host: For the host of each URL, the names and aliases of its services. A `*` in both
+            stands for the same labels.
+        ports: The ports of the front doors. Another port may belong to another application.
+    """
+
+    by_host: Mapping[str, frozenset[str]] = field(default_factory=dict)
+    ports: frozenset[str] = frozenset()
+
+    def leads_to(self, authority: str, host: str) -> bool:
+        """Whether clients that ask for `authority` are redirected to `host`. Both are lower case."""
+        name, _, port = authority.partition(":")
+        if name == host or (port and port not in self.ports):
+            return False
+        pattern = closest(host, self.by_host)
+        if pattern.startswith("*"):
+            labels = below(host, pattern)
+            if not name.startswith(f"{labels}."):
+                return False
+            name = "*" + name.removeprefix(labels)
+        return name in self.by_host.get(pattern, ())
+
+
+@dataclass(frozen=True, slots=True)
 class Balancer:
     """The balancer of a region node.
 
@@ -569,6 +596,7 @@ class Balancer:
         listener_names: The names of the listeners, by address.
         error_pages: The bodies of the proxy's own errors, by status.
         tcp_pools: The pools to which TCP listeners forward connections.
+        service_names: The names from which a front door redirects clients to this region.
     """
 
     region: str
@@ -591,6 +619,7 @@ class Balancer:
     listener_names: Mapping[str, str] = field(default_factory=dict)
     error_pages: Mapping[int, ErrorPage] = field(default_factory=dict)
     tcp_pools: tuple[str, ...] = ()
+    service_names: ServiceNames = field(default_factory=ServiceNames)
 
     @property
     def server_tls(self) -> set[ServerTls]:

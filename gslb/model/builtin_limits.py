@@ -122,6 +122,14 @@ class BuiltinLimit(Enum):
         "",
         "edge.frontdoor.max_rate",
     )
+    REDIRECT_LOOP = (
+        (
+            "a server and the front door redirect a client to each other: set the service's mode "
+            "to proxy"
+        ),
+        "services.NAME.frontdoor.mode",
+        "",
+    )
     CONNECT_TIMEOUT = (
         "a server did not accept a connection in time",
         "balancer.timeouts.connect",

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Hashable, Mapping
+from collections.abc import Container, Hashable, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
@@ -124,6 +124,17 @@ NamespacesByName = Mapping[str, AbstractSet[str]]
 def host_of(name: str) -> str:
     """Turn a host name or URL into a concrete one, by replacing its wildcard with "any"."""
     return name.replace("*", "any", 1)
+
+
+def closest(name: str, names: Container[str]) -> str:
+    """Look up a lower-case host name in ``names``: itself, the closest wildcard, or ""."""
+    candidate = name
+    while candidate not in names:
+        _, _, name = name.partition(".")
+        if not name:
+            return ""
+        candidate = f"*.{name}"
+    return candidate
 
 
 def below(name: str, wildcard: str) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from operator import itemgetter
 
@@ -14,7 +14,7 @@ from gslb.model.listeners import Listener
 from gslb.model.regions import Location, Region, RegionAddresses
 from gslb.model.request_logs import RequestLogRule
 from gslb.model.shares import PoolShare, ServicePool
-from gslb.model.steering import Claims, Service, State, below
+from gslb.model.steering import Claims, Service, State, below, closest
 from gslb.model.zones import Zone, ZoneUpdates
 
 
@@ -28,17 +28,6 @@ class GeoSource:
     path: str
     stamp: str
     mapped: bool = False
-
-
-def closest(name: str, names: Container[str]) -> str:
-    """Look up a lower-case host name in ``names``: itself, the closest wildcard, or ""."""
-    candidate = name
-    while candidate not in names:
-        _, _, name = name.partition(".")
-        if not name:
-            return ""
-        candidate = f"*.{name}"
-    return candidate
 
 
 def service_of(name: str, services: Mapping[str, str]) -> str:

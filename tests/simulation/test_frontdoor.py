@@ -1,9 +1,14 @@
-"""The front door of whole nodes: a service outside our zones, and headers on redirects to HTTPS."""
+"""The front door of whole nodes: a service outside our zones, loops, and redirects to HTTPS."""
+
+from urllib.parse import urlsplit
 
 import dns.message
 import dns.rcode
+import pytest
+from aiohttp import web
 
 from gslb.tools.demo.clients import get
+from tests.simulation.applications import Application
 from tests.simulation.cluster import address
 from tests.simulation.config_edits import remove_redis
 from tests.simulation.helpers import (
@@ -36,6 +41,37 @@ def test_a_service_outside_our_zones_is_served_and_fails_over(new_cluster):
 
     cluster.kill(regions[0])
     cluster.until(lambda: redirect_region(cluster, SHOP) == regions[1], within_s=FAILOVER_S)
+
+
+class CanonicalSite(Application):
+    async def respond(self, request):
+        if request.host == NEAREST or request.path != "/page":
+            return web.Response()
+        return web.Response(status=301, headers={"Location": f"http://{NEAREST}{request.path_qs}"})
+
+
+@pytest.mark.parametrize(
+    ("mode", "status", "problems"), [("auto", 200, set()), ("redirect", 302, {"redirect_loop"})]
+)
+def test_only_a_loop_that_cannot_be_ended_is_reported(new_cluster, mode, status, problems):
+    cluster = new_cluster(edge_count=1, servers_per_region=1)
+    configure(cluster, frontdoor={"mode": mode})
+    remove_redis(cluster)
+    cluster.add("dublin-web-1", CanonicalSite)
+    start(cluster)
+
+    # A stranger sends the mark for a page that isn't redirected.
+    region = urlsplit(cluster.file("dublin.yaml").get()["url"]).netloc
+    assert request(cluster, "dublin", path="/?gslb=proxy", Host=region).status == 200
+
+    marked = request(cluster, "dublin", path="/page", Host=region).headers["location"]
+    assert marked == f"http://{NEAREST}/page?gslb=proxy"
+    reply = request(cluster, "edge-1", path="/page?gslb=proxy")
+    assert reply.status == status
+    if "location" in reply.headers:
+        request(cluster, "dublin", path="/page?gslb=proxy", Host=region)
+    cluster.wait(2)
+    assert {rule for rule, _ in cluster.problems("dublin-a")} == problems
 
 
 def test_a_redirect_to_https_has_the_headers_for_all_routes(new_cluster):

@@ -427,10 +427,11 @@ class RegionFailover:
             and not is_presigned(request)
             and self._world is not None
         ):
-            self._count("redirected", is_check=is_check)
             url = self._rule.services[service].url_of(region)
-            url = url.replace("*", self._world.plan.below(host_name(host)), 1)
-            return _redirect(region, url, request)
+            if url.startswith("https:") or not uses_tls(client.scheme):  # never from HTTPS to HTTP
+                self._count("redirected", is_check=is_check)
+                url = url.replace("*", self._world.plan.below(host_name(host)), 1)
+                return _redirect(region, url, request)
 
         # Go at once where a retry would go. The pool tests its suspects in the background.
         if server.id in pool.state.suspects and self._lacks_evidence(server.id):

@@ -31,7 +31,7 @@ from gslb.balancer.proxy.streams.body_limit import BodyLimit
 from gslb.balancer.routing.access import AccessControl
 from gslb.balancer.routing.actions import compile_actions
 from gslb.balancer.routing.fixed_response import FixedResponse
-from gslb.balancer.routing.location import LocationRewrite
+from gslb.balancer.routing.location import LocationRewrite, translate_service_name
 from gslb.balancer.routing.request_limits import RequestLimits, request_limits
 from gslb.balancer.routing.rewrite import (
     HeaderEdits,
@@ -47,10 +47,12 @@ from gslb.http.client_address import NOBODY, client_key, parse_address
 from gslb.http.compression import Compression, coded_head, not_modified_head
 from gslb.http.region_hop import is_check
 from gslb.http.request_head import bad_request, is_strict_target
-from gslb.model import Balancer, Respond, Route, Split
+from gslb.model import Balancer, BuiltinLimit, Respond, Route, Split
 from gslb.model.units import host_port
 
 _NOT_MODIFIED = b"HTTP/1.1 304 "
+_STATUS_CLASS = len("HTTP/1.1 ")  # the offset of the first digit
+_REDIRECTION = ord("3")
 _NOT_FOUND = Route(action=Respond(404))
 
 
@@ -227,6 +229,8 @@ class Rules:
             yield _announce_coding
         if actions is not None and actions.location is not None:
             yield partial(_rewrite_location, actions.location)
+        if self._runtime.balancer.service_names.by_host:
+            yield _translate_service_name
         if actions is not None and actions.response is not None:
             yield _edit_step(actions.response)
         # The cookie comes last, because it depends on the final Cache-Control.
@@ -378,6 +382,19 @@ def _rewrite_location(location: LocationRewrite, exchange: HttpExchange, head: b
     address = host_port(server.host, server.port)
     host = exchange.route.config.forward_host or address
     return location.apply(head, exchange.host, (f"{scheme}://{address}", f"{scheme}://{host}"))
+
+
+def _translate_service_name(exchange: HttpExchange, head: bytes) -> bytes:
+    if head[_STATUS_CLASS] != _REDIRECTION:
+        return head
+    runtime = exchange.request.runtime
+    names = runtime.balancer.service_names
+    head, is_loop = translate_service_name(head, exchange, names, has_tls=exchange.uses_tls)
+    if is_loop:
+        runtime.limit_log.reached(
+            BuiltinLimit.REDIRECT_LOOP, host=exchange.host, pool=exchange.pool.name
+        )
+    return head
 
 
 def _edit_step(edits: HeaderEdits) -> ResponseStep:

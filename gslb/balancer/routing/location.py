@@ -1,15 +1,34 @@
-"""Undoes `rewrite.prefix` in the Location of a response, like `proxy_redirect default` in nginx."""
+"""Corrects the Location of a response, like `proxy_redirect` in nginx.
+
+`LocationRewrite` undoes `rewrite.prefix`, and `translate_service_name` the change of the host name
+by a redirect of the front door.
+"""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Collection
 
+from gslb.http.request import Request, host_name
+from gslb.http.signed_urls import is_presigned
+from gslb.model import ServiceNames
+
 # The groups are the scheme with the authority, if there is one, and the path.
 _LOCATION = re.compile(rb"\nlocation:[ \t]*+((?:https?://[^/\s]++)?)(/[^?#\r]*+)", re.IGNORECASE)
 
 # Browsers read `\` as `/` and skip tabs, so what follows these may be the name of another host.
 _HOST_MARKS = ("//", "/\\", "/\t")
+
+# A redirect to a URL with a host. The groups are the status, the scheme, the authority, and the
+# target, which may lack its path. A URL with white space doesn't match, since browsers skip some.
+_REDIRECT = re.compile(
+    rb"HTTP/1\.1 (30[12378])(?s:.*?)\nlocation:[ \t]*+(https?:|)//([^/?#\s]++)([^#\s]*+)(?=#|[ \t]*+\r)",
+    re.IGNORECASE,
+)
+
+# As the last parameter of a query, this asks the front door to forward the request.
+PROXY_MARK = b"gslb=proxy"
+_MARKED_ENDS = b"?" + PROXY_MARK, b"&" + PROXY_MARK
 
 
 class LocationRewrite:
@@ -62,3 +81,62 @@ class LocationRewrite:
         if has_client_prefix and len(self._client_prefix) > len(self._server_prefix):
             return path
         return self._client_prefix + path.removeprefix(self._server_prefix)
+
+
+def translate_service_name(
+    head: bytes, request: Request, names: ServiceNames, *, has_tls: bool
+) -> tuple[bytes, bool]:
+    """Correct a redirect that leads from a region's name back to the front door.
+
+    The front door would only return the client to a region, so the Location loses its scheme and
+    its host. What remains can lead neither to another site, nor from HTTPS to HTTP.
+
+    That doesn't help if the client is to repeat the same request: the server then insists on its
+    canonical name, and would redirect to itself. This Location keeps the name and gets PROXY_MARK,
+    so that the front door forwards the request. If the request has the mark already, the front door
+    has redirected it nevertheless, and the client is in a loop. So no state is needed to see one.
+
+    Args:
+        head: A valid response head.
+        request: The request as the client sent it.
+        names: The names from which clients are redirected to this region.
+        has_tls: Whether the client's connection has TLS.
+
+    Returns:
+        The head, and whether the client is in a loop.
+    """
+    match = _REDIRECT.match(head)
+    if match is None or not names.leads_to(
+        match[3].decode("latin-1").lower(), host_name(request.host)
+    ):
+        return head, False
+
+    # The server may be sending the client to HTTPS, and a signature covers the host.
+    target = match[4] if match[4].startswith(b"/") else b"/" + match[4]
+    if (match[2].lower() == b"https:" and not has_tls) or is_presigned(target + b"\r"):
+        return head, False
+
+    before, after = head[: match.start(2)], head[match.end() :]
+
+    # After the other codes, a POST is followed by a GET, which is another request.
+    keeps_method = request.method in (b"GET", b"HEAD") or match[1] in (b"307", b"308")
+    if keeps_method and without_mark(target) == without_mark(request.target):
+        origin = head[match.start(2) : match.start(4)]
+        if has_tls and match[2].lower() == b"http:":
+            origin = b"https://" + match[3].partition(b":")[0]
+        target = without_mark(target)
+        target += (b"&" if b"?" in target else b"?") + PROXY_MARK
+        return before + origin + target + after, has_mark(request.target)
+    if target.decode("latin-1").startswith(_HOST_MARKS):
+        return head, False
+    return before + target + after, False
+
+
+def has_mark(target: bytes) -> bool:
+    """Whether the query of a target ends with PROXY_MARK."""
+    return target.endswith(_MARKED_ENDS) and b"?" in target
+
+
+def without_mark(target: bytes) -> bytes:
+    """Remove PROXY_MARK from the end of a target."""
+    return target[: -len(PROXY_MARK) - 1] if has_mark(target) else target

@@ -7,10 +7,11 @@ from dataclasses import replace
 from functools import cache
 
 from gslb.config.compile.region_failover import region_pool, region_server
-from gslb.config.compile.region_names import direct_addresses
+from gslb.config.compile.region_names import authorities, direct_addresses
 from gslb.config.schema.cluster import FrontDoorSection
 from gslb.config.schema.config import Config
 from gslb.config.schema.region import BalancerSection
+from gslb.http.request import host_name
 from gslb.model import (
     Balancer,
     Forwarding,
@@ -19,6 +20,7 @@ from gslb.model import (
     Route,
     Server,
     Service,
+    ServiceNames,
     Timeouts,
     host_of,
 )
@@ -93,6 +95,28 @@ def frontdoor_modes(config: Config, door: FrontDoorSection) -> dict[str, FrontDo
         if door.listen
     }
     return {name: mode for name, mode in modes.items() if mode != "redirect"}
+
+
+def compile_service_names(
+    config: Config,
+    doors: Iterable[FrontDoorSection],
+    region: Region,
+    services: Mapping[str, Service],
+) -> ServiceNames:
+    """Return the names from which any of these front doors redirects clients to a region."""
+    doors = [door for door in doors if door.listen]
+    by_host: dict[str, set[str]] = {}
+    for name, section in config.services.items():
+        modes = {section.frontdoor.mode or door.mode for door in doors}
+        if modes - {"proxy"} and region.name in section.regions:
+            service = services[name]
+            for host in authorities(service, region, services):
+                by_host.setdefault(host_name(host), set()).update((name, *service.aliases))
+    ports = {listener.address.rpartition(":")[2] for door in doors for listener in door.listen}
+    return ServiceNames(
+        {host: frozenset(names) for host, names in by_host.items()},
+        frozenset({"80", "443", *ports}),
+    )
 
 
 def frontdoor_timeouts(config: Config, door: FrontDoorSection) -> Timeouts:

@@ -16,7 +16,11 @@ from typing import Any, Literal
 from urllib.parse import urlsplit
 
 from gslb.config.compile.balancer import compile_balancer, session_cookies
-from gslb.config.compile.forwarding import compile_forwarding, frontdoor_timeouts
+from gslb.config.compile.forwarding import (
+    compile_forwarding,
+    compile_service_names,
+    frontdoor_timeouts,
+)
 from gslb.config.compile.region_names import region_names
 from gslb.config.files.zone_names import absolute, by_zone, mailbox, nameservers
 from gslb.config.schema.cluster import ClusterFile, EdgeSection, ZoneSection
@@ -169,9 +173,11 @@ def compile_plan(
         balancer = None
         forwarding = compile_forwarding(config, node.frontdoor, regions, services, admins)
     else:
+        doors = [edge.frontdoor for edge in all_edges(config)]
         balancer = replace(
             compile_balancer(config.balancer_of(region), regions[region], shared, config.probe.ca),
             admins=admins,
+            service_names=compile_service_names(config, doors, regions[region], shared),
         )
         forwarding = Forwarding()
 
@@ -267,6 +273,11 @@ def needs_restart(
 def geo_source(config: Config) -> GeoSource | None:
     """Return the configured GeoIP database, without a stamp, or None if there is none."""
     return None if config.geo.database is None else GeoSource(config.geo.database, "")
+
+
+def all_edges(config: Config) -> list[EdgeSection]:
+    """Return the settings of each named edge, or else those for all edges."""
+    return [merged(config.edge, change) for change in config.edges.values()] or [config.edge]
 
 
 def merged(edge: EdgeSection, change: EdgeSection) -> EdgeSection:

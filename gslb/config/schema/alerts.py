@@ -287,6 +287,10 @@ class RulesSection(Section):
         AlertRule(for_s=30.0),
         description="an edge gets more queries or requests than its workers or its limits allow",
     )
+    redirect_loop: AlertRule = Field(
+        AlertRule(for_s=0.0),
+        description="a server redirects to the name from which the front door redirects to it",
+    )
     mass_failure: AlertRule = Field(
         AlertRule(for_s=5.0, level="page"),
         description="regions keep their state, because all or too many fail at once",

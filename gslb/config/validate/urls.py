@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 
 from gslb.balancer.own_address import is_loopback
 from gslb.config.compile.forwarding import all_timeouts, frontdoor_modes
-from gslb.config.compile.plan import merged
+from gslb.config.compile.plan import all_edges
 from gslb.config.files.source import Source
 from gslb.config.files.yaml_reader import Document
 from gslb.config.files.zone_names import inside, zone_of
@@ -93,10 +93,9 @@ def has_front_door(cluster: ClusterFile) -> bool:
 
 def forwarding_notes(config: Config) -> Iterator[str]:
     """Note what forwarded requests lose, for front doors that other hosts can reach."""
-    edges = [merged(config.edge, change) for change in config.edges.values()] or [config.edge]
     doors = [
         edge.frontdoor
-        for edge in edges
+        for edge in all_edges(config)
         if not all(
             is_loopback(urlsplit(f"//{listener.address}").hostname or "")
             for listener in edge.frontdoor.listen
@@ -117,23 +116,40 @@ def forwarding_notes(config: Config) -> Iterator[str]:
             "client's address"
         )
     secure = {name for door, name in forwarded if any(listener.tls for listener in door.listen)}
-    unencrypted = {
-        region
-        for name in secure
-        for region in config.services[name].regions
-        if config.services[name].urls.get(region, config.regions[region].url).startswith("http:")
-    }
+    unencrypted = {region for name in secure for region in _http_regions(config, name)}
     if unencrypted:
         yield (
             f"{', '.join(sorted(unencrypted))}: requests that come to the front door with TLS are "
             "forwarded there without it. Write a url with https, unless the network between them "
             "is your own"
         )
+    refused = {
+        region
+        for door in doors
+        if any(listener.tls for listener in door.listen)
+        for name in config.services.keys() - frontdoor_modes(config, door)
+        for region in _http_regions(config, name)
+    }
+    if refused:
+        yield (
+            f"{', '.join(sorted(refused))}: requests that come to the front door with TLS get an "
+            "error instead of a redirect to http. Write a url with https"
+        )
+
+
+def _http_regions(config: Config, name: str) -> list[str]:
+    """Return the regions in which the URL of a service lacks TLS."""
+    service = config.services[name]
+    return [
+        region
+        for region in service.regions
+        if service.urls.get(region, config.regions[region].url).startswith("http:")
+    ]
 
 
 def frontdoor_timeout_notes(config: Config) -> Iterator[str]:
     """Note timeouts of regions that can't be used up, because those of a front door are shorter."""
-    edges = [merged(config.edge, change) for change in config.edges.values()] or [config.edge]
+    edges = all_edges(config)
     doors = [edge.frontdoor for edge in edges if frontdoor_modes(config, edge.frontdoor)]
     written = [door.timeouts for door in doors if door.timeouts is not None]
     used = [timeouts for section in config.balancers.values() for timeouts in all_timeouts(section)]

@@ -28,6 +28,7 @@ from gslb.balancer.proxy.reports.outcome_reporter import ERROR_LABELS
 from gslb.balancer.proxy.rules import Rules
 from gslb.balancer.proxy.stream import Stream
 from gslb.balancer.proxy.upstream_request import WAITING, RequestRetries
+from gslb.balancer.routing.location import has_mark, without_mark
 from gslb.balancer.routing.rewrite import own_response_edits
 from gslb.balancer.sessions.session import forget_verified
 from gslb.common.telemetry import Counters
@@ -38,6 +39,7 @@ from gslb.edge.frontdoor.redirects import (
     ServiceHost,
     checked,
     edge_self_report,
+    require_tls,
 )
 from gslb.errors import HttpError
 from gslb.http import region_hop
@@ -269,7 +271,11 @@ class ForwardingRules(Rules):
         if exchange.specials and connection.peer.trusted:
             exchange.client = parse_address(exchange.address.decode()) or NOBODY
 
-        if not is_forwarded(service.mode, exchange.method, exchange.head, len(exchange.head)):
+        head = exchange.head
+        would_lose_tls = service.has_http_url and exchange.uses_tls
+        if not is_forwarded(
+            service.mode, exchange.method, head, len(head), would_lose_tls=would_lose_tls
+        ):
             return self._redirect(exchange, self._choose_region(exchange), "")
 
         if exchange.hop is not None and region_hop.is_check(exchange.specials):
@@ -300,6 +306,12 @@ class ForwardingRules(Rules):
         if choice.region in (suspects := exchange.pool.state.suspects):
             choice = self.choose_without(exchange, suspects) or choice
         exchange.choice = choice
+
+        # The mark is meant for the front door, and not for the server.
+        target = exchange.target
+        if has_mark(target):
+            request = exchange.request
+            request.message = request.message.replace(target, without_mark(target), 1)
         return None
 
     def _sign(self, exchange: HttpExchange) -> None:
@@ -323,7 +335,11 @@ class ForwardingRules(Rules):
         proxy = self._proxy
         is_harmless = survives_redirect(exchange.head, len(exchange.head))
         choice = self._choose_region(exchange) if is_harmless else None
-        if choice is None or choice.leads_back(exchange.service, exchange.schemes):
+        if (
+            choice is None
+            or choice.leads_back(exchange.service, exchange.schemes)
+            or (exchange.uses_tls and not choice.has_tls)
+        ):
             proxy.cells[proxy.over_limit["forwarded"]] += 1
             return None
 
@@ -335,6 +351,8 @@ class ForwardingRules(Rules):
     ) -> OwnResponse:
         """Return a redirect that is logged with `reason`. Raises HttpError if it can't be used."""
         choice = checked(choice, exchange.service, exchange.schemes)
+        if exchange.uses_tls:
+            require_tls(choice)
         safe = exchange.method in SAFE
         start = b"%b%b\r\nDate: %b\r\n" % (
             choice.start(exchange.service, safe=safe),
@@ -366,7 +384,7 @@ class ForwardingRules(Rules):
         runtime = self._runtime
 
         # A session cookie takes precedence over steering.
-        if redirects.has_session_cookies(service):
+        if exchange.service.has_session_cookies:
             choice = redirects.find_by_session(
                 service, exchange, exchange.client, runtime.wall_s, claims
             )

@@ -26,7 +26,13 @@ from gslb.common.request_logs.request_log import renewed
 from gslb.common.telemetry import Counters
 from gslb.edge.frontdoor.forwarding import ForwardingProxy
 from gslb.edge.frontdoor.modes import PLAIN_NAVIGATION, SAFE, is_forwarded
-from gslb.edge.frontdoor.redirects import PreparedRedirect, Redirects, ServiceHost, checked
+from gslb.edge.frontdoor.redirects import (
+    PreparedRedirect,
+    Redirects,
+    ServiceHost,
+    checked,
+    require_tls,
+)
 from gslb.errors import HttpError
 from gslb.http.access_lines import AccessLines
 from gslb.http.client_address import is_trusted, parse_networks
@@ -173,7 +179,8 @@ class FrontDoorConnection(RedirectConnection):
         if (
             service_host is None
             or service_host.mode == "proxy"
-            or runtime.redirects.has_session_cookies(service_host.service)
+            or service_host.has_session_cookies
+            or (service_host.has_http_url and self._scheme == b"https")
             or runtime.needs_variables
             or runtime.extra_special
             or len(target) > TARGET_BYTES_MAX
@@ -198,7 +205,11 @@ class FrontDoorConnection(RedirectConnection):
     def _accept(self, data: bytes, head: RequestHead) -> None:
         service_host = self.runtime.redirects.service_host(head.host)
         if service_host is not None and is_forwarded(
-            service_host.mode, head.method, data, head.end
+            service_host.mode,
+            head.method,
+            data,
+            head.end,
+            would_lose_tls=service_host.has_http_url and self.has_tls(head.specials),
         ):
             self._switch(self.runtime.proxy.protocol(self._scheme, self._source), data)
         else:
@@ -214,12 +225,14 @@ class FrontDoorConnection(RedirectConnection):
             reply = self_report_response(report, runtime.date, close=self.closing, to_head=to_head)
             return reply, ""
         redirect = None
-        if runtime.redirects.has_session_cookies(service_host.service):
+        if service_host.has_session_cookies:
             request = Request(head.method, service_host.service, head.target, data[: head.end], b"")
             redirect = runtime.redirects.find_by_session(
                 service_host.service, request, client, runtime.wall_s, service_host.claims
             )
         redirect = self._find_redirect(service_host, client, redirect).next_in_rotation()
+        if self.has_tls(head.specials):
+            require_tls(redirect)
         self._vote(head.host.decode("ascii"), client, HTTPStatus.FOUND)
         return self._redirect(redirect, head.method, head.target, service_host), redirect.region
 

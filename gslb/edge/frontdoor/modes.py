@@ -3,6 +3,8 @@
 A redirect is the cheapest answer, but not every request survives it. Browsers refuse it for a
 preflight and for a WebSocket, and send `Origin: null` after it. Clients don't send `Authorization`
 and cookies to another host. The signature of a presigned URL covers its host.
+
+docs/reference/frontdoor.md has the rules of `auto` as a table.
 """
 
 from __future__ import annotations
@@ -10,33 +12,48 @@ from __future__ import annotations
 import re
 
 from gslb.balancer.limits.token_bucket import TokenBucket
+from gslb.balancer.routing.location import PROXY_MARK, has_mark
 from gslb.http.request_head import REQUEST_SPECIAL, ordinary_field, plain_request
 from gslb.http.signed_urls import UNSIGNED_QUERY, is_presigned
 from gslb.model import FrontDoorMode
 
 SAFE = frozenset({b"GET", b"HEAD"})
 
-# The fields which show that a script or a program sent a request, not a user who opens a page. `%b`
-# stands for the values of Sec-Fetch-Mode that don't count.
-_SCRIPT_FIELDS = rb"origin:|authorization:|upgrade:|sec-fetch-mode:(?![ \t]*+(?:%b)[ \t]*+\r)"
-_has_script_field = re.compile(rb"\n(?i:" + _SCRIPT_FIELDS % b"navigate" + rb")").search
+# The fields of a request that a redirect may break. Git sends the credentials in its URL only after
+# a challenge, and never to another host, so its first request must stay although it has none.
+_FRAGILE = rb"authorization:|x-api-key:|upgrade:|user-agent:[ \t]*+git/"
+# `%b` stands for the values of Sec-Fetch-Mode that don't count.
+_OTHER_MODE = rb"sec-fetch-mode:(?![ \t]*+(?:%b)[ \t]*+\r)"
+_NO_PAGE = rb"ccept:(?![ \t]*+(?:text/html|\*/\*[ \t]*+\r))"  # `*/*` is what curl sends
+# A page that is already at the service's name has its cookies there.
+_SAME_ORIGIN = rb"ec-fetch-site:[ \t]*+same-origin"
+_STAYS = b"|".join((_FRAGILE, _OTHER_MODE % b"navigate", b"a" + _NO_PAGE, b"s" + _SAME_ORIGIN))
+_keeps_get = re.compile(rb"\n(?i:origin:|%b)" % _STAYS).search
+_keeps_post = re.compile(rb"\n(?i:%b)" % _STAYS).search  # every form has an Origin
+_has_fetch_mode = re.compile(rb"\n(?i:sec-fetch-mode:)").search
 # Cookies don't survive a redirect either. TE is the mark of a gRPC client.
 _breaks_on_redirect = re.compile(
-    rb"\n(?i:cookie:|te:|" + _SCRIPT_FIELDS % b"navigate|no-cors" + rb")"
+    rb"\n(?i:cookie:|te:|origin:|%b|%b)" % (_FRAGILE, _OTHER_MODE % b"navigate|no-cors")
 ).search
 
 # The hot path: a plain request without a body that `auto` redirects. The groups are the target and
 # the host. The field names that matter have their own alternatives, by their first letter, so that
 # other fields need no lookahead.
 _FIELD_WITH_OTHER_INITIAL, _ = ordinary_field(REQUEST_SPECIAL, b"acefhkopstux")
-_, _FIELD_WITH_SPECIAL_INITIAL = ordinary_field(REQUEST_SPECIAL, b"cefhkptux")
-_REST_OF_FIELD = rb"[!#$%&'*+\-.^_`|~0-9A-Za-z]*+:[^\x00-\x08\x0a-\x1f\x7f]*+\r\n"
+_, _FIELD_WITH_SPECIAL_INITIAL = ordinary_field(REQUEST_SPECIAL + b"|x-api-key", b"cefhkptx")
+_REST_OF_VALUE = rb"[^\x00-\x08\x0a-\x1f\x7f]*+\r\n"
+_REST_OF_FIELD = rb"[!#$%&'*+\-.^_`|~0-9A-Za-z]*+:" + _REST_OF_VALUE
+# A shortcut for what every browser sends. No line may match two alternatives, or a head that fails
+# would take exponential time.
+_USUAL_ACCEPT = rb"ccept(?:: text/html|-Encoding:|-Language:)"
 PLAIN_NAVIGATION = re.compile(
     plain_request(
         rb"GET|HEAD",
-        UNSIGNED_QUERY,
-        rb"[Aa](?!(?i:uthorization:))" + _REST_OF_FIELD,
-        rb"[Ss](?!(?i:ec-fetch-mode:)(?! navigate\r))" + _REST_OF_FIELD,
+        UNSIGNED_QUERY + rb"(?<![?&]%b)" % PROXY_MARK,
+        rb"[Aa]" + _USUAL_ACCEPT + _REST_OF_VALUE,
+        rb"[Aa](?!%b|(?i:uthorization:|%b))" % (_USUAL_ACCEPT, _NO_PAGE) + _REST_OF_FIELD,
+        rb"[Ss](?!(?i:ec-fetch-mode:(?! navigate\r)|%b))" % _SAME_ORIGIN + _REST_OF_FIELD,
+        rb"[Uu](?!(?i:pgrade:|ser-agent:[ \t]*+git/))" + _REST_OF_FIELD,
         _FIELD_WITH_OTHER_INITIAL,
         rb"[Oo](?!(?i:rigin:))" + _REST_OF_FIELD,
         _FIELD_WITH_SPECIAL_INITIAL,
@@ -44,16 +61,35 @@ PLAIN_NAVIGATION = re.compile(
 ).fullmatch
 
 
-def is_forwarded(mode: FrontDoorMode, method: bytes, data: bytes, end: int) -> bool:
-    """Whether a request for a service with this mode is forwarded. `data[:end]` is its head."""
+def is_forwarded(
+    mode: FrontDoorMode, method: bytes, data: bytes, end: int, *, would_lose_tls: bool = False
+) -> bool:
+    """Whether a request for a service with this mode is forwarded. `data[:end]` is its head.
+
+    `would_lose_tls` is true if it came by HTTPS, and a URL of the service has `http`.
+    """
     if mode != "auto":
         return mode == "proxy"
-    return method not in SAFE or _has_script_field(data, 0, end) is not None or is_presigned(data)
+    if would_lose_tls or _url_needs_host(data):
+        return True
+    if method in SAFE:
+        return _keeps_get(data, 0, end) is not None
+
+    # A form on another site, such as that of a login provider, must reach the name that has the
+    # browser's cookies. Only Sec-Fetch-Mode tells it from the POST of a program.
+    is_form = method == b"POST" and _has_fetch_mode(data, 0, end) is not None
+    return not is_form or _keeps_post(data, 0, end) is not None
 
 
 def survives_redirect(data: bytes, end: int) -> bool:
     """Whether the request with the head `data[:end]` is unchanged after a redirect."""
-    return _breaks_on_redirect(data, 0, end) is None and not is_presigned(data)
+    return _breaks_on_redirect(data, 0, end) is None and not _url_needs_host(data)
+
+
+def _url_needs_host(data: bytes) -> bool:
+    """Whether the target of a request is signed, or a region has sent it back with the mark."""
+    start = data.index(b" ") + 1
+    return has_mark(data[start : data.index(b" ", start)]) or is_presigned(data)
 
 
 class ForwardLimit:

@@ -47,6 +47,8 @@ class ServiceHost(NamedTuple):
         below: The labels that the wildcard in the service's name stands for.
         mode: Whether its requests are redirected or forwarded.
         claims: The claims for the host, if any.
+        has_http_url: Whether the service's URL in any region lacks TLS.
+        has_session_cookies: Whether its requests may have the cookie of a session.
     """
 
     service: str
@@ -55,6 +57,8 @@ class ServiceHost(NamedTuple):
     below: bytes = b""
     mode: FrontDoorMode = "redirect"
     claims: Claims = ()
+    has_http_url: bool = False
+    has_session_cookies: bool = False
 
 
 class PreparedRedirect:
@@ -117,6 +121,10 @@ class PreparedRedirect:
         start = self.start_302 if safe else self.start_307
         return start.replace(b"://*", b"://" + requested.below, 1) if self.is_pattern else start
 
+    @property
+    def has_tls(self) -> bool:
+        return self.origin.startswith(b"https:")
+
     def leads_back(self, requested: ServiceHost, schemes: Sequence[bytes]) -> bool:
         """Whether any redirect of the rotation leads to the request's own origin.
 
@@ -158,6 +166,17 @@ def checked(
             reason="redirect_loop",
         )
     return redirect
+
+
+def require_tls(redirect: PreparedRedirect) -> None:
+    """Raise HttpError if the redirect would lead a client that came by HTTPS to HTTP."""
+    if not redirect.has_tls:
+        raise HttpError(
+            "the redirect would lead from HTTPS to HTTP: the region needs a URL with https",
+            blame="us",
+            status=500,
+            reason="insecure_redirect",
+        )
 
 
 class Redirects:
@@ -208,6 +227,7 @@ class Redirects:
 
             if len(self._hosts) >= HOSTS_MAX:
                 self._hosts.clear()
+            urls = map(self._services[service].url_of, self._services[service].regions)
             service_host = ServiceHost(
                 service,
                 origin(b"http://" + host),
@@ -215,6 +235,8 @@ class Redirects:
                 self._plan.below(name).encode(),
                 self._plan.forwarding.mode_of(service),
                 self._status.claims_for(name, service),
+                has_http_url=any(url.startswith("http:") for url in urls),
+                has_session_cookies=service in self._plan.session_cookies,
             )
             self._hosts[host] = service_host
         return service_host
@@ -261,10 +283,6 @@ class Redirects:
         return redirect and redirect.next_in_rotation()
 
     # Sessions
-
-    def has_session_cookies(self, service: str) -> bool:
-        """Whether requests for the service may have the cookie of a session."""
-        return service in self._plan.session_cookies
 
     def find_by_session(
         self, service: str, request: Request, client: Address, now: int, claims: Claims = ()

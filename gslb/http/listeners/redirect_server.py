@@ -128,6 +128,14 @@ class RedirectConnection(HttpConnection, ABC):
             return b"\r\nConnection: close" + self.runtime.head_end
         return self.runtime.head_end
 
+    def has_tls(self, specials: Sequence[Field]) -> bool:
+        """Whether the client's own connection has TLS. It may end at a trusted proxy."""
+        runtime = self.runtime
+        if not (runtime.trusted and is_trusted(self.address, runtime.trusted)):
+            return uses_tls(self._scheme)
+        _, named = client_end(specials, self.address, runtime.trusted, runtime.real_ip_header)
+        return uses_tls(client_scheme(specials, Peer(b"", True, self._scheme), named))
+
     def _accept(self, data: bytes, head: RequestHead) -> None:
         has_body = head.length != 0 or head.continues
         self.closing = self.closing or head.close or has_body
@@ -173,11 +181,9 @@ class RedirectConnection(HttpConnection, ABC):
         if not runtime.needs_variables:
             return response, details
 
-        peer = Peer(b"", is_trusted(self.address, runtime.trusted), self._scheme)
-        _, named = client_end(specials, self.address, runtime.trusted, runtime.real_ip_header)
         variables = RequestVariables(
             received,
-            has_tls=uses_tls(client_scheme(specials, peer, named)),
+            has_tls=self.has_tls(specials),
             request_id=details.request_id,
             region=runtime.region,
         )

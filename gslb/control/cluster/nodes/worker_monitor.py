@@ -20,7 +20,7 @@ from gslb.control.cluster.nodes.worker_problems import (
     WorkerProblems,
     failed_task_problems,
 )
-from gslb.model import Plan
+from gslb.model import BuiltinLimit, Plan
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
@@ -31,6 +31,7 @@ CHECK_INTERVAL_S = 0.5
 REPORTED_AFTER_S = 3.0
 LIMITED_S = 60.0  # the problem is over if no connection was closed or refused for this time
 OVER_LIMIT = "gslb_frontdoor_over_limit_total"
+LIMIT_REACHED = "gslb_limit_reached_total"
 # By the label `scope` of gslb_client_connections_limited_total.
 _LIMIT_TEXTS = {
     "worker": "has reached its limit of client connections; the log names the setting to raise",
@@ -125,13 +126,23 @@ class WorkerMonitor(Component):
         yield from self._problems.behind(list(self.problems(now).values()))
         yield from self._problems.replaced(scoreboard.replaced, now)
         yield from failed_task_problems(self.failed_tasks(FAILURE_WINDOW_S))
+        plan = snapshot.plan
         if self._context.role == "edge":
-            plan = snapshot.plan
             over_limit = {
                 result: total(scoreboard.counters, plan.counters, OVER_LIMIT, result=result)
                 for result in OVERLOAD_EFFECTS
             }
             yield from self._problems.frontdoor_full(over_limit, plan.forwarding.max_rate, now)
+        else:
+            loop = BuiltinLimit.REDIRECT_LOOP
+            loops = total(
+                scoreboard.counters,
+                plan.counters,
+                LIMIT_REACHED,
+                limit=loop.label,
+                key=loop.region_key,
+            )
+            yield from self._problems.redirect_loops(loops, now)
 
     def gauge(self, put: Callable[..., None]) -> None:
         put("gslb_failed_tasks", len(self.failed_tasks()))

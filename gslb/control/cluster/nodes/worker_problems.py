@@ -9,7 +9,7 @@ from gslb.control.cluster.counters import CounterChanges
 from gslb.control.cluster.nodes.models import FailedTask
 from gslb.model.problems import Problem
 
-FAILURE_WINDOW_S = 600.0  # a replaced process or a failed task is reported for this time
+FAILURE_WINDOW_S = 600.0  # a replaced process, a failed task or a loop is reported for this time
 OVERLOAD_WINDOW_S = 60.0  # a request over the front door's limit is reported for this time
 TASKS_MAX = 10  # failed tasks that get an alert of their own
 # What happens to the requests, by the label `result` of gslb_frontdoor_over_limit_total.
@@ -40,6 +40,15 @@ class WorkerProblems:
         if self._counters.changed_within("processes", count, FAILURE_WINDOW_S, now):
             text = f"a process of {self._node} crashed or hung and was replaced"
             yield Problem("process_failed", self._node, text)
+
+    def redirect_loops(self, count: int, now: float) -> Iterator[Problem]:
+        """Report if the `count` of loops has risen recently. One client suffices, so it never pages."""
+        if self._counters.changed_within("loops", count, FAILURE_WINDOW_S, now):
+            text = (
+                f"a server behind {self._node} and the front door redirect clients to each other: "
+                "set the service's frontdoor.mode to proxy"
+            )
+            yield Problem("redirect_loop", self._node, text, "ticket")
 
     def frontdoor_full(
         self, over_limit: Mapping[str, int], max_rate: float, now: float

@@ -7,6 +7,7 @@ import asyncio
 import json
 import ssl
 from functools import partial
+from urllib.parse import urlsplit
 
 import pytest
 
@@ -23,6 +24,7 @@ from tests.support.steady_loop import now_s
 
 TOKEN = "Authorization: Bearer t"
 ORIGIN = "Origin: https://a.test"
+FORM = "POST", "Sec-Fetch-Mode: navigate", ORIGIN
 WEBSOCKET = "Connection: Upgrade", "Upgrade: websocket"
 
 
@@ -50,6 +52,14 @@ REQUESTS = [
     (("GET", ORIGIN), "eu"),
     (("GET", "Sec-Fetch-Mode: no-cors"), "eu"),
     (("GET", "Upgrade: h2c"), "eu"),
+    (("GET", "Accept: */*", "User-Agent: curl/8.5.0"), 302),
+    (("GET", "Accept: */*", "User-Agent: git/2.39.5"), "eu"),
+    (("GET", "Accept: application/json"), "eu"),
+    (("GET", "X-Api-Key: k"), "eu"),
+    (("GET", "Sec-Fetch-Mode: navigate", "Sec-Fetch-Site: same-origin"), "eu"),
+    ((*FORM, "Sec-Fetch-Site: cross-site"), 307),
+    ((*FORM, "Sec-Fetch-Site: same-origin"), "eu"),
+    (("POST", "Sec-Fetch-Mode: cors", "Sec-Fetch-Site: cross-site"), "eu"),
     (("POST",), "eu"),
     (("OPTIONS",), "eu"),
 ]
@@ -75,6 +85,84 @@ async def test_each_mode_on_a_new_connection_and_on_one_that_has_forwarded(clust
             assert fields.get("location") == (
                 None if body else f"http://127.0.0.1:{cluster.ports['eu']}/a?b=c"
             )
+
+
+@pytest.mark.parametrize(("mode", "expected"), [("auto", "eu"), ("redirect", 500), ("proxy", "eu")])
+async def test_https_is_never_redirected_to_http(cluster, mode, expected):
+    """The regions' URLs have http. All but the first forwarded request are over `max_rate`."""
+    await cluster.run(door={"trusted_proxies": [CLIENT], "max_rate": 1})
+    used = await cluster.connect()
+    used[1].write(request("POST"))
+    assert (await one_response(used[0]))[0] == 200
+    door = {"trusted_proxies": [CLIENT], "max_rate": 1, "mode": mode}
+    cluster.edge_sees(plan=cluster.plan(door=door))
+
+    # The hot path, which learns of TLS from its listener.
+    listener = await asyncio.get_running_loop().create_server(
+        partial(cluster.door.protocol, b"https"), "127.0.0.1"
+    )
+    cluster.stops.append(listener.close)
+    direct = await asyncio.open_connection(*listener.sockets[0].getsockname())
+    cluster.stops.append(partial(abort, direct[1]))
+
+    behind_proxy = request("GET", "X-Forwarded-Proto: https")
+    for (reader, writer), sent in (
+        (direct, request()),
+        (await cluster.connect(), behind_proxy),
+        (used, behind_proxy),
+    ):
+        writer.write(sent)
+        status, _, body = await one_response(reader)
+        assert (body.decode() if status == 200 else status) == expected
+
+
+async def insists_on_its_name(backend, reader, writer):
+    while head := await read_head(reader):
+        backend.heads.append(head)
+        moved = b"HTTP/1.1 301 Moved\r\nContent-Length: 0\r\nLocation: http://%b%b\r\n\r\n"
+        is_canonical = fields_of(head)["host"] == WWW
+        writer.write(backend.reply if is_canonical else moved % (WWW.encode(), head.split()[1]))
+
+
+@pytest.mark.parametrize(
+    ("mode", "statuses", "loops"),
+    [("auto", [302, 301, 200], 0), ("redirect", [302, 301, 302, 301], 1)],
+)
+async def test_a_server_with_a_canonical_name(cluster, caplog, mode, statuses, loops):
+    await cluster.run(door={"mode": mode}, handlers={"eu": insists_on_its_name})
+    url = urlsplit(f"http://{WWW}/a?b=c")
+    for expected in statuses:
+        reader, writer = await asyncio.open_connection(
+            "127.0.0.1", url.port or cluster.ports["edge"]
+        )
+        cluster.stops.append(partial(abort, writer))
+        writer.write(request(host=url.netloc, target=f"{url.path}?{url.query}"))
+        status, fields, _ = await one_response(reader)
+        assert status == expected
+        url = urlsplit(fields.get("location", ""))
+
+    assert caplog.text.count("set the service's mode to proxy") == loops
+    if not loops:
+        assert [head.split()[1] for head in cluster.servers["eu"].heads] == [b"/a?b=c"] * 2
+
+
+@pytest.mark.parametrize(
+    ("door", "service", "is_translated"),
+    [
+        ({}, {}, True),
+        ({"mode": "proxy"}, {"frontdoor": {"mode": "redirect"}}, True),
+        ({"mode": "proxy"}, {}, False),
+        ({}, {"frontdoor": {"mode": "proxy"}}, False),
+        ({"listen": []}, {}, False),
+    ],
+)
+async def test_a_region_translates_only_names_that_are_redirected(
+    cluster, door, service, is_translated
+):
+    await cluster.run()
+    names = cluster.plan("eu", door=door, service=service).balancer.service_names
+    assert names.leads_to(WWW, "127.0.0.1") == is_translated
+    assert names.leads_to(f"{WWW}:8080", "127.0.0.1") == is_translated
 
 
 async def test_pipelined_requests_keep_their_order_when_the_proxy_takes_over(cluster):

@@ -408,6 +408,13 @@ async def test_a_presigned_url_is_forwarded_instead_of_redirected(two):
     assert parsed(await talk(here.port, presigned)).whole == b"us-east!"
 
 
+async def test_https_is_forwarded_instead_of_redirected_to_http(two):
+    here, _, _, _ = await two(DRAINING, mode="redirect")
+    loop = asyncio.get_running_loop()
+    async with await loop.create_server(lambda: here.proxy.protocol(b"https"), "127.0.0.1") as tls:
+        assert parsed(await talk(tls.sockets[0].getsockname()[1], GET)).whole == b"us-east!"
+
+
 async def test_a_client_that_was_redirected_is_not_redirected_again(two):
     """Its Host is the region's name: another redirect could start a loop."""
     here, _, _, _ = await two(DRAINING, mode="redirect")

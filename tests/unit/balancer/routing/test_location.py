@@ -2,7 +2,9 @@
 
 import pytest
 
-from gslb.balancer.routing.location import LocationRewrite
+from gslb.balancer.routing.location import LocationRewrite, translate_service_name
+from gslb.http.request import Request
+from gslb.model import ServiceNames
 
 HEAD = "HTTP/1.1 302 Found\r\nContent-Location: /a\r\nLocation: %s\r\nX: y\r\n\r\n"
 
@@ -41,3 +43,84 @@ def test_other_sites_and_correct_locations_stay(location):
 def test_a_path_never_becomes_another_host(origin, rest):
     location = f"{origin}/v2{rest}"
     assert corrected("/*", "/v2", location) == HEAD % location
+
+
+# The name of a service
+
+NAMES = ServiceNames(
+    {
+        "eu.test": frozenset({"app.test", "alias.test", "eu.test"}),
+        "*.eu.apps.test": frozenset({"*.apps.test"}),
+    },
+    frozenset({"443"}),
+)
+
+
+def translated(location, *, status=302, method=b"GET", host="eu.test", target=b"/a", has_tls=True):
+    """The new Location, and whether the client is in a loop."""
+    start = f"HTTP/1.1 {status} X\r\nContent-Location: //app.test/\r\nlocation: ".encode()
+    end = b"\r\nA: b\r\n\r\n"
+    request = Request(method, host, target, b"", b"")
+    head, is_loop = translate_service_name(
+        start + location.encode() + end, request, NAMES, has_tls=has_tls
+    )
+    return head.removeprefix(start).removesuffix(end).decode(), is_loop
+
+
+@pytest.mark.parametrize(
+    ("location", "options", "expected"),
+    [
+        ("https://app.test/b?c#d", {}, "/b?c#d"),
+        ("HTTPS://Alias.Test:443", {"host": "eu.test:8443"}, "/"),
+        ("//app.test?b", {}, "/?b"),
+        ("http://app.test/b", {}, "/b"),
+        ("http://app.test/b", {"has_tls": False}, "/b"),
+        ("https://x.apps.test/b", {"host": "x.eu.apps.test"}, "/b"),
+        ("https://app.test/a", {"method": b"POST"}, "/a"),
+        # The same request again.
+        ("http://app.test/a", {}, "https://app.test/a?gslb=proxy"),
+        ("http://app.test/a", {"has_tls": False}, "http://app.test/a?gslb=proxy"),
+        ("https://app.test/a#b", {}, "https://app.test/a?gslb=proxy#b"),
+        ("https://app.test", {"target": b"/"}, "https://app.test/?gslb=proxy"),
+        ("https://app.test/a?b", {"target": b"/a?b"}, "https://app.test/a?b&gslb=proxy"),
+        ("https://app.test/a", {"method": b"POST", "status": 308}, "https://app.test/a?gslb=proxy"),
+    ],
+)
+def test_a_redirect_to_the_service_stays_in_the_region_or_is_marked(location, options, expected):
+    assert translated(location, **options) == (expected, False)
+
+
+@pytest.mark.parametrize(
+    ("location", "options"),
+    [
+        # Without their host, these would lead to another site.
+        ("https://app.test//evil.test", {}),
+        ("https://app.test/\\evil.test", {}),
+        ("https://app.test/\t/evil.test", {}),
+        # These name another site or application.
+        ("https://app.test@evil.test/", {}),
+        ("https://app.test:443@evil.test/", {}),
+        ("https://app.test.evil.test/", {}),
+        ("https://app.test:8443/", {}),
+        ("https://y.apps.test/", {"host": "x.eu.apps.test"}),
+        ("/b?next=https://app.test/", {}),
+        # The client wasn't redirected here, or the server doesn't send it back.
+        ("https://alias.test/b", {"host": "app.test"}),
+        ("https://eu.test/a", {}),
+        ("https://app.test/b", {"status": 201}),
+        # These need their scheme and host.
+        ("https://app.test/b", {"has_tls": False}),
+        ("https://app.test/b?X-Amz-Signature=c", {}),
+    ],
+)
+def test_other_redirects_are_unchanged(location, options):
+    assert translated(location, **options) == (location, False)
+
+
+@pytest.mark.parametrize("location", ["https://app.test/a", "https://app.test/a?gslb=proxy"])
+def test_a_marked_request_that_is_sent_back_again_is_in_a_loop(location):
+    assert translated(location, target=b"/a?gslb=proxy") == ("https://app.test/a?gslb=proxy", True)
+
+
+def test_a_marked_request_that_is_sent_elsewhere_is_in_no_loop():
+    assert translated("https://app.test/b", target=b"/a?gslb=proxy") == ("/b", False)

@@ -6,6 +6,7 @@ import pytest
 
 from gslb.config.files.source import KeyChecks
 from gslb.config.load import load
+from gslb.config.validate.urls import forwarding_notes
 from gslb.errors import ConfigError
 from tests.support.config_files import CLUSTER, EAST, FILES, WEST, write
 
@@ -120,3 +121,12 @@ def test_a_session_cookie_for_a_domain_needs_urls_in_it(tmp_path, url, is_valid,
         assert "browsers refuse this cookie from east.example.net" in problem.message
     else:
         assert is_valid
+
+
+@pytest.mark.parametrize(("mode", "is_noted"), [("redirect", True), ("auto", False)])
+def test_a_redirect_from_https_to_http_gets_a_note(tmp_path, mode, is_noted):
+    listener = '{address: "0.0.0.0:443", tls: {certificates: [{certificate: a, key: b}]}}'
+    cluster = CLUSTER.replace('["127.0.0.1:8080"]', f"[{listener}], mode: {mode}")
+    write(tmp_path, {**FILES, "gslb.yaml": cluster})
+    notes = forwarding_notes(load(tmp_path, environment={}))
+    assert any("instead of a redirect to http" in note for note in notes) == is_noted

@@ -14,6 +14,15 @@ from gslb.http.request_head import PLAIN_REQUEST
 
 LINES = [
     "Accept: */*",
+    "accept: text/html,*/*;q=0.8",
+    "Accept: application/json, */*",
+    "Accept: */*, application/json",
+    "Accept-Language: en",
+    "Accept-Charset: utf-8",
+    "User-Agent: git/2.39.5",
+    "User-Agent: digit/1",
+    "X-API-Key: k",
+    "Sec-Fetch-Site: same-origin",
     "Origin: null",
     "ORIGIN:",
     "Origin-Agent: 1",
@@ -46,14 +55,18 @@ def test_the_hot_path_takes_exactly_the_plain_requests_that_auto_redirects(metho
         (name.lower(), value.strip())
         for name, _, value in (line.partition(":") for line in before + after)
     ]
-    is_page = method in ("GET", "HEAD") and not any(
-        name in ("origin", "authorization", "upgrade")
+    stays = any(
+        name in ("authorization", "x-api-key", "upgrade")
         or (name == "sec-fetch-mode" and value != "navigate")
+        or (name == "sec-fetch-site" and value == "same-origin")
+        or (name == "user-agent" and value.startswith("git/"))
+        or (name == "accept" and value != "*/*" and not value.startswith("text/html"))
         for name, value in fields
     )
-    assert (
-        is_forwarded("auto", method.encode(), data + b"\nOrigin: in the body", len(data)) != is_page
-    )
+    is_page = method in ("GET", "HEAD") and not stays and "origin" not in dict(fields)
+    is_form = method == "POST" and not stays and "sec-fetch-mode" in dict(fields)
+    with_body = data + b"\nUpgrade: in the body"
+    assert is_forwarded("auto", method.encode(), with_body, len(data)) != (is_page or is_form)
     plain = PLAIN_REQUEST(data)
     assert bool(PLAIN_NAVIGATION(data)) == (is_page and plain is not None and plain[4] is None)
 
@@ -68,6 +81,8 @@ def test_the_hot_path_takes_exactly_the_plain_requests_that_auto_redirects(metho
         ("te: trailers", False),
         ("Upgrade: websocket", False),
         ("Origin: a", False),
+        ("User-Agent: git/2.39.5", False),
+        ("X-Api-Key: k", False),
     ],
 )
 def test_what_survives_a_redirect(line, survives):
@@ -82,6 +97,8 @@ PRESIGNED = {
     "CloudFront": "/k?Policy=eyJT__&Signature=nitfHRCr~&Key-Pair-Id=K2JCJMDEHXQW5F",
     "Azure SAS": "/c/k?sp=r&sv=2022-11-02&sr=b&sig=Z%2FRHIX5X",
     "first parameter": "/k?sig=a",
+    "sent back by a region": "/k?gslb=proxy",
+    "sent back with a query": "/k?a=b&gslb=proxy",
 }
 UNSIGNED = [
     "/signature=a",
@@ -91,11 +108,13 @@ UNSIGNED = [
     "/sig?=",
     "/a?",
     "/a?==",
+    "/a&gslb=proxy",
+    "/a?xgslb=proxy",
 ]
 
 
 @pytest.mark.parametrize("target", [*PRESIGNED.values(), *UNSIGNED])
-def test_a_presigned_url_is_never_redirected(target):
+def test_a_presigned_or_marked_url_is_never_redirected(target):
     data = head("Host: a", "Referer: /k?Signature=a", target=target)
     is_signed = target in PRESIGNED.values()
     assert is_forwarded("auto", b"GET", data, len(data)) == is_signed
@@ -105,7 +124,9 @@ def test_a_presigned_url_is_never_redirected(target):
 
 @given(
     st.lists(
-        st.sampled_from(["?", "&", "=", "sig", "Signature", "signature", "a", "%", "#", "é"]),
+        st.sampled_from(
+            ["?", "&", "=", "sig", "Signature", "signature", "gslb=proxy", "a", "%", "#", "é"]
+        ),
         max_size=7,
     )
 )

@@ -33,6 +33,14 @@ def test_a_replaced_process_is_reported_for_a_while():
     assert list(detector.replaced(1, FAILURE_WINDOW_S)) == []
 
 
+def test_redirect_loops_are_a_ticket_for_a_while_however_many_there_are():
+    detector = WorkerProblems("eu/a")
+    assert list(detector.redirect_loops(0, 0.0)) == []
+    [problem] = detector.redirect_loops(1_000_000, 0.0)
+    assert (problem.rule, problem.level) == ("redirect_loop", "ticket")
+    assert list(detector.redirect_loops(1_000_000, FAILURE_WINDOW_S)) == []
+
+
 def test_a_full_front_door_names_what_clients_have_noticed_recently():
     detector = WorkerProblems("edge-1")
     [problem] = detector.frontdoor_full({"redirected": 7, "forwarded": 0}, 0, 0.0)
