@@ -1,4 +1,4 @@
-"""Runs real applications behind a region and behind the front door, with gslb's default settings.
+"""Runs real applications behind a region, and behind the front door in the modes `auto` and `proxy`.
 
 Run it with `make -C tests/lab apps`.
 
@@ -40,7 +40,7 @@ APPLICATIONS = {
     "etcd": etcd.APPLICATION,
     "browser": browser.APPLICATION,
 }
-ENTRIES = {"region": (PRIMARY, ALIAS), "front door": (EDGE, SERVICE)}
+ENTRIES = {"region": (PRIMARY, ALIAS), "auto": (EDGE, SERVICE), "proxy": (EDGE, SERVICE)}
 _CLONE_NEWNS = 0x20000
 
 
@@ -52,7 +52,7 @@ def use_own_hosts_file(site: Site) -> None:
     lines = [
         "127.0.0.1 localhost",
         f"{site.addresses.host(1)} balancer.example.com",  # MariaDB blocks only hosts with a name
-        *(f"{site.hosts[node]} {name}" for node, name in ENTRIES.values()),
+        *(f"{site.hosts[node]} {name}" for node, name in set(ENTRIES.values())),
     ]
     hosts.write_text("\n".join(lines) + "\n")
     subprocess.run(["mount", "--make-rprivate", "/"], check=True)
@@ -70,30 +70,37 @@ def describe(error: Exception) -> list[str]:
     return f"{where}: {type(error).__name__}: {error}".strip().splitlines()
 
 
-def check_application(name: str, application: Application, site: Site) -> list[bool]:
+def check_entry(
+    name: str, application: Application, site: Site, cluster: DefaultCluster, where: str
+) -> list[bool]:
     """Prints a line for each check; returns whether each has passed."""
+    node, host = ENTRIES[where]
+    url = f"https://{host}:{cluster.listeners[node].https}"
+    passed = []
+    for title, check in application.checks.items():
+        started_s = time.monotonic()
+        failures = []
+        try:
+            check(Entry(url, site.authority.file, site.new_folder(f"{name}-client")))
+        except (AssertionError, OSError, subprocess.TimeoutExpired) as error:
+            failures = describe(error)
+        failures += cluster.faults(cluster.new_log_lines())
+        verdict = "FAILED" if failures else "ok"
+        print(f"{name:9}{where:8}{title:50}{time.monotonic() - started_s:5.1f} s  {verdict}")
+        print("".join(f"    {line}\n" for line in failures), end="", flush=True)
+        passed.append(not failures)
+    return passed
+
+
+def check_application(name: str, application: Application, site: Site) -> list[bool]:
     passed = []
     with application.server(site, site.new_folder(name)) as port:
         pool = site.pool([port], **application.pool)
-        with DefaultCluster(
-            site, {PRIMARY: pool, SECONDARY: pool}, mode=application.mode
-        ).running() as cluster:
-            for where, (node, host) in ENTRIES.items():
-                for title, check in application.checks.items():
-                    url = f"https://{host}:{cluster.listeners[node].https}"
-                    started_s = time.monotonic()
-                    failures = []
-                    try:
-                        check(Entry(url, site.authority.file, site.new_folder(f"{name}-client")))
-                    except (AssertionError, OSError, subprocess.TimeoutExpired) as error:
-                        failures = describe(error)
-                    failures += cluster.faults(cluster.new_log_lines())
-                    verdict = "FAILED" if failures else "ok"
-                    print(
-                        f"{name:9}{where:12}{title:50}{time.monotonic() - started_s:5.1f} s  {verdict}"
-                    )
-                    print("".join(f"    {line}\n" for line in failures), end="", flush=True)
-                    passed.append(not failures)
+        for mode, entries in {"auto": ("region", "auto"), "proxy": ("proxy",)}.items():
+            cluster = DefaultCluster(site, {PRIMARY: pool, SECONDARY: pool}, mode=mode)
+            with cluster.running():
+                for where in entries:
+                    passed += check_entry(name, application, site, cluster, where)
     return passed
 
 

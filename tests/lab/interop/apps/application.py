@@ -54,5 +54,4 @@ class Application:
     # runs it in a folder, and yields its port
     server: Callable[[Site, Path], AbstractContextManager[int]]
     checks: Mapping[str, Callable[[Entry], None]]
-    mode: str = "proxy"  # of the front door
     pool: Mapping[str, Any] = field(default_factory=dict)

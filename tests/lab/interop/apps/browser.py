@@ -1,4 +1,4 @@
-"""Chromium uploads 80 files at once to the Django site, as a page for photos does."""
+"""Chromium uses the Django site. It uploads 80 files at once, as a page for photos does, and logs in."""
 
 from __future__ import annotations
 
@@ -22,6 +22,7 @@ UPLOAD = """Promise.all([...document.querySelector("#files").files].map(async (f
         return [file.name, String(error)];
     }
 })).then(Object.fromEntries)"""
+RESULT = 'document.querySelector("#result, .error-code, h1")?.textContent'  # or an error
 PROTOCOL = 'performance.getEntriesByType("navigation")[0].nextHopProtocol'
 
 
@@ -54,7 +55,28 @@ def upload(protocol: str, entry: Entry) -> None:
     asyncio.run(_upload(entry, protocol))
 
 
+async def _result_of(entry: Entry, page: str) -> str:
+    """Opens a page, which submits a form by itself, and returns the text at which that ends."""
+    async with (
+        Browser(entry.folder / "browser", flags=("--ignore-certificate-errors",)) as browser,
+        asyncio.timeout(COMMAND_MAX_S),
+    ):
+        await browser.open(f"{entry.url}/{entry.url.removeprefix('https://')}/{page}")
+        while not (result := await browser.look(RESULT)):
+            await asyncio.sleep(0.05)
+        return result
+
+
+def visit(page: str, expected: str, entry: Entry) -> None:
+    result = asyncio.run(_result_of(entry, page))
+    assert result == expected, result
+
+
 APPLICATION = Application(
     django_form.server,
-    {f"80 files of 2 MB, {protocol}": partial(upload, protocol) for protocol in ("h2", "http/1.1")},
+    {f"80 files of 2 MB, {protocol}": partial(upload, protocol) for protocol in ("h2", "http/1.1")}
+    | {
+        "login by a POST callback": partial(visit, "login", "alice"),
+        "a form at a canonical name": partial(visit, "canonical", "sent"),
+    },
 )

@@ -50,18 +50,19 @@ def submit(entry: Entry, *, options: tuple[str, ...], attachment_bytes: int = 0)
         "cookies",
         "--cookie-jar",
         "cookies",
-        "--referer",
-        f"{entry.url}/",
-        f"{entry.url}/",
     )
-    token = re.search(r'value="(\w+)"', curl())[1]
+    # Like a browser, submit the form to the URL at which it was found.
+    page, _, url = curl(
+        "--location", "--write-out", "\n%{url_effective}", f"{entry.url}/"
+    ).rpartition("\n")
+    token = re.search(r'value="(\w+)"', page)[1]
     option = "--form" if attachment_bytes else "--data-urlencode"
     fields = [option, f"csrfmiddlewaretoken={token}", option, f"text={TEXT}"]
     digest = None
     if attachment_bytes:
         digest = entry.random_file("attachment", attachment_bytes)
         fields += [option, "attachment=@attachment"]
-    received = json.loads(curl(*options, *fields))
+    received = json.loads(curl(*options, *fields, "--referer", url, url))
     assert received == {"text": TEXT, "digest": digest, "secure": True}, received
 
 

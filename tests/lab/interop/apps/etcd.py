@@ -92,6 +92,5 @@ def error_status(entry: Entry) -> None:
 APPLICATION = Application(
     server,
     {"put and get, 1 MB": put_and_get, "watch": watch, "the status of an error": error_status},
-    mode="auto",
     pool={"http2": True},
 )

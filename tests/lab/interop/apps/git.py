@@ -13,15 +13,19 @@ from tests.lab.interop.apps.application import Application, Entry
 from tests.support.default_cluster import Site, program, wait_for_port
 from tests.support.sandbox import free_port
 
+CREDENTIALS = "user:password"
 LIGHTTPD = """
-server.modules = ("mod_alias", "mod_setenv", "mod_cgi")
+server.modules = ("mod_auth", "mod_authn_file", "mod_alias", "mod_setenv", "mod_cgi")
 server.bind = "{host}"
 server.port = {port}
 server.document-root = "{folder}"
 server.upload-dirs = ("{folder}")
 alias.url = ("/git" => "{backend}")
 cgi.assign = ("" => "")
-setenv.set-environment = ("GIT_PROJECT_ROOT" => "{folder}", "GIT_HTTP_EXPORT_ALL" => "1", "REMOTE_USER" => "user")
+setenv.set-environment = ("GIT_PROJECT_ROOT" => "{folder}", "GIT_HTTP_EXPORT_ALL" => "1")
+auth.backend = "plain"
+auth.backend.plain.userfile = "{folder}/users"
+auth.require = ("/" => ("method" => "basic", "realm" => "git", "require" => "valid-user"))
 """
 
 
@@ -32,6 +36,7 @@ def server(site: Site, folder: Path) -> Iterator[int]:
     backend = (
         subprocess.check_output(["git", "--exec-path"], text=True).strip() + "/git-http-backend"
     )
+    (folder / "users").write_text(f"{CREDENTIALS}\n")
     config = folder / "lighttpd.conf"
     config.write_text(
         LIGHTTPD.format(host=site.server_host, port=port, folder=folder, backend=backend)
@@ -48,7 +53,7 @@ def push_and_clone(entry: Entry) -> None:
     """
     trace = entry.folder / "trace"
     branch = entry.folder.name
-    url = f"{entry.url}/git/project.git"
+    url = f"{entry.url}/git/project.git".replace("//", f"//{CREDENTIALS}@", 1)
     git = partial(
         entry.run,
         "git",
@@ -90,4 +95,6 @@ def push_and_clone(entry: Entry) -> None:
         assert git("-C", clone, "rev-parse", "HEAD") == git("-C", "ours", "rev-parse", "HEAD")
 
 
-APPLICATION = Application(server, {"push 20 MB, clone with HTTP/1.1 and HTTP/2": push_and_clone})
+APPLICATION = Application(
+    server, {"with a password: push 20 MB, clone with h1 and h2": push_and_clone}
+)

@@ -95,5 +95,4 @@ APPLICATION = Application(
         "multipart upload and ranged download, 100 MB": multipart_upload,
         "presigned PUT and GET": presigned_links,
     },
-    mode="auto",
 )
