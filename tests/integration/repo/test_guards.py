@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
-RULES = range(1, 23)  # the numbers of that list
+RULES = range(1, 24)  # the numbers of that list
 FENCE_PROPERTY = "tests/integration/steering/test_fence_property.py"
 SIMULATED_TESTS = "tests/simulation/test_rules.py"
 LAST_CAPACITY_TESTS = "tests/simulation/test_last_capacity.py"
