@@ -41,17 +41,12 @@ _breaks_on_redirect = re.compile(
 # other fields need no lookahead.
 _FIELD_WITH_OTHER_INITIAL, _ = ordinary_field(REQUEST_SPECIAL, b"acefhkopstux")
 _, _FIELD_WITH_SPECIAL_INITIAL = ordinary_field(REQUEST_SPECIAL + b"|x-api-key", b"cefhkptx")
-_REST_OF_VALUE = rb"[^\x00-\x08\x0a-\x1f\x7f]*+\r\n"
-_REST_OF_FIELD = rb"[!#$%&'*+\-.^_`|~0-9A-Za-z]*+:" + _REST_OF_VALUE
-# A shortcut for what every browser sends. No line may match two alternatives, or a head that fails
-# would take exponential time.
-_USUAL_ACCEPT = rb"ccept(?:: text/html|-Encoding:|-Language:)"
+_REST_OF_FIELD = rb"[!#$%&'*+\-.^_`|~0-9A-Za-z]*+:[^\x00-\x08\x0a-\x1f\x7f]*+\r\n"
 PLAIN_NAVIGATION = re.compile(
     plain_request(
         rb"GET|HEAD",
         UNSIGNED_QUERY + rb"(?<![?&]%b)" % PROXY_MARK,
-        rb"[Aa]" + _USUAL_ACCEPT + _REST_OF_VALUE,
-        rb"[Aa](?!%b|(?i:uthorization:|%b))" % (_USUAL_ACCEPT, _NO_PAGE) + _REST_OF_FIELD,
+        rb"[Aa](?!(?i:uthorization:|%b))" % _NO_PAGE + _REST_OF_FIELD,
         rb"[Ss](?!(?i:ec-fetch-mode:(?! navigate\r)|%b))" % _SAME_ORIGIN + _REST_OF_FIELD,
         rb"[Uu](?!(?i:pgrade:|ser-agent:[ \t]*+git/))" + _REST_OF_FIELD,
         _FIELD_WITH_OTHER_INITIAL,
