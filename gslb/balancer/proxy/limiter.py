@@ -21,11 +21,11 @@ from gslb.balancer.limits.concurrency import (
     GradientLimit,
 )
 from gslb.balancer.limits.load_shedding import CRITICAL, PRIORITIES, LoadShedder, priority_of
-from gslb.balancer.limits.rate import NOBODY, LimitKey, Usage, counter_of
+from gslb.balancer.limits.rate import NOBODY, LimitKey, Usage, counter_of, short
 from gslb.balancer.limits.table import CounterTable
 from gslb.balancer.proxy.exchange import HttpExchange, Refusal, Step, Verdict
 from gslb.balancer.proxy.runtime import Runtime
-from gslb.balancer.routing.path_readings import may_be_any_path
+from gslb.balancer.routing.path_readings import may_be_any_path, path_key
 from gslb.balancer.routing.possible_routes import PossibleRoutes
 from gslb.common.metrics import LIMITED
 from gslb.common.telemetry import Cells, Counters
@@ -259,7 +259,7 @@ class Limiter:
         possible = self._possible
 
         def limit_as_other_routes(exchange: HttpExchange) -> Verdict | None:
-            others = possible.beside(route, exchange)
+            others = possible.beside(route, exchange, on_any_condition=False)
             if not others:
                 return None
             steps = {
@@ -280,6 +280,9 @@ class Limiter:
         name = rate.limit.name
         has_exemptions = name in self.exempt
         is_by_path = rate.limit.key == "path"
+        # All requests that count for a route without a star are spellings of its one path.
+        is_exact = is_by_path and route.path != "" and "*" not in route.path
+        exact_key = short(path_key(route.path).encode()) if is_exact else b""
 
         # Limits that count by route use this hash as their key. It is the same on every node.
         match = (route.hosts, route.path, route.pattern, sorted(route.methods), route.conditions)
@@ -288,7 +291,7 @@ class Limiter:
         def limit_rate(exchange: HttpExchange) -> Refusal | None:
             if has_exemptions and self._is_exempt(name, exchange.client):
                 return None
-            key = rate.key.of(exchange, route_id)
+            key = exact_key or rate.key.of(exchange, route_id)
             # Not the start of the request: other workers may have counted later ones since then.
             wait_s = rate.counter.admit(key, runtime.clock(), runtime.wall_clock())
             # `//1/login`, `//2/login` and so on may all be `/login`, so they also share a key.

@@ -13,6 +13,7 @@ is a path that can undo its own beginning: see `may_be_any_path`.
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 from urllib.parse import quote, unquote
 
 from gslb.balancer.routing.normal_path import normal_path
@@ -30,7 +31,9 @@ _TEXT = (
 # segments, and some trim the spaces around a segment and the dots at its end.
 _match_plain = re.compile(rf"(?:(?:/\.*+|(?:\.|%20)*){_TEXT})*/?", re.ASCII).match
 
-_NON_ASCII = re.compile(r"(?:%[89a-f][0-9a-f])+")
+_find_non_ascii = re.compile("%[89a-f]").search
+_ASCII_ESCAPE = re.compile("%(?![89a-f])")
+_PRINTABLE = bytes(range(0x20, 0x7F))
 _CONTROL = re.compile(r"[\x00-\x1f]")
 _find_parent = re.compile(r"[/\\]\.\.(?:[/\\;?# ]|\Z)").search
 _WORD = re.compile(r"[-\w*]+(?: +[-\w*]+)*")
@@ -43,14 +46,15 @@ def plain_prefix(path: str) -> str:
     return match[0]
 
 
+@lru_cache(maxsize=4)  # access rules, limits and their keys ask for the same paths
 def folded_path(path: str) -> str:
     """Return a path in lower case, including its escaped letters. Express and IIS ignore case."""
-    return _NON_ASCII.sub(_folded_escapes, path.lower())
-
-
-def _folded_escapes(escapes: re.Match[str]) -> str:
-    text = unquote(escapes[0], errors="surrogateescape")
-    return quote(_folded(text), errors="surrogateescape").lower()
+    path = path.lower()
+    if _find_non_ascii(path) is None:
+        return path
+    # Convert the whole path at once, since it may have thousands of escapes. Those of ASCII stay.
+    text = unquote(_ASCII_ESCAPE.sub("%25", path), errors="surrogateescape")
+    return quote(_folded(text), safe=_PRINTABLE, errors="surrogateescape").lower()
 
 
 def _folded(text: str) -> str:

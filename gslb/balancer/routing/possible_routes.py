@@ -32,9 +32,9 @@ from gslb.common.patterns import literal_prefix
 from gslb.http.request import Request
 from gslb.model import Route
 
-# If a route matches a prefix with this after it, it is taken to match whatever follows the prefix.
-# That is exact for a path, and a regular expression would have to be written to defeat it.
-_ANYTHING = "/".join("~09azAZ!$&'()+,-:;=@\\_") + "/%25.~"
+# If a route matches a prefix with each of these after it, it is taken to match whatever follows the
+# prefix. That is exact for a glob, and a regular expression would have to be written to defeat it.
+_ANYTHING = "~", "/".join("~09azAZ!$&'()+,-:;=@\\_") + "/%25.~"
 
 
 class _Outline(NamedTuple):
@@ -92,14 +92,22 @@ class PossibleRoutes:
             [replace(outline.route, path="", pattern="") for outline in outlines], outlines
         )
 
-    def beside(self, own: Route | None, request: Request) -> list[Route]:
-        """Return the routes for a request. They may include `own`, its route, and duplicates."""
+    def beside(
+        self, own: Route | None, request: Request, *, on_any_condition: bool = True
+    ) -> list[Route]:
+        """Return the routes for a request. They may include `own`, its route, and duplicates.
+
+        Limits turn `on_any_condition` off. Otherwise a stranger could use up the limit of a route
+        that only a private listener has.
+        """
         path = request.path.decode("ascii")
         prefix = plain_prefix(path)
         if prefix == path:
             return self._of_plain(own, request, path)
         if may_be_any_path(path):
-            return [outline.route for outline in self._outlines.of_host(request.host)]
+            if on_any_condition:
+                return [outline.route for outline in self._outlines.of_host(request.host)]
+            return [outline.route for outline in self._outlines.matching(request, "/")]
         below = self._below(own, request, prefix, words(path))
         return [*self._of_plain(own, request, prefix), *below]
 
@@ -139,7 +147,10 @@ class PossibleRoutes:
         """Yield the routes of the paths that begin with `prefix`, and consist of these words."""
         prefix = normal_path(folded_path(prefix))
         # If the request's own route takes all of these paths, no later one gets any.
-        takes_all = any(one is own for one in self._folded.matching(request, prefix + _ANYTHING))
+        takes_all = all(
+            any(one is own for one in self._folded.matching(request, prefix + rest))
+            for rest in _ANYTHING
+        )
         for outline in self._outlines.matching(request, "/"):
             if takes_all and outline.position > self._positions[id(own)]:
                 return

@@ -336,8 +336,18 @@ async def test_no_spelling_evades_the_limit_of_a_route(region, key):
     assert [await region.status(path) for path in ("/admin", "/Admin")] == [200, 200]
     for path in ("/admin", "/ADMIN", "/admin/", "/admin.json", "/admin;x", "//admin", "/./admin"):
         assert await region.status(path) == 429, path
+    assert await region.status("/admin.1.json") == 429
     for path in NEIGHBOURS:
         assert await region.status(path) == 200, path
+
+
+async def test_no_spelling_uses_up_the_limit_of_a_route_whose_conditions_it_does_not_meet(region):
+    private = route("/export", limits=["few"])
+    private["match"]["headers"] = {"X-Office": "yes"}
+    limits = {"few": {"rate": "1/h", "burst": 1, "key": "route"}}
+    await region.run(private, route("/*"), limits=limits)
+    assert [await region.status("//x") for _ in range(2)] == [200, 200]
+    assert (await region.ask("/export", {"x-office": "yes"})).status == 200
 
 
 @pytest.mark.parametrize("key", ["client_ip", "path"])

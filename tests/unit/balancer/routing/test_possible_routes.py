@@ -65,3 +65,8 @@ def test_a_route_for_exactly_one_path_opens_a_dot_suffix():
 def test_the_longest_valid_pattern_matches_in_any_case():
     pattern = "^/a|/".ljust(PATTERN_CHARACTERS_MAX, "b")
     assert is_guarded("/A", route("guarded", pattern))
+
+
+@pytest.mark.parametrize("target", ["/api/;/keys", "/api/;x/keys", "/api/%6beys/", "/api//keys/"])
+def test_an_open_glob_for_longer_paths_hides_no_later_route(target):
+    assert is_guarded(target, route("open", "/api/*/*"), route("guarded", "/api/keys"))
