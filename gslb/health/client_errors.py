@@ -4,7 +4,7 @@ It uses the votes of health/outcomes.py, but differs from steering in two ways. 
 an error, too, because that is what a wrong route or access rule produces. And only what the node
 itself delivers counts, since forwarding to another region would hide its fault.
 
-Each client network has one vote, so a few clients can't make a revision look bad.
+Each client network has one vote, so a few clients can make a revision look neither bad nor good.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ class Rise:
         after: The share that they have.
         error: The standard error of the difference.
         networks: How many networks have voted since.
-        worse_networks: How many of them have more errors than was usual.
+        worse_networks: How many of them account for the rise, at least by half of it.
     """
 
     before: float
@@ -82,7 +82,8 @@ class Rise:
 
     @property
     def is_likely(self) -> bool:
-        return self.size >= max(MARGIN / 2, LIKELY_ERRORS * self.error) and self.worse_networks > 1
+        is_visible = self.size >= max(MARGIN / 2, LIKELY_ERRORS * self.error)
+        return is_visible and self.worse_networks >= NETWORKS_MIN
 
 
 class DeliveredVotes:
@@ -116,7 +117,8 @@ class DeliveredVotes:
         levels = self.levels(now)
         for service, votes in self.votes(now, -math.inf, RECENT_VOTES).items():
             latest = _level(votes)
-            if latest.share - levels[service].share >= MARGIN:
+            has_many = sum(share > 0 for share in _shares(votes).values()) >= NETWORKS_MIN
+            if has_many and latest.share - levels[service].share >= MARGIN:
                 levels[service] = latest
         return levels
 
@@ -177,7 +179,7 @@ def rise_of(before: Mapping[str, ErrorLevel], after: Votes) -> Rise | None:
     pooled = (old_share * old_votes + new_share * new_votes) / (old_votes + new_votes)
     vote_error = math.sqrt(abs(pooled * (1 - pooled)) * (1 / old_votes + 1 / new_votes))
 
-    worse_networks = sum(one > 0 for one in excesses)
+    worse_networks = sum(one > max(0.0, (new_share - old_share) / 2) for one in excesses)
     return Rise(old_share, new_share, max(network_error, vote_error), len(excesses), worse_networks)
 
 

@@ -4,7 +4,13 @@ import random
 
 import pytest
 
-from gslb.health.client_errors import ALL_SERVICES, DeliveredVotes, main_error, unexplained_rises
+from gslb.health.client_errors import (
+    ALL_SERVICES,
+    DeliveredVotes,
+    main_error,
+    rise_of,
+    unexplained_rises,
+)
 from gslb.health.outcomes import SAMPLED_MAX, VOTES_S, Served, Vote, VoteTally
 from tests.support.client_votes import levels, random_votes, sample, votes
 
@@ -104,3 +110,16 @@ def test_a_few_refusals_weigh_no_more_because_the_other_requests_are_sampled():
 def test_the_main_error_is_that_of_most_networks():
     slow = [Vote(n, 1, 1, 1, 0) for n in range(3)]
     assert main_error([*slow, *votes(2, 1.0, requests=500, first=3)]) == "were slow"
+
+
+def test_a_visitor_with_a_missing_icon_is_no_fifth_network():
+    after = votes(4, 1.0) * 20 + votes(1, 0.2, first=4)
+    assert not worse({"www": votes(50)}, {"www": after})
+
+
+def test_four_networks_neither_raise_the_level_nor_excuse_a_rise():
+    delivered = DeliveredVotes()
+    for second in range(60):
+        delivered.add([sample("www", votes(4, 1.0) + votes(1, first=4 + second))], second)
+    assert delivered.highest_levels(59)["www"].share < 0.1
+    assert not rise_of(levels({"www": votes(4) * 20}), {"www": votes(4, 1.0) * 20}).is_likely
