@@ -281,6 +281,8 @@ class RolloutSession:
     def _check_outcome(self, *, is_rollback: bool) -> None:
         """End the command if a node has refused the change, or has disappeared during it."""
         sentences = []
+        if stuck := self._nodes("stuck"):
+            sentences.append(f"The clients of {stuck} fare worse, and it can't go back.")
         if undone := self._nodes("undone"):
             sentences.append(f"Undone on {undone}, because its clients fared worse.")
             if done := self._nodes("done"):

@@ -89,7 +89,7 @@ def test_a_new_access_rule_is_undone_and_can_then_be_confirmed(new_cluster):
     assert f"{NEAREST}: 100% of the requests from " in detail
     assert "were refused with a 4xx status, against 0% with errors before the change" in detail
     assert f"run `gslb apply` with `--accept {FINDING}`" in detail
-    assert "dublin/a has rolled it back" in result["nodes"]["edge-2"]["detail"]
+    assert "the clients of dublin/a have fared worse" in result["nodes"]["edge-2"]["detail"]
     assert cluster.logged("dublin", "were refused with a 4xx status")
 
     # It goes back once, and doesn't try again after a restart.
@@ -171,6 +171,43 @@ def test_a_region_that_a_change_does_not_affect_keeps_it_whatever_fails(new_clus
     )
     later(5, lambda: fail_requests(cluster, "dublin"))
     apply(cluster, exit_code=0)
+
+
+def test_a_correction_that_is_still_bad_goes_back_to_the_last_good_revision(new_cluster):
+    cluster = visit(prepare(new_cluster, region_count=3), VIRGINIA)
+    for edit in (DENY, DENY | HARMLESS):  # most nodes have no clients, and keep the first one
+        edit_routes(cluster, edit)
+        assert apply(cluster, exit_code=1)["nodes"]["virginia/a"]["state"] == "undone"
+        cluster.wait(CANARY_S)
+    assert cluster.get("virginia").status == 200
+
+
+def test_a_canary_that_cannot_go_back_says_so_and_still_stops_the_others(new_cluster):
+    cluster = prepare(new_cluster)
+    for name in ("old", "new"):
+        cluster.file(f"{name}.key").path.write_text(name * 12)
+    cluster.file("gslb.yaml").update("secrets", cookie={"file": "old.key"})
+    visit(cluster, DUBLIN, VIRGINIA)
+    (cluster.nodes["dublin-a"].config_directory / "old.key").unlink()
+    cluster.file("gslb.yaml").update("secrets", cookie={"file": "new.key"})
+    edit_routes(cluster, DENY)
+    result = apply(cluster, exit_code=1)
+    assert result["summary"].startswith("The clients of dublin/a fare worse, and it can't go back.")
+    assert "old.key" in result["nodes"]["dublin/a"]["detail"]
+    cluster.wait(CANARY_S)
+    assert "virginia-a" not in users_of(cluster, result)
+
+
+def test_a_node_that_catches_up_does_not_undo_an_effect_that_was_confirmed(new_cluster):
+    cluster = visit(prepare(new_cluster), VIRGINIA)
+    apply(cluster, "--skip-canary", exit_code=0)
+    with cluster.partition("virginia-a", "redis"):
+        cluster.wait(30)
+        for edit in (DENY, DENY | HARMLESS):
+            edit_routes(cluster, edit)
+            apply(cluster, *(["--accept", FINDING] if edit is DENY else []), exit_code=0)
+    cluster.wait(40)
+    assert cluster.get("virginia").status == 403
 
 
 # Edges

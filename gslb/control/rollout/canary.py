@@ -180,12 +180,11 @@ def changed_first(
     return tuple(sorted(order, key=lambda region: not reported.get(region, region in changed)))
 
 
-def undone_elsewhere(canary: Canary, reports: Reports) -> str:
-    """Return why no further node takes a version that any edge or region has left; "" if none has."""
+def undone_elsewhere(version: str, reports: Reports) -> str:
+    """Return why no further node takes a version that any edge or region has undone; "" if none has."""
     for node, report in sorted(reports.items()):
-        is_undone = report.state.latest == canary.version and report.state.undone
-        if is_undone and not canary.outlasts_refusal:
-            return f"{node} has rolled it back, because its clients fared worse"
+        if report.state.latest == version and report.state.undone:
+            return f"the clients of {node} have fared worse with it"
     return ""
 
 

@@ -136,6 +136,7 @@ class Rollout(Component):
         self._refusal: dict[str, str] = {}  # the last one, by the version that was the latest
         # Whether the latest version changes this node's region, by that version.
         self._changes_region: dict[str, bool] = {}
+        self._stuck_at = ""  # a version that it should have left for its clients, but couldn't
         self._held_back = ""  # why this node doesn't begin to serve
         # Whether this process has yet to finish a reload that was due when it started.
         self._is_reload_due = False
@@ -360,7 +361,8 @@ class Rollout(Component):
         return changed_first(order, candidate.changed_regions, version, context.node, reports)
 
     def _evaluate_canary(self, candidate: _Candidate) -> CanaryDecision:
-        if reason := undone_elsewhere(candidate.canary, self.peers.reports()):
+        reason = undone_elsewhere(candidate.revision.version, self.peers.reports())
+        if reason and decisions.ROLLED_BACK not in candidate.options.accepted:
             return CanaryDecision(CanaryStep.REFUSE, reason)
         node = self._context.node
         order = self._order(candidate)
@@ -441,7 +443,8 @@ class Rollout(Component):
         old, new = await self.plans.in_thread(lambda: list(map(self.plans.compile_draft, configs)))
         is_affected = await self.plans.in_thread(partial(decisions.affects_clients, old, new))
         baseline = self._baseline(watch_s, options.accepted)
-        if not is_affected:
+        # The errors of a node that has missed revisions may be their confirmed effect.
+        if not is_affected or options.catches_up_with == candidate.revision.version:
             return baseline
         confirmed = {*options.accepted, *(finding.name for finding in candidate.confirmed)}
         return self._clients.with_clients(baseline, new, confirmed, time.monotonic())
@@ -595,7 +598,14 @@ class Rollout(Component):
 
     async def _give_up(self, failure: str, findings: Sequence[str] = ()) -> None:
         """Leave a revision that doesn't work, and raise the reason as a ConfigError."""
-        await self._revert(self.plans.revisions, failure, findings)
+        try:
+            await self._revert(self.plans.revisions, failure, findings)
+        except ConfigError as error:
+            if not findings:
+                raise
+            self._stuck_at = self.plans.revisions.active.version
+            reason = error.summary_in(self._directory)
+            raise self._error(f"{failure}; and it can't go back: {reason}") from None
         raise self._error(decisions.objection(self.plans.revisions, self.plans.revisions.latest))
 
     async def _revert(
@@ -642,14 +652,15 @@ class Rollout(Component):
         refused = self._refusal.get(state.latest, state.refused)
         if self._held_back:
             refused = f"{self._held_back} ({decisions.remedy_for(decisions.REFUSED_BY_PEER)})"
+        has_left = bool(revisions.failure and revisions.findings)
         state = replace(
             state,
             version="" if self._held_back else revisions.active.version,
             refused=refused,
             activating=revisions.phase == "restarting",
             watching=self._clients.is_watching,
-            undone=bool(revisions.failure and revisions.findings)
-            and revisions.latest == state.latest,
+            undone=bool(state.latest)
+            and state.latest == (revisions.latest if has_left else self._stuck_at),
             note=self._clients.note,
             rolled_back=revisions.rollback.version,
             needs_restart=tuple(self.plans.needs_restart),
@@ -700,8 +711,10 @@ class Rollout(Component):
         return report
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
-        if refused := self.state().refused:
-            text = f"the new configuration isn't in use at {{nodes}}: {refused}"
+        state = self.state()
+        if refused := state.refused:
+            use = "stays" if state.version == self._stuck_at != "" else "isn't"
+            text = f"the new configuration {use} in use at {{nodes}}: {refused}"
             yield Problem("config_refused", "configuration", text)
         yield from self._credentials.problems()
 

@@ -45,7 +45,9 @@ class ConfigurationState:
     refused: Annotated[Text, doc("why the node has refused it")] = ""
     activating: Annotated[bool, Strict(), doc("whether it is switching or restarting")] = False
     watching: Annotated[bool, Strict(), doc("whether its clients may yet make it go back")] = False
-    undone: Annotated[bool, Strict(), doc("whether they have, from the latest version")] = False
+    undone: Annotated[bool, Strict(), doc("whether they have fared worse with the latest one")] = (
+        False
+    )
     note: Annotated[Text, doc("why it couldn't watch its clients with the active version")] = ""
     rolled_back: Annotated[Version, doc("the version of the last rollback")] = ""
     needs_restart: Annotated[Names, doc("the changed settings that need a restart")] = ()

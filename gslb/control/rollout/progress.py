@@ -24,11 +24,13 @@ class NodeProgress:
 
     Attributes:
         state: A node is "lost" if it has become unreachable during the command. It is "undone"
-            if it has gone back by itself, because its clients fared worse.
+            if it has gone back by itself, because its clients fared worse, and "stuck" if it can't.
         detail: What the node waits for, or why it has failed.
     """
 
-    state: Literal["done", "waiting", "activating", "failed", "undone", "lost", "unreachable"]
+    state: Literal[
+        "done", "waiting", "activating", "failed", "undone", "stuck", "lost", "unreachable"
+    ]
     detail: str = ""
 
 
@@ -85,11 +87,16 @@ def newest_manifest(overviews: Sequence[RolloutOverview]) -> Manifest | None:
 def replaced_version(overviews: Sequence[RolloutOverview]) -> str:
     """Return the version to which a rollback of the next bundle returns.
 
-    It skips one that the edges have refused while the regions use it, or the reverse.
+    It skips one that the edges have refused while the regions use it, or the reverse, and one that
+    any node has undone.
     """
     states = node_states(overviews)
     version = version_in_use(map(bundle_in_use, states.values()))
     newest = newest_manifest(overviews)
+    if newest is not None and any(
+        one.undone and one.latest == newest.version for one in states.values()
+    ):
+        return newest.replaces
     if newest is None or newest.version != version:
         return version
     for is_region in (False, True):
@@ -125,8 +132,10 @@ def _node_progress(state: ConfigurationState, goal: Goal) -> NodeProgress:
     keys = ", ".join(state.needs_restart)
     if state.activating:
         return NodeProgress("activating", keys and f"it restarts in place for {keys}")
+    is_applied = goal.version and not goal.is_rollback
+    if is_applied and state.undone and state.version == goal.version:
+        return NodeProgress("stuck", state.refused)
     if _is_done(state, goal):
-        is_applied = goal.version and not goal.is_rollback
         if is_applied and state.watching:
             return NodeProgress("waiting", "it uses the version, and watches what its clients get")
         details = keys and f"stop and start it to change {keys}", state.note if is_applied else ""

@@ -14,7 +14,7 @@ from pathlib import Path
 from aiohttp import web
 
 PORT = 8000
-WORK_PATH = "/?work"  # the tutorial's server ignores the query
+WORK_PATH = "/?work=1"  # the tutorial's server ignores the query
 BROKEN_PATH = "/broken"  # always gets a 500
 CAPACITY_PER_S = 50
 WORKERS = 8

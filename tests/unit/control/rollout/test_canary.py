@@ -173,8 +173,8 @@ def test_the_others_wait_for_as_long_as_the_canary_watches_its_clients():
 
 def test_a_version_that_any_node_has_undone_reaches_no_further_one():
     reports = {"east/a": report("old", 0, latest=NEW, undone=True)}
-    assert "east/a has rolled it back" in undone_elsewhere(CANARY, reports)
-    assert not undone_elsewhere(Canary("newer", 1_000, MINUTE), reports)
+    assert "east/a have fared worse" in undone_elsewhere(NEW, reports)
+    assert not undone_elsewhere("newer", reports)
 
 
 def test_a_region_that_changes_goes_first_and_each_knows_that_best_about_itself():
