@@ -154,7 +154,7 @@ class AdminApi:
 
     Args:
         node: Provides the node's state, and carries out its commands.
-        token: `secrets.admin_token`, or "".
+        token: Returns the current `secrets.admin_token`, if there is one.
         access: Returns the current access settings.
         socket_path: The path of the node's Unix socket; "" if it has none.
         trusted: Whether these handlers serve the Unix socket.
@@ -163,7 +163,7 @@ class AdminApi:
     def __init__(
         self,
         node: NodeView,
-        token: str,
+        token: Callable[[], str | None],
         access: Callable[[], AdminAccess],
         socket_path: str,
         *,
@@ -173,6 +173,7 @@ class AdminApi:
         self._token = token
         self._access = access
         self._trusted = trusted
+        self._has_socket = bool(socket_path)
         self._wrong_tokens = WrongTokens()
         if socket_path:
             self._socket_permission_text = unix_socket.permission(socket_path)
@@ -214,7 +215,7 @@ class AdminApi:
             return _error(error.status, _error_message(error, request), headers=headers)
         except ConfigError as error:
             problems = [ConfigProblemDetail.from_problem(problem) for problem in error.problems]
-            message = "the configuration was rejected; nothing has changed"
+            message = "the configuration was rejected; the previous one stays active"
             return respond(ErrorResponse(message, problems=problems), 422)
         except ChangeRefused as error:
             return respond(ErrorResponse(str(error), field=error.field or None), error.status)
@@ -275,7 +276,7 @@ class AdminApi:
             return _error(403, refused.text)
 
         # Asking for a token would be useless if the node has none configured.
-        if not self._token and not access.operators:
+        if not self._token() and not access.operators:
             return _error(
                 403, f"{refused.text}; or create a token: gslb generate token NAME --scope operate"
             )
@@ -290,7 +291,8 @@ class AdminApi:
         now = time.monotonic()
 
         # After too many wrong attempts, a client may be barred from trying the shared token.
-        shared_token = self._token if self._wrong_tokens.may_try(self._token, client, now) else ""
+        configured = self._token() or ""
+        shared_token = configured if self._wrong_tokens.may_try(configured, client, now) else ""
         identity = identify(token, self._access().operators, shared_token)
         if identity is None:
             self._wrong_tokens.add(client, now)
@@ -388,9 +390,10 @@ class AdminApi:
         The reload reads the files after this request has arrived.
         """
         accepted = parse_names(query.accept)
-        # A stolen token must not bring back other credentials.
-        if any(name.startswith(RESTORE) for name in accepted) and not self._is_local(request):
-            raise ChangeRefused("only `gslb apply`, or a command on this host, can restore", 403)
+        # A stolen token must not bring back other credentials, not even through a local proxy.
+        is_root = self._trusted or (not self._has_socket and self._is_local(request))
+        if any(name.startswith(RESTORE) for name in accepted) and not is_root:
+            raise ChangeRefused("only `gslb apply`, or root on this host, can restore", 403)
         if self._pending_reloads >= RELOADS_MAX:
             raise web.HTTPServiceUnavailable(
                 reason=f"{RELOADS_MAX} requests are waiting for a reload",
@@ -489,7 +492,7 @@ async def _add_headers(_: web.Request, response: web.StreamResponse) -> None:
 
 def make_app(
     node: NodeView,
-    token: str | None,
+    token: Callable[[], str | None],
     routes: Iterable[Callable[[Operations], None]] = (),
     *,
     access: Callable[[], AdminAccess] = AdminAccess,
@@ -500,7 +503,7 @@ def make_app(
 
     Args:
         node: Provides the node's state, and carries out its commands.
-        token: `secrets.admin_token`.
+        token: Returns the current `secrets.admin_token`, if there is one.
         routes: Functions that add the endpoints of components.
         access: Returns the current access settings.
         socket_path: The path of the node's Unix socket; "" if it has none.
@@ -508,7 +511,7 @@ def make_app(
     """
     # The socket file may have been deleted.
     socket_path = socket_path if Path(socket_path).is_socket() else ""
-    admin = AdminApi(node, token or "", access, socket_path, trusted=trusted)
+    admin = AdminApi(node, token, access, socket_path, trusted=trusted)
     admin_socket = unix_socket.describe(socket_path) if socket_path else None
 
     def version() -> NodeVersion:

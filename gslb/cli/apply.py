@@ -7,6 +7,7 @@ import secrets
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from itertools import zip_longest
 from pathlib import Path
 from typing import Any
 
@@ -298,7 +299,9 @@ def _show_plan(session: RolloutSession, manifest: Manifest, preview_bundle: byte
         option = accept_option(findings, manifest.accepted)
         advice = f"Nothing was changed. If this is intended, repeat the command with\n  {option}"
         raise Ended(EXIT_ERROR, "\n  ".join(lines) + f"\n{advice}")
-    return [one for preview in previews for one in preview.revoked]
+    # Only the last ones are signed. Taken in turns, those of one edge can't displace all others.
+    turns = zip_longest(*(reversed(preview.revoked) for preview in previews))
+    return list(dict.fromkeys(one for turn in turns for one in turn if one))[::-1]
 
 
 def _send(session: RolloutSession, data: bytes, version: str, highest: str) -> None:

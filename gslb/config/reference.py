@@ -43,7 +43,7 @@ with `--config` or `GSLB_CONFIG`. `gslb.yaml` applies to all nodes, and each oth
 defines one region. See the [sample](../../regions/gslb.yaml).
 
 `gslb check` reports every error with its file, its line and how to fix it. `gslb reload` applies a
-new configuration to the running nodes; if it is invalid, nothing changes. With the
+new configuration to the running nodes; if it is invalid, they keep the old one. With the
 [JSON Schema](../howto/init.md#editors), your editor completes and checks the keys.
 
 - **YAML** is version 1.2: `NO` is text, and `010` is ten. Duplicate keys, tags and merge keys

@@ -46,13 +46,12 @@ class AdminAddresses:
 
     async def start(self, view: NodeView, routes: Sequence[Callable[[Operations], None]]) -> None:
         """Serve `view`, and the endpoints that `routes` add."""
-        admin_token = self._reloads.plans.config.secrets.admin_token
 
         async def serve(sock: socket.socket) -> None:
             trusted = sock.family == socket.AF_UNIX
             app = make_app(
                 view,
-                admin_token,
+                self._reloads.admin_token,
                 routes,
                 access=self._reloads.access,
                 socket_path=self._context.sockets.admin_path,

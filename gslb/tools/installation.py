@@ -25,8 +25,8 @@ from gslb.config.files.source import KeyChecks
 from gslb.config.files.texts import ConfigTexts
 from gslb.config.load import load
 from gslb.config.schema.config import MAIN_FILE
-from gslb.control.rollout.models import RolloutStatus
-from gslb.errors import GslbError
+from gslb.control.rollout.models import KEY_PREFIX, RolloutStatus
+from gslb.errors import ConfigError, GslbError
 from gslb.model.findings import accept_option, unaccepted
 from gslb.tools.credentials import public_key_of
 from gslb.tools.init import redis_files
@@ -110,6 +110,9 @@ def install_host(
         else:
             _remove_old_regions(files)
         has_new_redis = any(_differs(name, files) for name in REDIS_FILES)
+        # An older folder looks like the removal of a key that was added since.
+        for key in _installed_deploy_keys() - set(read_public_keys(folder)):
+            report(f"revokes the deploy key {key[:KEY_PREFIX]}…, which this folder doesn't have")
         _install_files(files, _group_id())
         report(f"{CONFIG_DIRECTORY} has the current secrets")
 
@@ -200,6 +203,13 @@ def refuse_revoked(folder: Path, services: Sequence[HostService], accepted: Sequ
             f"this folder is outdated, so nothing was changed: {'; '.join(one.text for one in findings)}. "
             f"Use the current folder, or repeat the command with {accept_option(findings, accepted)}"
         )
+
+
+def _installed_deploy_keys() -> set[str]:
+    try:
+        return set(read_public_keys(CONFIG_DIRECTORY))
+    except ConfigError:  # the installation repairs the file
+        return set()
 
 
 def _without_configuration(folder: Path, files: dict[str, bytes]) -> dict[str, bytes]:

@@ -55,7 +55,7 @@ SOA_TIMERS = "ttl", "refresh", "retry", "expire", "minimum"
 # `workers: auto` starts at most this many workers.
 CPU_WORKERS_MAX = 64
 # Only a restart can change these settings.
-FIXED = "state.redis", "state.directory", "secrets.admin_token", "secrets.dns_cookie", "log"
+FIXED = "state.redis", "state.directory", "secrets.dns_cookie", "log"
 
 
 @dataclass(frozen=True, slots=True)

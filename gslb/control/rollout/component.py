@@ -168,6 +168,10 @@ class Rollout(Component):
         """Return who may use the admin API. A candidate counts, since no client is affected."""
         return (self._candidate or self.plans).config.admin
 
+    def admin_token(self) -> str | None:
+        """Return the token that operators share. A candidate counts, as for `access`."""
+        return (self._candidate or self.plans).config.secrets.admin_token
+
     @property
     def pending_version(self) -> str:
         """The version that waits for its canary; "" if there is none."""

@@ -147,7 +147,7 @@ async def serve(tmp_path):
             if not trusted:
                 sock.close()  # its file is still there
                 sock = socket.create_server(("127.0.0.1", 0))
-            app = make_app(node, token, access=access, socket_path=path, trusted=trusted)
+            app = make_app(node, lambda: token, access=access, socket_path=path, trusted=trusted)
             await stack.enter_async_context(serving(app, sock))
             connector = aiohttp.UnixConnector(path) if trusted else None
             client = await stack.enter_async_context(aiohttp.ClientSession(connector=connector))
@@ -298,6 +298,12 @@ async def test_a_reload_request_has_its_author(serve):
         )
     )[0] == 200
     assert api.node.order == ({"a", "b/c"}, True, "ada")
+
+
+async def test_only_the_unix_socket_restores_a_credential(serve, own):
+    api = await serve("sesame")
+    assert (await said(api, "/v1/reload?accept=restore", method="POST", headers=TOKEN))[0] == 403
+    assert (await said(own, "/v1/reload?accept=restore", method="POST"))[0] == 200
 
 
 async def test_requests_that_wait_for_a_reload_are_limited(own, monkeypatch):
@@ -638,7 +644,7 @@ async def test_anonymous_dashboard_stream_limit_does_not_block_operators(monkeyp
         return cluster_view(facts())
 
     app = make_app(
-        Node(), "sesame", [page_feed.DashboardFeed(SimpleNamespace(view=view)).add_routes]
+        Node(), lambda: "sesame", [page_feed.DashboardFeed(SimpleNamespace(view=view)).add_routes]
     )
     sock = socket.create_server(("127.0.0.1", 0))
     url = f"http://127.0.0.1:{sock.getsockname()[1]}/v1/stream"
