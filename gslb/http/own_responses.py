@@ -23,7 +23,10 @@ _find_reason = re.compile(rb"\nX-Gslb-Error: ([a-z_]++)\r", re.IGNORECASE).searc
 
 # The codes of the proxy's own errors, with their status and detail.
 ERRORS = {
-    "forbidden": (403, "this client's address is not allowed here"),
+    "forbidden": (
+        403,
+        "this client is not allowed here, or at a path that this one may be read as",
+    ),
     "certificate_required": (403, "a client certificate is required here"),
     "no_route": (404, "no route matches this request"),
     "request_timeout": (408, "the request did not arrive in time"),

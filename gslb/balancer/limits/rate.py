@@ -74,8 +74,20 @@ class LimitKey:
             return short(path_key(request.path.decode("ascii")).encode())
         if key.kind == "host":
             return short(host_name(request.host).encode())
-        value = key.of(request) or NOBODY
-        return short(unquote_to_bytes(value.replace(b"+", b" ")) if key.kind == "query" else value)
+        if key.kind == "query":
+            return short(_query_key(request.target, key.name))
+        return short(key.of(request) or NOBODY)
+
+
+def _query_key(target: bytes, name: bytes) -> bytes:
+    """Return the decoded value of a parameter. Servers differ in which of several they take."""
+    pairs = (pair.partition(b"=") for pair in target.partition(b"?")[2].split(b"&"))
+    values = {value for key, _, value in pairs if (_decoded(key) if b"%" in key else key) == name}
+    return _decoded(values.pop()) if len(values) == 1 else NOBODY
+
+
+def _decoded(text: bytes) -> bytes:
+    return unquote_to_bytes(text.replace(b"+", b" "))
 
 
 def short(key: bytes) -> bytes:

@@ -259,7 +259,7 @@ class Limiter:
         possible = self._possible
 
         def limit_as_other_routes(exchange: HttpExchange) -> Verdict | None:
-            others = possible.beside(route, exchange, on_any_condition=False)
+            others = possible.beside(route, exchange, for_limits=True)
             if not others:
                 return None
             steps = {

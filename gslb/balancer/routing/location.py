@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection
+from urllib.parse import unquote_to_bytes
 
 from gslb.http.request import Request, host_name
 from gslb.http.signed_urls import is_presigned
@@ -120,7 +121,7 @@ def translate_service_name(
 
     # After the other codes, a POST is followed by a GET, which is another request.
     keeps_method = request.method in (b"GET", b"HEAD") or match[1] in (b"307", b"308")
-    if keeps_method and without_mark(target) == without_mark(request.target):
+    if keeps_method and _repeats(without_mark(request.target), without_mark(target)):
         origin = head[match.start(2) : match.start(4)]
         if has_tls and match[2].lower() == b"http:":
             origin = b"https://" + match[3].partition(b":")[0]
@@ -130,6 +131,16 @@ def translate_service_name(
     if target.decode("latin-1").startswith(_HOST_MARKS):
         return head, False
     return before + target + after, False
+
+
+def _repeats(old: bytes, new: bytes) -> bool:
+    """Whether a new target is the old one again, or its path with the old one in the query.
+
+    A login page does the latter, with a `next` that gets longer each time.
+    """
+    path, _, query = new.partition(b"?")
+    is_same_path = path == old.partition(b"?")[0]
+    return new == old or (is_same_path and b"?" in old and old in unquote_to_bytes(query))
 
 
 def has_mark(target: bytes) -> bool:

@@ -93,21 +93,21 @@ class PossibleRoutes:
         )
 
     def beside(
-        self, own: Route | None, request: Request, *, on_any_condition: bool = True
+        self, own: Route | None, request: Request, *, for_limits: bool = False
     ) -> list[Route]:
         """Return the routes for a request. They may include `own`, its route, and duplicates.
 
-        Limits turn `on_any_condition` off. Otherwise a stranger could use up the limit of a route
-        that only a private listener has.
+        With `for_limits`, even a path that may be any path must fit a route by its words and its
+        conditions. Otherwise `//app.js` would use up the limit of `/login`, or of a private listener.
         """
         path = request.path.decode("ascii")
         prefix = plain_prefix(path)
         if prefix == path:
             return self._of_plain(own, request, path)
         if may_be_any_path(path):
-            if on_any_condition:
+            if not for_limits:
                 return [outline.route for outline in self._outlines.of_host(request.host)]
-            return [outline.route for outline in self._outlines.matching(request, "/")]
+            prefix = "/"
         below = self._below(own, request, prefix, words(path))
         return [*self._of_plain(own, request, prefix), *below]
 

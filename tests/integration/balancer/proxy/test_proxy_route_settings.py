@@ -337,7 +337,7 @@ async def test_no_spelling_evades_the_limit_of_a_route(region, key):
     for path in ("/admin", "/ADMIN", "/admin/", "/admin.json", "/admin;x", "//admin", "/./admin"):
         assert await region.status(path) == 429, path
     assert await region.status("/admin.1.json") == 429
-    for path in NEIGHBOURS:
+    for path in (*NEIGHBOURS, "//app.js"):
         assert await region.status(path) == 200, path
 
 
@@ -346,7 +346,7 @@ async def test_no_spelling_uses_up_the_limit_of_a_route_whose_conditions_it_does
     private["match"]["headers"] = {"X-Office": "yes"}
     limits = {"few": {"rate": "1/h", "burst": 1, "key": "route"}}
     await region.run(private, route("/*"), limits=limits)
-    assert [await region.status("//x") for _ in range(2)] == [200, 200]
+    assert [await region.status("//x/export") for _ in range(2)] == [200, 200]
     assert (await region.ask("/export", {"x-office": "yes"})).status == 200
 
 

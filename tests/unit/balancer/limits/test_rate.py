@@ -43,6 +43,8 @@ def request(
         ("host", Request(b"GET", "www.example.com.:80", b"/", b"", b""), b"www.example.com"),
         ("query:token", request(), b"t"),
         ("query:token", request(target=b"/?token=%74+u"), b"t u"),
+        ("query:token", request(target=b"/?%74oken=t"), b"t"),
+        ("query:token", request(target=b"/?token=1&token=t"), b""),
         ("header:X-Key", request(fields=b"X-Key: k\r\n"), b"k"),
         ("header:X-Key", request(), b""),
         ("cookie:sid", request(fields=b"Cookie: sid=s\r\n"), b"s"),

@@ -83,6 +83,12 @@ def translated(location, *, status=302, method=b"GET", host="eu.test", target=b"
         ("https://app.test/a#b", {}, "https://app.test/a?gslb=proxy#b"),
         ("https://app.test", {"target": b"/"}, "https://app.test/?gslb=proxy"),
         ("https://app.test/a?b", {"target": b"/a?b"}, "https://app.test/a?b&gslb=proxy"),
+        (
+            "https://app.test/a?n=%2Fa%3Fb",
+            {"target": b"/a?b"},
+            "https://app.test/a?n=%2Fa%3Fb&gslb=proxy",
+        ),
+        ("https://app.test/a?page=1", {}, "/a?page=1"),
         ("https://app.test/a", {"method": b"POST", "status": 308}, "https://app.test/a?gslb=proxy"),
     ],
 )
