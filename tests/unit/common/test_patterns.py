@@ -52,6 +52,8 @@ def test_globs_as_a_slow_matcher_reads_them(glob, path):
     def fits(pattern: str, rest: str) -> bool:
         if not pattern:
             return not rest
+        if pattern == "/*":  # at the end, it matches everything below
+            return rest.startswith("/")
         if pattern.startswith("**"):
             return any(fits(pattern[2:], rest[at:]) for at in range(len(rest) + 1))
         if pattern[0] == "*":
