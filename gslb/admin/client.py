@@ -37,7 +37,7 @@ Url = TypeVar("Url", bound=AdminUrl)
 TIMEOUT_S = 5.0
 RESPONSE_MAX_BYTES = 64 << 20
 UNAUTHORIZED_HELP = (
-    "the node needs your token: set the environment variable GSLB_ADMIN_TOKEN to it; "
+    "the node needs your token, and has got none that is valid: set the environment variable GSLB_ADMIN_TOKEN to it; "
     "`gslb generate token NAME` creates one"
 )
 

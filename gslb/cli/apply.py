@@ -27,7 +27,7 @@ from gslb.cli.options import (
     own_config_option,
     together,
 )
-from gslb.cli.rollout import NODE_ERRORS, Ended, RolloutSession
+from gslb.cli.rollout import NODE_ERRORS, Ended, RolloutSession, Undone
 from gslb.config.compile.plan import compile_plan
 from gslb.config.files.bundle import (
     MANIFEST_MAX,
@@ -235,11 +235,46 @@ def _checked(bundle: Revision) -> Revision:
 def _follow(
     session: RolloutSession, config: Config, bundle: Manifest, kept: Goal, timeout_s: float
 ) -> str:
-    others = session.follow(replace(kept, version=bundle.version, bundle=bundle), timeout_s)
+    goal = replace(kept, version=bundle.version, bundle=bundle)
+    try:
+        others = session.follow(goal, timeout_s)
+    except Undone as undone:
+        raise Ended(undone.code, f"{undone} {_undo_everywhere(session, goal, timeout_s)}") from None
     done = [node for node, progress in session.result.nodes.items() if progress.state == "done"]
     if any(map(kept.includes, config.balancers)) and not any(map(is_region_node, done)):
         raise Ended(EXIT_FAILURE, f"No region uses version {bundle.version}.{others}")
     return others
+
+
+def _undo_everywhere(session: RolloutSession, goal: Goal, timeout_s: float) -> str:
+    """Roll back a bundle that a node has undone, and return the result as a sentence.
+
+    Other nodes may still use it, perhaps with too few clients to notice. With per-node keys, the
+    report of a region can't make them go back, but the operator's token can.
+    """
+    assert goal.bundle is not None
+    nodes = session.result.nodes
+    session.say("Rolling back the other nodes.")
+    try:
+        _send_rollback(session, list(session.overviews), goal.bundle.author)
+        others = session.follow(replace(goal, is_rollback=True), timeout_s)
+    except GslbError as error:
+        return f"Run `gslb rollback`, because other nodes may still use it: {error}"
+    finally:
+        session.result.nodes = nodes  # what the revision has done
+    return f"All reachable nodes use {_version_name(goal.bundle.replaces)} again.{others}"
+
+
+def _send_rollback(session: RolloutSession, urls: Sequence[str], author: str) -> None:
+    """Raise the first error if no node accepts it."""
+    errors = []
+    for url in urls:
+        try:
+            session.post(url, "/rollback", ReloadResult, author=author)
+        except NODE_ERRORS as error:
+            errors.append(error)
+    if errors and len(errors) == len(urls):
+        raise errors[0]
 
 
 def _load(directory: Path) -> tuple[Config, str]:
@@ -377,14 +412,7 @@ def _roll_back(
     # A node undoes the newest bundle, which must still be the one that the operator has seen.
     session.poll(list(session.overviews))
     session.check_still_newest(goal)
-    errors = []
-    for url in urls:
-        try:
-            session.post(url, "/rollback", ReloadResult, author=author or client.operator())
-        except NODE_ERRORS as error:
-            errors.append(error)
-    if len(errors) == len(urls):
-        raise errors[0]
+    _send_rollback(session, urls, author or client.operator())
     others = session.follow(goal, timeout_s)
     if not newest:
         others += " Restore the previous files, too: the next reload reads them."

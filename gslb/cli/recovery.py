@@ -140,7 +140,8 @@ def _pause_for_parent_zone(folder: ClusterFolder, recovery: Recovery) -> None:
         files.save(folder, recovery)
         raise GslbError(
             "resolvers and the CA still ask the attacker's name server. Delete the records above, "
-            "and continue when `gslb zone delegation ZONE --verify` finds no error."
+            "and continue when `gslb zone delegation ZONE --verify` finds no error. Some "
+            "resolvers keep asking it until the TTL of these records has passed."
         )
 
 

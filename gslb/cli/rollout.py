@@ -77,6 +77,10 @@ class Ended(GslbError):
         super().__init__(summary)
 
 
+class Undone(Ended):
+    """Ends a command because a node has gone back by itself."""
+
+
 class RolloutSession:
     """One run of a command: its nodes, its output and its result.
 
@@ -235,7 +239,7 @@ class RolloutSession:
             self.check_still_newest(goal)
             if goal.bundle and polled_at > began + ARRIVAL_MAX_S:
                 self._check_arrived(goal.bundle)
-            if self._nodes(*unfinished) or is_reconnecting:
+            if self.nodes_in(*unfinished) or is_reconnecting:
                 finished_at = None
             elif not goal.version:
                 break
@@ -245,7 +249,7 @@ class RolloutSession:
             elif self._have_all_reported(polled_at - finished_at - SURVIVAL_S):
                 break
             if time.monotonic() >= began + timeout_s:
-                waiting = self._nodes(*unfinished) or "the next report of each node"
+                waiting = self.nodes_in(*unfinished) or "the next report of each node"
                 raise Ended(
                     EXIT_FAILURE,
                     f"Still waiting for {waiting} after {timeout_s:g} s. The nodes continue "
@@ -253,7 +257,7 @@ class RolloutSession:
                 )
             time.sleep(POLL_S)
         self._check_outcome(is_rollback=goal.is_rollback)
-        unreachable = self._nodes("unreachable")
+        unreachable = self.nodes_in("unreachable")
         if unreachable and not any(view.has_redis for view in self.views):
             return f" Unreachable, and can't catch up without Redis: {unreachable}."
         return unreachable and f" Unreachable, and will catch up on return: {unreachable}."
@@ -278,20 +282,22 @@ class RolloutSession:
     def _have_all_reported(self, within_s: float) -> bool:
         return within_s > 0 and node_states(self.views).keys() <= heard_within(self.views, within_s)
 
+    def nodes_in(self, *states: str) -> str:
+        """Return the names of the nodes in these states, as a text."""
+        return ", ".join(node for node, now in self.result.nodes.items() if now.state in states)
+
     def _check_outcome(self, *, is_rollback: bool) -> None:
         """End the command if a node has refused the change, or has disappeared during it."""
         sentences = []
-        if stuck := self._nodes("stuck"):
+        if stuck := self.nodes_in("stuck"):
             sentences.append(f"The clients of {stuck} fare worse, and it can't go back.")
-        if undone := self._nodes("undone"):
-            sentences.append(f"Undone on {undone}, because its clients fared worse.")
-            if done := self._nodes("done"):
-                sentences.append(f"Still in use on {done}.")
-        if (lost := self._nodes("lost")) or not self.overviews:
+        elif undone := self.nodes_in("undone"):
+            raise Undone(EXIT_FAILURE, f"Undone, because the clients of {undone} fared worse.")
+        if (lost := self.nodes_in("lost")) or not self.overviews:
             sentences.append(
                 f"Lost contact with {lost or 'the node'}; this change may be the cause."
             )
-        if failed := self._nodes("failed"):
+        if failed := self.nodes_in("failed"):
             unchanged = "" if is_rollback else ", where nothing has changed"
             sentences.append(f"Failed on {failed}{unchanged}.")
         if sentences and not is_rollback:
@@ -311,9 +317,6 @@ class RolloutSession:
         is_rolled_back = any(view.own.rolled_back == goal.version for view in self.views)
         if goal.version and is_rolled_back and not goal.is_rollback:
             raise Ended(EXIT_FAILURE, "An operator has rolled back this version meanwhile.")
-
-    def _nodes(self, *states: str) -> str:
-        return ", ".join(node for node, now in self.result.nodes.items() if now.state in states)
 
     def _show(self, goal: Goal) -> None:
         """Print each state of a node once. Of those that pass, only the lasting ones matter."""

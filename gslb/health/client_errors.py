@@ -168,9 +168,10 @@ def rise_of(before: Mapping[str, ErrorLevel], after: Votes) -> Rise | None:
 
     levels = [before[service] for service in services]
     old_networks = sum(level.networks for level in levels)
-    old_spread = sum(level.spread * level.networks for level in levels) / old_networks
-    spread = max(old_spread, _spread(excesses))
-    network_error = spread * math.sqrt(1 / old_networks + 1 / len(excesses))
+    squares = sum(level.spread**2 * level.networks for level in levels)
+    squares += _spread(excesses) ** 2 * len(excesses)
+    variance = squares / (old_networks + len(excesses))  # pooled, as in Student's t-test
+    network_error = math.sqrt(variance * (1 / old_networks + 1 / len(excesses)))
 
     # A few votes may be all alike by chance, and then have no spread. So the error is at least that
     # of a two-proportion z-test.

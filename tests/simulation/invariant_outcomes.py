@@ -102,7 +102,7 @@ def bad_change_stays_at_its_canary(scenario: LoadScenario, trace: Trace) -> Iter
         yield f"{change}: {command}"
     if change.is_harmless:
         return
-    uses = [use for use in trace.used_bundles if scenario.topology.region_of(use.node)]
+    uses = [use for use in trace.used_bundles if use.node not in scenario.topology.edges]
     if [bool(use.version) for use in uses] != [True, False]:
         yield f"not one node has tried it and gone back: {uses}"
     elif uses[1].at_s - uses[0].at_s > UNDO_S:

@@ -13,7 +13,7 @@ import pytest
 
 from gslb.cli import rollout
 from tests.simulation.bundle_operations import BundleOperator
-from tests.simulation.bundles import apply_command
+from tests.simulation.bundles import apply_command, configuration
 from tests.simulation.crowds import Crowd, locate_crowds, start_crowds
 from tests.simulation.helpers import exchange_dns, share_cookie_key, start
 from tests.simulation.http_clients import client_at, request
@@ -81,14 +81,16 @@ def serial(edge="edge-1"):
 
 def test_a_new_access_rule_is_undone_and_can_then_be_confirmed(new_cluster):
     cluster = visit(prepare(new_cluster, edge_count=2), DUBLIN, VIRGINIA)
+    first_version = configuration(cluster)["version"]
     edit_routes(cluster, DENY)
     result = apply(cluster, exit_code=1)
     assert sorted(users_of(cluster, result)) == ["dublin-a", "edge-1"]
-    assert result["summary"].startswith("Undone on dublin/a, because its clients fared worse.")
+    assert result["summary"].startswith("Undone, because the clients of dublin/a fared worse.")
+    assert {configuration(cluster, node)["version"] for node in cluster.nodes} == {first_version}
     detail = result["nodes"]["dublin/a"]["detail"]
     assert f"{NEAREST}: 100% of the requests from " in detail
-    assert "were refused with a 4xx status, against 0% with errors before the change" in detail
-    assert f"run `gslb apply` with `--accept {FINDING}`" in detail
+    assert "were refused with a 4xx status, against 0% before" in detail
+    assert f"`gslb apply --accept {FINDING}`" in detail
     assert "the clients of dublin/a have fared worse" in result["nodes"]["edge-2"]["detail"]
     assert cluster.logged("dublin", "were refused with a 4xx status")
 
@@ -102,6 +104,8 @@ def test_a_new_access_rule_is_undone_and_can_then_be_confirmed(new_cluster):
     apply(cluster, "--accept", FINDING, exit_code=0)
     cluster.wait(CANARY_S)
     assert [cluster.get(region).status for region in ("dublin", "virginia")] == [403, 403]
+    cluster.output("rollback", "--yes")
+    assert [cluster.get(region).status for region in ("dublin", "virginia")] == [200, 200]
 
 
 def test_a_change_with_skip_canary_is_never_undone(new_cluster):
@@ -177,8 +181,9 @@ def test_a_correction_that_is_still_bad_goes_back_to_the_last_good_revision(new_
     cluster = visit(prepare(new_cluster, region_count=3), VIRGINIA)
     for edit in (DENY, DENY | HARMLESS):  # most nodes have no clients, and keep the first one
         edit_routes(cluster, edit)
-        assert apply(cluster, exit_code=1)["nodes"]["virginia/a"]["state"] == "undone"
-        cluster.wait(CANARY_S)
+        result = apply(cluster, "--timeout", "5s", exit_code=1)  # so it rolls nothing back
+        cluster.wait(3 * CANARY_S)
+        assert "virginia-a" in users_of(cluster, result)
     assert cluster.get("virginia").status == 200
 
 

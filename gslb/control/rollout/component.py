@@ -365,9 +365,6 @@ class Rollout(Component):
         return changed_first(order, candidate.changed_regions, version, context.node, reports)
 
     def _evaluate_canary(self, candidate: _Candidate) -> CanaryDecision:
-        reason = undone_elsewhere(candidate.revision.version, self.peers.reports())
-        if reason and decisions.ROLLED_BACK not in candidate.options.accepted:
-            return CanaryDecision(CanaryStep.REFUSE, reason)
         node = self._context.node
         order = self._order(candidate)
         reports = self.peers.running()
@@ -380,6 +377,9 @@ class Rollout(Component):
 
     async def _advance(self, candidate: _Candidate) -> str:
         """Activate the candidate if it is this node's turn. Return a note if others follow it."""
+        reason = undone_elsewhere(candidate.revision.version, self.peers.reports())
+        if reason and decisions.ROLLED_BACK not in candidate.options.accepted:
+            raise self._error(reason, "`gslb history` says how; correct it, or run `gslb rollback`")
         decision = self._evaluate_canary(candidate)
         if decision.step is CanaryStep.REFUSE:
             raise self._error(decision.reason, SKIP_HINT)

@@ -107,7 +107,8 @@ class CredentialKeeper:
             option = accept_option(revocations.restore_findings(withheld))
             text = (
                 f"revoked credentials are ignored at {{nodes}}: {', '.join(withheld)}; run `gslb "
-                "hosts install` and `gslb apply` with the current files, or restore them with "
+                "hosts install` and `gslb apply` with the current files, or restore those that you "
+                "want with "
                 f"`{option}`"
             )
             yield Problem("config_refused", "revoked credentials", text)

@@ -94,10 +94,11 @@ def objection(revisions: Revisions, version: str) -> str:
     if version == revisions.latest and revisions.failure:
         if revisions.findings:
             names = ",".join(revisions.findings)
-            remedy = (
-                f"if it is intended, run `gslb apply` with `--accept {names}`, "
-                f"or `gslb reload --accept {names},{ROLLED_BACK}`"
+            is_bundle = "-" in version
+            option = (
+                f"apply --accept {names}" if is_bundle else f"reload --accept {names},{ROLLED_BACK}"
             )
+            remedy = f"if intended: `gslb {option}`"
         return f"this node has rolled back this configuration: {revisions.failure} ({remedy})"
     return ""
 

@@ -60,6 +60,8 @@ def levels_to_watch(
                 pass
             case [kind, host, *_] if kind in _ABOUT_NAMES:
                 excused.add(plan.service_of(host))
+            case ["region-down", other] if other == region:
+                excused.update(levels)
             case ["no-servers", other, pool] if other == region:
                 excused.update(PoolServices(plan).by_pool.get(pool, ()), [""])
     return {
@@ -114,7 +116,7 @@ def worse_services(
             error = main_error(vote for name in judged for vote in votes.get(name, ()))
             text = (
                 f"{rise.after:.0%} of the requests from {rise.networks} client networks {error}, "
-                f"against {rise.before:.0%} with errors before the change"
+                f"against {rise.before:.0%} before"
             )
             yield _finding(service, text)
 

@@ -5,7 +5,7 @@ It compares configurations instead of Plans, so that an edge finds them in the p
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from http import HTTPStatus
 
 from gslb.balancer.routing.router import Router
@@ -19,12 +19,21 @@ RULES_SHOWN = 5
 
 
 def lost_routes(old: Config, new: Config) -> Iterator[ConfigFinding]:
-    """Find the names whose `/` loses its route in a region, as with a first route for `/api/*`."""
+    """Find the names whose `/` loses its route in a region, as with a first route for `/api/*`.
+
+    Also find the regions in which no route to a pool is left.
+    """
     for region in sorted(old.balancers.keys() & new.balancers.keys()):
         if old.balancers[region].routes == new.balancers[region].routes:
             continue
-        before = _router(old, region)
-        after = _router(new, region)
+        old_routes = _routes(old, region)
+        new_routes = _routes(new, region)
+        if any(one.pools for one in old_routes) and not any(one.pools for one in new_routes):
+            text = f"region {region}: no route leads to a pool any more, so it counts as down"
+            yield ConfigFinding.of("region-down", region, text=text)
+
+        before = _router(old_routes)
+        after = _router(new_routes)
         for host in sorted(_hosts(old, region) & _hosts(new, region)):
             if before.find(host, "/") and not after.find(host, "/"):
                 text = f"{host}: / loses its route in {region}, and gets 404 there"
@@ -40,13 +49,17 @@ def _hosts(config: Config, region: str) -> set[str]:
     }
 
 
-def _router(config: Config, region: str) -> Router[Route]:
-    """Return the routes that can match a plain GET."""
+def _routes(config: Config, region: str) -> Sequence[Route]:
     balancer = compile_plan(config, generation=0, region=region, geo=None).balancer
     assert balancer is not None
+    return balancer.routes
+
+
+def _router(all_routes: Sequence[Route]) -> Router[Route]:
+    """Return a router for the routes that can match a plain GET."""
     routes = [
         route
-        for route in balancer.routes
+        for route in all_routes
         if "GET" in (route.methods or ["GET"])
         and all(one.source == "listener" or one.kind == "absent" for one in route.conditions)
     ]

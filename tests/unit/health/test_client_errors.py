@@ -123,3 +123,9 @@ def test_four_networks_neither_raise_the_level_nor_excuse_a_rise():
         delivered.add([sample("www", votes(4, 1.0) + votes(1, first=4 + second))], second)
     assert delivered.highest_levels(59)["www"].share < 0.1
     assert not rise_of(levels({"www": votes(4) * 20}), {"www": votes(4, 1.0) * 20}).is_likely
+
+
+def test_refusing_a_quarter_of_the_networks_is_a_clear_rise():
+    after = (votes(15, 1.0) + votes(45, first=15)) * 6
+    assert worse({"www": votes(60) * 6}, {"www": after}) == {"www"}
+    assert not worse({"www": votes(5) * 70}, {"www": after})  # these five may have been lucky

@@ -24,6 +24,7 @@ BEFORE = levels({WWW: votes(30), API: votes(30), "": votes(30)})
         ("no-answer/old.example.com", {""}),
         ("no-servers/east/web", {WWW, API, ""}),
         ("no-servers/west/web", set()),
+        ("region-down/east", {WWW, API, ""}),
         ("no-route", set()),  # only the findings that it has covered count
         (f"clients-move/{WWW}", set()),
     ],
@@ -38,7 +39,7 @@ def test_a_finding_says_what_the_clients_have_got():
     assert finding.name == f"more-errors/{WWW}"
     assert finding.text == (
         f"{WWW}: 90% of the requests from 20 client networks were refused with a 4xx status, "
-        "against 0% with errors before the change"
+        "against 0% before"
     )
 
 

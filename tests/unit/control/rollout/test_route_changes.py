@@ -66,3 +66,12 @@ def test_a_region_must_join_a_service_with_the_access_rules_of_its_peers(tmp_pat
     west = east_with(rule.replace("10.0", "11.0"))["east.yaml"].replace("east", "west")
     new = load("[east, west]", **{"west.yaml": west})
     assert not names(weaker_access(old, new))
+
+
+def test_a_region_without_any_route_to_a_pool_would_be_down(tmp_path):
+    redirect = "{match: {}, redirect: {to: 'https://example.org/'}}"
+    old = loaded(tmp_path)
+    new = loaded(tmp_path, east_with(f"routes: [{redirect}]"))
+    assert names(lost_routes(old, new)) == ["region-down/east"]
+    new = loaded(tmp_path, east_with(f"routes: [{{match: {{path: /a}}, pool: web}}, {redirect}]"))
+    assert not names(lost_routes(old, new))
