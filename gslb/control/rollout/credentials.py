@@ -75,7 +75,13 @@ class CredentialKeeper:
             self.unread = error.summary[:TEXT_MAX]
             return
         self.unread = ""
-        await self._use(config)
+        # Only the secrets may change. The start may have kept a zone signed: see `keep_signed`.
+        running = self._plans.config.zones
+        zones = {
+            name: zone.model_copy(update={"dnssec": running[name].dnssec})
+            for name, zone in config.zones.items()
+        }
+        await self._use(config.model_copy(update={"zones": zones}))
 
     async def enforce(self, *, is_pending: bool) -> None:
         """Take from the active revision what a newer one has revoked, although that isn't in use.
