@@ -265,7 +265,7 @@ class Simulation:
         ]
         if not leftovers and any(step.action in RELOADS for step in self._scenario.steps):
             states = self._operator.configurations()
-            if len(set(map(repr, states.values()))) > 1:
+            if len({replace(state, note="") for state in states.values()}) > 1:
                 leftovers.append(f"the configurations differ: {states}")
         if not leftovers and isinstance(self._operator, BundleOperator):
             leftovers += self._operator.disagreements()
