@@ -7,16 +7,16 @@ The life of a request:
 
 1. `connection.py`: the client's `Connection` parses the head, adds the forwarding fields, and
    creates the `HttpExchange` (`exchange.py`), which holds all that is decided about the request.
-2. `stream.py`: `Stream.dispatch` finds the route, and runs its steps. If the body is incomplete,
-   `streams/uploads.py` buffers it first, so that a slow client occupies no server.
+2. `handler.py`: `RequestHandler.dispatch` finds the route, and runs its steps. If the body is incomplete,
+   `bodies/uploads.py` buffers it first, so that a slow client occupies no server.
 3. `rules.py` has compiled these steps for each Plan: access rules, limits (`limiter.py`), breaker,
    rewrite, split, and the choice of a server (`sticky.py`, `pool.py`). A route has only those that
    it needs. If all servers are full, the request waits in `request_queue.py`.
 4. `upstream_request.py`: the `UpstreamRequest` sends the request on an idle connection, or on a new
    one from `connector.py`. If a try fails, it chooses another server.
 5. `upstream.py`: this connection, an `Upstream`, reads the response.
-6. `Stream.send_head` runs the route's response steps, and `response_writer.py` writes the result.
-7. `response_done` goes back up: the UpstreamRequest counts the response, the Stream logs it and
+6. `RequestHandler.send_head` runs the route's response steps, and `response_writer.py` writes the result.
+7. `response_done` goes back up: the UpstreamRequest counts the response, the RequestHandler logs it and
    releases its limits, and the connection (`client_side.py`) waits for the next request.
 
 If the region drains or has no server left, `region_failover.py` chooses another region. So it does

@@ -128,7 +128,7 @@ class ClientSide(HttpConnection):
         if data:
             self._receive_slow_path(data)
 
-    # For the Stream
+    # For the RequestHandler
 
     def addresses(self) -> ConnectionAddresses:
         """Return the addresses of this connection, for a PROXY header."""

@@ -1,4 +1,4 @@
-"""Reads the requests of one client connection, and gives them to a Stream.
+"""Reads the requests of one client connection, and gives them to a RequestHandler.
 
 `Connection.data_received` is one half of the hot path, and `Upstream.data_received` is the other.
 Measurements show that it is fast because of these choices:
@@ -15,11 +15,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 
+from gslb.balancer.proxy.bodies.uploads import remove_chunking
 from gslb.balancer.proxy.client_side import CLIENT_LEFT, ClientSide
 from gslb.balancer.proxy.connector import PrivateConnections
 from gslb.balancer.proxy.exchange import HttpExchange
-from gslb.balancer.proxy.stream import SharedComponents, Stream
-from gslb.balancer.proxy.streams.uploads import remove_chunking
+from gslb.balancer.proxy.handler import RequestHandler, SharedComponents
 from gslb.balancer.proxy.upstream_request import COLLECTING, STREAMING
 from gslb.errors import HttpError
 from gslb.http.chunked import ChunkedBody
@@ -55,11 +55,11 @@ LEAVE_S = 1.0
 
 
 class Connection(ClientSide):
-    """Reads HTTP requests from one client, and hands them to its `Stream`.
+    """Reads HTTP requests from one client, and hands them to its `RequestHandler`.
 
     `Proxy.protocol` creates an instance for each connection. It parses one request at a time, adds
     the forwarding fields, and passes the body on as it arrives. When the response is complete, the
-    stream calls `response_done`, and the connection reads the next request or closes. The base
+    handler calls `response_done`, and the connection reads the next request or closes. The base
     class handles keep-alive and pipelining.
 
     Args:
@@ -69,7 +69,7 @@ class Connection(ClientSide):
         listener_address: The address of its listener, as it is configured.
     """
 
-    __slots__ = ("_deferred_at", "_host", "_shared", "_suffix", "stream")
+    __slots__ = ("_deferred_at", "_host", "_shared", "_suffix", "handler")
     exchange_type = HttpExchange
 
     def __init__(
@@ -89,11 +89,11 @@ class Connection(ClientSide):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
-        self.stream = self._new_stream()
-        self.request = self.stream.request
+        self.handler = self._new_handler()
+        self.request = self.handler.request
 
-    def _new_stream(self) -> Stream:
-        return Stream(self._shared, self)
+    def _new_handler(self) -> RequestHandler:
+        return RequestHandler(self._shared, self)
 
     # Plain requests
 
@@ -131,7 +131,7 @@ class Connection(ClientSide):
             return
 
         request = self.request
-        stream = self.stream
+        handler = self.handler
         number = runtime.number + 1
         runtime.number = number
         request.number = number
@@ -146,11 +146,11 @@ class Connection(ClientSide):
             self._add_body(data, end, int(length or 0))
 
         self.phase = BUSY
-        stream.exchange = self.exchange_type(self, target, data[:end])
+        handler.exchange = self.exchange_type(self, target, data[:end])
         if request.body_left:
-            stream.begin()
+            handler.begin()
         else:
-            stream.dispatch()
+            handler.dispatch()
 
     def _set_host(self, host: bytes) -> None:
         """Build the suffix for a Host that differs from that of the last request."""
@@ -245,7 +245,7 @@ class Connection(ClientSide):
         self.request.method = b""
 
     def _refuse(self, error: HttpError, data: bytes) -> None:
-        self.stream.refuse(error, data)
+        self.handler.refuse(error, data)
 
     def _accept(self, data: bytes, head: RequestHead) -> None:
         """Start the body of a valid head, build the head to forward, and dispatch it."""
@@ -270,13 +270,13 @@ class Connection(ClientSide):
         # rewritten.
         host = head.host or runtime.default_host
         request.host = host.decode("ascii")
-        self.stream.exchange = self.exchange_type(self, head.target, data[: head.end])
+        self.handler.exchange = self.exchange_type(self, head.target, data[: head.end])
         if is_plain(head):
             self._set_host(host)
             message = b"%b%b%x\r\n\r\n" % (data[: head.end - 2], self._suffix, request.number)
         else:
             self._host = None
-            message = self.stream.special_head(data, head, host)
+            message = self.handler.special_head(data, head, host)
         request.message = b"".join((message, *pieces)) if pieces else message
 
         if rest:
@@ -291,11 +291,11 @@ class Connection(ClientSide):
         # A proxy's connection carries the requests of many clients, so the limit on a client's
         # connections is checked for each request.
         if (self._is_forwarder or self.peer.trusted) and not self._count_for_client():
-            self.stream.shed("client_limited")
+            self.handler.shed("client_limited")
         elif request.body_left or head.upgrade:
-            self.stream.begin(continues=head.continues)
+            self.handler.begin(continues=head.continues)
         else:
-            self.stream.dispatch()
+            self.handler.dispatch()
 
     def _count_for_client(self) -> bool:
         """Attribute a proxy's connection to the client of its current request.
@@ -333,7 +333,7 @@ class Connection(ClientSide):
         try:
             pieces, rest = self._split_body(data)
         except HttpError as error:
-            self.stream.refuse(error)
+            self.handler.refuse(error)
             return
 
         if rest:
@@ -341,7 +341,7 @@ class Connection(ClientSide):
         elif len(data) > LONG_READ_BYTES and self.request.body_left and self._is_body_expensive():
             self.socket.end_turn()
 
-        self.stream.send_body(pieces)
+        self.handler.send_body(pieces)
 
     def _is_body_expensive(self) -> bool:
         """Whether other connections get their turn after each long read of the body."""
@@ -422,8 +422,8 @@ class Connection(ClientSide):
         """Cancel the current request, and break the reference cycles."""
         super().connection_lost(exc)
         self.request.cancel()
-        self.stream.close()
-        del self.stream, self.request
+        self.handler.close()
+        del self.handler, self.request
 
     # Timeouts, draining and closing
 
@@ -459,7 +459,7 @@ class Connection(ClientSide):
             else:
                 request.time_out_client(BuiltinLimit.IDLE_TIMEOUT)
         elif phase == BUSY:
-            self.stream.expire()
+            self.handler.expire()
         else:
             if phase == TUNNEL:
                 self.report_timeout(BuiltinLimit.TUNNEL_TIMEOUT)

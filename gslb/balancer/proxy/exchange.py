@@ -8,12 +8,12 @@ from typing import NamedTuple, cast
 
 from gslb.balancer.breakers.route_breaker import Permit
 from gslb.balancer.limits.concurrency import ConcurrencyLimiter
+from gslb.balancer.proxy.bodies.mirror import MirroredRequest
+from gslb.balancer.proxy.bodies.uploads import UnfinishedRequest
 from gslb.balancer.proxy.client_side import ClientSide
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.reports.sessions import Lookup
 from gslb.balancer.proxy.runtime import Deadlines
-from gslb.balancer.proxy.streams.mirror import MirroredRequest
-from gslb.balancer.proxy.streams.uploads import UnfinishedRequest
 from gslb.balancer.routing.actions import RouteActions
 from gslb.balancer.routing.rewrite import HeaderEdits
 from gslb.balancer.sessions.stickiness import NONE
@@ -64,7 +64,7 @@ class RegionRedirect(NamedTuple):
     start: bytes  # status line and fields of the response
 
 
-# A string is a reason for `Stream.fail`.
+# A string is a reason for `RequestHandler.fail`.
 Verdict = Refusal | OwnResponse | Forward | RegionRedirect | str
 
 # A step returns None to pass the request on. It raises HttpError if the request is invalid.

@@ -18,9 +18,11 @@ from gslb.balancer.failed_requests import FailureCounts
 from gslb.balancer.limits.table import CounterTable, private_table
 from gslb.balancer.limits.uploads import MEMORY_DEFAULT_BYTES
 from gslb.balancer.pool import PoolState
+from gslb.balancer.proxy.bodies.mirror import Mirrors
 from gslb.balancer.proxy.client_side import CLIENT_LEFT
 from gslb.balancer.proxy.connection import Connection
 from gslb.balancer.proxy.connector import Connector
+from gslb.balancer.proxy.handler import SharedComponents
 from gslb.balancer.proxy.limiter import Limiter
 from gslb.balancer.proxy.outcome_meter import OutcomeMeter
 from gslb.balancer.proxy.pool import ProxyPool
@@ -36,8 +38,6 @@ from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.service_cells import ServiceCells
 from gslb.balancer.proxy.sni import ConnectionsByName
 from gslb.balancer.proxy.sticky import StickySessions
-from gslb.balancer.proxy.stream import SharedComponents
-from gslb.balancer.proxy.streams.mirror import Mirrors
 from gslb.balancer.proxy.tunnel import WEBSOCKETS_LEAVE_S, TunnelDrain
 from gslb.balancer.proxy.upstream import ServerConnections
 from gslb.balancer.selection.inflight import InflightCounters
@@ -535,7 +535,7 @@ class Proxy:
             if connection.phase == BUSY:
                 request = connection.request
                 deadline = request.deadline
-                self.meter.count_if_slow(connection.stream.exchange)
+                self.meter.count_if_slow(connection.handler.exchange)
                 if request.server is not None and request.pool is not None:
                     requests += 1
                     request.pool.active += 1

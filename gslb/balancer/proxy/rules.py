@@ -1,7 +1,7 @@
 """Compiles each route into the steps that its requests need, like the phases of nginx.
 
 A feature that a route doesn't use has no step, and so costs nothing. Steps only decide, and the
-Stream carries out their verdict.
+RequestHandler carries out their verdict.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from functools import partial
 from typing import cast
 
 from gslb.balancer.breakers.route_breaker import RouteBreaker
+from gslb.balancer.proxy.bodies.body_limit import BodyLimit
 from gslb.balancer.proxy.exchange import (
     CompiledRoute,
     HttpExchange,
@@ -27,7 +28,6 @@ from gslb.balancer.proxy.region_failover import RegionFailover
 from gslb.balancer.proxy.resources import ResourceGuard
 from gslb.balancer.proxy.runtime import RouteDeadlines, Runtime
 from gslb.balancer.proxy.sticky import StickySessions
-from gslb.balancer.proxy.streams.body_limit import BodyLimit
 from gslb.balancer.routing.access import AccessControl
 from gslb.balancer.routing.actions import compile_actions
 from gslb.balancer.routing.fixed_response import FixedResponse

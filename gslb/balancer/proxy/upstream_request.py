@@ -63,7 +63,7 @@ class Downstream(Protocol):
 
 
 class RequestOwner(Protocol):
-    """What an UpstreamRequest reports to its Stream, and what it needs to know for a retry."""
+    """What an UpstreamRequest reports to its RequestHandler, and what it needs to know for a retry."""
 
     def send_head(self, head: bytes, body: bytes | None = None) -> None: ...
     def response_head(self, data: bytes, head: ResponseHead, length: int) -> None: ...
@@ -84,7 +84,7 @@ class RequestOwner(Protocol):
 class UpstreamRequest:
     """Sends a request to a server, and follows it until the end of the response.
 
-    A Stream reuses its UpstreamRequest for the next request. So callbacks that may come late, from
+    A RequestHandler reuses its UpstreamRequest for the next request. So callbacks that may come late, from
     timers, connects and queues, first compare `attempt`.
 
     Attributes:
@@ -114,7 +114,7 @@ class UpstreamRequest:
         "_connecting",
         "_connector",
         "_downstream",
-        "_stream",
+        "_handler",
         "attempt",
         "body_left",
         "collected_s",
@@ -145,21 +145,21 @@ class UpstreamRequest:
 
     def __init__(
         self,
-        stream: RequestOwner,
+        handler: RequestOwner,
         downstream: Downstream,
         writer: ResponseWriter,
         connector: Connector,
     ) -> None:
-        self._stream = stream
+        self._handler = handler
         self._downstream = downstream
         self._connector = connector
         self.runtime = writer.runtime
         self.writer = writer
 
-        # Bind these directly to the Stream's methods, which saves a call.
-        self.fail = stream.fail
-        self.response_head = stream.response_head
-        self.send_head = stream.send_head
+        # Bind these directly to the RequestHandler's methods, which saves a call.
+        self.fail = handler.fail
+        self.response_head = handler.response_head
+        self.send_head = handler.send_head
 
         self.number = 0
         self.method = b""
@@ -249,7 +249,7 @@ class UpstreamRequest:
         self.upstream = None
         self.message = b""  # an idle connection must not keep a body
         self.phase = IDLE
-        self._stream.response_done(status_line, seconds, server)
+        self._handler.response_done(status_line, seconds, server)
 
     # Waiting for a server
 
@@ -342,7 +342,7 @@ class UpstreamRequest:
 
     def can_go_elsewhere(self) -> bool:
         """Whether another server or region could take the request, which is still unsent."""
-        return self.make_retries().has_untried_server() or self._stream.can_leave_region()
+        return self.make_retries().has_untried_server() or self._handler.can_leave_region()
 
     def use_idle_connection(self, connections: ServerConnections) -> None:
         """Take a connection that has become idle before the request's own one is open."""
@@ -366,7 +366,7 @@ class UpstreamRequest:
     @property
     def wants_upgrade(self) -> bool:
         """Whether the server may switch protocols."""
-        return self._stream.wants_upgrade
+        return self._handler.wants_upgrade
 
     # Bodies and parsed responses
 
@@ -426,7 +426,7 @@ class UpstreamRequest:
             self.count_failure(reason)
 
     def call_failed(self) -> None:
-        self._stream.call_failed()
+        self._handler.call_failed()
 
     def count_failure(self, kind: str) -> None:
         """Count a failure for control, with details of the request. See `FailedRequest.kind`."""
@@ -438,7 +438,7 @@ class UpstreamRequest:
 
     def protocol_switched(self, upstream: Upstream, data: bytes, head: ResponseHead) -> None:
         """Forward and count a 101 response. Raises HttpError if the client did not ask for it."""
-        self._stream.protocol_switched(upstream, data, head)
+        self._handler.protocol_switched(upstream, data, head)
         self.response_started()
 
         pool = self.pool
@@ -543,7 +543,7 @@ class UpstreamRequest:
         self.fail(error.reason)
 
     def passes_on_region_error(self) -> bool:
-        return self._stream.passes_on_region_error()
+        return self._handler.passes_on_region_error()
 
     def retries_status(self, status: int) -> bool:
         """Retry the request if its pool does so for this status.
@@ -583,7 +583,7 @@ class UpstreamRequest:
             self.pool.failed("truncated")
         self.release_server("truncated", fault)
 
-        self._stream.cancelled("truncated", "", server, upstream)
+        self._handler.cancelled("truncated", "", server, upstream)
         self._downstream.abort(truncated=True)
 
     def make_retries(self) -> RequestRetries:
@@ -591,7 +591,7 @@ class UpstreamRequest:
         if self.retries is None:
             assert self.pool is not None
             assert self.server is not None
-            self.retries = RequestRetries(self, self.pool, self.server, self._stream.successor)
+            self.retries = RequestRetries(self, self.pool, self.server, self._handler.successor)
         return self.retries
 
     def mark_paced(self) -> None:
@@ -705,7 +705,7 @@ class UpstreamRequest:
         upstream = self.upstream
         self._drop_upstream()
         self.release_server(reason)
-        self._stream.cancelled(reason, logged_as, server, upstream)
+        self._handler.cancelled(reason, logged_as, server, upstream)
 
     def _drop_upstream(self) -> None:
         """Close the connection to the server, if the request has one."""

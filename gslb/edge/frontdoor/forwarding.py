@@ -20,13 +20,13 @@ from typing import cast
 from gslb.balancer.breakers.route_breaker import RouteBreaker
 from gslb.balancer.proxy.connection import Connection
 from gslb.balancer.proxy.exchange import CompiledRoute, HttpExchange, OwnResponse, Step, Verdict
+from gslb.balancer.proxy.handler import RequestHandler
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.proxy import Proxy
 from gslb.balancer.proxy.region_failover import LOSSES_MAX, UNSENT
 from gslb.balancer.proxy.reports.channel import ControlChannel
 from gslb.balancer.proxy.reports.outcome_reporter import ERROR_LABELS
 from gslb.balancer.proxy.rules import Rules
-from gslb.balancer.proxy.stream import Stream
 from gslb.balancer.proxy.upstream_request import WAITING, RequestRetries
 from gslb.balancer.routing.location import has_mark, without_mark
 from gslb.balancer.routing.rewrite import own_response_edits
@@ -176,8 +176,12 @@ class ForwardingProxy(Proxy):
             if request.server is None or request.server.id not in down or request.upstream is None:
                 continue
 
-            stream = cast("ForwardingStream", connection.stream)
-            if request.phase == WAITING and request.repeatable and stream.next_region() is not None:
+            handler = cast("ForwardingHandler", connection.handler)
+            if (
+                request.phase == WAITING
+                and request.repeatable
+                and handler.next_region() is not None
+            ):
                 request.upstream.abort()
                 request.upstream_lost(stale=False, unread=False)
 
@@ -410,11 +414,11 @@ class ForwardingConnection(Connection):
     __slots__ = ()
     exchange_type = ForwardedExchange
 
-    def _new_stream(self) -> Stream:
-        return ForwardingStream(self._shared, self)
+    def _new_handler(self) -> RequestHandler:
+        return ForwardingHandler(self._shared, self)
 
 
-class ForwardingStream(Stream):
+class ForwardingHandler(RequestHandler):
     """Sends each request to the region that steering has chosen, and to the next if that fails."""
 
     __slots__ = ()

@@ -52,7 +52,7 @@ MAY_START_TASKS = {  # all others use gslb/common/tasks.py, which starts them ag
     "gslb/control/rollout/component.py",  # whoever asked for the reload awaits it
     "gslb/control/balancing/servers/component.py",  # the same for a change
     "gslb/balancer/proxy/connector.py",
-    "gslb/balancer/proxy/streams/mirror.py",
+    "gslb/balancer/proxy/bodies/mirror.py",
     "gslb/balancer/proxy/tcp/forwarder.py",
     "gslb/common/tasks.py",
 }

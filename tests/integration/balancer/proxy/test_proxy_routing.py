@@ -264,7 +264,7 @@ async def test_a_mirror_that_hangs_or_is_down_does_not_delay_clients(start, back
 
 
 async def test_copies_are_limited(start, backend, monkeypatch):
-    from gslb.balancer.proxy.streams import mirror
+    from gslb.balancer.proxy.bodies import mirror
 
     async def hangs(origin, reader, writer):
         await reader.read()

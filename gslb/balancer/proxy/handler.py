@@ -1,6 +1,6 @@
 """One request of a client, from its head to the end of its response.
 
-`Stream.dispatch` runs the steps of the request's route, which pick a server or return a verdict.
+`RequestHandler.dispatch` runs the steps of the request's route, which pick a server or return a verdict.
 The `UpstreamRequest` sends the request, and calls `send_head` and `response_done`, or `fail`.
 """
 
@@ -12,6 +12,8 @@ from typing import NamedTuple
 
 from gslb.balancer.breakers.outcomes import GATEWAY
 from gslb.balancer.proxy.access_log import log_closed, log_response, log_unserved
+from gslb.balancer.proxy.bodies.mirror import MirroredRequest, Mirrors
+from gslb.balancer.proxy.bodies.uploads import UnfinishedRequest
 from gslb.balancer.proxy.client_side import ClientSide
 from gslb.balancer.proxy.connector import Connector
 from gslb.balancer.proxy.exchange import (
@@ -33,8 +35,6 @@ from gslb.balancer.proxy.resources import ResourceGuard
 from gslb.balancer.proxy.rules import Rules
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.sticky import StickySessions
-from gslb.balancer.proxy.streams.mirror import MirroredRequest, Mirrors
-from gslb.balancer.proxy.streams.uploads import UnfinishedRequest
 from gslb.balancer.proxy.upstream import Upstream
 from gslb.balancer.proxy.upstream_request import COLLECTING, IDLE, STREAMING, UpstreamRequest
 from gslb.balancer.routing.rewrite import HeaderEdits
@@ -67,7 +67,7 @@ _POOL_LIMITS = {
 
 
 class SharedComponents(NamedTuple):
-    """The components of a worker's proxy that all its Streams use."""
+    """The components of a worker's proxy that all its RequestHandlers use."""
 
     runtime: Runtime
     rules: Rules
@@ -79,15 +79,15 @@ class SharedComponents(NamedTuple):
     meter: OutcomeMeter
 
 
-class Stream:
+class RequestHandler:
     """Handles the current request of a client connection, until its response ends.
 
     The connection calls `dispatch` for a complete request, or `begin` if more of the body is to
-    come or the request asks for an upgrade. The stream runs the steps of the route, and lets its
+    come or the request asks for an upgrade. The handler runs the steps of the route, and lets its
     `UpstreamRequest` talk to the server. If no server can answer, it tries another region or writes
     an error response.
 
-    A connection has one stream, which it reuses for all its requests.
+    A connection has one handler, which it reuses for all its requests.
 
     Attributes:
         request: The request as it is forwarded, and its state at the server's side.
@@ -770,7 +770,7 @@ class Stream:
         exchange.release(seconds, failed, self._runtime.clock())
 
     def close(self) -> None:
-        """Log an incomplete response after the connection has closed, and free the Stream."""
+        """Log an incomplete response after the connection has closed, and free the RequestHandler."""
         self._meter.closed(self.exchange)
         if self.exchange.log_target:
             log_closed(self.exchange)

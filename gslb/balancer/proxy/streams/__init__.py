@@ -1,1 +1,0 @@
-"""The components of a Stream: body buffering, the access log, mirroring, and cached sessions."""
