@@ -108,6 +108,10 @@ class RetryState:
             self.tried += (server.id,)
         return server
 
+    def add_try(self, server: Server) -> None:
+        """Note a try at a server that somebody else has chosen, such as a queue."""
+        self.tried += (server.id,)
+
     def has_other_server(self, pool: PoolState, now: float) -> bool:
         """Whether the request could go to an untried server that is not a suspect."""
         return self._may_connect(now) and pool.has_trusted(self.tried)

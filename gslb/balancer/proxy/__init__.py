@@ -24,6 +24,20 @@ for the clients that `pool_shares.py` sends away, by what `outcome_meter.py` has
 After a 101 response, `tunnel.py` takes over both connections. Each HTTP/2 stream has a Connection of its own
 (`gslb/http/http2/`). The front door takes the same path, with steps that choose a region.
 
+Each object changes only its own state, in methods that are named after events
+(tests/integration/repo/test_request_state.py checks this). These hold that of a request:
+
+- The `HttpExchange` has what the client has sent, and what was decided about it. Each request gets a
+  new one, so this is the place for the state of a new feature: it never has to be reset.
+- The `UpstreamRequest` has the message to forward, the current try, and the deadline. `phases.py`
+  has its phases, with a diagram. It is reused, and `begin` resets it. What lasts only as long as
+  the tries in one region belongs in its `RequestRetries`, which is then dropped as a whole.
+- An `UnfinishedRequest` has the buffered body and the slot of an upload or an upgrade.
+- The `ResponseWriter` knows how the response is framed, and whether it is the connection's last.
+  The `Connection` has the parser of the request's body, and the client that a proxy has named.
+
+The `RequestHandler` only connects them. A connection keeps it for all its requests.
+
 Imports follow the request, and import-linter checks this. Events travel the other way, so a module
 that reports them declares its callbacks as a `typing.Protocol`.
 

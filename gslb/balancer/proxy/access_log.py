@@ -50,10 +50,16 @@ def log_response(
 def log_closed(exchange: HttpExchange) -> None:
     """Log a request whose client connection was closed before the end of the response."""
     request = exchange.request
-    if not exchange.sent_status:
-        request.writer.sent_bytes = 0  # it still has the size of the previous response
     reason = exchange.cancel_reason or "client_closed"
-    log_unserved(exchange, exchange.sent_status or CLIENT_CLOSED, reason, request.pool, sample=True)
+    status = exchange.sent_status
+    log_unserved(
+        exchange,
+        status or CLIENT_CLOSED,
+        reason,
+        request.pool,
+        sample=True,
+        has_response=bool(status),
+    )
 
 
 def log_unserved(
@@ -63,6 +69,7 @@ def log_unserved(
     pool: ProxyPool | None,
     *,
     sample: bool = False,
+    has_response: bool = True,
 ) -> None:
     """Log a request that got no complete response from a server.
 
@@ -72,6 +79,7 @@ def log_unserved(
         reason: Why no server has served the request.
         pool: Its pool, if it got that far.
         sample: Apply the sampling of the log. Otherwise the request is always logged.
+        has_response: Whether any part of a response was written.
     """
     request = exchange.request
     runtime = request.runtime
@@ -95,10 +103,10 @@ def log_unserved(
         details,
         exchange.address,
         request.method,
-        request.host if request.method else "",  # no method: it could not be parsed
+        request.host,
         exchange.log_target,
         b"%d" % status,
-        request.writer.sent_bytes,
+        request.writer.sent_bytes if has_response else 0,  # or it is that of the previous one
         seconds,
         pool_name,
         exchange.tried[-1] if exchange.tried else "",

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from gslb.balancer.limits.uploads import Upload
+from gslb.balancer.proxy.phases import STREAMING, WAITING
 from gslb.balancer.proxy.response_writer import ResponseWriter
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.tunnel import Tunnel
@@ -14,8 +15,6 @@ from gslb.balancer.proxy.upstream import WRITE_BUFFER_HIGH_BYTES, Upstream
 from gslb.balancer.proxy.upstream_request import (
     NOT_CONNECTED,
     SLOW_SERVER,
-    STREAMING,
-    WAITING,
     UpstreamRequest,
 )
 from gslb.common.fair_share import Progress
@@ -54,11 +53,11 @@ class ClientSide(HttpConnection):
         "_body_bytes",
         "_chunks",
         "_is_forwarder",
+        "_is_invalid",
         "_progress",
         "_progress_of",
         "forwarded_for",
         "is_grpc_stream",
-        "is_invalid",
         "listener_address",
         "peer",
         "request",
@@ -82,7 +81,7 @@ class ClientSide(HttpConnection):
         # This becomes true when the peer turns out to be an edge or another region.
         self._is_forwarder = False
         # This becomes true when the client sends an invalid request.
-        self.is_invalid = False
+        self._is_invalid = False
 
         # These detect a stalled client. `_body_bytes` counts the bytes of bodies that arrived after
         # their head. `_progress` is set while the request with the number `_progress_of` waits for
@@ -103,7 +102,6 @@ class ClientSide(HttpConnection):
             self._target_scheme = b""
 
         self.writer = ResponseWriter(runtime, self.transport)
-        self.writer.closing = runtime.draining
 
     def response_done(self) -> None:
         """Start the next request after a complete response, or close the connection."""
@@ -112,8 +110,9 @@ class ClientSide(HttpConnection):
             # If the client may still be sending, linger before closing. Unread data would cause a
             # reset, which can destroy the response before the client has read it.
             has_body = bool(self.request.body_left)
-            expects_body = has_body and self.writer.minor == 1 and not self.is_invalid
-            self._end(linger=has_body or bool(self.socket.paused), expects_body=expects_body)
+            may_send = has_body or self._is_invalid or bool(self.socket.paused)
+            expects_body = has_body and self.writer.minor == 1 and not self._is_invalid
+            self._end(linger=may_send, expects_body=expects_body)
         elif self.write_paused or self._buffer:
             self._wait_for_next()
         else:
@@ -139,6 +138,23 @@ class ClientSide(HttpConnection):
         if not self._is_forwarder:
             self._is_forwarder = True
             self.runtime.clients.add_forwarder(self.address)
+
+    def client_named(self, address: bytes) -> None:
+        """Note the client of the current request, as a head with special fields gives it."""
+        self.forwarded_for = address
+
+    def request_was_invalid(self) -> None:
+        """Close after the error, and discard what follows: nobody knows where that request ends."""
+        self._is_invalid = True
+        self.writer.close_after_response()
+
+    def upload_began(self, upload: Upload, *, is_grpc_call: bool) -> None:
+        self.upload = upload
+        self.is_grpc_stream = is_grpc_call
+
+    def upload_released(self) -> None:
+        self.upload = None
+        self.is_grpc_stream = False
 
     def observe_chunks(self, observe: Callable[[bytes], None]) -> None:
         """Show the rest of a chunked body to `observe`, which may refuse it with an HttpError."""
@@ -204,7 +220,7 @@ class ClientSide(HttpConnection):
     def tunnel_ended(self, upstream: Upstream) -> None:
         """Clean up after both ends of the tunnel have closed."""
         upstream.stop_counting()
-        self.request.upstream = None
+        self.request.tunnel_ended()
         self.connection_lost(None)
 
     # For the ResourceGuard
@@ -313,7 +329,7 @@ class ClientSide(HttpConnection):
             return False
 
         self.deadline = deadline
-        self.request.deadline = deadline
+        self.request.client_is_slow(deadline)
         return True
 
     # Timeouts and closing

@@ -17,10 +17,8 @@ from collections.abc import Sequence
 
 from gslb.balancer.proxy.bodies.uploads import remove_chunking
 from gslb.balancer.proxy.client_side import CLIENT_LEFT, ClientSide
-from gslb.balancer.proxy.connector import PrivateConnections
-from gslb.balancer.proxy.exchange import HttpExchange
 from gslb.balancer.proxy.handler import RequestHandler, SharedComponents
-from gslb.balancer.proxy.upstream_request import COLLECTING, STREAMING
+from gslb.balancer.proxy.phases import COLLECTING, STREAMING
 from gslb.errors import HttpError
 from gslb.http.chunked import ChunkedBody
 from gslb.http.forwarding import is_plain, plain_suffix
@@ -69,8 +67,7 @@ class Connection(ClientSide):
         listener_address: The address of its listener, as it is configured.
     """
 
-    __slots__ = ("_deferred_at", "_host", "_shared", "_suffix", "handler")
-    exchange_type = HttpExchange
+    __slots__ = ("_deferred_at", "_host", "_host_name", "_shared", "_suffix", "handler")
 
     def __init__(
         self,
@@ -85,6 +82,7 @@ class Connection(ClientSide):
         # `_suffix` holds the forwarding fields that are appended to plain heads. It is valid as
         # long as the Host field equals `_host`.
         self._host: bytes | None = None
+        self._host_name = ""  # the same in lower case
         self._suffix = b""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -130,44 +128,42 @@ class Connection(ClientSide):
             self._parse(data)
             return
 
-        request = self.request
         handler = self.handler
         number = runtime.number + 1
         runtime.number = number
-        request.number = number
-        request.method, target, host, length = head
+        method, target, host, length = head
         if host != self._host:
             self._set_host(host)
 
         # Replace the empty line that ends the head with the forwarding fields. The last of them is
         # the request id, which the request's number completes.
-        request.message = b"%b%b%x\r\n\r\n" % (data[: end - 2], self._suffix, number)
+        message = b"%b%b%x\r\n\r\n" % (data[: end - 2], self._suffix, number)
+        body_left = 0
         if length or end < len(data):
-            self._add_body(data, end, int(length or 0))
+            body = self._take_body(data, end, int(length or 0))
+            message += body
+            body_left = int(length or 0) - len(body)
+        self.request.begin(number, method, self._host_name, message, body_left)
 
         self.phase = BUSY
-        handler.exchange = self.exchange_type(self, target, data[:end])
-        if request.body_left:
-            handler.begin()
+        handler.head_received(target, data[:end])
+        if body_left:
+            handler.dispatch_unfinished()
         else:
             handler.dispatch()
 
     def _set_host(self, host: bytes) -> None:
         """Build the suffix for a Host that differs from that of the last request."""
         self._host = host
-        self.request.host = host.decode("ascii").lower()
+        self._host_name = host.decode("ascii").lower()
         self._suffix = plain_suffix(self.peer, host.lower(), self.runtime.id_prefix)
 
-    def _add_body(self, data: bytes, end: int, length: int) -> None:
-        """Add the part of the body that has arrived with a plain head."""
-        request = self.request
-        body = data[end : end + length]
-        request.body_left = length - len(body)
-        request.message += body
-
+    def _take_body(self, data: bytes, end: int, length: int) -> bytes:
+        """Return the part of the body that has arrived with a plain head."""
         # Anything after the body is a pipelined request, which waits for this response.
         if end + length < len(data):
             self._buffer_rest(data[end + length :])
+        return data[end : end + length]
 
     # While the worker is congested
 
@@ -238,11 +234,10 @@ class Connection(ClientSide):
             super()._receive_slow_path(data)
 
     def _begin(self) -> None:
-        """Give the next request its number, and forget the method of the previous one."""
+        """Give the next request its number, before its head is parsed."""
         runtime = self.runtime
         runtime.number += 1
-        self.request.number = runtime.number
-        self.request.method = b""
+        self.request.begin(runtime.number)
 
     def _refuse(self, error: HttpError, data: bytes) -> None:
         self.handler.refuse(error, data)
@@ -251,33 +246,26 @@ class Connection(ClientSide):
         """Start the body of a valid head, build the head to forward, and dispatch it."""
         runtime = self.runtime
         request = self.request
-        writer = self.writer
-        request.method = head.method
-        writer.minor = head.minor
-        writer.closing = writer.closing or head.close
-
-        # NTLM and Kerberos authenticate a connection rather than a request. From now on, this
-        # client's connections to servers must not be shared.
+        host = head.host or runtime.default_host
+        request.begin(request.number, head.method, host.decode("ascii"), body_left=head.length)
+        self.writer.request_parsed(head)
         if request.private is None and is_connection_login(data, 0, head.end):
-            request.private = PrivateConnections()
+            request.login_began()
 
         # Take the part of the body that has arrived with the head.
-        request.body_left = head.length
         self._chunks = ChunkedBody("client") if head.length == CHUNKED else None
         pieces, rest = self._split_body(data[head.end :])
 
         # Build the message to forward. A plain head only needs the suffix, while any other head is
         # rewritten.
-        host = head.host or runtime.default_host
-        request.host = host.decode("ascii")
-        self.handler.exchange = self.exchange_type(self, head.target, data[: head.end])
+        self.handler.head_received(head.target, data[: head.end])
         if is_plain(head):
             self._set_host(host)
             message = b"%b%b%x\r\n\r\n" % (data[: head.end - 2], self._suffix, request.number)
         else:
             self._host = None
             message = self.handler.special_head(data, head, host)
-        request.message = b"".join((message, *pieces)) if pieces else message
+        request.edited(b"".join((message, *pieces)) if pieces else message)
 
         if rest:
             self._keep_rest(rest)
@@ -293,7 +281,7 @@ class Connection(ClientSide):
         if (self._is_forwarder or self.peer.trusted) and not self._count_for_client():
             self.handler.shed("client_limited")
         elif request.body_left or head.upgrade:
-            self.handler.begin(continues=head.continues)
+            self.handler.dispatch_unfinished(continues=head.continues)
         else:
             self.handler.dispatch()
 
@@ -316,12 +304,12 @@ class Connection(ClientSide):
         if self._chunks is not None:
             pieces, used = self._chunks.feed(data)
             if self._chunks.done:
-                request.body_left = 0
+                request.body_read(0)
                 self._chunks = None
             return pieces, data[used:]
 
         body = data[: request.body_left]
-        request.body_left -= len(body)
+        request.body_read(request.body_left - len(body))
         return [body] if body else [], data[len(body) :]
 
     def _forward_body(self, data: bytes) -> None:
@@ -366,7 +354,7 @@ class Connection(ClientSide):
         self.write_paused = True
 
         # The client now sets the pace, so the request's duration says nothing about the server.
-        self.request.paced = self.request.number
+        self.request.client_set_pace()
 
         if self.request.upstream is not None:
             self.request.upstream.pause(SLOW_SINK)
@@ -374,7 +362,7 @@ class Connection(ClientSide):
     def resume_writing(self) -> None:
         self.write_paused = False
         if self.phase == BUSY:
-            self.request.deadline = self.request.deadlines.idle_deadline
+            self.request.body_moved()
             if self.request.upstream is not None:
                 self.request.upstream.resume(SLOW_SINK)
         elif self.phase == FLUSHING:
@@ -403,7 +391,7 @@ class Connection(ClientSide):
 
         if is_close_notify:
             self.socket.pause(PIPELINED)
-            self._close_after_response()
+            self.request.became_last()
         else:
             self.leave()
         return True
@@ -416,7 +404,7 @@ class Connection(ClientSide):
         """
         self.deadline = self.runtime.now + LEAVE_S
         self.socket.pause(CLIENT_LEFT)
-        self._close_after_response()
+        self.request.became_last()
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Cancel the current request, and break the reference cycles."""
@@ -426,12 +414,6 @@ class Connection(ClientSide):
         del self.handler, self.request
 
     # Timeouts, draining and closing
-
-    def _close_after_response(self) -> None:
-        """Make the current or the next response the last one, with `Connection: close`."""
-        self.writer.closing = True
-        # A plain head would be forwarded without the field.
-        self.request.inspects_response = True
 
     def expire(self) -> None:
         """Handle a deadline that has passed. The proxy's sweep calls it."""
@@ -455,7 +437,7 @@ class Connection(ClientSide):
             # The client gets the rest of the idle timeout.
             left_s = request.deadlines.timeouts.idle_s - request.idle_s
             if left_s > 0:
-                request.deadline = runtime.now + left_s
+                request.client_is_slow(runtime.now + left_s)
             else:
                 request.time_out_client(BuiltinLimit.IDLE_TIMEOUT)
         elif phase == BUSY:
@@ -483,7 +465,7 @@ class Connection(ClientSide):
             awaits_head = self.phase == BUSY and self.request.phase != STREAMING
             if self.phase not in (IDLE, PARTIAL) and not awaits_head:
                 return
-            self._close_after_response()
+            self.request.became_last()
 
         if self.phase == IDLE and self.request.method:
             self.deadline = min(self.deadline, idle_deadline)

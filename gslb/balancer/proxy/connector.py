@@ -19,10 +19,10 @@ from aiohappyeyeballs import start_connection
 
 from gslb.balancer.own_address import HostPort, is_admin_socket, is_reached
 from gslb.balancer.proxy.dead_peers import DeadPeerDetector
+from gslb.balancer.proxy.phases import DISCONNECTED
 from gslb.balancer.proxy.pool import FAULTS_APART_S, ProxyPool
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.upstream import (
-    CLOSED,
     PRIVATE,
     ConnectionWaiter,
     ReportingUpstream,
@@ -180,7 +180,7 @@ class Connector:
 
         if failure is not None:
             _discard_failed(upstream)
-        elif upstream.phase == CLOSED:
+        elif upstream.phase == DISCONNECTED:
             # The server has accepted the connection, and closed it right away.
             failure = _unreachable("connect_failed", "server")
         elif not dial.is_wanted:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple, cast
 
@@ -16,13 +16,13 @@ from gslb.balancer.proxy.reports.sessions import Lookup
 from gslb.balancer.proxy.runtime import Deadlines
 from gslb.balancer.routing.actions import RouteActions
 from gslb.balancer.routing.rewrite import HeaderEdits
-from gslb.balancer.sessions.stickiness import NONE
+from gslb.balancer.sessions.stickiness import NONE, SessionLookup
 from gslb.http.client_address import NOBODY
 from gslb.http.compression import Coder, Compression
-from gslb.http.forwarding import Peer, uses_tls
+from gslb.http.forwarding import Peer, client_scheme, trusted_request_id, upgrades, uses_tls
 from gslb.http.own_responses import ERRORS
 from gslb.http.request import Request
-from gslb.http.request_head import Field
+from gslb.http.request_head import TARGET_BYTES_MAX, Field, RequestHead
 from gslb.http.response_head import ResponseHead
 from gslb.http.variables import RequestVariables
 from gslb.model import Address, Route, Server
@@ -64,8 +64,19 @@ class RegionRedirect(NamedTuple):
     start: bytes  # status line and fields of the response
 
 
-# A string is a reason for `RequestHandler.fail`.
-Verdict = Refusal | OwnResponse | Forward | RegionRedirect | str
+class Unserved(NamedTuple):
+    """The decision that this region has failed. Unlike after a Refusal, another one may take over."""
+
+    reason: str  # the key of the error in `own_responses.ERRORS`
+
+
+class ServedHere(NamedTuple):
+    """The decision to serve a request here, although its session is in another region."""
+
+    session: str  # what becomes of that: MOVES or STAYS
+
+
+Verdict = Refusal | OwnResponse | Forward | RegionRedirect | Unserved
 
 # A step returns None to pass the request on. It raises HttpError if the request is invalid.
 Step = Callable[["HttpExchange"], Verdict | None]
@@ -106,8 +117,9 @@ class CompiledRoute:
 class HttpExchange(Request):
     """One request as the client sent it, and what has been decided about it.
 
-    It lives until the end of the response. The defaults are in the class, so that a request pays
-    only for the fields that its steps set.
+    It lives until the end of the response, so it is never reset. The defaults are in the class, so
+    that a request pays only for the fields that it needs. Only its own methods set them, and each is
+    named after the event that a step or the RequestHandler reports.
     """
 
     route = cast("CompiledRoute", None)  # None until it is found, and if the head is invalid
@@ -122,7 +134,7 @@ class HttpExchange(Request):
     scheme = b""  # see `client_scheme`
     upgrade = b""  # the protocols that the server may switch to
 
-    # The steps set these.
+    # These are the results of the steps.
     client: Address = NOBODY  # the verified address, if a step needs it
     checked_for: CompiledRoute | None = None  # the route whose access rules were applied
     is_body_limited = False
@@ -160,7 +172,6 @@ class HttpExchange(Request):
 
     def __init__(self, connection: ClientSide, target: bytes, head: bytes) -> None:
         request = connection.request
-        request.pool = None  # it is still that of the previous request
         self.connection = connection
         self.request = request
         self.method = request.method
@@ -193,6 +204,153 @@ class HttpExchange(Request):
         return RequestVariables(
             self, has_tls=self.uses_tls, request_id=self.request_id, region=region
         )
+
+    # The head
+
+    def specials_found(self, head: RequestHead, hop: Peer | None) -> None:
+        """Evaluate the special fields. `hop` is the result of `RegionFailover.forwarded_client`."""
+        runtime = self.request.runtime
+        peer = self.connection.peer
+        self.specials = head.specials
+        self.hop = hop
+        self.has_invalid_signature = hop is peer
+        self.assigned_id = trusted_request_id(head, peer if peer.trusted else hop or peer) or b""
+        self.upgrade = upgrades(head, runtime.upgrades) if head.upgrade else b""
+
+        # Believe the forwarding fields only if they come from a trusted proxy.
+        sender = hop or peer
+        if sender.trusted:
+            self.address, forwarded_scheme = runtime.client_end(sender, head.specials)
+        else:
+            self.address = sender.address
+            forwarded_scheme = b""
+        self.scheme = client_scheme(head.specials, sender, forwarded_scheme)
+
+    def signed_check_recognized(self) -> None:
+        self.is_signed_check = True
+
+    def head_was_unreadable(self) -> None:
+        """Leave the variables of the request empty."""
+        self.method = b""
+        self.host = ""
+
+    def refused(self, head: bytes) -> None:
+        """Make sure that an invalid request is logged: by the first line of `head`, if need be."""
+        if not self.log_target:
+            self.log_target = head[:TARGET_BYTES_MAX].partition(b"\r")[0] or b"-"
+
+    # The steps of the route
+
+    def route_found(self, route: CompiledRoute) -> None:
+        """Begin to run steps of a route. This is on the hot path."""
+        request = self.request
+        self.route = route
+        self.pool = route.pool
+        if request.runtime.access_log is not None:
+            self.log_target = self.target
+        request.route_found(route.deadlines)
+
+    def client_verified(self, client: Address) -> None:
+        self.client = client
+
+    def access_checked(self) -> None:
+        self.checked_for = self.route
+
+    def body_limited(self) -> None:
+        self.is_body_limited = True
+
+    def admitted_by(self, limiter: ConcurrencyLimiter) -> None:
+        self.concurrency += (limiter,)
+
+    def breaker_passed(self, permit: Permit) -> None:
+        self.permit = permit
+
+    def rewritten(self, message: bytes) -> None:
+        """Change the request for the servers of this region. Another region gets the `original`."""
+        request = self.request
+        self.original = self.original or request.message
+        request.edited(message)
+
+    def pool_chosen(self, pool: ProxyPool) -> None:
+        self.pool = pool
+
+    def key_found(self, key: bytes | None) -> None:
+        self.key = key
+
+    def session_found(self, session: SessionLookup) -> None:
+        self.session = session
+
+    def lookup_changed(self, lookup: Lookup | None) -> None:
+        """Note the lookup of its session that the request is to wait for; None for none."""
+        self.lookup = lookup
+
+    def server_picked(self, server: Server | None) -> None:
+        self.server = server
+
+    # The body
+
+    def held_back(self, unfinished: UnfinishedRequest) -> None:
+        self.unfinished = unfinished
+
+    def body_was_streamed(self) -> None:
+        """Keep only the head of the `original`, since the request can't be sent again."""
+        self.original = self.original[: self.original.find(b"\r\n\r\n") + 4]
+
+    def copied_to(self, mirrored: MirroredRequest, pieces: Iterable[bytes | memoryview]) -> None:
+        """Add a part of the request to its copy, and keep that while it needs more."""
+        request = self.request
+        self.mirrored = mirrored.add(pieces, not request.body_left, request.started)
+
+    # Other regions
+
+    def failed_here(self, reason: str) -> None:
+        """Prepare to leave the region for one of `own_responses.ERRORS`."""
+        self.reason = reason
+        self.local_message = self.request.message
+
+    def follows_session(self) -> None:
+        """Prepare to leave for the region of the session."""
+        self.local_message = self.request.message
+
+    def moved(self) -> None:
+        """Prepare to leave because the pool keeps only a share of its clients."""
+        self.is_moved = True
+        self.local_message = self.original or self.request.message
+
+    def forwarded(self, decision: Forward) -> None:
+        self.forwarded_to = decision.server.id
+        self.request.rerouted(decision.request)
+
+    def came_back(self) -> None:
+        """Serve the request here after all, because the other region can't."""
+        self.forwarded_to = ""
+        self.request.rerouted(self.local_message, self.key)
+
+    def turned_back(self) -> None:
+        """Like `came_back`, for a request that was `moved`. It isn't moved again."""
+        self.is_moved = False
+        self.was_turned_back = True
+        self.came_back()
+
+    def failed_open(self) -> None:
+        self.has_failed_open = True
+
+    # The response
+
+    def became_slow(self) -> None:
+        self.is_slow = True
+
+    def cookie_set(self, session_id: bytes) -> None:
+        self.cookie_session = session_id
+
+    def tries_ended(self, tried: tuple[str, ...]) -> None:
+        self.tried = tried
+
+    def cut_off(self, server: Server, reason: str, sent_status: int) -> None:
+        """Note for the log why a response is incomplete. Its status is 0 if it hasn't begun."""
+        self.tried = (server.id,)
+        self.cancel_reason = reason
+        self.sent_status = sent_status
 
     def release(self, seconds: float | None, failed: str | None, now: float) -> None:
         """Release the request's concurrency limits, and report its result to the route's breaker.

@@ -1,4 +1,4 @@
-"""One request of a client, from its head to the end of its response.
+"""Takes each request of a connection from its head to the end of its response.
 
 `RequestHandler.dispatch` runs the steps of the request's route, which pick a server or return a verdict.
 The `UpstreamRequest` sends the request, and calls `send_head` and `response_done`, or `fail`.
@@ -24,10 +24,13 @@ from gslb.balancer.proxy.exchange import (
     OwnResponse,
     Refusal,
     RegionRedirect,
+    ServedHere,
     Step,
+    Unserved,
     Verdict,
 )
 from gslb.balancer.proxy.outcome_meter import OutcomeMeter
+from gslb.balancer.proxy.phases import COLLECTING, STREAMING
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.region_failover import UNSENT, RegionFailover, may_be_sent_again
 from gslb.balancer.proxy.reports.outcome_reporter import ERROR_LABELS, FAILURES, failure_kind_of
@@ -36,21 +39,18 @@ from gslb.balancer.proxy.rules import Rules
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.sticky import StickySessions
 from gslb.balancer.proxy.upstream import Upstream
-from gslb.balancer.proxy.upstream_request import COLLECTING, IDLE, STREAMING, UpstreamRequest
+from gslb.balancer.proxy.upstream_request import UpstreamRequest
 from gslb.balancer.routing.rewrite import HeaderEdits
 from gslb.balancer.sessions.stickiness import MOVES, STAYS
 from gslb.errors import HttpError
 from gslb.http.forwarding import (
-    client_scheme,
     request_head,
     switch_head,
-    trusted_request_id,
-    upgrades,
 )
 from gslb.http.own_responses import ERRORS, HEALTH_AGENT, WELL_KNOWN
 from gslb.http.probe_token import has_token
 from gslb.http.region_hop import MISDIRECTED, is_check
-from gslb.http.request_head import CHUNKED, TARGET_BYTES_MAX, RequestHead
+from gslb.http.request_head import RequestHead
 from gslb.http.response_head import ResponseHead
 from gslb.model import BuiltinLimit, Server
 from gslb.model.routes import ErrorPage
@@ -82,16 +82,16 @@ class SharedComponents(NamedTuple):
 class RequestHandler:
     """Handles the current request of a client connection, until its response ends.
 
-    The connection calls `dispatch` for a complete request, or `begin` if more of the body is to
-    come or the request asks for an upgrade. The handler runs the steps of the route, and lets its
-    `UpstreamRequest` talk to the server. If no server can answer, it tries another region or writes
-    an error response.
+    The connection calls `dispatch` for a complete request, or `dispatch_unfinished` if more of the
+    body is to come or the request asks for an upgrade. The handler runs the steps of the route, and
+    lets its `UpstreamRequest` talk to the server. If no server can answer, it tries another region
+    or writes an error response.
 
     A connection has one handler, which it reuses for all its requests.
 
     Attributes:
         request: The request as it is forwarded, and its state at the server's side.
-        exchange: The current request as it came, which the connection sets; or else NO_EXCHANGE.
+        exchange: The current request as it came, and what is decided about it; or else NO_EXCHANGE.
     """
 
     __slots__ = (
@@ -104,6 +104,7 @@ class RequestHandler:
         "exchange",
         "request",
     )
+    exchange_type = HttpExchange
 
     def __init__(self, shared: SharedComponents, connection: ClientSide) -> None:
         self._shared = shared
@@ -116,6 +117,10 @@ class RequestHandler:
         self.exchange = NO_EXCHANGE
 
     # The path of every request
+
+    def head_received(self, target: bytes, head: bytes) -> None:
+        """Begin the exchange for the request that `UpstreamRequest.begin` has just started."""
+        self.exchange = self.exchange_type(self._connection, target, head)
 
     def dispatch(self) -> None:
         """Run the steps of the request's route, and send it to the server that they pick."""
@@ -131,15 +136,7 @@ class RequestHandler:
 
     def _run(self, exchange: HttpExchange, route: CompiledRoute, steps: Sequence[Step]) -> bool:
         """Run steps of a route, and return whether the request has passed all of them."""
-        request = self.request
-        runtime = self._runtime
-        exchange.route = route
-        exchange.pool = route.pool
-        request.deadlines = route.deadlines
-        request.started = runtime.clock()
-        if runtime.access_log is not None:
-            exchange.log_target = exchange.target
-
+        exchange.route_found(route)
         for step in steps:
             try:
                 verdict = step(exchange)
@@ -156,13 +153,11 @@ class RequestHandler:
         request = self.request
         route = exchange.route
         private = request.private
-        request.key = exchange.key
-        request.inspects_response = route.inspects_response or self._writer.closing
+        request.steps_passed(exchange.key, route.inspects_response)
 
         # A client that has logged in on a connection stays with the server of that connection.
         if private is not None:
-            request.inspects_response = True
-            exchange.server = private.server_for(exchange.pool, exchange.server)
+            exchange.server_picked(private.server_for(exchange.pool, exchange.server))
         if exchange.server is None and not self._handle_no_server():
             return
         if route.config.mirror is not None:
@@ -179,7 +174,7 @@ class RequestHandler:
             request.apply_route_timeout()
 
     def send_head(self, head: bytes, body: bytes | None = None) -> None:
-        """Run the response steps on a server's final head, and write it. See ResponseReceiver."""
+        """Run the response steps on a server's final head, and write it. `body` is all of it."""
         exchange = self.exchange
         self._meter.responded(exchange, head)
 
@@ -203,10 +198,8 @@ class RequestHandler:
 
         if exchange.concurrency or exchange.permit or exchange.unfinished or request.retries:
             # If the client has set the pace, the duration must not affect adaptive limits.
-            is_paced = request.paced == request.number
-            self._release(None if is_paced else seconds, failure_kind_of(status_line))
+            self._release(None if request.is_paced else seconds, failure_kind_of(status_line))
 
-        request.deadlines = self._runtime
         self.exchange = NO_EXCHANGE
         self._connection.response_done()
 
@@ -224,43 +217,35 @@ class RequestHandler:
     def special_head(self, data: bytes, head: RequestHead, host: bytes) -> bytes:
         """Evaluate the special fields of a head, and return the head to forward."""
         exchange = self.exchange
-        exchange.specials = head.specials
-        peer = self._connection.peer
+        connection = self._connection
+        failover = self._shared.failover
 
         # An edge or another region names the original client in a signed field.
-        exchange.hop = self._shared.failover.forwarded_client(head, host, peer)
-        id_source = peer if peer.trusted else exchange.hop or peer
-        exchange.assigned_id = trusted_request_id(head, id_source) or b""
-        exchange.upgrade = upgrades(head, self._runtime.upgrades) if head.upgrade else b""
-
-        if exchange.hop is not None:
-            # `forwarded_client` returns the peer itself if the signature is invalid.
-            exchange.has_invalid_signature = exchange.hop is peer
+        hop = failover.forwarded_client(head, host, connection.peer)
+        exchange.specials_found(head, hop)
+        connection.client_named(exchange.address)
+        if hop is not None:
             if not exchange.has_invalid_signature:
-                self._connection.mark_forwarder()
-            peer = exchange.hop
+                connection.mark_forwarder()
             if is_check(head.specials) and has_token(data, self._runtime.clients.probe_tokens):
-                self.request.is_check = True
-                exchange.is_signed_check = self._shared.failover.has_signed_check(exchange)
-                self._writer.closing = True
-
-        # Believe the forwarding fields only if they come from a trusted proxy.
-        if peer.trusted:
-            client, forwarded_scheme = self._runtime.client_end(peer, head.specials)
-        else:
-            client = peer.address
-            forwarded_scheme = b""
-        exchange.address = client
-        self._connection.forwarded_for = client
-        exchange.scheme = client_scheme(head.specials, peer, forwarded_scheme)
+                self.request.check_recognized()
+                if failover.has_signed_check(exchange):
+                    exchange.signed_check_recognized()
 
         return request_head(
-            data, head, peer, host, exchange.request_id, exchange.upgrade, client, exchange.scheme
+            data,
+            head,
+            hop or connection.peer,
+            host,
+            exchange.request_id,
+            exchange.upgrade,
+            exchange.address,
+            exchange.scheme,
         )
 
     # Uploads and upgrades
 
-    def begin(self, *, continues: bool = False) -> None:
+    def dispatch_unfinished(self, *, continues: bool = False) -> None:
         """Like `dispatch`, for a request with an incomplete body or with an upgrade.
 
         `continues` is true if the request has `Expect: 100-continue`.
@@ -278,17 +263,18 @@ class RequestHandler:
         # Refuse a request before its body is read, and before `100 Continue` asks for it.
         if not self._run(exchange, route, route.checks):
             return
-        request.pool = route.pool
+        request.pool_chosen(route.pool)
 
         # Let an UnfinishedRequest decide when to dispatch. An upgrade needs a slot first, and a
         # body is buffered so that a slow client doesn't occupy a server.
-        exchange.unfinished = UnfinishedRequest(
+        unfinished = UnfinishedRequest(
             request, route.pool, self._connection, self._shared.guard, self.dispatch, self.shed
         )
+        exchange.held_back(unfinished)
         if exchange.upgrade:
-            exchange.unfinished.dispatch_with_slot()
+            unfinished.dispatch_with_slot()
         else:
-            exchange.unfinished.buffer_body(exchange.head, continues=continues)
+            unfinished.buffer_body(exchange.head, continues=continues)
 
     def send_body(self, pieces: Sequence[bytes | memoryview]) -> None:
         """Buffer or forward a part of the body. `request.body_left` is what is still to come."""
@@ -306,16 +292,14 @@ class RequestHandler:
             # The request can't be sent again any more, so its buffered body is not needed.
             if unfinished.upload is not None and unfinished.upload.size_bytes:
                 unfinished.upload.release()
-                exchange.original = exchange.original[: exchange.original.find(b"\r\n\r\n") + 4]
+                exchange.body_was_streamed()
 
             # From now on the server, not the client, decides how long the request takes.
             if not request.body_left:
                 unfinished.release_slot()
 
         if exchange.mirrored is not None:
-            exchange.mirrored = exchange.mirrored.add(
-                pieces, not request.body_left, request.started
-            )
+            exchange.copied_to(exchange.mirrored, pieces)
 
     def expire(self) -> None:
         """Handle the request's deadline."""
@@ -333,8 +317,8 @@ class RequestHandler:
         # The limits that have admitted the request must stop counting it.
         self.exchange.release(None, None, request.started)
 
-        if isinstance(verdict, str):
-            self.fail(verdict)
+        if isinstance(verdict, Unserved):
+            self.fail(verdict.reason)
         elif isinstance(verdict, Refusal):
             self._runtime.count_refused(verdict.status)
             self._send_error(
@@ -355,7 +339,7 @@ class RequestHandler:
             return
         if actions is not None and actions.mirror is not None and actions.mirror.next():
             copy = MirroredRequest(self._shared.mirrors, self._rules.pools[actions.mirror_pool])
-            exchange.mirrored = copy.add((request.message,), not request.body_left, request.started)
+            exchange.copied_to(copy, (request.message,))
 
     def _handle_no_server(self) -> bool:
         """Handle a request whose servers are full, or whose session is unknown or elsewhere.
@@ -363,7 +347,6 @@ class RequestHandler:
         Returns:
             Whether the request goes on in this region.
         """
-        request = self.request
         exchange = self.exchange
 
         # Wait for the lookup of an unknown session. If that yields no server, this method is called
@@ -374,12 +357,11 @@ class RequestHandler:
 
         if exchange.session.away is not None:
             decision = self._shared.failover.decide_by_session(exchange, self._connection.peer)
-            # A string means that the request is served here, and says what becomes of its session.
-            if not isinstance(decision, str):
-                exchange.local_message = request.message
+            if not isinstance(decision, ServedHere):
+                exchange.follows_session()
                 self._carry_out(decision)
                 return False
-            self._shared.sticky.pick(exchange, decision)
+            self._shared.sticky.pick(exchange, decision.session)
 
         return exchange.server is not None or self._wait_or_fail()
 
@@ -390,14 +372,14 @@ class RequestHandler:
             return self.request.enqueue(exchange.pool)
         if self._shared.failover.is_last_resort(exchange):
             return self._fail_open()
-        self.request.pool = exchange.pool
+        self.request.pool_chosen(exchange.pool)
         self.fail("no_healthy_server")
         return False
 
     def _fail_open(self) -> bool:
         """Pick a server that fails its check, or wait for one. Return whether the request goes on."""
         exchange = self.exchange
-        exchange.has_failed_open = True
+        exchange.failed_open()
         stays = exchange.hop is not None and exchange.hop.keeps_session
         with exchange.pool.failing_open():
             self._shared.sticky.pick(exchange, STAYS if stays else MOVES)
@@ -420,7 +402,7 @@ class RequestHandler:
         # The server has answered before the end of the request. The rest of the body won't be read,
         # so the client's connection can't be reused.
         if request.body_left:
-            writer.closing = True
+            writer.close_after_response()
 
         coder = None
         if self.exchange.pool is request.pool:
@@ -544,8 +526,7 @@ class RequestHandler:
             return True
 
         if failover.applies(reason, request):
-            exchange.reason = reason
-            exchange.local_message = request.message
+            exchange.failed_here(reason)
             # The session moves only if its server is down.
             stays = reason != "no_healthy_server" or exchange.session.spill
             decision = failover.leave(exchange, keeps_session=stays)
@@ -569,11 +550,7 @@ class RequestHandler:
         if not is_session_lost and not fails_open:
             return False
 
-        exchange.forwarded_to = ""
-        request.retries = None
-        request.message = exchange.local_message
-        request.key = exchange.key
-        request.inspects_response = True
+        exchange.came_back()
         if is_session_lost:
             self._shared.sticky.pick(exchange, STAYS)
             goes_on = exchange.server is not None or self._wait_or_fail()
@@ -589,11 +566,7 @@ class RequestHandler:
         request = self.request
         exchange = self.exchange
         self._meter.passed_on(exchange)
-        exchange.is_moved = False
-        exchange.was_turned_back = True
-        exchange.forwarded_to = ""
-        request.retries = None
-        request.message = exchange.local_message
+        exchange.turned_back()
         if self._run(exchange, exchange.route, exchange.route.steps):
             self._forward(exchange)
             request.resume_after_wait()
@@ -601,17 +574,13 @@ class RequestHandler:
     def _send_to_region(self, decision: Forward | RegionRedirect) -> None:
         """Carry out the decision to forward the request or to redirect the client."""
         request = self.request
-        request.retries = None
-
         if isinstance(decision, Forward):
-            self.exchange.forwarded_to = decision.server.id
-            request.message = decision.request
-            request.key = None
-            request.inspects_response = True
+            self.exchange.forwarded(decision)
             # Unlike `try_server`, this resumes reading the body, which a failed connect may have
             # paused.
             request.try_next(decision.pool, decision.server)
         else:
+            request.redirected()
             response = OwnResponse(
                 decision.status,
                 "region_failover",
@@ -634,12 +603,9 @@ class RequestHandler:
             head: What could not be parsed. The access log gets its first line.
         """
         if self.exchange is NO_EXCHANGE:
-            # The variables for an invalid head stay empty.
-            self.exchange = HttpExchange(self._connection, b"", b"")
-            self.exchange.method = b""
-            self.exchange.host = ""
-        if not self.exchange.log_target:
-            self.exchange.log_target = head[:TARGET_BYTES_MAX].partition(b"\r")[0] or b"-"
+            self.head_received(b"", b"")
+            self.exchange.head_was_unreadable()
+        self.exchange.refused(head)
 
         is_streaming = self.request.phase == STREAMING
         self.request.cancel()
@@ -650,10 +616,7 @@ class RequestHandler:
             return
 
         self._runtime.count_refused(error.status)
-        self._connection.is_invalid = True
-
-        # Pretend that a body of unknown length follows, so that further data is discarded.
-        self.request.body_left = CHUNKED
+        self._connection.request_was_invalid()
         self._send_error(error.status, error.reason, str(error))
 
     def _send_error(
@@ -719,17 +682,9 @@ class RequestHandler:
 
     def _end_exchange(self) -> None:
         """Release everything that the request holds, before a response of our own."""
-        request = self.request
         self._release(None, None)
         self.exchange = NO_EXCHANGE
-        request.message = b""
-        request.pool = None
-        request.key = None
-        request.phase = IDLE
-
-        # The rest of the body won't be read, so the connection can't be reused.
-        if request.body_left:
-            self._writer.closing = True
+        self.request.answered_by_gslb()
 
     # Releasing
 
@@ -746,10 +701,10 @@ class RequestHandler:
         """
         exchange = self.exchange
         if exchange.log_target and server is not None:
-            exchange.tried = (server.id,)
-            exchange.cancel_reason = reason or logged_as
+            status = 0
             if upstream is not None and self.request.phase == STREAMING:
-                exchange.sent_status = int(upstream.status_line[9:12])
+                status = int(upstream.status_line[9:12])
+            exchange.cut_off(server, reason or logged_as, status)
         self._release(None, FAILURES.get(self.request.blamed(reason)))
 
     def _release(self, seconds: float | None, failed: str | None) -> None:
@@ -761,10 +716,9 @@ class RequestHandler:
 
         # Save the servers that were tried for the access log, before the retries are discarded.
         if request.retries is not None:
-            exchange.tried = request.retries.tried
-        request.retries = None
+            exchange.tries_ended(request.retries.tried)
+        request.tries_ended()
 
-        request.deadlines = self._runtime
         if exchange.unfinished is not None:
             exchange.unfinished.release()
         exchange.release(seconds, failed, self._runtime.clock())

@@ -309,7 +309,7 @@ class Limiter:
         if exceeded := limiter.enter(self.shedder.shares[self._priority(exchange)]):
             refusal = Refusal(503, _CONCURRENCY_REASONS[exceeded], _RETRY_AFTER_FIELD)
             return self._refuse(limiter.name, refusal)
-        exchange.concurrency += (limiter,)
+        exchange.admitted_by(limiter)
         return None
 
     def shed_load(self, exchange: HttpExchange) -> Refusal | None:

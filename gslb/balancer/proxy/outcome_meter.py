@@ -17,10 +17,10 @@ from functools import lru_cache
 from http import HTTPStatus
 
 from gslb.balancer.proxy.exchange import HttpExchange
+from gslb.balancer.proxy.phases import BEFORE_RESPONSE, CONNECTING
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.reports.outcome_reporter import failure_kind_of
 from gslb.balancer.proxy.service_cells import HOST_MAX
-from gslb.balancer.proxy.upstream_request import CONNECTING, QUEUED, WAITING
 from gslb.balancer.routing.pool_services import PoolServices
 from gslb.health.outcomes import OutcomeCounts, OutcomeSample, RequestGroup, Served, VoteTally
 from gslb.http.client_address import NOBODY, parse_address
@@ -38,7 +38,6 @@ REFUSALS_MAX = 8  # see `_count_refusal`
 NETWORK_LOAD_SHARE = 0.05
 NETWORK_LOAD_MIN = 5.0  # requests a second, at each worker
 
-_AWAITING_HEAD = frozenset({QUEUED, CONNECTING, WAITING})
 _CLIENT_ERROR = ord("4")
 _UNAUTHORIZED = b"401"
 
@@ -205,13 +204,13 @@ class OutcomeMeter:
 
     def closed(self, exchange: HttpExchange) -> None:
         """Count a failure if the client has left while its request was slow."""
-        if self.count_if_slow(exchange) and exchange.request.phase in _AWAITING_HEAD:
+        if self.count_if_slow(exchange) and exchange.request.phase in BEFORE_RESPONSE:
             self.failed(exchange)
 
     def count_if_slow(self, exchange: HttpExchange) -> bool:
         """Count a request once if it has waited too long for its head. Return whether it has."""
         if not exchange.is_slow and _is_counted(exchange) and self._is_late(exchange):
-            exchange.is_slow = True
+            exchange.became_slow()
             network = network_of(exchange.address)
             self._tally_of(exchange).add_bad(network, exchange.target, is_slow=True)
         return exchange.is_slow
@@ -228,7 +227,7 @@ class OutcomeMeter:
 
     def _is_late(self, exchange: HttpExchange) -> bool:
         request = exchange.request
-        if request.phase not in _AWAITING_HEAD or request.body_left:
+        if request.phase not in BEFORE_RESPONSE or request.body_left:
             return False
 
         now = self._clock()

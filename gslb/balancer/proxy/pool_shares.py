@@ -76,6 +76,5 @@ class PoolShares:
             exchange, key.service, network, share.destinations, keeps_session=keeps_session
         )
         if forward is not None:
-            exchange.is_moved = True
-            exchange.local_message = exchange.original or exchange.request.message
+            exchange.moved()
         return forward

@@ -5,7 +5,7 @@ steering as at the front door, but leaves out this region. A request is also for
 session lives in another region, or if its pool keeps only a share of its clients.
 
 The other regions are the servers of special pools, with persistent connections. This module only
-decides, and the Stream carries out the decision. A request goes to at most one other region (see
+decides, and the handler carries out the decision. A request goes to at most one other region (see
 `http/region_hop.py`).
 """
 
@@ -16,7 +16,7 @@ from dataclasses import replace
 from http import HTTPStatus
 from typing import NamedTuple
 
-from gslb.balancer.proxy.exchange import Forward, HttpExchange, RegionRedirect
+from gslb.balancer.proxy.exchange import Forward, HttpExchange, RegionRedirect, ServedHere
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.upstream_request import UpstreamRequest
@@ -84,7 +84,7 @@ class _Choice(NamedTuple):
 class RegionFailover:
     """Decides whether a request leaves this region, and where it goes.
 
-    Each worker has one instance, which the proxy updates with `swap`. A Stream calls `leave` for a
+    Each worker has one instance, which the proxy updates with `swap`. A handler calls `leave` for a
     request that can't be served here, and `decide_by_session` for one whose session may live
     elsewhere. In the receiving region, `forwarded_client` verifies the request's signature.
 
@@ -363,7 +363,7 @@ class RegionFailover:
         # In a drain, close the connection after this response, so that the client reconnects
         # elsewhere. A connection with a login stays open, because the login would be lost.
         if self.draining and exchange.request.private is None:
-            connection.writer.closing = True
+            connection.writer.close_after_response()
             connection.socket.go_away()
 
         if exchange.route.config.stays_in_region:
@@ -498,12 +498,8 @@ class RegionFailover:
 
     def decide_by_session(
         self, exchange: HttpExchange, peer: Peer
-    ) -> Forward | RegionRedirect | str:
-        """Decide where a request goes whose sticky session may live in another region.
-
-        Returns:
-            Where it goes. If it is served here, what becomes of its session: MOVES or STAYS.
-        """
+    ) -> Forward | RegionRedirect | ServedHere:
+        """Decide where a request goes whose sticky session may live in another region."""
         session = exchange.session.away
         stickiness = exchange.pool.stickiness
         hop = exchange.hop
@@ -512,10 +508,10 @@ class RegionFailover:
         # A request that came from another region is served here. That region has decided whether
         # the session moves with it.
         if (hop is not None and not hop.from_edge) or session is None or stickiness is None:
-            return STAYS if hop is not None and hop.keeps_session else MOVES
+            return ServedHere(STAYS if hop is not None and hop.keeps_session else MOVES)
 
         if exchange.route.config.stays_in_region:
-            return MOVES
+            return ServedHere(MOVES)
 
         # Don't forward a request for an unknown host, for which the other region may serve
         # something else.
@@ -538,13 +534,13 @@ class RegionFailover:
             }
         region = lives_in(session, states, stickiness.sticky.failback_s, self._runtime.wall_s)
         if region == self._runtime.balancer.region:
-            return MOVES
+            return ServedHere(MOVES)
 
         pool = self.pools[self._rule.sessions]
         server = pool.state.only(region)
         if region and server is None:
             self._count("busy")
-            return MOVES if self._lacks_evidence(region) else STAYS
+            return ServedHere(MOVES if self._lacks_evidence(region) else STAYS)
 
         # Forward the request, unless that would take a request with TLS over a plain connection.
         if server is not None and (client.scheme != b"https" or server.protocol == "https"):
@@ -557,8 +553,8 @@ class RegionFailover:
         # The session can't be served in its region. It moves here, unless this region drains and
         # another one can take it.
         if self.draining:
-            return self.decide(host, exchange.original, peer, hop) or MOVES
-        return MOVES
+            return self.decide(host, exchange.original, peer, hop) or ServedHere(MOVES)
+        return ServedHere(MOVES)
 
     def _region_states(self, service: str, session: Session) -> dict[str, State]:
         """Return the states of a service's regions, with this one; {} if it has no other."""

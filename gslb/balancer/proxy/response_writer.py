@@ -15,7 +15,7 @@ from gslb.http.compression import Coder
 from gslb.http.forwarding import response_head
 from gslb.http.own_responses import PADDING, error_response, handed_back, self_report_response
 from gslb.http.request import Request
-from gslb.http.request_head import CHUNKED
+from gslb.http.request_head import CHUNKED, RequestHead
 from gslb.http.response_head import UNTIL_CLOSE, ResponseHead
 from gslb.model.routes import ErrorPage
 
@@ -47,9 +47,20 @@ class ResponseWriter:
         # An HTTP/2 stream takes the head and the body separately.
         self._write_to_stream = getattr(transport, "write_response", None)
         self.minor = 1  # the client's version: HTTP/1.minor
-        self.closing = False  # the current response gets "Connection: close" and is the last one
+        self.closing = (
+            runtime.draining
+        )  # the current response gets "Connection: close" and is the last one
         self.sent_bytes = 0  # the size of the last response, for the access log
         self._encoder: ChunkedEncoder | None = None  # if the current body gets new chunks
+
+    def request_parsed(self, head: RequestHead) -> None:
+        """Follow the client's version of HTTP, and its wish to close the connection."""
+        self.minor = head.minor
+        self.closing = self.closing or head.close
+
+    def close_after_response(self) -> None:
+        """Make the current response, or else the next one, the last one."""
+        self.closing = True
 
     # Responses of servers
 

@@ -19,6 +19,7 @@ from gslb.balancer.proxy.exchange import (
     Refusal,
     ResponseStep,
     Step,
+    Unserved,
     Verdict,
 )
 from gslb.balancer.proxy.limiter import Limiter
@@ -269,7 +270,7 @@ class Rules:
         exchange: HttpExchange,
     ) -> Verdict | None:
         """Choose one of the route's pools, and apply its limits."""
-        exchange.pool = self._sticky.choose_split_pool(split, exchange)
+        exchange.pool_chosen(self._sticky.choose_split_pool(split, exchange))
         if (forward := self._shares.move(exchange)) is not None:
             return forward
         for step in pool_steps.get(exchange.pool.name, ()):
@@ -297,14 +298,14 @@ def _verify_client(exchange: HttpExchange) -> None:
     must not count instead, because these are often in an allowed network.
     """
     if not exchange.has_invalid_signature or is_check(exchange.specials):
-        exchange.client = parse_address(exchange.reported_address().decode()) or NOBODY
+        exchange.client_verified(parse_address(exchange.reported_address().decode()) or NOBODY)
 
 
 def _check_access(access: AccessControl, exchange: HttpExchange) -> Refusal | None:
     # An upload comes here twice, and a reload may have replaced its route in between.
     if exchange.checked_for is exchange.route:
         return None
-    exchange.checked_for = exchange.route
+    exchange.access_checked()
 
     # A certificate counts only if the client has presented it on this very connection.
     has_certificate = exchange.hop is None and bool(exchange.connection.peer.certificate.lines)
@@ -318,22 +319,25 @@ def _limit_body(limits: RequestLimits, exchange: HttpExchange) -> None:
     request = exchange.request
     may_exceed = request.body_left or len(request.message) > limits.body_bytes_max
     if may_exceed and not exchange.is_body_limited:
-        exchange.is_body_limited = True
+        exchange.body_limited()
         limit = BodyLimit(limits, request.runtime.limit_log, exchange.address)
         limit.check_start(request.message, request.body_left)
         exchange.connection.observe_chunks(limit.check_chunks)
 
 
-def _fail_without_route(_: HttpExchange) -> str:
-    return "no_route"
+def _fail_without_route(_: HttpExchange) -> Unserved:
+    return Unserved("no_route")
 
 
-def _ask_breaker(breaker: RouteBreaker, exchange: HttpExchange) -> str | None:
+def _ask_breaker(breaker: RouteBreaker, exchange: HttpExchange) -> Unserved | None:
     # One client can open the breaker, and must not make the service count as down by that.
     if exchange.is_signed_check:
         return None
-    exchange.permit = breaker.admit(exchange.request.started)
-    return "route_open" if exchange.permit is None else None
+    permit = breaker.admit(exchange.request.started)
+    if permit is None:
+        return Unserved("route_open")
+    exchange.breaker_passed(permit)
+    return None
 
 
 def _answer(answer: FixedResponse, exchange: HttpExchange) -> OwnResponse:
@@ -342,24 +346,23 @@ def _answer(answer: FixedResponse, exchange: HttpExchange) -> OwnResponse:
     return OwnResponse(answer.status, "route", build, answer.edits)
 
 
-def _rewrite(rewrite: RequestRewrite, exchange: HttpExchange) -> str | None:
+def _rewrite(rewrite: RequestRewrite, exchange: HttpExchange) -> Unserved | None:
     request = exchange.request
     variables = exchange.variables() if rewrite.has_variables else None
-    exchange.original = request.message
     try:
-        request.message = rewrite.apply(request.message, exchange.target, variables)
+        exchange.rewritten(rewrite.apply(request.message, exchange.target, variables))
     except HttpError as error:
-        return error.reason
+        return Unserved(error.reason)
     return None
 
 
 def _find_key(exchange: HttpExchange) -> None:
     if exchange.pool.key is not None:
-        exchange.key = exchange.pool.key.of(exchange)
+        exchange.key_found(exchange.pool.key.of(exchange))
 
 
 def _pick_server(exchange: HttpExchange) -> None:
-    exchange.server = exchange.pool.pick(exchange.key, exchange.request.started)
+    exchange.server_picked(exchange.pool.pick(exchange.key, exchange.request.started))
 
 
 # The steps of a response

@@ -136,10 +136,9 @@ class StickySessions:
         if settled is not None and self._runtime.wall_s < settled.until:
             server = pool.state.session_server(settled.server_id)
             if server is not None and not pool.state.full(server.id):
-                exchange.server = server
-                exchange.session = settled.session
-                exchange.original = exchange.original or message
-                request.message = message.replace(line, settled.forwarded, 1)
+                exchange.session_found(settled.session)
+                exchange.server_picked(server)
+                exchange.rewritten(message.replace(line, settled.forwarded, 1))
                 return
 
         self.pick(exchange)
@@ -178,39 +177,39 @@ class StickySessions:
         split = actions.split if actions is not None else None
         # A reload may have removed a pool while the request was in another region.
         if split is not None and self._pools.keys() >= {*split.pools, *split.unweighted}:
-            exchange.pool = self.choose_split_pool(split, exchange, may_forward=False)
+            exchange.pool_chosen(self.choose_split_pool(split, exchange, may_forward=False))
 
         pool = exchange.pool
         stickiness = pool.stickiness
 
         # Another pool of the split has the rule, or a reload has removed it during a wait.
         if stickiness is None:
-            exchange.session = NONE
-            exchange.server = pool.pick(exchange.key, self._runtime.clock())
+            exchange.session_found(NONE)
+            exchange.server_picked(pool.pick(exchange.key, self._runtime.clock()))
             return
 
         # Our own cookie isn't meant for the server.
-        request = exchange.request
-        exchange.original = exchange.original or request.message
+        message = exchange.request.message
         own_cookie = stickiness.cookie if isinstance(stickiness, StickTable) else stickiness
         if own_cookie is not None:
-            request.message = without_cookie(request.message, own_cookie.name)
+            message = without_cookie(message, own_cookie.name)
+        exchange.rewritten(message)
 
         session = stickiness.find(exchange, pool.state, self._runtime.wall_s, guest)
         if session.unknown:
             # The request has already waited, and the answer is late. Serve it here without moving
             # the session, because the answer may arrive for the next request.
             if exchange.lookup is not None:
-                exchange.lookup = None
+                exchange.lookup_changed(None)
                 guest = STAYS
             else:
                 # Start a lookup. If that isn't possible, the session moves here.
-                exchange.lookup = self._lookups.look_up(pool.name, session.unknown)
+                exchange.lookup_changed(self._lookups.look_up(pool.name, session.unknown))
                 guest = MOVES
             if exchange.lookup is None:
                 session = stickiness.find(exchange, pool.state, self._runtime.wall_s, guest)
 
-        exchange.session = session
+        exchange.session_found(session)
         if session.away is not None or session.unknown:
             return
 
@@ -218,7 +217,7 @@ class StickySessions:
         server = session.server
         if server is None and session.spill:
             server = self.successor(exchange)
-        exchange.server = server or pool.pick(exchange.key, self._runtime.clock())
+        exchange.server_picked(server or pool.pick(exchange.key, self._runtime.clock()))
 
         # Tell the other workers of a new or changed session.
         if isinstance(stickiness, StickTable) and stickiness.has_unsent:
@@ -240,7 +239,7 @@ class StickySessions:
                 the request goes on in this region.
         """
         request = exchange.request
-        request.pool = exchange.pool
+        request.pool_chosen(exchange.pool)
         # The request needs no deadline of its own, because the lookup has one.
         request.pause(math.inf)
         attempt = request.attempt
@@ -325,6 +324,6 @@ def _with_session(
     exchange: HttpExchange, head: bytes, stickiness: CookieStickiness, session: Session, now: int
 ) -> bytes:
     """Add our cookie for `session` to a head, unless a shared cache would give it to others."""
-    exchange.cookie_session = session.id
+    exchange.cookie_set(session.id)
     cookie = set_cookie(stickiness.sticky, stickiness.sealed(session), secure=exchange.uses_tls)
     return with_cookie(head, cookie, now)

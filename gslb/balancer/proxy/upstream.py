@@ -15,6 +15,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Protocol, cast
 
+from gslb.balancer.proxy.phases import DISCONNECTED, FREE, READING_BODY, READING_HEAD, REQUEST_SENT
 from gslb.balancer.proxy.protocols import UpstreamProtocol, needs_alternative
 from gslb.balancer.proxy.response_writer import ResponseWriter
 from gslb.balancer.proxy.runtime import Deadlines, Runtime
@@ -69,25 +70,28 @@ PRIVATE = -math.inf
 
 _REPORT_LINE = re.compile(rb"\r\n(?i:" + FIELD + rb"):([^\r\n]*)(?=\r\n)")
 
-# Phases of a connection: IDLE -> WAITING -> (HEAD ->) (BODY ->) IDLE, and from each to CLOSED.
-IDLE, WAITING, HEAD, BODY, CLOSED = range(5)
+
+# What an Upstream knows of the request that it serves, by role. It only reads some facts, and reports
+# events. What follows from them, such as a deadline or a retry, is up to the request.
 
 
-class ResponseReceiver(Protocol):
-    """The request that an Upstream serves. `UpstreamRequest` implements this interface.
+class SentRequest(Protocol):
+    """The facts that decide how the response is read, and where it goes."""
 
-    The upstream calls the response callbacks that apply, in the order below.
-    """
+    @property
+    def runtime(self) -> Runtime: ...
+    @property
+    def writer(self) -> ResponseWriter: ...
+    @property
+    def method(self) -> bytes: ...
+    @property
+    def body_left(self) -> int: ...
+    @property
+    def inspects_response(self) -> bool: ...
 
-    runtime: Runtime
-    deadlines: Deadlines
-    writer: ResponseWriter
-    method: bytes
-    body_left: int
-    inspects_response: bool
-    deadline: float
 
-    # Backpressure on the request's body
+class FlowEvents(Protocol):
+    """The progress of the two bodies."""
 
     def pause_body(self) -> None:
         """Called when the write buffer is full because the server reads too slowly."""
@@ -95,7 +99,12 @@ class ResponseReceiver(Protocol):
     def resume_body(self) -> None:
         """Called when the write buffer has drained."""
 
-    # The response
+    def body_moved(self) -> None:
+        """Called when a part of the response's body has arrived."""
+
+
+class ResponseEvents(Protocol):
+    """A response. The Upstream calls those that apply, in this order."""
 
     def take_load_report(self, value: bytes) -> None:
         """Called with the value of the load report header, if the response has one."""
@@ -128,7 +137,9 @@ class ResponseReceiver(Protocol):
         `status_line` starts with the version and the status code. More data may follow.
         """
 
-    # Failures
+
+class FailureEvents(Protocol):
+    """The faults of a server that end a try. At most one is called."""
 
     def upstream_lost(self, stale: bool, unread: bool) -> None:
         """Called when the connection is lost before the final head is complete.
@@ -138,31 +149,42 @@ class ResponseReceiver(Protocol):
             unread: Whether it was reset, which suggests that the server didn't read the request.
         """
 
-    def upstream_refused(self, connections: ServerConnections) -> None:
-        """Called when an HTTP/2 server refuses the stream without processing the request."""
-
     def upstream_failed(self, error: HttpError) -> None:
         """Called when the response head is invalid. The connection is already closed."""
 
     def response_truncated(self, fault: str) -> None:
         """Called when the body is invalid or incomplete. `fault` describes why, for the log."""
 
-    def call_failed(self) -> None:
-        """Called before the end of a gRPC call whose status is a failure of its server."""
 
-    def count_failure(self, kind: str) -> None:
-        """Record a failure for the statistics. See `FailedRequest.kind`."""
+class StreamEvents(Protocol):
+    """The events that only a request on an HTTP/2 stream gets."""
 
-    def mark_paced(self) -> None:
-        """Record that the client, rather than the server, may have caused a delay or a failure."""
+    def upstream_refused(self, connections: ServerConnections) -> None:
+        """Called when the server refuses the stream without processing the request."""
+
+    def client_set_pace(self) -> None:
+        """Called for a reset that the client, rather than the server, may have caused."""
+
+    def call_ended(self, status: int, *, has_failed_late: bool) -> None:
+        """Called before the end of a gRPC call, with the HTTP status that its own stands for.
+
+        With `has_failed_late`, its server has failed although the head looked like a success.
+        """
+
+
+class ResponseReceiver(
+    SentRequest, FlowEvents, ResponseEvents, FailureEvents, StreamEvents, Protocol
+):
+    """All these roles, which `UpstreamRequest` has."""
 
 
 class ConnectionWaiter(Protocol):
     """A request that waits for a new connection, and can take an idle one instead."""
 
-    attempt: int
-    deadlines: Deadlines
-
+    @property
+    def attempt(self) -> int: ...
+    @property
+    def deadlines(self) -> Deadlines: ...
     @property
     def wants_upgrade(self) -> bool: ...
     def addresses(self) -> ConnectionAddresses: ...
@@ -379,7 +401,7 @@ class Upstream(SocketReader, asyncio.Protocol):
 
     A request calls `begin`, and then writes itself to the connection. The upstream parses the
     response, and passes it to the request and its writer. After a complete response, it returns to
-    the idle connections of its server if it can be reused.
+    the idle connections of its server if it can be reused. phases.py has its phases.
 
     Attributes:
         buffer: An incomplete response head, or the part of a body that is left for the next turn.
@@ -418,7 +440,7 @@ class Upstream(SocketReader, asyncio.Protocol):
     def __init__(self, connections: ServerConnections) -> None:
         # Don't call SocketReader.__init__, because there is no transport until `connection_made`.
         self.connections = connections
-        self.phase = IDLE
+        self.phase = FREE
         self.established = False
 
         # `Connector.connect` has already added this connection to `connections.open`.
@@ -454,27 +476,31 @@ class Upstream(SocketReader, asyncio.Protocol):
         """Handle a close by the server (`exc` is None), a reset, or our own `abort`."""
         # A server may answer and close the connection while the request is still being sent. The
         # write then fails before the response was read, so fetch the response from the socket.
-        if exc is not None and self.phase in (WAITING, HEAD) and (late := self.unread()):
+        if (
+            exc is not None
+            and self.phase in (REQUEST_SENT, READING_HEAD)
+            and (late := self.unread())
+        ):
             self.data_received(late)
 
         # A part of the body may be waiting for the next turn. Forward it now, because it may
         # complete the response. If it does, the closed connection must not return to the pool.
         self.reusable = False
-        while self.phase == BODY and self.buffer:
+        while self.phase == READING_BODY and self.buffer:
             self._forward_buffered()
 
         phase = self.phase
         request = self.request
         self.stop_counting()
-        self.phase = CLOSED
+        self.phase = DISCONNECTED
         self.request = None
 
-        if phase == IDLE:
+        if phase == FREE:
             self.connections.remove(self)
         elif request is None:
             # `abort` has detached the request, which must not be notified.
             pass
-        elif phase == BODY:
+        elif phase == READING_BODY:
             # With TLS, only close_notify proves that the data wasn't truncated (RFC 8446 §6.1).
             complete = self.got_eof or self.connections.tls is None
             if self.body_left == UNTIL_CLOSE and exc is None and complete:
@@ -501,14 +527,14 @@ class Upstream(SocketReader, asyncio.Protocol):
     def eof_received(self) -> None:
         """Handle the server's half-close. An idle connection must not get another request."""
         self.got_eof = True
-        if self.phase == IDLE:
+        if self.phase == FREE:
             self.abort()
 
     def abort(self) -> None:
         """Close the connection now, without notifying its request."""
-        if self.phase == IDLE:
+        if self.phase == FREE:
             self.connections.remove(self)
-        self.phase = CLOSED
+        self.phase = DISCONNECTED
         self.request = None
         self.transport.abort()
 
@@ -525,7 +551,7 @@ class Upstream(SocketReader, asyncio.Protocol):
     def begin(self, request: ResponseReceiver) -> None:
         """Serve `request` from now on. The request writes itself to the connection."""
         self.request = request
-        self.phase = WAITING
+        self.phase = REQUEST_SENT
 
     def data_received(self, data: bytes) -> None:
         """Give a plain response to its request, usually with its whole body at once.
@@ -537,7 +563,7 @@ class Upstream(SocketReader, asyncio.Protocol):
         # The fast path handles only the start of a response. It also requires that the request was
         # sent completely, that the response may have a body, and that no rule needs its fields.
         if (
-            self.phase != WAITING
+            self.phase != REQUEST_SENT
             or request is None
             or request.body_left
             or request.method == b"HEAD"
@@ -567,7 +593,7 @@ class Upstream(SocketReader, asyncio.Protocol):
         request.send_head(data[:end], data[end:])
 
         # The response is complete. Return the connection to the pool, and finish the request.
-        self.phase = IDLE
+        self.phase = FREE
         self.request = None
         self.fresh = False
         if self.paused:
@@ -580,9 +606,9 @@ class Upstream(SocketReader, asyncio.Protocol):
     def _receive_slow_path(self, data: bytes) -> None:
         """Handle all data but the start of a plain response."""
         request = self.request
-        if self.phase == BODY and request is not None:
+        if self.phase == READING_BODY and request is not None:
             self._forward_body(request, data)
-        elif self.phase in (WAITING, HEAD) and request is not None:
+        elif self.phase in (REQUEST_SENT, READING_HEAD) and request is not None:
             self.response_begun = True
             try:
                 self._parse_heads(request, self.buffer + data, len(self.buffer))
@@ -602,7 +628,7 @@ class Upstream(SocketReader, asyncio.Protocol):
             head = parse_response(data, scanned)
             if head is None:
                 self.buffer = data
-                self.phase = HEAD
+                self.phase = READING_HEAD
                 return
 
             self.buffer = b""
@@ -624,7 +650,7 @@ class Upstream(SocketReader, asyncio.Protocol):
             request.writer.interim(data, head)
             data = data[head.end :]
             scanned = 0
-            self.phase = HEAD
+            self.phase = READING_HEAD
 
     def _forward_head(self, request: ResponseReceiver, data: bytes, head: ResponseHead) -> None:
         """Forward a final head, unless the request is retried because of it."""
@@ -641,7 +667,7 @@ class Upstream(SocketReader, asyncio.Protocol):
 
     def _start_body(self, request: ResponseReceiver, length: int, body: bytes) -> None:
         """Start to forward the body, after the head was written."""
-        self.phase = BODY
+        self.phase = READING_BODY
         self.body_left = length
         if length == CHUNKED:
             self.chunks = ChunkedBody("server", request.writer.frames_body)
@@ -654,7 +680,7 @@ class Upstream(SocketReader, asyncio.Protocol):
 
     def _forward_body(self, request: ResponseReceiver, data: bytes) -> None:
         """Forward a part of the body without copying it."""
-        request.deadline = request.deadlines.idle_deadline
+        request.body_moved()
         rest = b""
         received = len(data)
         if received > LARGE_READ_BYTES:
@@ -705,7 +731,7 @@ class Upstream(SocketReader, asyncio.Protocol):
         """Forward the part of the body that was left over from the previous turn."""
         data = self.buffer
         self.buffer = b""
-        if data and self.phase == BODY and self.request is not None:
+        if data and self.phase == READING_BODY and self.request is not None:
             self._forward_body(self.request, data)
 
     def _finish_response(self, request: ResponseReceiver, extra: bool) -> None:
@@ -719,7 +745,7 @@ class Upstream(SocketReader, asyncio.Protocol):
         )
 
         # Reset the state for the next request.
-        self.phase = IDLE
+        self.phase = FREE
         self.request = None
         self.chunks = None
         self.buffer = b""
@@ -748,7 +774,7 @@ class ReportingUpstream(Upstream):
     def data_received(self, data: bytes) -> None:
         """Keep a response with a load report off the hot path."""
         if (
-            self.phase == WAITING
+            self.phase == REQUEST_SENT
             and self.connections.reports
             and _REPORT_LINE.search(data) is not None
         ):

@@ -6,10 +6,11 @@ failure, `RequestRetries` applies the rules of `balancer/retry_policy.py`.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import Protocol
 
 from gslb.balancer.proxy.connector import Connector, PrivateConnections, has_safe_idle
+from gslb.balancer.proxy.phases import COLLECTING, CONNECTING, QUEUED, READY, STREAMING, WAITING
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.reports.outcome_reporter import ERROR_LABELS, SMALL_BYTES_MAX, blamed
 from gslb.balancer.proxy.response_writer import ResponseWriter
@@ -34,14 +35,6 @@ REFUSALS_MAX = 10  # after more refused streams, the server counts as unreachabl
 # The metrics take the first digit of a status as a byte.
 _INFORMATIONAL = ord("1")
 _SERVER_ERROR = ord("5")
-
-# Phases of a request:
-#   COLLECTING: its body is being buffered.
-#   QUEUED: it waits until a server has a free slot.
-#   CONNECTING: it waits for a connection, or for the next try.
-#   WAITING: it is sent, and waits for the response head.
-#   STREAMING: the response head is written, and the body follows.
-IDLE, COLLECTING, QUEUED, CONNECTING, WAITING, STREAMING = range(6)
 
 # Reasons for `Downstream.pause_body`, as bits.
 SLOW_SERVER = 2
@@ -84,8 +77,11 @@ class RequestOwner(Protocol):
 class UpstreamRequest:
     """Sends a request to a server, and follows it until the end of the response.
 
-    A RequestHandler reuses its UpstreamRequest for the next request. So callbacks that may come late, from
-    timers, connects and queues, first compare `attempt`.
+    Only its own methods change it. Other modules read its attributes, and report events. phases.py
+    has its phases.
+
+    A connection reuses its UpstreamRequest, which saves time. `begin` resets all that belongs to one
+    request. Callbacks that may come late, from timers, connects and queues, first compare `attempt`.
 
     Attributes:
         number: The request's number in this worker. Its id is made from it.
@@ -102,8 +98,7 @@ class UpstreamRequest:
         deadline: When the current `phase` times out.
         deadlines: The timeouts that apply: those of the balancer, unless the route has its own.
         attempt: Changes whenever a wait ends or begins. Callbacks for another value are stale.
-        paced: The `number` of the last request whose client sent or read in parts, so that the
-            server had to wait.
+        is_paced: Its client has sent or read in parts, so that the server had to wait.
         server: The server that counts this request, until `release_server`.
         private: The client's own connections, from the first login on that a server may have tied
             to a connection.
@@ -125,11 +120,11 @@ class UpstreamRequest:
         "host",
         "inspects_response",
         "is_check",
+        "is_paced",
         "key",
         "message",
         "method",
         "number",
-        "paced",
         "phase",
         "pool",
         "private",
@@ -161,32 +156,59 @@ class UpstreamRequest:
         self.response_head = handler.response_head
         self.send_head = handler.send_head
 
-        self.number = 0
-        self.method = b""
-        self.host = ""
-        self.message = b""
-        self.body_left = 0
-        # This is when the latest part of the body arrived, unless it came with the head.
-        self._body_at = 0.0
-        self.key: bytes | None = None
-        self.inspects_response = False
-        self.is_check = False
-
-        self.phase = IDLE
-        self.started = 0.0
-        self.collected_s = 0.0
-        self.connected_at = 0.0
-        self.deadline = 0.0
-        self.deadlines: Deadlines = self.runtime
+        # These outlast a request.
         self.attempt = 0
-        self.paced = 0
-        self.pool: ProxyPool | None = None
-        self.server: Server | None = None
-        self.upstream: Upstream | None = None
-        self.retries: RequestRetries | None = None
         self.private: PrivateConnections | None = None
 
+        # A request leaves these as it has found them, or they mean nothing until it sets them.
+        self.phase = READY
+        self.server: Server | None = None
+        self.upstream: Upstream | None = None
+        self.started = 0.0
+        self.deadline = 0.0
+        self.begin(0)
+
     # The hot path
+
+    def begin(
+        self,
+        number: int,
+        method: bytes = b"",
+        host: str = "",
+        message: bytes = b"",
+        body_left: int = 0,
+    ) -> None:
+        """Start a new request, and forget the last one. Only `number` is known of an unparsed head."""
+        self.number = number
+        self.method = method
+        self.host = host
+        self.message = message
+        self.body_left = body_left
+        # This is when the latest part of the body arrived, unless it came with the head.
+        self._body_at = 0.0
+        self.collected_s = 0.0
+        self.connected_at = 0.0
+        self.deadlines: Deadlines = self.runtime
+        self.inspects_response = False
+        self.is_check = False
+        self.is_paced = False
+        self.key: bytes | None = None
+        self.pool: ProxyPool | None = None
+        self.retries: RequestRetries | None = None
+
+    def route_found(self, deadlines: Deadlines) -> None:
+        """Start the request's clock, just before the steps of its route run."""
+        self.deadlines = deadlines
+        self.started = self.runtime.clock()
+
+    def edited(self, message: bytes) -> None:
+        """Replace the message, before it is sent."""
+        self.message = message
+
+    def steps_passed(self, key: bytes | None, route_inspects: bool) -> None:
+        """Take over what the route's steps have found out, before the first try."""
+        self.key = key
+        self.inspects_response = route_inspects or self.writer.closing or self.private is not None
 
     def try_server(self, pool: ProxyPool, server: Server) -> None:
         """Send the request to `server`, on an idle connection if there is one."""
@@ -240,7 +262,7 @@ class UpstreamRequest:
             # because the duration then says nothing about the server.
             if pool.recorder is not None:
                 pool.recorder.answered(
-                    server, status_line, 0.0 if self.paced == self.number else self._tried_at
+                    server, status_line, 0.0 if self.is_paced else self._tried_at
                 )
 
         if self.retries is not None:
@@ -248,8 +270,107 @@ class UpstreamRequest:
         self.server = None
         self.upstream = None
         self.message = b""  # an idle connection must not keep a body
-        self.phase = IDLE
+        self.phase = READY
+        self.deadlines = self.runtime
         self._handler.response_done(status_line, seconds, server)
+
+    # What the head says
+
+    def login_began(self) -> None:
+        """Stop sharing the client's connections to servers, since NTLM or Kerberos may be tied to one."""
+        if self.private is None:
+            self.private = PrivateConnections()
+
+    def check_recognized(self) -> None:
+        """Note that this is a health check. Its connection closes after it."""
+        self.is_check = True
+        self.writer.close_after_response()
+
+    # Before a server is chosen
+
+    def pool_chosen(self, pool: ProxyPool) -> None:
+        """Count the request for a pool, although it has none of its servers yet."""
+        self.pool = pool
+
+    def collect_until(self, deadline: float) -> None:
+        """Wait for more of the body, which an UnfinishedRequest buffers."""
+        self.phase = COLLECTING
+        self.deadline = deadline
+
+    def collected(self, body: Iterable[bytes | bytearray], seconds: float) -> None:
+        """Add the part of the body that was buffered for this long."""
+        self.message = b"".join((self.message, *body))
+        self.collected_s = seconds
+        self.phase = READY
+
+    def begin_wait(self) -> int:
+        """Make earlier callbacks stale, and return the `attempt` for a new one."""
+        self.attempt += 1
+        return self.attempt
+
+    def queued_for_slot(self, deadline: float) -> None:
+        """Wait until the client holds fewer of the pool's slots."""
+        self.phase = QUEUED
+        self.deadline = deadline
+        self._pause_until_connected()
+
+    def got_slot(self) -> None:
+        """End that wait. The request is dispatched next."""
+        self.phase = READY
+
+    # Other regions, and answers of gslb's own
+
+    def rerouted(self, message: bytes, key: bytes | None = None) -> None:
+        """Begin the tries anew, in another region or back in this one."""
+        self.message = message
+        self.key = key
+        self.retries = None
+        self.inspects_response = True
+
+    def redirected(self) -> None:
+        """Forget the tries, because the client will repeat the request elsewhere."""
+        self.retries = None
+
+    def tries_ended(self) -> None:
+        """Drop what only further tries need. An idle connection must not keep it."""
+        self.retries = None
+        self.deadlines = self.runtime
+
+    def answered_by_gslb(self) -> None:
+        """End a request that gets a response of our own."""
+        self.message = b""
+        self.pool = None
+        self.phase = READY
+
+        # The rest of the body won't be read, so the connection can't be reused.
+        if self.body_left:
+            self.writer.close_after_response()
+
+    # Events at the client's connection
+
+    def body_read(self, left: int) -> None:
+        """Note how much of the body is still to come: a number of bytes, or CHUNKED."""
+        self.body_left = left
+
+    def body_moved(self) -> None:
+        """Restart the idle timeout, because a part of either body has got through."""
+        self.deadline = self.deadlines.idle_deadline
+
+    def client_is_slow(self, deadline: float) -> None:
+        """Wait longer for a client that still sends or reads."""
+        self.deadline = deadline
+
+    def client_set_pace(self) -> None:
+        """Note that the client may be why the request is slow or fails. See `blamed`."""
+        self.is_paced = True
+
+    def became_last(self) -> None:
+        """Give the response `Connection: close`, which a plain head would lack."""
+        self.writer.close_after_response()
+        self.inspects_response = True
+
+    def tunnel_ended(self) -> None:
+        self.upstream = None
 
     # Waiting for a server
 
@@ -266,7 +387,7 @@ class UpstreamRequest:
         self.deadline = self.runtime.clock() + wait_s
         if self.retries is not None:
             self.deadline = min(self.deadline, self.retries.deadline)
-        self.pause_until_connected()
+        self._pause_until_connected()
         return True
 
     def leave_queue(self, server: Server) -> None:
@@ -327,9 +448,9 @@ class UpstreamRequest:
         self.phase = CONNECTING
         self.deadline = deadline
         self.attempt += 1
-        self.pause_until_connected()
+        self._pause_until_connected()
 
-    def pause_until_connected(self) -> None:
+    def _pause_until_connected(self) -> None:
         """Stop reading the request's body."""
         if self.body_left:
             self._downstream.pause_body(NOT_CONNECTED)
@@ -375,7 +496,7 @@ class UpstreamRequest:
         # This part of the body isn't kept, so the request can't be sent again.
         self.message = b""
         self._body_at = self.runtime.now
-        self.paced = self.number
+        self.is_paced = True
 
         # The wait for the response's first byte starts when the body is complete.
         if self.body_left or self.phase == STREAMING:
@@ -393,8 +514,9 @@ class UpstreamRequest:
             self._downstream.pause_body(SLOW_SERVER)
 
     def resume_body(self) -> None:
+        """Read the body again, because the server has caught up."""
         self._downstream.resume_body(SLOW_SERVER)
-        self.deadline = self.deadlines.idle_deadline
+        self.body_moved()
 
     def response_started(self) -> None:
         """Note that a final head was written to the client. There are no retries after that."""
@@ -407,12 +529,8 @@ class UpstreamRequest:
         """Evaluate a status above 400: the server has failed, or may begin a connection login."""
         if head.status >= 500:
             self.count_failure(str(head.status))
-        elif (
-            head.status == 401
-            and self.private is None
-            and is_connection_challenge(data, 0, head.end)
-        ):
-            self.private = PrivateConnections()
+        elif head.status == 401 and is_connection_challenge(data, 0, head.end):
+            self.login_began()
 
     def take_load_report(self, value: bytes) -> None:
         """Pass the load report in a response to the pool."""
@@ -425,8 +543,12 @@ class UpstreamRequest:
             self.pool.answered(_SERVER_ERROR, self.runtime.clock() - self.started, self.host)
             self.count_failure(reason)
 
-    def call_failed(self) -> None:
-        self._handler.call_failed()
+    def call_ended(self, status: int, *, has_failed_late: bool) -> None:
+        """Count a gRPC call by its final status. See `StreamEvents`."""
+        if has_failed_late:
+            self._handler.call_failed()
+        if status >= 500:
+            self.count_failure(str(status))
 
     def count_failure(self, kind: str) -> None:
         """Count a failure for control, with details of the request. See `FailedRequest.kind`."""
@@ -484,7 +606,8 @@ class UpstreamRequest:
 
         # Take a reset as a sign of an unread request only if the request is small, because many
         # servers close the connection when a request is too large.
-        retries.unread = unread and self.repeatable and len(self.message) <= SMALL_BYTES_MAX
+        is_small = len(self.message) <= SMALL_BYTES_MAX
+        retries.connection_closed(unread=unread and self.repeatable and is_small)
 
         # The server has probably just closed an idle connection, so try it again.
         if stale and self.repeatable and self.pool and upstream:
@@ -514,7 +637,7 @@ class UpstreamRequest:
         if error.blame == "server" and self.pool and self.server:
             self.pool.state.suspect(self.server.id, self.runtime.clock())
         elif error.blame == "client":
-            self.mark_paced()
+            self.client_set_pace()
         self._retry_or_fail("connect", error.reason)
 
     def _fall_back_to_http1(self) -> bool:
@@ -543,6 +666,7 @@ class UpstreamRequest:
         self.fail(error.reason)
 
     def passes_on_region_error(self) -> bool:
+        """Whether a 421 is to be replaced by the error that it stands for; see `handed_back`."""
         return self._handler.passes_on_region_error()
 
     def retries_status(self, status: int) -> bool:
@@ -586,17 +710,17 @@ class UpstreamRequest:
         self._handler.cancelled("truncated", "", server, upstream)
         self._downstream.abort(truncated=True)
 
-    def make_retries(self) -> RequestRetries:
-        """Return the state of the request's retries, which is created at the first failure."""
-        if self.retries is None:
-            assert self.pool is not None
-            assert self.server is not None
-            self.retries = RequestRetries(self, self.pool, self.server, self._handler.successor)
-        return self.retries
+    def make_retries(self, first: Server | None = None) -> RequestRetries:
+        """Return the state of the request's retries, which is created at the first failure.
 
-    def mark_paced(self) -> None:
-        """Note that the client may be why the request is slow or fails. See `blamed`."""
-        self.paced = self.number
+        `first` is the server of the first try, if that was released already.
+        """
+        if self.retries is None:
+            first = first or self.server
+            assert self.pool is not None
+            assert first is not None
+            self.retries = RequestRetries(self, self.pool, first, self._handler.successor)
+        return self.retries
 
     def _retry_or_fail(self, kind: str, reason: str) -> None:
         """Schedule another try, or fail the request if the retry policy allows none."""
@@ -634,7 +758,7 @@ class UpstreamRequest:
             # A body without a length may be an event stream that has no events to send, so its
             # silence doesn't count against the server.
             if self.upstream is not None and self.upstream.body_left < 0:
-                self.mark_paced()
+                self.client_set_pace()
 
             # Blame the server only if it isn't waiting for the client to read or to send.
             if self._downstream.write_paused or self.body_left:
@@ -721,7 +845,7 @@ class UpstreamRequest:
             len(self.message),
             unfinished=bool(self.body_left),
             is_late=late_s > LATE_BODY_S,
-            is_paced=self.paced == self.number,
+            is_paced=self.is_paced,
         )
 
     def release_server(self, reason: str = "", fault: str = "") -> None:
@@ -896,6 +1020,10 @@ class RequestRetries:
         pool.failed(ERROR_LABELS[reason])
         pool.cells[pool.retries] += 1
 
+    def connection_closed(self, *, unread: bool) -> None:
+        """Note whether the server that has closed the connection can't have read the request."""
+        self.unread = unread
+
     def add_loss(self) -> None:
         """Note that the current server got the request and did not answer."""
         if self._request.server is not None:
@@ -903,7 +1031,7 @@ class RequestRetries:
 
     def add(self, server: Server) -> None:
         """Note that the next try starts now at `server`, after a wait in the queue."""
-        self._state.tried += (server.id,)
+        self._state.add_try(server)
         self.tried_at = self._request.runtime.clock()
 
     def _start_try(self, attempt: int, server: Server) -> None:

@@ -19,15 +19,22 @@ from typing import cast
 
 from gslb.balancer.breakers.route_breaker import RouteBreaker
 from gslb.balancer.proxy.connection import Connection
-from gslb.balancer.proxy.exchange import CompiledRoute, HttpExchange, OwnResponse, Step, Verdict
+from gslb.balancer.proxy.exchange import (
+    CompiledRoute,
+    HttpExchange,
+    OwnResponse,
+    Step,
+    Unserved,
+    Verdict,
+)
 from gslb.balancer.proxy.handler import RequestHandler
+from gslb.balancer.proxy.phases import WAITING
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.proxy import Proxy
 from gslb.balancer.proxy.region_failover import LOSSES_MAX, UNSENT
 from gslb.balancer.proxy.reports.channel import ControlChannel
 from gslb.balancer.proxy.reports.outcome_reporter import ERROR_LABELS
 from gslb.balancer.proxy.rules import Rules
-from gslb.balancer.proxy.upstream_request import WAITING, RequestRetries
 from gslb.balancer.routing.location import has_mark, without_mark
 from gslb.balancer.routing.rewrite import own_response_edits
 from gslb.balancer.sessions.session import forget_verified
@@ -200,6 +207,27 @@ class ForwardedExchange(HttpExchange):
         peer = self.connection.peer
         return (b"http", b"https") if peer.trusted else (peer.scheme,)
 
+    def service_found(self, service: ServiceHost) -> None:
+        """Note the service, and the address by which its client is steered."""
+        self.service = service
+        self.client = self.connection.address
+        # Behind a trusted proxy, steer by the client address that the proxy has passed on.
+        if self.specials and self.connection.peer.trusted:
+            self.client = parse_address(self.address.decode()) or NOBODY
+
+    def admitted(self) -> None:
+        self.is_admitted = True
+
+    def steered(self, choice: PreparedRedirect) -> None:
+        self.choice = choice
+
+    def sent_to(self, region: str) -> None:
+        self.tried_regions += (region,)
+
+    def redirected_to(self, region: str) -> None:
+        self.request.redirected()
+        self.tried = (region,)
+
 
 class ForwardingRules(Rules):
     """Gives each service a route with the steps `_admit`, `_steer` and `_sign`."""
@@ -264,16 +292,11 @@ class ForwardingRules(Rules):
             return None
 
         proxy = self._proxy
-        connection = exchange.connection
         service = proxy.redirects.requested(
             exchange.method, exchange.host.encode(), exchange.target
         )
         assert service is not None  # see `serves_self_report`
-        exchange.service = service
-        exchange.client = connection.address
-        # Behind a trusted proxy, steer by the client address that the proxy has passed on.
-        if exchange.specials and connection.peer.trusted:
-            exchange.client = parse_address(exchange.address.decode()) or NOBODY
+        exchange.service_found(service)
 
         head = exchange.head
         would_lose_tls = service.has_http_url and exchange.uses_tls
@@ -294,28 +317,28 @@ class ForwardingRules(Rules):
         if self.is_shedding and (refusal := self._restrict_client(exchange)):
             return refusal
 
-        exchange.is_admitted = True
+        exchange.admitted()
         if not proxy.limit.max_rate or proxy.limit.admits(self._runtime.now):
             return None
         self._runtime.limit_log.reached(BuiltinLimit.FORWARD_RATE)
         return self.redirect_if_harmless(exchange)
 
-    def _steer(self, exchange: ForwardedExchange) -> str | None:
+    def _steer(self, exchange: ForwardedExchange) -> Unserved | None:
         choice = self._choose_region(exchange)
         if choice is None:
-            return "no_route"
+            return Unserved("no_route")
 
         # Avoid a region to which this edge's last connection has failed or been slow, whatever
         # other observers report about it.
         if choice.region in (suspects := exchange.pool.state.suspects):
             choice = self.choose_without(exchange, suspects) or choice
-        exchange.choice = choice
+        exchange.steered(choice)
 
         # The mark is meant for the front door, and not for the server.
         target = exchange.target
         if has_mark(target):
             request = exchange.request
-            request.message = request.message.replace(target, without_mark(target), 1)
+            request.edited(request.message.replace(target, without_mark(target), 1))
         return None
 
     def _sign(self, exchange: HttpExchange) -> None:
@@ -328,8 +351,8 @@ class ForwardingRules(Rules):
         )
         request = exchange.request
         secret = self._proxy.world.plan.session_secret
-        request.message = region_hop.sign(
-            request.message, region_hop.EDGE, client, secret, self._runtime.wall_s
+        request.edited(
+            region_hop.sign(request.message, region_hop.EDGE, client, secret, self._runtime.wall_s)
         )
 
     # Redirects
@@ -365,8 +388,7 @@ class ForwardingRules(Rules):
         )
 
         self._proxy.cells[choice.cell] += 1
-        exchange.request.retries = None
-        exchange.tried = (choice.region,)
+        exchange.redirected_to(choice.region)
         status = HTTPStatus.FOUND if safe else HTTPStatus.TEMPORARY_REDIRECT
         writer = exchange.connection.writer
         return OwnResponse(status.value, reason, lambda _: start + writer.ending, self.own_edits)
@@ -412,7 +434,6 @@ class ForwardingConnection(Connection):
     """A client connection on which a request was forwarded."""
 
     __slots__ = ()
-    exchange_type = ForwardedExchange
 
     def _new_handler(self) -> RequestHandler:
         return ForwardingHandler(self._shared, self)
@@ -422,12 +443,12 @@ class ForwardingHandler(RequestHandler):
     """Sends each request to the region that steering has chosen, and to the next if that fails."""
 
     __slots__ = ()
+    exchange_type = ForwardedExchange
     _rules: ForwardingRules
     exchange: ForwardedExchange
 
     def _forward(self, exchange: HttpExchange) -> None:
-        request = self.request
-        request.inspects_response = self._writer.closing or request.private is not None
+        self.request.steps_passed(None, exchange.route.inspects_response)
         self._send(exchange.pool, self.exchange.choice)
 
     def _send(self, pool: ProxyPool, choice: PreparedRedirect) -> None:
@@ -438,7 +459,7 @@ class ForwardingHandler(RequestHandler):
         assert server is not None
 
         pool.cells[choice.forwarded_cell] += 1
-        self.exchange.tried_regions += (choice.region,)
+        self.exchange.sent_to(choice.region)
 
         if request.retries is None and request.private is None:
             request.try_server(pool, server)
@@ -466,8 +487,7 @@ class ForwardingHandler(RequestHandler):
 
     def _error_page(self, status: int) -> ErrorPage | None:
         """Stand in for the regions that have not answered."""
-        # The exchange of an invalid head is no ForwardedExchange.
-        return self._rules.error_page(getattr(self.exchange, "tried_regions", ()), status)
+        return self._rules.error_page(self.exchange.tried_regions, status)
 
     def fail(self, reason: str) -> None:
         """Try the next region if the request is unsent or repeatable, or else send the error.
@@ -499,10 +519,7 @@ class ForwardingHandler(RequestHandler):
             return
 
         # There is no retry state yet if the region has answered that it has no server.
-        if retries is None:
-            request.retries = RequestRetries(
-                request, pool, Server(self.exchange.tried_regions[0], "", 0), self.successor
-            )
+        request.make_retries(Server(self.exchange.tried_regions[0], "", 0))
 
         pool.failed(ERROR_LABELS[reason])
         pool.cells[pool.retries] += 1

@@ -1,1 +1,1 @@
-"""The components of a RequestHandler: body buffering, the access log, mirroring, and cached sessions."""
+"""What happens to the body of a request on its way: buffering, a limit, and mirroring."""

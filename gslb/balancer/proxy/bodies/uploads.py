@@ -13,16 +13,10 @@ from functools import partial
 
 from gslb.balancer.limits.uploads import CALL_S, STREAM_S, Upload
 from gslb.balancer.proxy.client_side import ClientSide
+from gslb.balancer.proxy.phases import COLLECTING, WAITING
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.resources import ResourceGuard, SlotKey, SlotWaiter
-from gslb.balancer.proxy.upstream_request import (
-    COLLECTING,
-    IDLE,
-    NOT_CONNECTED,
-    QUEUED,
-    WAITING,
-    UpstreamRequest,
-)
+from gslb.balancer.proxy.upstream_request import NOT_CONNECTED, UpstreamRequest
 from gslb.http import grpc
 from gslb.http.client_address import client_key
 from gslb.http.forwarding import is_form, with_content_length, without_expect
@@ -96,7 +90,7 @@ class UnfinishedRequest:
         settings = self._pool.state.pool
         # As in nginx, the server isn't contacted before the body is there.
         if continues and settings.buffer:
-            request.message = without_expect(request.message)
+            request.edited(without_expect(request.message))
             request.writer.send_continue()
         is_at_edge = not runtime.balancer.region
         self.is_grpc_call = (settings.http2 or is_at_edge) and grpc.is_call(head)
@@ -109,9 +103,7 @@ class UnfinishedRequest:
         self.upload = Upload(
             self._guard.memory, len(request.message), request.body_left, runtime.now, streams_at
         )
-        self._connection.upload = self.upload
-        self._connection.is_grpc_stream = self.is_grpc_call
-        request.phase = COLLECTING
+        self._connection.upload_began(self.upload, is_grpc_call=self.is_grpc_call)
         if self.is_grpc_call and settings.buffer:  # the sweep would be too late
             runtime.loop.call_later(CALL_S, self._begin_grpc_stream, request.number, self.upload)
         self.collect(())
@@ -135,7 +127,7 @@ class UnfinishedRequest:
             self._end_buffering(upload)
             return
         ends_at = upload.began + (request.deadlines.timeouts.total_s or math.inf)
-        request.deadline = min(request.deadlines.idle_deadline, ends_at, upload.streams_at)
+        request.collect_until(min(request.deadlines.idle_deadline, ends_at, upload.streams_at))
 
     def expire(self) -> None:
         """Handle the deadline while buffering: stream a chunked body, or time the client out."""
@@ -156,9 +148,7 @@ class UnfinishedRequest:
         runtime = request.runtime
         if request.body_left == CHUNKED and upload.is_too_large and runtime.balancer.region:
             runtime.limit_log.reached(BuiltinLimit.BUFFERED_BODY, pool=self._pool.name)
-        request.message = b"".join((request.message, *upload.take()))
-        request.phase = IDLE
-        request.collected_s = runtime.now - upload.began
+        request.collected(upload.take(), runtime.now - upload.began)
         if request.body_left:
             if self._guard.memory.is_scarce:
                 runtime.limit_log.reached(BuiltinLimit.BUFFER_MEMORY)
@@ -196,13 +186,10 @@ class UnfinishedRequest:
             # An upload waits even without a configured queue: slots are free, and one of the
             # client's own will be released soon.
             queue = Queue()
-        request.attempt += 1
-        attempt = request.attempt
+        attempt = request.begin_wait()
         waiter = SlotWaiter(lambda: request.attempt == attempt, partial(self._take_slot, key))
         if queue is not None and self._guard.wait_for_slot(key, waiter, queue.size):
-            request.phase = QUEUED
-            request.deadline = runtime.clock() + queue.timeout_s
-            request.pause_until_connected()
+            request.queued_for_slot(runtime.clock() + queue.timeout_s)
         else:
             self._shed("client_limited")
 
@@ -216,7 +203,7 @@ class UnfinishedRequest:
         request = self._request
         if request.attempt != attempt:  # the client has left
             return
-        request.phase = IDLE
+        request.got_slot()
         self._dispatch()
         if request.phase == WAITING and request.body_left:
             self._connection.resume_body(NOT_CONNECTED)
@@ -227,9 +214,7 @@ class UnfinishedRequest:
         """Return the memory and the slot that the request holds. May be called again."""
         if self.upload is not None:
             self.upload.release()
-            self._request.collected_s = 0.0
-            self._connection.upload = None
-            self._connection.is_grpc_stream = False
+            self._connection.upload_released()
         self.release_slot()
 
     def release_slot(self) -> None:
@@ -242,4 +227,4 @@ class UnfinishedRequest:
 def remove_chunking(request: UpstreamRequest) -> None:
     """Give a request whose chunked body is complete a Content-Length, unless it is a gRPC call."""
     if not grpc.is_call(request.message):
-        request.message = with_content_length(request.message)
+        request.edited(with_content_length(request.message))

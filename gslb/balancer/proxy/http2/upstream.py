@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from gslb.balancer.proxy.http2.connection import ResponseStream, StreamReset
+from gslb.balancer.proxy.phases import DISCONNECTED, REQUEST_SENT
 from gslb.balancer.proxy.reports.outcome_reporter import failure_kind_of
-from gslb.balancer.proxy.upstream import CLOSED, WAITING, ReportingUpstream, ResponseReceiver
+from gslb.balancer.proxy.upstream import ReportingUpstream, ResponseReceiver
 from gslb.http.http2.frames import INTERNAL_ERROR, REFUSED_STREAM
 from gslb.http.response_head import ResponseHead
 
@@ -33,11 +34,9 @@ class Http2Upstream(ReportingUpstream):
     def _finish_response(self, request: ResponseReceiver, extra: bool) -> None:
         if outcome := self.transport.outcome:
             status_line = b"HTTP/1.1 %d" % outcome
-            if failure_kind_of(status_line) and not failure_kind_of(self.status_line):
-                request.call_failed()
+            is_late = bool(failure_kind_of(status_line)) and not failure_kind_of(self.status_line)
             self.status_line = status_line
-            if outcome >= 500:
-                request.count_failure(str(outcome))
+            request.call_ended(outcome, has_failed_late=is_late)
         super()._finish_response(request, extra)
 
     def unread(self) -> bytes:
@@ -49,13 +48,13 @@ class Http2Upstream(ReportingUpstream):
         if not isinstance(exc, StreamReset) or request is None:
             super().connection_lost(exc)
             return
-        is_refused = exc.error == REFUSED_STREAM and self.phase == WAITING
+        is_refused = exc.error == REFUSED_STREAM and self.phase == REQUEST_SENT
         if is_refused:
-            self.phase = CLOSED
+            self.phase = DISCONNECTED
             self.request = None
         elif exc.error != INTERNAL_ERROR:
             # The server is alive, and a client can cause a reset, for example by a deadline.
-            request.mark_paced()
+            request.client_set_pace()
         self.fresh = True  # it was not closed for being idle
         super().connection_lost(exc)
         if is_refused:

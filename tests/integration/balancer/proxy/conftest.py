@@ -28,6 +28,15 @@ from tests.support.proxy_harness import (
     plan_of,
     pool_of,
 )
+from tests.support.request_phases import watch_phases
+
+
+@pytest.fixture(autouse=True)
+def _legal_phases(monkeypatch) -> Iterator[None]:
+    """Fails a test in which a request or a connection to a server leaves the ways of phases.py."""
+    illegal = watch_phases(monkeypatch)
+    yield
+    assert not illegal
 
 
 @pytest.fixture

@@ -253,3 +253,10 @@ async def test_a_reload_starts_and_ends_the_log_on_open_connections(start, backe
     writer.close()
     first, second = logged.path.read_text().splitlines()
     assert (first, json.loads(second)["target"]) == ("/1", "/3")
+
+
+async def test_a_request_with_an_invalid_body_is_logged_with_its_own_host(start, backend, logged):
+    running = await start(logged(plan_of(pool_of([await backend()]))))
+    invalid = b"POST / HTTP/1.1\r\nHost: second\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n"
+    await talk(running.port, b"GET / HTTP/1.1\r\nHost: first\r\n\r\n" + invalid)
+    assert [line["host"] for line in await logged.lines(2)] == ["first", "second"]

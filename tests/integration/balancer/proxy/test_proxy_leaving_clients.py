@@ -10,7 +10,8 @@ from dataclasses import replace
 
 import pytest
 
-from gslb.balancer.proxy.upstream_request import QUEUED, SLOW_SERVER
+from gslb.balancer.proxy.phases import QUEUED
+from gslb.balancer.proxy.upstream_request import SLOW_SERVER
 from gslb.model import Queue
 from tests.support.proxy_harness import (
     OK,

@@ -12,8 +12,8 @@ from dataclasses import replace
 
 import pytest
 
+from gslb.balancer.proxy.phases import CONNECTING, WAITING
 from gslb.balancer.proxy.proxy import BACKLOG_S
-from gslb.balancer.proxy.upstream_request import CONNECTING, WAITING
 from gslb.health.probing.prober import Prober
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.region_check import RegionCheck

@@ -11,7 +11,7 @@ from dataclasses import replace
 import pytest
 from h2.settings import SettingCodes
 
-from gslb.balancer.proxy.upstream_request import QUEUED
+from gslb.balancer.proxy.phases import QUEUED
 from gslb.http.listeners.handshakes import Handshakes
 from gslb.http.listeners.http_server import BUSY, LINGERING
 from gslb.model import Queue, Timeouts

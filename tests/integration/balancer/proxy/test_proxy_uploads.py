@@ -10,7 +10,7 @@ from dataclasses import replace
 import pytest
 
 from gslb.balancer.limits.uploads import STREAM_S
-from gslb.balancer.proxy.upstream_request import COLLECTING
+from gslb.balancer.proxy.phases import COLLECTING
 from gslb.model import Buffers
 from tests.support.proxy_harness import (
     FAST,

@@ -1,0 +1,81 @@
+"""The phases of a request and of a connection to a server, and the ways between them.
+
+Each object changes only its own phase, in a method that is named after the event. A check at every
+change would slow down the hot path. So the proxy's tests make it instead, against the tables below
+(tests/support/request_phases.py). The client's connection has phases of its own, which it shares
+with the front door: see http/listeners/http_server.py.
+
+An `UpstreamRequest`:
+
+                       ┌──────────── a connection is idle ────────────┐
+                       │                                              ▼
+    COLLECTING ◄───► READY ───► QUEUED or CONNECTING, in turns ───► WAITING ───► STREAMING
+                       ▲                     ▲                        │
+                       │                     └── the try has failed ──┘
+                       │
+                       └─── from every phase: the response has ended, or gslb answers itself
+
+Two things follow from it. Nothing leads back from STREAMING to another try, because the client has
+got a head. And COLLECTING ends in READY, because only a route's checks run before it, and its other
+steps afterwards: a slow upload must not count against a limit, or keep a server that may be gone.
+
+A request that is cancelled keeps its phase, since the access log and the outcomes ask how far it
+has got. Its connection closes, or an error follows.
+
+An `Upstream`:
+
+    FREE ───► REQUEST_SENT ───► READING_HEAD ───► READING_BODY ───► FREE
+                                either may be skipped                    from each: DISCONNECTED
+
+After a 101 response, it stays where it is, and a Tunnel takes over its transport.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from enum import Enum, auto
+
+
+class RequestPhase(Enum):
+    """What a request waits for. Its `deadline` limits that wait, except in a tunnel."""
+
+    READY = auto()  # for nothing: there is no request, or it has yet to be dispatched
+    COLLECTING = auto()  # for its body, which is being buffered
+    QUEUED = auto()  # for a free slot at a server, or among those of its client
+    CONNECTING = auto()  # for a connection, for the next try, or for the lookup of its session
+    WAITING = auto()  # for the head of the response
+    STREAMING = auto()  # for the rest of the response, or for the end of its tunnel
+
+
+class UpstreamPhase(Enum):
+    """How far a connection to a server has got with a response."""
+
+    FREE = auto()
+    REQUEST_SENT = auto()  # no byte of the response has arrived; only then can it be plain
+    READING_HEAD = auto()  # a part of the head has, or an interim response
+    READING_BODY = auto()
+    DISCONNECTED = auto()
+
+
+# The hot path uses these names, since it takes much longer to look up the member of an Enum.
+READY, COLLECTING, QUEUED, CONNECTING, WAITING, STREAMING = RequestPhase
+FREE, REQUEST_SENT, READING_HEAD, READING_BODY, DISCONNECTED = UpstreamPhase
+
+BEFORE_RESPONSE = QUEUED, CONNECTING, WAITING
+
+# The phases that may follow each one. To stay in a phase is always allowed.
+REQUEST_TRANSITIONS: Mapping[RequestPhase, tuple[RequestPhase, ...]] = {
+    READY: (COLLECTING, QUEUED, CONNECTING, WAITING),
+    COLLECTING: (READY,),
+    QUEUED: (CONNECTING, WAITING, READY),
+    CONNECTING: (QUEUED, WAITING, READY),
+    WAITING: (QUEUED, CONNECTING, STREAMING, READY),
+    STREAMING: (READY,),
+}
+UPSTREAM_TRANSITIONS: Mapping[UpstreamPhase, tuple[UpstreamPhase, ...]] = {
+    FREE: (REQUEST_SENT, DISCONNECTED),
+    REQUEST_SENT: (READING_HEAD, READING_BODY, FREE, DISCONNECTED),
+    READING_HEAD: (READING_BODY, DISCONNECTED),
+    READING_BODY: (FREE, DISCONNECTED),
+    DISCONNECTED: (),
+}
