@@ -32,6 +32,9 @@ LARGE_READ_BYTES = 8_192  # thousands of such reads in one turn would take secon
 TRANSFERS_S = 0.1  # see TurnWatch
 # TurnWatch reads the clock once in this many large reads. Doing so after each costs 4 % of the CPU.
 READS_PER_CHECK = 16
+# See Outbox. More messages would gain little, and delay the first one.
+OUTBOX_MESSAGES_MAX = 64
+OUTBOX_MESSAGE_BYTES_MAX = 8_192  # far below any transport's limit for `pause_writing`
 
 Task = Callable[[], None]
 
@@ -173,6 +176,60 @@ class TurnWatch:
         self._ends_at = 0.0
 
 
+class Outbox:
+    """Sends the small messages of a turn together, at its end.
+
+    A send runs so much of the kernel that the interpreter's code and data leave the CPU's caches,
+    so it is cheaper to handle all requests first. The first message of a turn is sent at once,
+    because it is the only one while a worker has little to do. This is no RunQueue, which would
+    hold finished work back for several turns, just when memory and time are short.
+
+    Whoever uses `write` must call `flush` before writing to that transport in another way, and
+    before closing it.
+    """
+
+    __slots__ = ("_is_scheduled", "_messages")
+
+    def __init__(self) -> None:
+        self._is_scheduled = False
+        self._messages: dict[asyncio.Transport, bytes] = {}
+
+    def write(self, transport: asyncio.Transport, data: bytes) -> None:
+        """Write `data` now or at the end of this turn."""
+        if not self._is_scheduled:
+            transport.write(data)
+            self._is_scheduled = True
+            asyncio.get_running_loop().call_soon(self._end_turn)
+        elif (
+            transport in self._messages
+            # If the write may cause `pause_writing`, the writer must know before it goes on.
+            or len(data) > OUTBOX_MESSAGE_BYTES_MAX
+            or transport.get_write_buffer_size()
+        ):
+            self.flush(transport)
+            transport.write(data)
+        else:
+            self._messages[transport] = data
+            if len(self._messages) >= OUTBOX_MESSAGES_MAX:
+                self._flush_all()
+
+    def flush(self, transport: asyncio.Transport) -> None:
+        """Write the message that waits for this transport, if there is one."""
+        data = self._messages.pop(transport, None)
+        if data is not None and not transport.is_closing():
+            transport.write(data)
+
+    def _end_turn(self) -> None:
+        self._is_scheduled = False
+        self._flush_all()
+
+    def _flush_all(self) -> None:
+        while self._messages:  # after an error, go on with the others
+            with Contained("a write of the outbox"):
+                for transport in tuple(self._messages):
+                    self.flush(transport)
+
+
 class Scheduler:
     """The run queues of one node in one event loop.
 
@@ -187,12 +244,14 @@ class Scheduler:
         server_handshakes: The later steps of these handshakes.
         requests: New requests, while the worker is congested.
         transfers: Connections that have more data to read, or another request to send.
+        outbox: The small messages that wait for the end of this turn.
     """
 
     __slots__ = (
         "client_handshakes",
         "client_hellos",
         "connects",
+        "outbox",
         "probes",
         "requests",
         "server_handshakes",
@@ -207,6 +266,7 @@ class Scheduler:
         self.server_handshakes = RunQueue()
         self.requests = RunQueue()
         self.transfers = RunQueue()
+        self.outbox = Outbox()
 
 
 _scheduler = NodeLocal(Scheduler)

@@ -10,12 +10,14 @@ import ssl
 import time
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, field
+from types import SimpleNamespace
 
 from gslb.balancer.proxy.proxy import Proxy
 from gslb.balancer.selection.algorithm import ALGORITHMS
 from gslb.common.telemetry import Counters
 from gslb.http.listeners.client_connections import ClientConnections
 from gslb.http.listeners.handshakes import Handshakes, Serve
+from gslb.http.scheduler import get_scheduler
 from gslb.model import Balancer, Location, Plan, Pool, Region, Retries, Route, Server, Timeouts
 
 Handler = Callable[["Backend", asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
@@ -198,6 +200,14 @@ async def open_listener(serve: Serve, tls: ssl.SSLContext | None, port: int = 0)
     scheme = b"http" if tls is None else b"https"
     handshakes = Handshakes(serve, ClientConnections(), scheme=scheme, context=tls, head_s=60.0)
     return await asyncio.get_running_loop().create_server(handshakes.protocol, "127.0.0.1", port)
+
+
+def busy_turn() -> dict[asyncio.Transport, bytes]:
+    """Uses up this turn's first write, which never waits. Returns the messages in the outbox."""
+    outbox = get_scheduler().outbox
+    if not outbox._is_scheduled:
+        outbox.write(SimpleNamespace(write=len), b"first")
+    return outbox._messages
 
 
 async def until(condition: Callable[[], bool], timeout_s: float = 60.0) -> None:

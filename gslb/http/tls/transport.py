@@ -59,6 +59,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
     ) -> None:
         self._on_flood = on_flood
         self._tcp = tcp
+        self._outbox = get_scheduler().outbox  # may hold a record for `tcp`; see `write_soon`
         self._incoming = ssl.MemoryBIO()
         self._outgoing = ssl.MemoryBIO()
         self._tls = context.wrap_bio(
@@ -256,6 +257,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
     def write(self, data: bytes | bytearray | memoryview) -> None:
         if not data or self._close_timeout is not None or self._tcp.is_closing():
             return
+        self._outbox.flush(self._tcp)
         try:
             if len(data) <= RECORD_BYTES_MAX:
                 self._tls.write(data)
@@ -272,10 +274,27 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self._error = error.with_traceback(None)
             self.abort()
 
+    def write_soon(self, data: bytes) -> None:
+        """Like `write`, but a single record may wait in the Outbox until the end of this turn.
+
+        The caller needn't care: the record leaves before any later one, and before the end.
+        """
+        if not 0 < len(data) <= RECORD_BYTES_MAX or self.is_closing():
+            self.write(data)
+            return
+        try:
+            self._tls.write(data)
+        except ssl.SSLError as error:
+            self._error = error.with_traceback(None)
+            self.abort()
+        else:
+            self._outbox.write(self._tcp, self._outgoing.read())
+
     def writelines(self, list_of_data: Iterable[bytes | bytearray | memoryview]) -> None:
         self.write(b"".join(list_of_data))
 
     def _flush(self) -> None:
+        self._outbox.flush(self._tcp)
         if self._outgoing.pending:
             self._tcp.write(self._outgoing.read())
 
@@ -286,6 +305,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._protocol.resume_writing()
 
     def get_write_buffer_size(self) -> int:
+        self._outbox.flush(self._tcp)  # or the record would seem to be delivered
         return self._tcp.get_write_buffer_size()
 
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
@@ -316,6 +336,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self.resume_reading()
 
     def abort(self) -> None:
+        self._outbox.flush(self._tcp)
         self._tcp.abort()
 
     def is_closing(self) -> bool:
@@ -323,6 +344,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
 
     def eof_received(self) -> None:
         """Let the TCP transport close itself, when it has sent what was written."""
+        self._outbox.flush(self._tcp)
         if self._close_timeout is None:
             self._close_timeout = CloseTimeout(self._tcp)
 

@@ -10,7 +10,14 @@ import pytest
 
 from gslb.http import scheduler
 from gslb.http.listeners.acceptor import ProtocolServer, enable_keepalive
-from gslb.http.scheduler import TASKS_PER_TURN_MAX, TASKS_PER_TURN_MIN, RunQueue
+from gslb.http.scheduler import (
+    OUTBOX_MESSAGE_BYTES_MAX,
+    OUTBOX_MESSAGES_MAX,
+    TASKS_PER_TURN_MAX,
+    TASKS_PER_TURN_MIN,
+    Outbox,
+    RunQueue,
+)
 from gslb.http.socket_reader import SocketReader
 from tests.support.proxy_harness import until
 
@@ -49,6 +56,54 @@ async def test_a_task_that_fails_stops_no_other():
     for task in (partial(done.append, 1), partial(int, "x"), partial(done.append, 2)):
         queue.submit(task)
     await until(lambda: done == [1, 2])
+
+
+class Recorder(asyncio.Transport):
+    def __init__(self):
+        self.written = []
+        self.is_closed = False
+
+    def write(self, data):
+        self.written.append(data)
+
+    def is_closing(self):
+        return self.is_closed
+
+    def get_write_buffer_size(self):
+        return 0
+
+
+def write_to_each(outbox, count, data=b"."):
+    transports = [Recorder() for _ in range(count)]
+    for transport in transports:
+        outbox.write(transport, data)
+    return transports
+
+
+def write_counts(transports):
+    return [len(transport.written) for transport in transports]
+
+
+async def test_only_the_first_message_of_each_turn_is_sent_at_once():
+    outbox = Outbox()
+    for _ in range(2):
+        transports = write_to_each(outbox, 3)
+        assert write_counts(transports) == [1, 0, 0]
+        await asyncio.sleep(0)
+        assert write_counts(transports) == [1, 1, 1]
+
+
+async def test_the_outbox_holds_neither_many_messages_nor_large_ones():
+    assert all(write_counts(write_to_each(Outbox(), 1 + OUTBOX_MESSAGES_MAX)))
+    assert all(write_counts(write_to_each(Outbox(), 2, bytes(OUTBOX_MESSAGE_BYTES_MAX + 1))))
+
+
+async def test_a_transport_that_has_closed_or_fails_stops_no_other():
+    _, closed, failing, other = write_to_each(Outbox(), 4)
+    closed.is_closed = True
+    failing.write = int
+    await asyncio.sleep(0)
+    assert write_counts([closed, other]) == [0, 1]
 
 
 async def test_after_a_long_turn_all_waiting_connections_are_accepted_with_keepalive():

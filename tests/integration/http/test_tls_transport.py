@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from gslb.http import socket_reader
 from gslb.http.tls.transport import TlsTransport
 from tests.support.certificates import Authority
-from tests.support.proxy_harness import open_listener, until
+from tests.support.proxy_harness import busy_turn, open_listener, until
 from tests.support.tls_client import TlsClient
 
 pytestmark = pytest.mark.quick_clock
@@ -220,6 +220,63 @@ async def test_an_abort_sends_no_close_notify(connect):
     application.transport.abort()
     with pytest.raises(AssertionError, match="without close_notify"):
         await client.read(5)
+
+
+@pytest.mark.parametrize("method", ["write", "write_soon"])
+@pytest.mark.parametrize("size", [1, 10_000, 40_000])
+async def test_nothing_overtakes_a_record_that_waits(connect, method, size):
+    client, application = await connect()
+    waiting = busy_turn()
+    application.transport.write_soon(b"first")
+    assert waiting
+    getattr(application.transport, method)(LARGE[:size])
+    application.transport.write_soon(b"last")
+    assert await client.read(size + 9) == b"first" + LARGE[:size] + b"last"
+
+
+@pytest.mark.parametrize("end", ["close", "abort", "close_notify", "half-close"])
+async def test_a_record_that_waits_is_sent_before_the_end(connect, end):
+    client, application = await connect()
+    transport = application.transport
+    waiting = busy_turn()
+    transport.write_soon(b"response")
+    assert waiting
+
+    # The client's end is passed in as the event loop does it, so that it comes in this turn.
+    if end == "close_notify":
+        transport.data_received(client.close_notify())
+    elif end == "half-close":
+        transport.eof_received()
+        transport._tcp.close()
+    else:
+        getattr(transport, end)()
+    transport.write_soon(b"too late")
+
+    assert await client.read(8) == b"response"
+    if end in ("close", "close_notify"):
+        assert await client.read(1) == b""
+    else:
+        with pytest.raises(AssertionError, match="without close_notify"):
+            await client.read(1)
+
+
+async def test_a_record_that_waits_is_not_taken_for_delivered(connect):
+    _, application = await connect()
+    waiting = busy_turn()
+    application.transport.write_soon(b"response")
+    assert application.transport.get_write_buffer_size() == 0
+    assert not waiting
+
+
+async def test_small_writes_to_a_slow_client_pause_the_writer_at_once(connect):
+    _, application = await connect()
+    transport = application.transport
+    while not transport.get_write_buffer_size():
+        transport.write(LARGE[:1_000])
+    transport.set_write_buffer_limits(high=transport.get_write_buffer_size())
+    busy_turn()
+    transport.write_soon(b"response")
+    assert application.events == ["pause"]
 
 
 async def test_closing_waits_for_a_slow_download_whose_client_keeps_sending(connect):
