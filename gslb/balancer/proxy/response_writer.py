@@ -32,6 +32,7 @@ class ResponseWriter:
     __slots__ = (
         "_encoder",
         "_write",
+        "_write_soon",
         "_write_to_stream",
         "closing",
         "minor",
@@ -44,6 +45,7 @@ class ResponseWriter:
         self.runtime = runtime
         self.transport = transport
         self._write = transport.write  # saves an attribute look-up for each response
+        self._write_soon = getattr(transport, "write_soon", transport.write)  # only TLS has it
         # An HTTP/2 stream takes the head and the body separately.
         self._write_to_stream = getattr(transport, "write_response", None)
         self.minor = 1  # the client's version: HTTP/1.minor
@@ -70,7 +72,7 @@ class ResponseWriter:
         self.sent_bytes = size
         self.runtime.sent += size
         if self._write_to_stream is None:
-            self._write(head + body)
+            self._write_soon(head + body)
         else:
             self._write_to_stream(head, body)
 
