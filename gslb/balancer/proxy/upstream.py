@@ -418,6 +418,7 @@ class Upstream(SocketReader, asyncio.Protocol):
 
     __slots__ = (
         "_is_counted",
+        "_outbox",
         "body_left",
         "buffer",
         "chunks",
@@ -434,7 +435,6 @@ class Upstream(SocketReader, asyncio.Protocol):
         "response_begun",
         "reusable",
         "status_line",
-        "write",
     )
 
     def __init__(self, connections: ServerConnections) -> None:
@@ -468,9 +468,7 @@ class Upstream(SocketReader, asyncio.Protocol):
         self.established = True
         self.transport = cast("asyncio.Transport", transport)
         self.transport.set_write_buffer_limits(high=WRITE_BUFFER_HIGH_BYTES)
-
-        # Bind the method in advance to save an attribute lookup for each request.
-        self.write = self.transport.write
+        self._outbox = get_scheduler().outbox
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Handle a close by the server (`exc` is None), a reset, or our own `abort`."""
@@ -536,6 +534,7 @@ class Upstream(SocketReader, asyncio.Protocol):
             self.connections.remove(self)
         self.phase = DISCONNECTED
         self.request = None
+        self._outbox.flush(self.transport)
         self.transport.abort()
 
     def pause_writing(self) -> None:
@@ -552,6 +551,15 @@ class Upstream(SocketReader, asyncio.Protocol):
         """Serve `request` from now on. The request writes itself to the connection."""
         self.request = request
         self.phase = REQUEST_SENT
+
+    def write(self, message: bytes, *, may_wait: bool) -> None:
+        """Send a request. If it `may_wait` in the Outbox, no more of its body may follow."""
+        # HTTP/2 collects its own writes. If a new connection is lost, its server gets the blame.
+        if may_wait and not self.fresh and not self.connections.http2:
+            self._outbox.write(self.transport, message)
+        else:
+            self._outbox.flush(self.transport)  # a server may "answer" before it was asked
+            self.transport.write(message)
 
     def data_received(self, data: bytes) -> None:
         """Give a plain response to its request, usually with its whole body at once.
