@@ -36,7 +36,7 @@ from gslb.model import Balancer, Server
 LINES_MAX = 16_384
 LINES_BYTES_MAX = 4 << 20
 
-_cookie_lines = re.compile(rb"\r\n(?i:cookie):[^\r]*+").findall
+_find_cookie_line = re.compile(rb"\r\n(?i:cookie):[^\r]*+").search
 _HEAD_END = b"\r\n\r\n"
 
 
@@ -125,20 +125,23 @@ class StickySessions:
         """Like `pick`, with a cache by the Cookie line. No step may have changed that line."""
         request = exchange.request
         message = request.message
-        lines = _cookie_lines(message, 0, message.find(_HEAD_END))
-        if len(lines) != 1:
+        head_end = message.find(_HEAD_END)
+        found = _find_cookie_line(message, 0, head_end)
+        if found is None or _find_cookie_line(message, found.end(), head_end):
             self.pick(exchange)
             return
 
         pool = exchange.pool
-        line = lines[0]
+        line = found[0]
         settled = self._settled.get((pool, line))
         if settled is not None and self._runtime.wall_s < settled.until:
             server = pool.state.session_server(settled.server_id)
             if server is not None and not pool.state.full(server.id):
                 exchange.session_found(settled.session)
                 exchange.server_picked(server)
-                exchange.rewritten(message.replace(line, settled.forwarded, 1))
+                exchange.rewritten(
+                    message[: found.start()] + settled.forwarded + message[found.end() :]
+                )
                 return
 
         self.pick(exchange)
