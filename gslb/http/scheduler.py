@@ -32,9 +32,9 @@ LARGE_READ_BYTES = 8_192  # thousands of such reads in one turn would take secon
 TRANSFERS_S = 0.1  # see TurnWatch
 # TurnWatch reads the clock once in this many large reads. Doing so after each costs 4 % of the CPU.
 READS_PER_CHECK = 16
-# See Outbox. More messages would gain little, and delay the first one.
-OUTBOX_MESSAGES_MAX = 64
-OUTBOX_MESSAGE_BYTES_MAX = 8_192  # far below any transport's limit for `pause_writing`
+# See WriteBatch. More messages would gain little, and delay the first one.
+BATCH_MESSAGES_MAX = 64
+BATCH_MESSAGE_BYTES_MAX = 8_192  # far below any transport's limit for `pause_writing`
 
 Task = Callable[[], None]
 
@@ -176,7 +176,7 @@ class TurnWatch:
         self._ends_at = 0.0
 
 
-class Outbox:
+class WriteBatch:
     """Sends the small messages of a turn together, at its end.
 
     A send runs so much of the kernel that the interpreter's code and data leave the CPU's caches,
@@ -203,14 +203,14 @@ class Outbox:
         elif (
             transport in self._messages
             # If the write may cause `pause_writing`, the writer must know before it goes on.
-            or len(data) > OUTBOX_MESSAGE_BYTES_MAX
+            or len(data) > BATCH_MESSAGE_BYTES_MAX
             or transport.get_write_buffer_size()
         ):
             self.flush(transport)
             transport.write(data)
         else:
             self._messages[transport] = data
-            if len(self._messages) >= OUTBOX_MESSAGES_MAX:
+            if len(self._messages) >= BATCH_MESSAGES_MAX:
                 self._flush_all()
 
     def flush(self, transport: asyncio.Transport) -> None:
@@ -225,7 +225,7 @@ class Outbox:
 
     def _flush_all(self) -> None:
         while self._messages:  # after an error, go on with the others
-            with Contained("a write of the outbox"):
+            with Contained("a write of the batch"):
                 for transport in tuple(self._messages):
                     self.flush(transport)
 
@@ -244,18 +244,18 @@ class Scheduler:
         server_handshakes: The later steps of these handshakes.
         requests: New requests, while the worker is congested.
         transfers: Connections that have more data to read, or another request to send.
-        outbox: The small messages that wait for the end of this turn.
+        write_batch: The small messages that wait for the end of this turn.
     """
 
     __slots__ = (
         "client_handshakes",
         "client_hellos",
         "connects",
-        "outbox",
         "probes",
         "requests",
         "server_handshakes",
         "transfers",
+        "write_batch",
     )
 
     def __init__(self) -> None:
@@ -266,7 +266,7 @@ class Scheduler:
         self.server_handshakes = RunQueue()
         self.requests = RunQueue()
         self.transfers = RunQueue()
-        self.outbox = Outbox()
+        self.write_batch = WriteBatch()
 
 
 _scheduler = NodeLocal(Scheduler)

@@ -418,7 +418,7 @@ class Upstream(SocketReader, asyncio.Protocol):
 
     __slots__ = (
         "_is_counted",
-        "_outbox",
+        "_write_batch",
         "body_left",
         "buffer",
         "chunks",
@@ -468,7 +468,7 @@ class Upstream(SocketReader, asyncio.Protocol):
         self.established = True
         self.transport = cast("asyncio.Transport", transport)
         self.transport.set_write_buffer_limits(high=WRITE_BUFFER_HIGH_BYTES)
-        self._outbox = get_scheduler().outbox
+        self._write_batch = get_scheduler().write_batch
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Handle a close by the server (`exc` is None), a reset, or our own `abort`."""
@@ -534,7 +534,7 @@ class Upstream(SocketReader, asyncio.Protocol):
             self.connections.remove(self)
         self.phase = DISCONNECTED
         self.request = None
-        self._outbox.flush(self.transport)
+        self._write_batch.flush(self.transport)
         self.transport.abort()
 
     def pause_writing(self) -> None:
@@ -553,12 +553,12 @@ class Upstream(SocketReader, asyncio.Protocol):
         self.phase = REQUEST_SENT
 
     def write(self, message: bytes, *, may_wait: bool) -> None:
-        """Send a request. If it `may_wait` in the Outbox, no more of its body may follow."""
+        """Send a request. If it `may_wait` in the WriteBatch, no more of its body may follow."""
         # HTTP/2 collects its own writes. If a new connection is lost, its server gets the blame.
         if may_wait and not self.fresh and not self.connections.http2:
-            self._outbox.write(self.transport, message)
+            self._write_batch.write(self.transport, message)
         else:
-            self._outbox.flush(self.transport)  # a server may "answer" before it was asked
+            self._write_batch.flush(self.transport)  # a server may "answer" before it was asked
             self.transport.write(message)
 
     def data_received(self, data: bytes) -> None:

@@ -59,7 +59,9 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
     ) -> None:
         self._on_flood = on_flood
         self._tcp = tcp
-        self._outbox = get_scheduler().outbox  # may hold a record for `tcp`; see `write_soon`
+        self._write_batch = (
+            get_scheduler().write_batch
+        )  # may hold a record for `tcp`; see `write_soon`
         self._incoming = ssl.MemoryBIO()
         self._outgoing = ssl.MemoryBIO()
         self._tls = context.wrap_bio(
@@ -257,7 +259,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
     def write(self, data: bytes | bytearray | memoryview) -> None:
         if not data or self._close_timeout is not None or self._tcp.is_closing():
             return
-        self._outbox.flush(self._tcp)
+        self._write_batch.flush(self._tcp)
         try:
             if len(data) <= RECORD_BYTES_MAX:
                 self._tls.write(data)
@@ -275,7 +277,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self.abort()
 
     def write_soon(self, data: bytes) -> None:
-        """Like `write`, but a single record may wait in the Outbox until the end of this turn.
+        """Like `write`, but a single record may wait in the WriteBatch until the end of this turn.
 
         The caller needn't care: the record leaves before any later one, and before the end.
         """
@@ -288,13 +290,13 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self._error = error.with_traceback(None)
             self.abort()
         else:
-            self._outbox.write(self._tcp, self._outgoing.read())
+            self._write_batch.write(self._tcp, self._outgoing.read())
 
     def writelines(self, list_of_data: Iterable[bytes | bytearray | memoryview]) -> None:
         self.write(b"".join(list_of_data))
 
     def _flush(self) -> None:
-        self._outbox.flush(self._tcp)
+        self._write_batch.flush(self._tcp)
         if self._outgoing.pending:
             self._tcp.write(self._outgoing.read())
 
@@ -305,7 +307,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._protocol.resume_writing()
 
     def get_write_buffer_size(self) -> int:
-        self._outbox.flush(self._tcp)  # or the record would seem to be delivered
+        self._write_batch.flush(self._tcp)  # or the record would seem to be delivered
         return self._tcp.get_write_buffer_size()
 
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
@@ -336,7 +338,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self.resume_reading()
 
     def abort(self) -> None:
-        self._outbox.flush(self._tcp)
+        self._write_batch.flush(self._tcp)
         self._tcp.abort()
 
     def is_closing(self) -> bool:
@@ -344,7 +346,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
 
     def eof_received(self) -> None:
         """Let the TCP transport close itself, when it has sent what was written."""
-        self._outbox.flush(self._tcp)
+        self._write_batch.flush(self._tcp)
         if self._close_timeout is None:
             self._close_timeout = CloseTimeout(self._tcp)
 

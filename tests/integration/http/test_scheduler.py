@@ -11,12 +11,12 @@ import pytest
 from gslb.http import scheduler
 from gslb.http.listeners.acceptor import ProtocolServer, enable_keepalive
 from gslb.http.scheduler import (
-    OUTBOX_MESSAGE_BYTES_MAX,
-    OUTBOX_MESSAGES_MAX,
+    BATCH_MESSAGE_BYTES_MAX,
+    BATCH_MESSAGES_MAX,
     TASKS_PER_TURN_MAX,
     TASKS_PER_TURN_MIN,
-    Outbox,
     RunQueue,
+    WriteBatch,
 )
 from gslb.http.socket_reader import SocketReader
 from tests.support.proxy_harness import until
@@ -73,10 +73,10 @@ class Recorder(asyncio.Transport):
         return 0
 
 
-def write_to_each(outbox, count, data=b"."):
+def write_to_each(write_batch, count, data=b"."):
     transports = [Recorder() for _ in range(count)]
     for transport in transports:
-        outbox.write(transport, data)
+        write_batch.write(transport, data)
     return transports
 
 
@@ -85,21 +85,21 @@ def write_counts(transports):
 
 
 async def test_only_the_first_message_of_each_turn_is_sent_at_once():
-    outbox = Outbox()
+    write_batch = WriteBatch()
     for _ in range(2):
-        transports = write_to_each(outbox, 3)
+        transports = write_to_each(write_batch, 3)
         assert write_counts(transports) == [1, 0, 0]
         await asyncio.sleep(0)
         assert write_counts(transports) == [1, 1, 1]
 
 
-async def test_the_outbox_holds_neither_many_messages_nor_large_ones():
-    assert all(write_counts(write_to_each(Outbox(), 1 + OUTBOX_MESSAGES_MAX)))
-    assert all(write_counts(write_to_each(Outbox(), 2, bytes(OUTBOX_MESSAGE_BYTES_MAX + 1))))
+async def test_the_write_batch_holds_neither_many_messages_nor_large_ones():
+    assert all(write_counts(write_to_each(WriteBatch(), 1 + BATCH_MESSAGES_MAX)))
+    assert all(write_counts(write_to_each(WriteBatch(), 2, bytes(BATCH_MESSAGE_BYTES_MAX + 1))))
 
 
 async def test_a_transport_that_has_closed_or_fails_stops_no_other():
-    _, closed, failing, other = write_to_each(Outbox(), 4)
+    _, closed, failing, other = write_to_each(WriteBatch(), 4)
     closed.is_closed = True
     failing.write = int
     await asyncio.sleep(0)
