@@ -211,10 +211,8 @@ def test_clients_choose_http_2_or_1_1(secure):
     assert "ALPN protocol: http/1.1" in secure.s_client(
         "-alpn", "h2,http/1.1", "-tls1_3", port="mtls"
     )
-    for port, status in (("tls", 200), ("front", 302)):
-        assert secure.curl("www.example.com", "--http2", port=port).stdout.startswith(
-            f"HTTP/2 {status}"
-        )
+    for port in ("tls", "front"):
+        assert secure.curl("www.example.com", "--http2", port=port).stdout.startswith("HTTP/2 200")
 
 
 def served_by(secure, context, session):
@@ -380,10 +378,10 @@ def test_a_unix_socket_serves(secure):
 # The front door
 
 
-def test_the_front_door_redirects_over_tls(secure):
+def test_the_front_door_forwards_what_it_would_redirect_from_https_to_http(secure):
     done = secure.curl("www.example.com", port="front", path="/x?y")
-    assert done.stdout.startswith("HTTP/1.1 302 ")
-    assert f"Location: http://127.0.0.1:{secure.ports['plain']}/x?y" in done.stdout
+    assert done.stdout.startswith("HTTP/1.1 200 ")
+    assert '/x?y", "host": "www.example.com' in done.stdout
     assert secure.curl("other.example.com", "-k", port="front").stdout.startswith("HTTP/1.1 421 ")
 
 

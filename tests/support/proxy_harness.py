@@ -203,11 +203,11 @@ async def open_listener(serve: Serve, tls: ssl.SSLContext | None, port: int = 0)
 
 
 def busy_turn() -> dict[asyncio.Transport, bytes]:
-    """Uses up this turn's first write, which never waits. Returns the messages in the outbox."""
-    outbox = get_scheduler().outbox
-    if not outbox._is_scheduled:
-        outbox.write(SimpleNamespace(write=len), b"first")
-    return outbox._messages
+    """Uses up this turn's first write, which never waits. Returns the messages in the batch."""
+    batch = get_scheduler().write_batch
+    if not batch._is_scheduled:
+        batch.write(SimpleNamespace(write=len), b"first")
+    return batch._messages
 
 
 async def until(condition: Callable[[], bool], timeout_s: float = 60.0) -> None:

@@ -13,7 +13,6 @@ is a path that can undo its own beginning: see `may_be_any_path`.
 from __future__ import annotations
 
 import re
-from functools import lru_cache
 from urllib.parse import quote, unquote
 
 from gslb.balancer.routing.normal_path import normal_path
@@ -46,7 +45,6 @@ def plain_prefix(path: str) -> str:
     return match[0]
 
 
-@lru_cache(maxsize=4)  # access rules, limits and their keys ask for the same paths
 def folded_path(path: str) -> str:
     """Return a path in lower case, including its escaped letters. Express and IIS ignore case."""
     path = path.lower()
