@@ -275,7 +275,7 @@ def geo_source(config: Config) -> GeoSource | None:
     return None if config.geo.database is None else GeoSource(config.geo.database, "")
 
 
-def all_edges(config: Config) -> list[EdgeSection]:
+def all_edges(config: ClusterFile) -> list[EdgeSection]:
     """Return the settings of each named edge, or else those for all edges."""
     return [merged(config.edge, change) for change in config.edges.values()] or [config.edge]
 

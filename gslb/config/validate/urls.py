@@ -31,6 +31,7 @@ def check_urls(main: Source[ClusterFile], regions: Sequence[Source[RegionFile]])
     cluster = main.model
     if cluster is None or not has_front_door(cluster):
         return
+    _check_schemes(main.document, cluster, regions)
     reported: set[str] = set()  # each service once, since the remedy covers all regions
     for source in regions:
         if source.model is None or source.model.balancer is None:
@@ -64,6 +65,23 @@ def check_urls(main: Source[ClusterFile], regions: Sequence[Source[RegionFile]])
                     _suggest_own_urls(name, cluster, regions),
                     path,
                 )
+
+
+def _check_schemes(
+    document: Document, cluster: ClusterFile, regions: Sequence[Source[RegionFile]]
+) -> None:
+    """Report services whose HTTPS clients would all get an error, instead of a redirect to HTTP."""
+    doors = [edge.frontdoor for edge in all_edges(cluster)]
+    modes = {door.mode for door in doors if any(listener.tls for listener in door.listen)}
+    urls = {source.region: source.model.url for source in regions if source.model is not None}
+    for name, service in cluster.services.items():
+        own_urls = (service.urls.get(region, urls.get(region, "")) for region in service.regions)
+        url = next((url for url in own_urls if url.startswith("http:")), "")
+        if url and "redirect" in {service.frontdoor.mode or mode for mode in modes}:
+            path: KeyPath = ("services", key_as_written(document, "services", name))
+            message = f"the front door has TLS, and never redirects from HTTPS to {url}"
+            remedy = "write a URL with https, or set `frontdoor: {mode: auto}`"
+            document.add(document.line(*path), message, remedy, path)
 
 
 def _suggest_own_urls(
@@ -122,18 +140,6 @@ def forwarding_notes(config: Config) -> Iterator[str]:
             f"{', '.join(sorted(unencrypted))}: requests that come to the front door with TLS are "
             "forwarded there without it. Write a url with https, unless the network between them "
             "is your own"
-        )
-    refused = {
-        region
-        for door in doors
-        if any(listener.tls for listener in door.listen)
-        for name in config.services.keys() - frontdoor_modes(config, door)
-        for region in _http_regions(config, name)
-    }
-    if refused:
-        yield (
-            f"{', '.join(sorted(refused))}: requests that come to the front door with TLS get an "
-            "error instead of a redirect to http. Write a url with https"
         )
 
 

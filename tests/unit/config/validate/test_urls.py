@@ -6,7 +6,6 @@ import pytest
 
 from gslb.config.files.source import KeyChecks
 from gslb.config.load import load
-from gslb.config.validate.urls import forwarding_notes
 from gslb.errors import ConfigError
 from tests.support.config_files import CLUSTER, EAST, FILES, WEST, write
 
@@ -123,10 +122,10 @@ def test_a_session_cookie_for_a_domain_needs_urls_in_it(tmp_path, url, is_valid,
         assert is_valid
 
 
-@pytest.mark.parametrize(("mode", "is_noted"), [("redirect", True), ("auto", False)])
-def test_a_redirect_from_https_to_http_gets_a_note(tmp_path, mode, is_noted):
-    listener = '{address: "0.0.0.0:443", tls: {certificates: [{certificate: a, key: b}]}}'
-    cluster = CLUSTER.replace('["127.0.0.1:8080"]', f"[{listener}], mode: {mode}")
-    write(tmp_path, {**FILES, "gslb.yaml": cluster})
-    notes = forwarding_notes(load(tmp_path, environment={}))
-    assert any("instead of a redirect to http" in note for note in notes) == is_noted
+@pytest.mark.parametrize("mode", ["redirect", "auto"])
+def test_a_front_door_with_tls_cannot_redirect_to_http(tmp_path, mode):
+    listener = '{address: "127.0.0.1:8080", tls: {certificates: auto}}'
+    cluster = CLUSTER.replace('listen: ["127.0.0.1:8080"]', f"mode: {mode}, listen: [{listener}]")
+    messages = [problem.message for problem in messages_of(tmp_path, ANY, cluster=cluster)]
+    is_reported = any("never redirects from HTTPS to http://" in text for text in messages)
+    assert is_reported == (mode == "redirect")
