@@ -10,7 +10,7 @@ export PATH := $(PATH):/usr/sbin:/sbin
 unexport PYTHONDONTWRITEBYTECODE
 
 .NOTPARALLEL:
-.PHONY: help .venv fresh guards image screenshots compare-failures sessions cluster clients drill-report attack combinations differential failover-load deployment apps paths testssl acme-faults kubernetes fuzz fuzz-codec fuzz-udp soak newest oldest
+.PHONY: help .venv fresh guards image screenshots cluster clients drill-report attack combinations differential failover-load deployment apps paths testssl acme-faults kubernetes fuzz fuzz-codec fuzz-udp soak newest oldest
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' tests/lab/Makefile | sed -E 's/:[^#]*## */\t/' | expand -t 18
@@ -39,15 +39,6 @@ image: .venv  ## build the image without Docker, in a separate Debian root, and 
 screenshots: .venv  ## take screenshots of the dashboard in light, dark and phone width, and an animation of a failover; TO=folder
 	.ci/apt redis-server:redis-server chromium:chromium img2webp:webp
 	$(BIN)/python -m tests.support.screenshots $(or $(TO),screenshots)
-
-compare-failures: .venv  ## count client errors when servers fail behind gslb, nginx and HAProxy; PAIRWISE=1 tries more gslb settings
-	.ci/apt nginx:nginx haproxy:haproxy taskset:util-linux
-	$(BIN)/python -m tests.lab.bench.failures --runs $(or $(RUNS),5) $(if $(PAIRWISE),--pairwise) $(FAILURES)
-
-sessions: .venv  ## count the sessions that users of a shop lose in each event; SESSIONS="--only reload" runs some, SESSIONS=--docs updates the table in docs/howto/sessions.md
-	.ci/apt redis-server:redis-server chromium:chromium
-	$(BIN)/pytest -m browser tests/lab/bench/sessions
-	$(BIN)/python -m tests.lab.bench.sessions $(SESSIONS)
 
 cluster: .venv  ## measure the traffic and the CPU time of nodes in clusters of 5 to 102; CLUSTER=--help lists the options
 	.ci/apt ip:iproute2 nft:nftables redis-server:redis-server

@@ -151,10 +151,6 @@ class Browser:
         """As typed into the address bar."""
         await self.call("Page.navigate", url=url)
 
-    async def reload(self) -> None:
-        """As by the button."""
-        await self.call("Page.reload")
-
     async def look(self, expression: str) -> Any:
         """The value of a JavaScript expression in the page."""
         result = await self.call(

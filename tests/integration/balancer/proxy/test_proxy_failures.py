@@ -22,6 +22,7 @@ from tests.support.proxy_harness import (
     read_body,
     read_head,
     talk,
+    unresponsive_port,
     until,
 )
 
@@ -128,21 +129,10 @@ async def test_the_connection_goes_on_after_a_502(start, dead_ports):
 
 
 async def test_a_server_that_does_not_accept_is_504_after_the_next_one_too(start):
-    """A listener whose queue is full neither accepts nor refuses."""
-    full = socket.socket()
-    full.bind(("127.0.0.1", 0))
-    full.listen(0)
-    fillers = []
-    for _ in range(4):
-        filler = socket.socket()
-        filler.setblocking(False)
-        filler.connect_ex(full.getsockname())
-        fillers.append(filler)
-    running = await start(plan_of(pool_of([full.getsockname()[1]]), timeouts=FAST))
-    response = parsed(await talk(running.port, CLOSING))
+    with unresponsive_port() as port:
+        running = await start(plan_of(pool_of([port]), timeouts=FAST))
+        response = parsed(await talk(running.port, CLOSING))
     assert (response.status, response.getheader("X-Gslb-Error")) == (504, "connect_timeout")
-    for sock in (full, *fillers):
-        sock.close()
 
 
 async def test_a_server_that_hangs_is_504(start, backend):

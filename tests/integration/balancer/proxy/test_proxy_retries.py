@@ -12,7 +12,6 @@ import pytest
 from gslb.balancer import retry_policy
 from gslb.balancer.retry_policy import BUDGET_MIN
 from gslb.model import Retries, Timeouts
-from tests.lab.bench.failures.servers import dead_port
 from tests.support.proxy_harness import (
     OK,
     Backend,
@@ -23,6 +22,7 @@ from tests.support.proxy_harness import (
     read_body,
     read_head,
     talk,
+    unresponsive_port,
     until,
 )
 from tests.support.steady_loop import now_s
@@ -241,7 +241,7 @@ async def test_a_post_is_not_sent_on_a_connection_that_its_server_has_closed(sta
 
 async def test_no_client_waits_long_for_a_server_that_drops_packets(start, backend):
     server = await backend()
-    with dead_port(drops=True) as dead:
+    with unresponsive_port() as dead:
         running = await start(plan_of(pool_of([dead, server]), timeouts=Timeouts(connect_s=2.0)))
         reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
         began = now_s()
