@@ -24,8 +24,8 @@ from gslb.steering.policies.nearest import Nearest
 from gslb.steering.policies.weighted import Weighted
 from tests.support.config_files import CLUSTER, EAST, FILES, WEST, changed, loaded, problems, write
 
-# the YAML blocks of DESIGN.md, as they stand there
-DESIGN_CLUSTER = """\
+# A cluster and a region with the most common settings of each section.
+TYPICAL_CLUSTER = """\
 # regions/gslb.yaml: what every node shares
 cluster: example
 state:
@@ -52,7 +52,7 @@ services:
     ttl: {min: 5s, max: 10s}     # max while nothing is changing
     when_all_down: all           # all | primary | last_good | fallback: [addresses]
 """
-DESIGN_REGION = """\
+TYPICAL_REGION = """\
 # regions/eu-west.yaml
 region: eu-west
 location: {latitude: 53.34, longitude: -6.26, country: IE}
@@ -89,13 +89,13 @@ def another_region(name):
 # What is accepted
 
 
-def test_design_example_config_loads(tmp_path):
+def test_a_typical_configuration_loads(tmp_path):
     (tmp_path / "data").mkdir()
     (tmp_path / "data/gslb-geo.mmdb").touch()
     (tmp_path / "regions").mkdir()
     files = {name: another_region(name) for name in ("us-east", "ap-south")}
     write(tmp_path / "regions", {f"{name}.yaml": text for name, text in files.items()})
-    write(tmp_path / "regions", {"gslb.yaml": DESIGN_CLUSTER, "eu-west.yaml": DESIGN_REGION})
+    write(tmp_path / "regions", {"gslb.yaml": TYPICAL_CLUSTER, "eu-west.yaml": TYPICAL_REGION})
     config = load(tmp_path / "regions", environment={})
     web = config.regions["eu-west"].balancer.pools["web"]
     assert web.breaker is not None and web.sticky is not None

@@ -1,4 +1,4 @@
-"""The precedence over every combination, against a straightforward oracle; the "nevers" of DESIGN.md by number."""
+"""The precedence over every combination, against a straightforward oracle. Numbers are rules of ARCHITECTURE.md."""
 
 from itertools import product
 

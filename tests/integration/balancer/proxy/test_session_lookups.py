@@ -35,7 +35,7 @@ RESULTS = ("found", "unknown", "late", "skipped")
 
 @pytest.fixture(autouse=True)
 def patience(monkeypatch, patient_redis):
-    assert sessions.WAIT_MAX_S == 0.02  # as DESIGN.md and docs/howto/sessions.md say
+    assert sessions.WAIT_MAX_S == 0.02  # as docs/howto/sessions.md says
     # no answer is late, but in tests that are about it
     monkeypatch.setattr(sessions, "WAIT_MAX_S", 10)
 
