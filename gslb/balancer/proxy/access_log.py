@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gslb.balancer.proxy.exchange import HttpExchange
+from gslb.balancer.proxy.exchange import SWITCHING_PROTOCOLS, HttpExchange
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.http.access_lines import Details
 from gslb.model import Server
@@ -50,8 +50,10 @@ def log_response(
 def log_closed(exchange: HttpExchange) -> None:
     """Log a request whose client connection was closed before the end of the response."""
     request = exchange.request
-    reason = exchange.cancel_reason or "client_closed"
     status = exchange.sent_status
+    reason = exchange.cancel_reason
+    if not reason and status != SWITCHING_PROTOCOLS:  # closing is how a tunnel normally ends
+        reason = "client_closed"
     log_unserved(
         exchange,
         status or CLIENT_CLOSED,

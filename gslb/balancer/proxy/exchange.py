@@ -27,6 +27,8 @@ from gslb.http.response_head import ResponseHead
 from gslb.http.variables import RequestVariables
 from gslb.model import Address, Route, Server
 
+SWITCHING_PROTOCOLS = 101
+
 
 class Refusal(NamedTuple):
     """The decision to answer with an error before the request has got a server."""
@@ -168,7 +170,7 @@ class HttpExchange(Request):
     log_target = b""  # empty if the request isn't logged
     tried: tuple[str, ...] = ()  # the ids of the servers, once the tries are over
     cancel_reason = ""  # why the response is incomplete
-    sent_status = 0  # of the incomplete response, if it has begun
+    sent_status = 0  # of the incomplete response, if it has begun, or of a tunnel
 
     def __init__(self, connection: ClientSide, target: bytes, head: bytes) -> None:
         request = connection.request
@@ -342,6 +344,9 @@ class HttpExchange(Request):
 
     def cookie_set(self, session_id: bytes) -> None:
         self.cookie_session = session_id
+
+    def protocol_switched(self) -> None:
+        self.sent_status = SWITCHING_PROTOCOLS
 
     def tries_ended(self, tried: tuple[str, ...]) -> None:
         self.tried = tried

@@ -425,6 +425,7 @@ class RequestHandler:
             response = sticky.add_cookie(exchange, response)
         self._writer.respond(response)
         self._meter.responded(exchange, data)
+        exchange.protocol_switched()
 
         # In a drain, a tunnel leaves together with its session. Without a session, the request id
         # determines when it leaves.
@@ -701,7 +702,7 @@ class RequestHandler:
         """
         exchange = self.exchange
         if exchange.log_target and server is not None:
-            status = 0
+            status = exchange.sent_status
             if upstream is not None and self.request.phase == STREAMING:
                 status = int(upstream.status_line[9:12])
             exchange.cut_off(server, reason or logged_as, status)

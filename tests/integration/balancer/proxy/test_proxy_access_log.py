@@ -192,6 +192,28 @@ async def test_tries_and_clients_that_leave(start, backend, logged):
     ]
 
 
+@pytest.mark.parametrize("closed_by", ["client", "server"])
+async def test_a_websocket_is_logged_with_101_when_it_ends(start, backend, logged, closed_by):
+    upgrade = b"Connection: Upgrade\r\nUpgrade: websocket\r\n\r\n"
+
+    async def switches(_, reader, writer):
+        await read_head(reader)
+        writer.write(b"HTTP/1.1 101 Switching Protocols\r\n" + upgrade)
+        if closed_by == "client":
+            await reader.read()
+
+    running = await start(logged(plan_of(pool_of([await backend(switches)]))))
+    reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
+    writer.write(b"GET / HTTP/1.1\r\nHost: www.example.com\r\n" + upgrade)
+    await read_head(reader)
+    if closed_by == "server":
+        await reader.read()
+    writer.close()
+
+    [line] = await logged.lines(1)
+    assert (line["status"], line["reason"], line["server"]) == (101, "", "web-1")
+
+
 async def test_a_client_that_leaves_is_not_logged_with_the_reason_of_its_previous_request(
     start, backend, logged
 ):
