@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import importlib
 
+from gslb.config.compile.plan import NodeSettings
 from gslb.runtime.context import Role
 from gslb.steering import cables
 from gslb.steering.geo import centroids
@@ -20,26 +21,28 @@ _EVERY_NODE = (
     "gslb.health.region_check",  # the prober unpickles it
     "gslb.node.worker.worker",
 )
-# A reload can turn on HTTP/2 to servers, or zstd. The first such request must not import them in a
-# worker's event loop.
+# These load nghttp2, which a node without HTTP/2 must not have in its memory: see SECURITY.md. A
+# reload that turns HTTP/2 on or off restarts the node in place.
 _HTTP2 = (
     "gslb.balancer.proxy.http2.connection",
     "gslb.balancer.proxy.http2.upstream",
     "gslb.http.listeners.http2_connection",
 )
-_REGION = ("gslb.node.worker.region_plane", "zstandard", *_HTTP2)
-_FRONT_DOOR = ("gslb.node.worker.frontdoor_plane", *_HTTP2)
+# A reload can turn on zstd. The first such request must not import it in a worker's event loop.
+_REGION = ("gslb.node.worker.region_plane", "zstandard")
 
 
-def preload(role: Role, *, has_listeners: bool) -> None:
+def preload(role: Role, settings: NodeSettings) -> None:
     """Import what a node needs. An edge without listeners has no front door."""
     modules = list(_EVERY_NODE)
     if role == "region":
         modules += _REGION
     else:
         modules.append("gslb.node.worker.dns_plane")
-        if has_listeners:
-            modules += _FRONT_DOOR
+        if settings.listeners:
+            modules.append("gslb.node.worker.frontdoor_plane")
+    if settings.has_http2:
+        modules += _HTTP2
 
     for module in modules:
         importlib.import_module(module)

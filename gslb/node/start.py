@@ -109,7 +109,7 @@ def _run(options: NodeOptions, inherited: Inherited) -> int:
     logs.install(options.log)
     context = open_node(options, inherited)
     _check_geo_files(context)
-    preload(context.role, has_listeners=bool(context.listeners))
+    preload(context.role, context.settings(context.config))
     if inherited.dry_run:
         _compile(context)
         return 0  # everything before the first fork has succeeded

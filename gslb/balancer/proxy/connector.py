@@ -257,7 +257,7 @@ class Connector:
 
         # Upgrades use HTTP/1.1, because few servers accept WebSockets over HTTP/2.
         if connections.http2 and not (request is not None and request.wants_upgrade):
-            # Import these modules late, because few pools use HTTP/2.
+            # A node without HTTP/2 must not load nghttp2: see node/preload.py.
             from gslb.balancer.proxy.http2.connection import open_stream  # noqa: PLC0415 - see above
             from gslb.balancer.proxy.http2.upstream import Http2Upstream  # noqa: PLC0415 - see above
 

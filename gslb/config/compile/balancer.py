@@ -64,7 +64,12 @@ def compile_balancer(
         via=balancer.via,
         limits=_compile_limits(balancer),
         region_failover=compile_region_failover(
-            balancer.region_failover, region, services, sessions=forwards, ca=region_ca
+            balancer.region_failover,
+            region,
+            services,
+            sessions=forwards,
+            ca=region_ca,
+            http2=balancer.has_http2,
         ),
         access=access_rule(balancer.allow, balancer.deny),
         body_bytes_max=balancer.body_bytes_max,

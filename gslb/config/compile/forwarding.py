@@ -62,7 +62,9 @@ def compile_forwarding(
     for name in modes:
         service = services[name]
         servers = [server(region, service.url_of(region)) for region in service.regions]
-        pool = region_pool(Forwarding.pool_of(service.name), servers, config.probe.ca)
+        pool = region_pool(
+            Forwarding.pool_of(service.name), servers, config.probe.ca, http2=door.has_http2
+        )
         retries = replace(pool.retries, attempts=1)  # steering picks the next region, not the pool
         buffer = all(member.id in buffering for member in servers)
         pools.append(replace(pool, retries=retries, buffer=buffer))

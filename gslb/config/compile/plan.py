@@ -63,6 +63,8 @@ class NodeSettings:
     """The settings for the processes and sockets of one node.
 
     `old_workers_s` is how long the old workers may keep running after a restart in place.
+    `has_http2` says whether any listener or pool has HTTP/2. Only then does the node load its code,
+    and only a restart can unload that.
     """
 
     workers: int
@@ -70,6 +72,7 @@ class NodeSettings:
     listeners: tuple[Listener, ...]
     dns_listen: tuple[str, ...] = ()
     old_workers_s: float = 60.0
+    has_http2: bool = False
 
     @property
     def listen(self) -> tuple[str, ...]:
@@ -97,6 +100,7 @@ class NodeSettings:
             "dns_listen": self.dns_listen,
             "listen": sockets,
             "admin": self.admin,
+            "http2": self.has_http2,
         }
 
 
@@ -232,6 +236,7 @@ def edge_settings(config: Config, name: str, *, cpu_count: int = 1) -> NodeSetti
         edge.frontdoor.listen,
         edge.dns.listen,
         frontdoor_timeouts(config, edge.frontdoor).worker_shutdown_s,
+        edge.frontdoor.has_http2,
     )
 
 
@@ -249,6 +254,7 @@ def region_settings(config: Config, name: str, *, cpu_count: int = 1) -> NodeSet
         balancer.admin,
         balancer.listen,
         old_workers_s=old_workers_s,
+        has_http2=balancer.has_http2,
     )
 
 

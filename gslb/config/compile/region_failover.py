@@ -38,6 +38,7 @@ def compile_region_failover(
     *,
     sessions: bool = False,
     ca: str = "",
+    http2: bool = False,
 ) -> RegionFailoverRule:
     """Compile where a region sends requests while it can't serve them.
 
@@ -49,6 +50,7 @@ def compile_region_failover(
         services: All services, by name.
         sessions: Whether any pool forwards requests to the region of their session.
         ca: The CA file for verifying other regions; see `ServerTls`.
+        http2: See `region_pool`.
     """
     if mode == "refuse":
         return RegionFailoverRule(mode)
@@ -91,7 +93,7 @@ def compile_region_failover(
         for regions in _fenced_sets(service)
     }
     by_name = {
-        name: region_pool(name, [servers[member] for member in sorted(regions)], ca)
+        name: region_pool(name, [servers[member] for member in sorted(regions)], ca, http2=http2)
         for regions, name in (*pools.items(), *fenced_pools.items())
     }
     sessions_pool = SESSIONS if sessions and movable else ""
@@ -146,8 +148,12 @@ def _region_names(service: Service) -> frozenset[str]:
     return frozenset(region.name for region in service.regions)
 
 
-def region_pool(name: str, regions: Iterable[Server], ca: str) -> Pool:
-    """Create a pool whose servers are regions. If one is unreachable, another is tried."""
+def region_pool(name: str, regions: Iterable[Server], ca: str, *, http2: bool) -> Pool:
+    """Create a pool whose servers are regions. If one is unreachable, another is tried.
+
+    gRPC calls use HTTP/2 only if the node has it anyway, which ``http2`` says. Otherwise any client
+    could make the node load nghttp2, by an HTTP/1.1 request with the content type of gRPC.
+    """
     return Pool(
         name,
         tuple(regions),
@@ -155,7 +161,7 @@ def region_pool(name: str, regions: Iterable[Server], ca: str) -> Pool:
         retries=Retries(statuses=_UNSERVED),
         tls=ServerTls(ca=ca),
         connections=_CONNECTIONS,
-        http2_for_grpc=True,
+        http2_for_grpc=http2,
     )
 
 

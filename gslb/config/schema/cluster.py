@@ -177,6 +177,11 @@ class FrontDoorSection(Section):
     real_ip_header: RealIpHeader = "X-Forwarded-For"
     access_log: OptionalAccessLog = None
 
+    @property
+    def has_http2(self) -> bool:
+        """Whether any listener has HTTP/2."""
+        return any(listener.http2 for listener in self.listen)
+
 
 class AdminSection(Section):
     """The admin API of an edge: status, metrics, reload."""

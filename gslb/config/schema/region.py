@@ -244,6 +244,12 @@ class BalancerSection(Section):
         description="servers that serve the same requests"
     )
 
+    @property
+    def has_http2(self) -> bool:
+        """Whether any listener or pool has HTTP/2."""
+        pools = self.pools.values()
+        return any(one.http2 for one in self.listen) or any(pool.http2 for pool in pools)
+
     def http_listeners(self, name: str | None = None) -> list[Listener]:
         """Return the listeners that serve routes: all, or those with this name."""
         serving = [one for one in self.listen if not (one.pool or one.redirect)]

@@ -40,7 +40,7 @@ Serve = Callable[[bytes, str], asyncio.Protocol]
 def _http2(
     serve: Callable[[], asyncio.Protocol], serves: Callable[[str], bool] = lambda _: True
 ) -> asyncio.Protocol:
-    # Few listeners have HTTP/2.
+    # A node without HTTP/2 must not load nghttp2: see node/preload.py.
     from gslb.http.listeners.http2_connection import Http2Connection  # noqa: PLC0415 - see above
 
     return Http2Connection(serve, serves)

@@ -29,18 +29,21 @@ ONLY_IN_CONTROL = {
 }
 DNS_SERVER = "gslb.edge.dns.server"
 FRONT_DOOR = "gslb.edge.frontdoor.frontdoor"
-PROXY = {"gslb.balancer.proxy", "ngh2"}
+PROXY = "gslb.balancer.proxy"
+HTTP2 = "ngh2"
 
 # Runs a node up to its first fork. Workers and the prober inherit what it has imported by then.
 NODE = """
 import sys
 from pathlib import Path
 import gslb.cli.main, gslb.node.start
+from gslb.config.compile.plan import NodeSettings
 from gslb.config.load import load
+from gslb.model import Listener
 from gslb.node.preload import preload
 
 load(Path("regions"), environment={{}})
-preload({role!r}, has_listeners={has_listeners})
+preload({role!r}, NodeSettings(1, "", (Listener("127.0.0.1:1"),) * {listeners}, has_http2={has_http2}))
 print(*sys.modules)
 import gslb.node.control
 print(*sys.modules)
@@ -48,15 +51,22 @@ print(*sys.modules)
 
 
 @pytest.mark.parametrize(
-    ("role", "has_listeners", "shared", "unused"),
+    ("role", "listeners", "has_http2", "shared", "unused"),
     [
-        ("edge", False, {DNS_SERVER}, {FRONT_DOOR, *PROXY}),
-        ("edge", True, {DNS_SERVER, FRONT_DOOR, *PROXY}, {"gslb.node.worker.region_plane"}),
-        ("region", True, {*PROXY, "zstandard"}, {DNS_SERVER, FRONT_DOOR}),
+        ("edge", 0, False, {DNS_SERVER}, {FRONT_DOOR, PROXY, HTTP2}),
+        ("edge", 1, False, {DNS_SERVER, FRONT_DOOR, PROXY}, {HTTP2}),
+        (
+            "edge",
+            1,
+            True,
+            {DNS_SERVER, FRONT_DOOR, PROXY, HTTP2},
+            {"gslb.node.worker.region_plane"},
+        ),
+        ("region", 1, True, {PROXY, HTTP2, "zstandard"}, {DNS_SERVER, FRONT_DOOR}),
     ],
 )
-def test_a_process_imports_only_what_it_needs(role, has_listeners, shared, unused):
-    code = NODE.format(role=role, has_listeners=has_listeners)
+def test_a_process_imports_only_what_it_needs(role, listeners, has_http2, shared, unused):
+    code = NODE.format(role=role, listeners=listeners, has_http2=has_http2)
     output = subprocess.check_output([sys.executable, "-c", code], cwd=ROOT, text=True)
     before_fork, in_control = (set(line.split()) for line in output.splitlines())
 

@@ -49,7 +49,10 @@ class GrpcCluster(Cluster):
     async def start(self, **options):
         self.accepted = {name: [] for name in self.ports}
         return await self.run(
-            handlers={name: echo(name) for name in NAMES}, pool={"http2": True}, **options
+            handlers={name: echo(name) for name in NAMES},
+            pool={"http2": True},
+            door={"listen": [{"address": "127.0.0.1:8080", "http2": True}]},
+            **options,
         )
 
     async def _listen(self, name, node):

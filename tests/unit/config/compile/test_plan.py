@@ -8,7 +8,13 @@ from pathlib import Path
 import pytest
 
 from gslb.common.packaged_data import geo_database
-from gslb.config.compile.plan import compile_plan, edge_settings, geo_source, region_settings
+from gslb.config.compile.plan import (
+    compile_plan,
+    edge_settings,
+    geo_source,
+    needs_restart,
+    region_settings,
+)
 from gslb.config.load import load
 from gslb.config.validate.notes import notes
 from gslb.edge.dns.wire import AAAA, MX, NS, A, encode_name
@@ -274,3 +280,33 @@ def test_secondaries_may_be_known_by_their_addresses_alone(tmp_path, has_two_edg
 def test_an_edge_has_no_front_door_unless_it_has_a_listener(tmp_path):
     text = CLUSTER.replace('listen: ["127.0.0.1:8080"], ', "")
     assert edge_settings(loaded(tmp_path, {"gslb.yaml": text}), "edge-1").listeners == ()
+
+
+@pytest.mark.parametrize(
+    ("region", "old", "new"),
+    [
+        (None, '"127.0.0.1:8080"', '{address: "127.0.0.1:8080", http2: true}'),
+        ("west", '["127.0.0.1:8101"]', '[{address: "127.0.0.1:8101", http2: true}]'),
+        ("west", "algorithm: least_connections", "http2: true"),
+    ],
+    ids=["front door", "listener", "pool"],
+)
+def test_only_a_node_with_http2_forwards_calls_by_it_and_a_change_needs_a_restart(
+    tmp_path, region, old, new
+):
+    def forwards_by_http2(config) -> set[bool]:
+        compiled = compile_plan(config, generation=1, region=region, geo=None)
+        pools = (
+            compiled.balancer.region_failover.pools
+            if region
+            else compiled.forwarding.balancer.pools
+        )
+        return {pool.http2_for_grpc for pool in pools.values()}
+
+    off = loaded(tmp_path)
+    name = f"{region or 'gslb'}.yaml"
+    on = loaded(tmp_path, {name: changed(name, old, new)})
+    assert (forwards_by_http2(off), forwards_by_http2(on)) == ({False}, {True})
+    node = ("region", region) if region else ("edge", "edge-1")
+    assert "http2" in needs_restart(on, off, *node)
+    assert needs_restart(on, off, "region", "east") == []
