@@ -1,4 +1,4 @@
-"""Compiles the optional C module of the DNS server while gslb is built or installed.
+"""Compiles the optional C module of the DNS server, and writes the page for PyPI, while gslb is built.
 
 Without a compiler or Python's headers, the result is a pure Python package, which works the same.
 `CC=false` forces that. The module uses the stable ABI, so one wheel serves Python 3.11 and newer.
@@ -6,6 +6,7 @@ Without a compiler or Python's headers, the result is a pure Python package, whi
 
 import hashlib
 import os
+import re
 import shlex
 import subprocess
 import sysconfig
@@ -14,9 +15,13 @@ from pathlib import Path
 from typing import Any
 
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
+from hatchling.metadata.plugin.interface import MetadataHookInterface
 
 SOURCE = "gslb/edge/dns/_speedups.c"
 BINARY = "gslb/edge/dns/_speedups.abi3.so"
+RELATIVE_LINK = re.compile(
+    r"(!?)\[[^\]]*\]\((?![a-z]+:|#)"
+)  # up to its target; with "!", a picture
 
 
 def compile_module(source: Path, binary: Path, *flags: str) -> None:
@@ -58,3 +63,22 @@ class SpeedupsHook(BuildHookInterface):
 
     def finalize(self, version: str, build_data: dict[str, Any], artifact_path: str) -> None:
         self._folder.cleanup()
+
+
+class ReadmeHook(MetadataHookInterface):
+    """Makes the README the description of the package.
+
+    PyPI can't resolve relative links. The release workflow sets GSLB_REPOSITORY_URL, and they then
+    lead to the files of this version on GitHub.
+    """
+
+    def update(self, metadata: dict[str, Any]) -> None:
+        text = Path(self.root, "README.md").read_text(encoding="utf-8")
+        if url := os.environ.get("GSLB_REPOSITORY_URL"):
+
+            def absolute(link: re.Match[str]) -> str:
+                return f"{link[0]}{url}/{'raw' if link[1] else 'blob'}/v{metadata['version']}/"
+
+            text = RELATIVE_LINK.sub(absolute, text)
+            metadata["urls"] = {"Source": url}
+        metadata["readme"] = {"content-type": "text/markdown", "text": text}

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
-SCRIPTS = [".ci/run", ".ci/apt", ".ci/venv"]
+SCRIPTS = [".ci/run", ".ci/apt", ".ci/venv", ".ci/dist"]
 
 
 def run(*command: str, **environment: str) -> subprocess.CompletedProcess[str]:

@@ -2,19 +2,22 @@
 
 import email
 import importlib.metadata
+import os
 import re
 import shlex
 import shutil
 import subprocess
 import sys
 import sysconfig
+import tarfile
 import tomllib
 import warnings
-import zipfile
 from pathlib import Path
 
 import pytest
 from packaging.requirements import Requirement
+
+from gslb import __version__
 
 ROOT = Path(__file__).resolve().parents[3]
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
@@ -24,6 +27,16 @@ PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A wheel of this checkout, built with the tools of the environment that runs the tests."""
     return build_wheel(ROOT, tmp_path_factory.mktemp("wheel"))
+
+
+@pytest.fixture(scope="session")
+def sdist(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The source archive, as the release workflow builds it."""
+    folder = tmp_path_factory.mktemp("sdist")
+    command = [sys.executable, "-m", "hatchling", "build", "-t", "sdist", "-d", str(folder)]
+    environment = os.environ | {"GSLB_REPOSITORY_URL": "https://example.com/team/gslb"}
+    subprocess.run(command, cwd=ROOT, env=environment, check=True)
+    return next(folder.glob("*.tar.gz"))
 
 
 def build_wheel(source: Path, folder: Path) -> Path:
@@ -48,8 +61,7 @@ def build_wheel(source: Path, folder: Path) -> Path:
 @pytest.fixture(scope="session")
 def unpacked(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("unpacked")
-    with zipfile.ZipFile(wheel) as archive:
-        archive.extractall(folder)
+    shutil.unpack_archive(wheel, folder, "zip")
     return folder
 
 
@@ -147,9 +159,37 @@ def test_without_a_configured_database_the_wheel_uses_its_own(
 def test_the_metadata_names_licence_python_and_command(unpacked: Path) -> None:
     [information] = unpacked.glob("gslb_server-*.dist-info")
     metadata = email.message_from_string((information / "METADATA").read_text())
-    assert metadata["License-Expression"] == "Apache-2.0"
+    assert metadata["License-Expression"] == "Apache-2.0 AND CC-BY-4.0 AND ISC"
     assert metadata["Requires-Python"] == ">=3.11"
     assert "gslb = gslb.cli.main:main" in (information / "entry_points.txt").read_text()
+
+
+@pytest.mark.needs("git")
+def test_the_sdist_has_all_that_deploy_install_uses(sdist: Path) -> None:
+    with tarfile.open(sdist) as archive:
+        modes = {member.name.partition("/")[2]: member.mode for member in archive}
+    needed = (
+        "deploy",
+        "docs",
+        "gslb",
+        "regions",
+        "data",
+        "requirements.txt",
+        "README.md",
+        "LICENSE",
+    )
+    assert [name for path in needed for name in tracked(path) if name not in modes] == []
+    assert modes["deploy/install"] == 0o755
+
+
+@pytest.mark.slow
+def test_the_page_on_pypi_has_no_relative_link(sdist: Path) -> None:
+    with tarfile.open(sdist) as archive:
+        page = archive.extractfile(f"gslb_server-{__version__}/PKG-INFO").read().decode()
+    links = re.findall(r"\]\(([^)]*)\)", page)
+    assert [link for link in links if not link.startswith(("https://", "#"))] == []
+    assert f"https://example.com/team/gslb/blob/v{__version__}/docs/README.md" in links
+    assert f"https://example.com/team/gslb/raw/v{__version__}/docs/failover.webp" in links
 
 
 WHICH_LOOP = (
@@ -158,10 +198,10 @@ WHICH_LOOP = (
 
 
 @pytest.mark.needs("gcc", "python-headers")
-def test_the_sdist_builds_the_compiled_loop_and_no_bad_binary_is_used(tmp_path: Path) -> None:
-    command = [sys.executable, "-m", "hatchling", "build", "-t", "sdist", "-d", str(tmp_path)]
-    subprocess.run(command, cwd=ROOT, check=True)
-    wheel = build_wheel(next(tmp_path.glob("*.tar.gz")), tmp_path)
+def test_the_sdist_builds_the_compiled_loop_and_no_bad_binary_is_used(
+    sdist: Path, tmp_path: Path
+) -> None:
+    wheel = build_wheel(sdist, tmp_path)
     assert "-cp311-abi3-linux_" in wheel.name
     shutil.unpack_archive(wheel, tmp_path, "zip")
     assert python(tmp_path, tmp_path, WHICH_LOOP).stdout == "True \n"

@@ -51,6 +51,23 @@ def test_a_workflow_calls_targets_that_exist(workflow: str) -> None:
     assert called <= TARGETS
 
 
+def test_a_job_that_may_write_waits_for_approval_and_runs_none_of_our_code() -> None:
+    writers = []
+    for path in (ROOT / ".github/workflows").iterdir():
+        workflow = read_yaml(str(path))
+        assert workflow["permissions"] == {"contents": "read"}
+        for name, job in workflow["jobs"].items():
+            if "write" in job.get("permissions", {}).values():
+                writers.append(name)
+                assert job["environment"] == "release"
+                assert "reviewers" in job["needs"]
+                assert "if" not in job, (
+                    "it could run although the check of the reviewers has failed"
+                )
+                assert not [step for step in job["steps"] if "checkout" in step.get("uses", "")]
+    assert writers == ["pypi", "image", "github"]
+
+
 def test_a_hook_calls_a_target_that_exists() -> None:
     for hook in hooks():
         assert hook["entry"] in {f"make {target}" for target in TARGETS}
