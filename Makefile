@@ -11,7 +11,7 @@ unexport PYTHONDONTWRITEBYTECODE  # without cached bytecode the tests need a fif
 
 # Both environment targets write to .venv.
 .NOTPARALLEL:
-.PHONY: help .venv demo lint reference format lint-ci docs test test-all bench simulate dist lock clean
+.PHONY: help .venv demo lint reference format lint-ci docs test test-all bench simulate dist audit lock clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z.-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## */\t/' | expand -t 12
@@ -104,6 +104,15 @@ simulate: .venv/.tools  ## run whole clusters on a virtual clock through random 
 
 dist: .venv/.runtime .cache/tools/.installed  ## build the source archive and the wheels in dist, and try each wheel
 	.ci/dist
+
+# nghttp2 is compiled into ngh2, where pip-audit doesn't see it. requirements-dev.txt includes the other two lock files.
+audit: .cache/tools/.installed  ## look for known vulnerabilities in the locked packages and in nghttp2; needs GitHub's command gh
+	status=0; \
+	for lock in requirements-dev.txt .ci/requirements-tools.txt; do \
+		$(TOOLS)/pip-audit --strict --disable-pip --requirement $$lock || status=1; \
+	done; \
+	gh api 'repos/nghttp2/nghttp2/security-advisories?state=published&per_page=100' \
+		| $(TOOLS)/python .ci/audit_nghttp2.py && exit $$status
 
 # Wheels only: to build a package from source, pip would fetch the newest release of its build dependencies.
 LOCK := .cache/lock/bin/uv --quiet pip compile --upgrade --universal --generate-hashes --no-annotate \

@@ -1,0 +1,52 @@
+# Runs the checks that are too slow for each push, and looks for newly published vulnerabilities.
+name: Nightly
+
+on:
+  schedule:
+    - cron: "23 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  all-checks:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    # The tests use the programs of Debian 12, and need root for network namespaces, mounts and cgroups. They put the
+    # upper layers of overlay mounts in /tmp, which therefore must not be on the container's own overlay.
+    container:
+      image: debian:12
+      options: >-
+        --privileged --init --volume /tmp --shm-size 1g --ulimit nofile=65536
+        --sysctl net.ipv6.conf.all.disable_ipv6=0
+    env:
+      LANG: C.UTF-8
+    steps:
+      - name: Install what a developer's machine has
+        run: |
+          apt-get update
+          apt-get install --yes --no-install-recommends build-essential ca-certificates git netbase python3 python3-venv
+          git config --system --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Install the programs of the tests, which the checks before them also use
+        shell: bash  # with pipefail
+        run: python3 -m tests.support.needs | xargs .ci/apt
+      - uses: mamba-org/setup-micromamba@v2
+      - run: .ci/run
+
+  audit:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - run: make audit
+        env:
+          GH_TOKEN: ${{ github.token }}
