@@ -19,9 +19,8 @@ from hatchling.metadata.plugin.interface import MetadataHookInterface
 
 SOURCE = "gslb/edge/dns/_speedups.c"
 BINARY = "gslb/edge/dns/_speedups.abi3.so"
-RELATIVE_LINK = re.compile(
-    r"(!?)\[[^\]]*\]\((?![a-z]+:|#)"
-)  # up to its target; with "!", a picture
+# A link up to its target. With "!", it is a picture.
+RELATIVE_LINK = re.compile(r"(!?)\[[^\]]*\]\((?![a-z]+:|#)")
 
 
 def compile_module(source: Path, binary: Path, *flags: str) -> None:
