@@ -18,8 +18,12 @@ has been validated. A feature declares each of its fields once:
 Its component writes JSON under `QUEUES.name`, and reads typed values with `member.get(QUEUES)`.
 control/cluster/sync/inbox.py validates each value once, when it arrives.
 
-Build models from the types below, because a bare `int`, `float` or `str` has no limits. Unknown
-keys of an object and additional columns of a row are ignored, so a later version can add some.
+Build models from the types below, because a bare `int`, `float` or `str` has no limits.
+
+Consecutive versions must understand each other. A later one may add a value, a key of an object,
+or a column at the end of a row. The earlier one ignores it, and never sends it, so it needs a
+default. Nothing else is compatible: an unknown member of an enum, or another length of a plain
+tuple, makes its entry invalid. So a release must accept a new member before the next one sends it.
 """
 
 from __future__ import annotations
@@ -27,6 +31,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cached_property
+from inspect import Parameter, signature
 from itertools import islice
 from typing import Annotated, Any, Generic, Literal, TypeVar, get_args, get_origin, get_type_hints
 
@@ -218,15 +223,22 @@ class _Positional:
     def __get_pydantic_core_schema__(
         self, source: Any, handler: GetCoreSchemaHandler
     ) -> CoreSchema:
-        annotations = get_type_hints(source, include_extras=True).values()
-        columns = [handler.generate_schema(annotation) for annotation in annotations]
-        width = len(columns)
+        parameters = signature(source).parameters
+        absent = object()  # the class itself fills in its default, which may have a factory
+        columns = {}
+        for name, annotation in get_type_hints(source, include_extras=True).items():
+            columns[name] = handler.generate_schema(annotation)
+            if parameters[name].default is not Parameter.empty:
+                columns[name] = core_schema.with_default_schema(columns[name], default=absent)
         array = core_schema.tuple_schema(
-            [*columns, core_schema.any_schema()], variadic_item_index=width
+            [*columns.values(), core_schema.any_schema()], variadic_item_index=len(columns)
         )
-        return core_schema.no_info_after_validator_function(
-            lambda values: source(*values[:width]), array
-        )
+
+        def build(values: tuple[object, ...]) -> object:
+            cells = zip(columns, values, strict=False)
+            return source(**{name: value for name, value in cells if value is not absent})
+
+        return core_schema.no_info_after_validator_function(build, array)
 
 
 def _default_if_invalid(
@@ -239,7 +251,8 @@ def _default_if_invalid(
         raise PydanticUseDefault from None
 
 
-# A dataclass or a NamedTuple that is sent as an array of its fields, in their order.
+# A dataclass or a NamedTuple that is sent as an array of its fields, in their order. Use it in state
+# files, too: pydantic's own NamedTuple refuses the additional columns of a later version.
 Row = Annotated[T, _Positional()]
 # A field of a dataclass that gets its default if it is invalid; the other fields still count.
 OrDefault = Annotated[T, WrapValidator(_default_if_invalid)]

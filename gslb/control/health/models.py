@@ -46,7 +46,7 @@ class SavedRegions:
 
     regions: Mapping[str, State] = field(default_factory=dict)
     uptimes: SavedUptimes | None = None
-    region_addresses: Sequence[OwnedAddress] = ()  # those that are down
+    region_addresses: Sequence[Row[OwnedAddress]] = ()  # those that are down
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +63,7 @@ class SavedServices:
     """The services' part of the state file `last-good`: the checks that are down."""
 
     services: Sequence[Pair] = ()
-    service_addresses: Sequence[OwnedAddress] = ()
+    service_addresses: Sequence[Row[OwnedAddress]] = ()
 
 
 @dataclass(frozen=True, slots=True)

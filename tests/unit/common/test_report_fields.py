@@ -2,8 +2,8 @@
 
 import math
 from collections.abc import Mapping
-from dataclasses import dataclass
-from typing import Annotated
+from dataclasses import dataclass, field
+from typing import Annotated, NamedTuple
 
 import pytest
 
@@ -68,6 +68,29 @@ def test_invalid_rows_are_dropped_and_additional_columns_are_ignored():
     assert validate(Annotated[tuple[Row[Rate], ...], Entries(9)], rows) == Validated(
         (Rate("a", 1), Rate("f", 2)), dropped=4
     )
+
+
+class RateWithShare(NamedTuple):
+    service: Name
+    per_s: Quantity
+    share: Quantity = 1.0
+
+
+@dataclass(frozen=True)
+class RateWithPools(Rate):
+    pools: tuple[Name, ...] = field(default_factory=tuple)
+
+
+@pytest.mark.parametrize("later", [RateWithShare, RateWithPools])
+def test_the_row_of_an_earlier_version_gets_the_default_of_an_added_column(later):
+    rows = [["a", 1], ["b"], ["c", 1, "invalid"]]
+    assert validate(Annotated[tuple[Row[later], ...], Entries(9)], rows) == Validated(
+        (later("a", 1),), dropped=2
+    )
+
+
+def test_an_invalid_optional_column_gets_its_default():
+    assert validate(Row[Queue], ["a", -1]) == Validated(Queue("a"), dropped=1)
 
 
 def test_invalid_keys_and_values_are_dropped():

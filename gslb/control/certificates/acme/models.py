@@ -201,7 +201,7 @@ class SavedOrders:
 
     account_key: str = field(default="", repr=False)
     settings: str = ""
-    attempts: Mapping[str, OrderAttempt] = field(default_factory=dict)
+    attempts: Mapping[str, Row[OrderAttempt]] = field(default_factory=dict)
     withdrawn: Mapping[str, int] = field(default_factory=dict)
     leaks: Sequence[Leak] = ()
 
