@@ -2,9 +2,14 @@
 
 import pytest
 
+from gslb import __version__
 from gslb.admin import client
+from gslb.control.cluster.nodes.component import NodeMonitor
+from gslb.control.rollout.component import Rollout
+from tests.simulation.bundles import apply, apply_command, with_bundles
 from tests.simulation.cluster import address
 from tests.simulation.config_edits import remove_redis
+from tests.simulation.helpers import start
 from tests.simulation.programs import TOKEN
 
 pytestmark = pytest.mark.slow
@@ -49,6 +54,40 @@ def test_a_node_with_another_cookie_key_is_named_until_it_has_the_right_one(new_
     cluster.until(lambda: len(notifications()) > 1, within_s=15)
     assert [alert.status for alert in notifications()] == ["firing", "resolved"]
     cluster.until(lambda: node_problems(cluster) == [[], [], []], within_s=COMPARISON_S, poll_s=1)
+
+
+def test_a_node_whose_reports_are_not_understood_is_named_with_both_versions(
+    new_cluster, monkeypatch
+):
+    cluster = with_bundles(new_cluster)
+    start(cluster)
+    apply(cluster)
+    assert cluster.problems() == set()
+
+    def change_report(component, values):
+        original = component.report
+
+        def report(self):
+            return original(self) | (values if self._context.role == "region" else {})
+
+        monkeypatch.setattr(component, "report", report)
+
+    change_report(NodeMonitor, {"summary": {"version": "0.1.0"}})
+    change_report(Rollout, {"configuration": {"since_ms": 1, "version": "0a1b"}})
+    cluster.wait(3)
+    text = (
+        f"edge-1 (gslb {__version__}) can't read all that dublin/a (gslb 0.1.0) reports: "
+        "configuration;"
+    )
+    [problem] = cluster.status().problems
+    assert (problem.rule, problem.component) == ("node_differs", "dublin/a reports")
+    assert text in problem.text
+    cluster.file("gslb.yaml").update("zones/example.com", ttl="2h")
+    output = cluster.output(*apply_command(cluster, "--timeout", "3s"), exit_code=1)
+    assert f"dublin/a: waiting: {text}" in output
+
+    monkeypatch.undo()
+    cluster.until(lambda: cluster.problems() == set(), within_s=COMPARISON_S)
 
 
 def test_nodes_do_not_differ_during_a_rolling_reload(new_cluster):

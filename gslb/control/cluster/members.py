@@ -44,6 +44,7 @@ class Member:
             value doesn't mean that it has none.
         missing_since: By name, since when it has been announcing a version that hasn't arrived.
         values: Its last good values, by name.
+        invalid: The names of the values whose latest version is invalid, as a whole or in part.
     """
 
     node: str
@@ -55,6 +56,7 @@ class Member:
     has_values: bool = False
     missing_since: Mapping[str, float] = field(default_factory=dict)
     values: Mapping[str, object] = field(default_factory=dict)
+    invalid: set[str] = field(default_factory=set)
 
     def __post_init__(self) -> None:
         self.region = region_of_node(self.node)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import time
+from dataclasses import replace
 
 from aiohttp import web
 
@@ -16,13 +17,14 @@ from gslb.config.files.deploy_keys import PUBLIC_FILE
 from gslb.config.files.texts import Revision
 from gslb.config.validate.notes import added_notes
 from gslb.control.cluster.members import Members
+from gslb.control.cluster.nodes.problems import misread_text
 from gslb.control.plans.changed_settings import changed_settings
 from gslb.control.plans.plan_comparison import large_changes
 from gslb.control.rollout.bundles.component import BundleSync
 from gslb.control.rollout.bundles.models import BundlePreview, BundleQuery
 from gslb.control.rollout.client_precheck import client_findings
 from gslb.control.rollout.component import Rollout
-from gslb.control.rollout.models import RolloutOverview
+from gslb.control.rollout.models import CONFIGURATION, UNKNOWN_VERSION, RolloutOverview
 from gslb.control.rollout.previews import describe_changes
 from gslb.errors import ChangeRefused
 from gslb.model.findings import unaccepted
@@ -65,6 +67,11 @@ class RolloutApi(Component):
         self._bundles.read_manifests()
         reports = self._rollout.peers.reports()
         others = {node: report.state for node, report in reports.items()}
+        for node, report in reports.items():
+            # Its last good state, if it has one, would never change.
+            if CONFIGURATION.name in members[node].invalid:
+                reason = misread_text(self._context.node, members[node])
+                others[node] = replace(report.state, version=UNKNOWN_VERSION, pending=reason)
         nodes = {*others, self._context.node}
         known = {node for node, member in members.items() if not member.has_left} - nodes
         sites = {NodeId.parse(node).name for node in (*nodes, *known)}

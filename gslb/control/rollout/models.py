@@ -24,7 +24,7 @@ from gslb.model.keys import doc
 
 TEXT_MAX = 1000  # characters
 KEY_PREFIX = 8  # this many characters of a public key identify it in a report
-UNKNOWN_VERSION = "unknown"  # of a node whose heartbeat has arrived, but not yet its report
+UNKNOWN_VERSION = "unknown"  # of a node whose heartbeat has arrived, but no valid report
 NAMES_MAX = 20  # settings or keys in a report
 RISES_MAX = 20  # services in a report
 

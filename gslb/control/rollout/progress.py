@@ -128,7 +128,7 @@ def cluster_progress(
 
 def _node_progress(state: ConfigurationState, goal: Goal) -> NodeProgress:
     if state.version == UNKNOWN_VERSION:
-        return NodeProgress("waiting")
+        return NodeProgress("waiting", state.pending)
     keys = ", ".join(state.needs_restart)
     if state.activating:
         return NodeProgress("activating", keys and f"it restarts in place for {keys}")

@@ -18,7 +18,7 @@ from gslb.control.cluster.members import Members
 from gslb.control.cluster.nodes.differences import Difference, NodeComparison, comparable_entries
 from gslb.control.cluster.nodes.host_resources import HostMonitor
 from gslb.control.cluster.nodes.models import SUMMARY, NodeMonitorStatus
-from gslb.control.cluster.nodes.problems import node_differences, resource_shortages
+from gslb.control.cluster.nodes.problems import misread_nodes, node_differences, resource_shortages
 from gslb.control.plans.component import Plans
 from gslb.health.resources import describe
 from gslb.model.problems import Problem
@@ -98,6 +98,7 @@ class NodeMonitor(Component):
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         yield from node_differences(self.differences)
+        yield from misread_nodes(self._context.node, self._members.alive(snapshot.now))
         yield from resource_shortages(self.shortages)
 
     def describe(self) -> NodeMonitorStatus:

@@ -7,12 +7,16 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 from typing import NamedTuple
 
-from gslb.common.text import quoted
+from gslb import __version__
+from gslb.common.text import quoted, some_names
+from gslb.control.cluster.members import Member
 from gslb.control.cluster.nodes.differences import Difference
+from gslb.control.cluster.nodes.models import SUMMARY
 from gslb.model.identifiers import region_of_node
 from gslb.model.problems import Level, Problem
 
 LOST_SHOWN_MAX = 10  # lost nodes of one region that have a problem of their own
+MISREAD_SHOWN_MAX = 5  # the same for the nodes with invalid reports
 
 
 class Absence(NamedTuple):
@@ -117,6 +121,22 @@ def node_differences(differences: Iterable[Difference]) -> Iterator[Problem]:
     for difference in differences:
         level: Level = "page" if difference.entry == "cookie" else ""
         yield Problem("node_differs", difference.entry, difference.text, level)
+
+
+def misread_text(node: str, member: Member) -> str:
+    """Say which values of a member are invalid for `node`, with the versions of both."""
+    version = member.get(SUMMARY).get("version", "of an unknown version")
+    return (
+        f"{node} (gslb {__version__}) can't read all that {member.node} (gslb {version}) reports: "
+        f"{some_names(member.invalid)}; install the same version on both"
+    )
+
+
+def misread_nodes(node: str, members: Iterable[Member]) -> Iterator[Problem]:
+    """Report the members whose current reports `node` ignores, as a whole or in part."""
+    misread = {member.node: member for member in members if member.invalid}
+    for other in sorted(misread)[:MISREAD_SHOWN_MAX]:
+        yield Problem("node_differs", f"{other} reports", misread_text(node, misread[other]))
 
 
 def resource_shortages(shortages: Mapping[str, str]) -> Iterator[Problem]:

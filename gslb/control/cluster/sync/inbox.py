@@ -249,9 +249,10 @@ class Inbox:
         )
         member.missing_since = {name: each.since for name, each in missing.items()}
         values = {name: value for name, value in member.values.items() if name in keys}
+        member.invalid &= keys.keys() - documents.keys()
         for name, document in documents.items():
             if name in keys:
-                self._validate_into(values, member.node, keys[name], document)
+                self._validate_into(values, member, keys[name], document)
         peer.table.record_values(member, values)
 
     def _needs(self, member: Member, key: ReportField[object]) -> bool:
@@ -268,11 +269,13 @@ class Inbox:
                 return any((key.name, of) in self._wanted for of in (member.region, member.node))
 
     def _validate_into(
-        self, values: dict[str, object], node: str, key: ReportField[object], document: object
+        self, values: dict[str, object], member: Member, key: ReportField[object], document: object
     ) -> None:
+        node = member.node
         with Contained(f"the value {key.name} of {node}"):
             result = key.validate(self._signer.senders.authorized(node, key.name, document))
             if result.dropped:
+                member.invalid.add(key.name)
                 self.invalid.send(node, key.name, result.dropped)
             # The previous value stays, unless it is a vote, which would then count as fresh.
             is_unusable = result.dropped and result.value is key.default and key.name not in INLINE

@@ -62,6 +62,22 @@ def test_an_invalid_value_replaces_no_good_one_and_is_fetched_once(pair):
     assert not reader.inbox.reads(0, 0.0, is_nearest=True)
 
 
+@pytest.mark.parametrize("then", [{"manifest": "good"}, {}], ids=["replaced", "withdrawn"])
+def test_a_value_counts_as_invalid_until_it_is_replaced_or_withdrawn(pair, then):
+    reader, writer, member = pair
+
+    def publish(**values):
+        writer.publish(**values)
+        reader.hear(writer)
+        reader.fetch(writer)
+        return member.invalid
+
+    assert publish(manifest=7) == {"manifest"}
+    assert publish(regions={"us": "down"}, a_value_of_a_later_version=1) == {"manifest"}
+    del writer.report["manifest"]
+    assert publish(**then) == set()
+
+
 def test_4_a_heartbeat_counts_once_and_never_after_a_newer_one(pair):
     reader, writer, member = pair
     writer.publish(regions={"us": "down"})
