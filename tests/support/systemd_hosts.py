@@ -74,7 +74,7 @@ if [ ! -d ".$HOME" ]; then  # the first boot
     ln -s $prefix/bin/$PYTHON $venv/bin/python3
     printf '#!/%s/bin/python3\nfrom gslb.cli.main import main\nmain()\n' $venv > $venv/bin/gslb
     chmod 755 $venv/bin/gslb
-    install "$SOURCE/deploy/uninstall" $venv/bin/gslb-uninstall
+    install "$UNINSTALL" $venv/bin/gslb-uninstall
     ln -s /$venv/bin opt/gslb/bin
     ln -sf /opt/gslb/bin/gslb /opt/gslb/bin/gslb-uninstall usr/local/bin
     install -D -m 644 -t usr/local/lib/systemd/system "$SOURCE"/deploy/systemd/*
@@ -113,8 +113,14 @@ class SystemdHosts:
     `programs` is a folder for PATH with `ssh [-t] ADDRESS COMMAND` and `scp -r FOLDER ADDRESS:`.
     """
 
-    def __init__(self, network: Network, names: Iterable[str], trusted: Path) -> None:
-        """`trusted`: a PEM file of the certificate authorities that the services trust."""
+    def __init__(
+        self, network: Network, names: Iterable[str], trusted: Path, source: Path = ROOT
+    ) -> None:
+        """`trusted`: a PEM file of the certificate authorities that the services trust.
+
+        `source` may be another checkout, which then runs with the packages of this one.
+        """
+        self._source = source
         self._network = network
         self._names = tuple(names)
         self._trusted = trusted
@@ -125,7 +131,7 @@ class SystemdHosts:
         self.programs = network.folder / "programs"
 
     def __enter__(self) -> Self:
-        compileall.compile_dir(ROOT / "gslb", quiet=2)  # the hosts can't write there
+        compileall.compile_dir(self._source / "gslb", quiet=2)  # the hosts can't write there
         self.programs.mkdir()
         for name, text in {"ssh": _SSH, "scp": _SCP}.items():
             (self.programs / name).write_text(text)
@@ -173,7 +179,8 @@ class SystemdHosts:
             "HOME": HOME,
             "LAYERS": str(layers),
             "TRUSTED": str(self._trusted),
-            "SOURCE": str(ROOT),
+            "SOURCE": str(self._source),
+            "UNINSTALL": str(ROOT / "deploy/uninstall"),
             "GEO": str(small_geo()),
             "PACKAGES": sysconfig.get_path("purelib"),
             "PYTHON_PREFIX": sys.base_prefix,

@@ -20,7 +20,7 @@ from tests.lab.deployment.clients import Clients
 from tests.lab.deployment.control import ControlServer
 from tests.lab.deployment.deployment import Deployment, log
 from tests.lab.deployment.monitor import Monitor
-from tests.lab.deployment.routine import STEPS, Routine
+from tests.lab.deployment.routine import STEPS, Routine, older_checkout
 from tests.lab.deployment.scenario import FAILURES, Scenario
 from tests.lab.deployment.sites import NAMES, Site, sites_named
 from tests.lab.deployment.tutorial import Reader
@@ -51,6 +51,7 @@ def parse_options() -> argparse.Namespace:
     add("--runs", type=int, default=3, help="of each power-off and kill (default: 3)")
     add("--loss-minutes", type=float, default=30, help="a third is at 3 %% loss (default: 30)")
     add("--cut-seconds", type=float, default=60, help="of each cut (default: 60)")
+    add("--upgrade-from", metavar="COMMIT", help="for the step upgrade (default: the last release)")
     add = parser.add_mutually_exclusive_group().add_argument
     add(
         "--only",
@@ -79,6 +80,9 @@ def parse_options() -> argparse.Namespace:
         parser.error(f"the parts of this layout are {', '.join(parts)}: see --two-hosts")
     if options.two_hosts and (options.short or options.routine is not None):
         parser.error("--two-hosts can't be combined with --short or --routine")
+    options.upgrades = options.routine is not None and "upgrade" in (options.routine or STEPS)
+    if options.upgrade_from and not options.upgrades:
+        parser.error("--upgrade-from needs --routine with the step upgrade")
     if options.runs < 1:
         parser.error("--runs must be at least 1")
     need = "namespaces" if options.short else "containers"
@@ -209,12 +213,14 @@ def main() -> int:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="deployment-")))
         stack.callback(keep_logs, folder)
         sites = sites_named(options.sites, shared_hosts=options.two_hosts)
+        source = older_checkout(options.upgrade_from, folder / "old") if options.upgrades else ROOT
         deployment = Deployment(
             folder,
             sites[:2] if options.two_hosts else sites,
             round_trip_ms=options.round_trip_ms,
             has_systemd=not options.short,
             dual_stack=options.two_hosts,
+            source=source,
         )
         log(f"Starting the hosts in {folder}")
         stack.enter_context(deployment.running())

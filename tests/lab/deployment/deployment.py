@@ -16,7 +16,7 @@ from tests.support.lossy_switch import Link
 from tests.support.network import PATH, Network, inside, ip
 from tests.support.pebble import Pebble
 from tests.support.reference_dns import nsd, unbound
-from tests.support.sandbox import until
+from tests.support.sandbox import ROOT, until
 from tests.support.systemd_hosts import SystemdHosts
 
 DOMAIN = "app.example.com"
@@ -101,8 +101,14 @@ class Deployment:
         round_trip_ms: int | None = None,
         has_systemd: bool = True,
         dual_stack: bool = False,
+        source: Path = ROOT,
     ) -> None:
-        """`round_trip_ms` replaces the real distances between all sites."""
+        """`round_trip_ms` replaces the real distances between all sites.
+
+        The laptop and the hosts with systemd begin with the gslb of the checkout `source`.
+        """
+        self.source = source
+        self.laptop_source = source
         self.folder = folder
         self.sites = sites
         self.has_systemd = has_systemd
@@ -135,7 +141,7 @@ class Deployment:
 
         self.hosts: SystemdHosts | PlainHosts
         if has_systemd:
-            self.hosts = SystemdHosts(self.network, self.nodes, self._trusted)
+            self.hosts = SystemdHosts(self.network, self.nodes, self._trusted, source)
         else:
             self.hosts = PlainHosts(self.network, self.cluster, self._trusted)
         self.pebble = Pebble(folder, (ADDRESSES[CA_RESOLVER], 53), address=ADDRESSES[PROVIDER])
@@ -222,7 +228,7 @@ class Deployment:
         # The empty environment keeps this machine's proxy settings away from curl.
         command += ["env", "--ignore-environment", f"--chdir={self.working_directory}"]
         command += [f"PATH={path}", f"HOME={self.home}", f"CURL_CA_BUNDLE={self._trusted}"]
-        command += [f"SSL_CERT_FILE={self._trusted}"]
+        command += [f"SSL_CERT_FILE={self._trusted}", f"PYTHONPATH={self.laptop_source}"]
         return [*command, "LANG=C.UTF-8", "TERM=xterm", "bash", "-c"]
 
     def run(

@@ -5,12 +5,14 @@ None may fail a request or page anybody, except for the changes that are meant t
 
 import contextlib
 import re
+import runpy
 import shutil
 import subprocess
 import sys
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator
 from functools import partial
+from pathlib import Path
 
 from gslb import __version__
 from tests.lab.deployment.application import BROKEN_PATH
@@ -26,12 +28,12 @@ from tests.support.small_geo import small_geo
 from tests.support.systemd_hosts import HOME
 
 STEPS = (
+    "upgrade",  # first, because the guides describe the new version
     "add-hosts",
     "local-drill",
     "live-drill",
     "rotate-key",
     "replace-host",
-    "upgrade",
     "failed-upgrade",
     "restore",
     "bad-admin-address",
@@ -80,6 +82,22 @@ def script(page: str, heading: str) -> str:
     """The commands of a section that run on a host."""
     [block] = re.findall(r"```sh\n(.*?)\n```", section(page, heading), re.DOTALL)
     return block
+
+
+def older_checkout(commit: str | None, folder: Path) -> Path:
+    """Unpacks the version that an upgrade starts from: this commit, or else the last release."""
+    if commit is None:
+        # The tag of HEAD itself is that of the new version.
+        git = ["git", "tag", "--list", "v[0-9]*", "--merged", "--sort=-version:refname"]
+        tags = subprocess.check_output([*git, "--no-contains"], cwd=ROOT, text=True).split()
+        if not tags:
+            log("No earlier release has a tag, so the upgrade starts from HEAD: see --upgrade-from")
+        commit = tags[0] if tags else "HEAD"
+    log(f"The cluster begins with {commit}")
+    archive = subprocess.check_output(["git", "archive", commit], cwd=ROOT)
+    folder.mkdir()
+    subprocess.run(["tar", "--extract", "--directory", folder], input=archive, check=True)
+    return folder
 
 
 class Routine:
@@ -139,6 +157,8 @@ class Routine:
 
     def add_hosts(self) -> None:
         self._run(step_with("http.server").at(self._sydney).command)
+        for host in self._sydney.hosts:
+            self._catch_up(host)
         output = self._follow("init.md", "Adding a region or an edge")
         self._hosts += self._sydney.hosts
         self._deployment.delegate(self._deployment.delegation + "".join(RECORD.findall(output)))
@@ -201,11 +221,30 @@ class Routine:
     # The package
 
     def upgrade(self) -> None:
-        for host in self._hosts:
+        """Halfway, both versions of the command apply a change to both versions of the nodes."""
+        half = len(self._hosts) // 2
+        self._upgrade_hosts(self._hosts[:half])
+        for source in (self._deployment.source, ROOT):
+            self._deployment.laptop_source = source
+            self._run("echo '# a change' >> config/gslb.yaml")
+            apply = step_with("gslb apply")
+            self._run(apply.command, shown=apply.shown)
+            self._wait_until_quiet()
+        self._upgrade_hosts(self._hosts[half:])
+        self._is_upgraded = True
+
+    def _upgrade_hosts(self, hosts: Iterable[str]) -> None:
+        old = runpy.run_path(str(self._deployment.source / "gslb/__init__.py"))["__version__"]
+        for host in hosts:
             self._copy_release(host)
             output = self._install(host)
-            assert f"{__version__} → {NEW_VERSION}" in output, output
-        self._is_upgraded = True
+            assert f"{old} → {NEW_VERSION}" in output, output
+
+    def _catch_up(self, host: str) -> None:
+        """Gives an empty host the version of the others."""
+        if self._is_upgraded:
+            self._copy_release(host)
+            self._install(host)
 
     def failed_upgrade(self) -> None:
         host = self._frankfurt.edge
@@ -379,9 +418,7 @@ class Routine:
         with self._shut_down(host, f"ssh {address} sudo systemctl poweroff"):
             self._deployment.hosts.erase(host)
         self._run(f"echo new-{host} > /etc/hostname && hostname new-{host}", host=host)
-        if self._is_upgraded:
-            self._copy_release(host)
-            self._install(host)
+        self._catch_up(host)
 
     @contextlib.contextmanager
     def _maintenance(self, host: str) -> Iterator[str]:
