@@ -8,7 +8,7 @@ import argparse
 import random
 import sys
 
-from tests.simulation.launcher import load_simulator
+from tests.simulation.launcher import load_simulator, run_forked
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -26,6 +26,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--log", action="store_true", help="print the logs of all nodes")
     parser.add_argument("--no-shrink", action="store_true", help="only report failed scenarios")
     parser.add_argument("--json", action="store_true", help="print a JSON object for each run")
+    parser.add_argument("--record", action="store_true", help="write tests/recordings/VERSION")
     return parser.parse_args()
 
 
@@ -35,8 +36,13 @@ def main() -> int:
         options.seed = random.SystemRandom().randrange(10**9)
         options.minutes = options.minutes or 1
     load_simulator()
-    from tests.simulation.search import search  # it imports gslb, so only now
+    # These import gslb, so only now.
+    from tests.simulation.recorder import write_recording
+    from tests.simulation.search import search
 
+    if options.record:
+        run_forked(write_recording)
+        return 0
     return search(options)
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 from abc import abstractmethod
 from functools import partial
 
@@ -12,9 +13,10 @@ import dns.rdatatype
 import dns.rrset
 from aiohttp import web
 
+from tests.simulation.cluster import address
 from tests.simulation.network import DNS_PORT
 from tests.simulation.processes import Host
-from tests.simulation.programs import HTTP_PORT, Program
+from tests.simulation.programs import HTTP_PORT, Program, Server
 
 AGENT_PORT = 9999
 
@@ -81,6 +83,43 @@ class Shop(Application):
         async for message in websocket:
             await websocket.send_str(f"{self.host.name}: {message.data}")
         return websocket
+
+
+class Cloud(Application):
+    """A driver that starts and terminates servers.
+
+    Attributes:
+        servers: Its running servers by name, as it lists them.
+        garbage: If set, it replaces the body of each response.
+        may_start: A call to start a server waits for this event.
+    """
+
+    def __init__(self, host, cluster):
+        super().__init__(host)
+        self._cluster = cluster
+        self._numbers = itertools.count(1)
+        self.servers = {}
+        self.garbage = None
+        self.may_start = asyncio.Event()
+        self.may_start.set()
+
+    async def respond(self, request):
+        call = await request.json()
+        for name in call["drained"]:
+            if self.servers.pop(name, None):
+                self._cluster.kill(name)
+        if call["desired"] is not None:
+            await self.may_start.wait()
+            while len(self.servers) < call["desired"]:
+                self._start_server()
+        return web.json_response(self.garbage or {"servers": list(self.servers.values())})
+
+    def _start_server(self):
+        name = f"extra-{next(self._numbers)}"
+        self._cluster.add(name, Server)
+        self._cluster.start(name)
+        location = {"host": address(name), "port": HTTP_PORT}
+        self.servers[name] = {"server_id": name, **location}
 
 
 class Resolver(Program):

@@ -1,58 +1,16 @@
 """Autoscaling with a webhook as the driver. The pool has three servers, and needs a fourth."""
 
-import asyncio
-import itertools
-
 import pytest
-from aiohttp import web
 
-from tests.simulation.applications import Application
+from tests.simulation.applications import Cloud
 from tests.simulation.cluster import address
 from tests.simulation.config_edits import remove_redis
 from tests.simulation.helpers import alert_at_once, configure, start_without_edge
 from tests.simulation.http_clients import responding_servers
-from tests.simulation.programs import HTTP_PORT, Server
 
 pytestmark = pytest.mark.slow
 
 WINDOW_S = 2  # a server is replaced after it has been down for this time
-
-
-class Cloud(Application):
-    """A driver that starts and terminates servers.
-
-    Attributes:
-        servers: Its running servers by name, as it lists them.
-        garbage: If set, it replaces the body of each response.
-        may_start: A call to start a server waits for this event.
-    """
-
-    def __init__(self, host, cluster):
-        super().__init__(host)
-        self._cluster = cluster
-        self._numbers = itertools.count(1)
-        self.servers = {}
-        self.garbage = None
-        self.may_start = asyncio.Event()
-        self.may_start.set()
-
-    async def respond(self, request):
-        call = await request.json()
-        for name in call["drained"]:
-            if self.servers.pop(name, None):
-                self._cluster.kill(name)
-        if call["desired"] is not None:
-            await self.may_start.wait()
-            while len(self.servers) < call["desired"]:
-                self._start_server()
-        return web.json_response(self.garbage or {"servers": list(self.servers.values())})
-
-    def _start_server(self):
-        name = f"extra-{next(self._numbers)}"
-        self._cluster.add(name, Server)
-        self._cluster.start(name)
-        location = {"host": address(name), "port": HTTP_PORT}
-        self.servers[name] = {"server_id": name, **location}
 
 
 def prepare(new_cluster, nodes_per_region=1, store_count=1, **driver):

@@ -191,8 +191,6 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
                     "version": 1,
                     "source": "abcdefgh",
                     "chain": "PEM",
-                    "signer": "edge-1",
-                    "signature": "{}",
                 },
                 "keys": {"edge-1": "AAAA"},
             }
