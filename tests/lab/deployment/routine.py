@@ -88,8 +88,8 @@ def older_checkout(commit: str | None, folder: Path) -> Path:
     """Unpacks the version that an upgrade starts from: this commit, or else the last release."""
     if commit is None:
         # The tag of HEAD itself is that of the new version.
-        git = ["git", "tag", "--list", "v[0-9]*", "--merged", "--sort=-version:refname"]
-        tags = subprocess.check_output([*git, "--no-contains"], cwd=ROOT, text=True).split()
+        git = ["git", "tag", "--merged=HEAD", "--no-contains=HEAD", "--sort=-version:refname"]
+        tags = subprocess.check_output([*git, "--list", "v[0-9]*"], cwd=ROOT, text=True).split()
         if not tags:
             log("No earlier release has a tag, so the upgrade starts from HEAD: see --upgrade-from")
         commit = tags[0] if tags else "HEAD"
