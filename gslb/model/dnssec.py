@@ -50,7 +50,7 @@ class Signatures:
     """The result of one run of the signer.
 
     Attributes:
-        table: See edge/dns/dnssec/signatures.py.
+        table: See edge/dns/dnssec/signatures.py. Workers get an empty one once it has expired.
         dnskey: The `ZoneKeys.zone_key` that has made them.
         expires_s: When the first of them expires, in Unix time.
         max_ttl_s: The longest TTL among the record sets.

@@ -186,3 +186,11 @@ def region_status(cluster: Cluster, region: str, on: str = "edge-1") -> Any:
 
 def region_states(cluster: Cluster, on: str = "edge-1") -> dict[str, str]:
     return {name: region["state"] for name, region in node_status(cluster, on)["regions"].items()}
+
+
+def skip_time(cluster: Cluster, duration_s: float) -> None:
+    """Pause all running programs for a long time, which then costs no CPU time."""
+    running = list(filter(cluster.is_running, cluster.programs))
+    cluster.freeze(*running)
+    cluster.wait(duration_s)
+    cluster.thaw(*running)

@@ -7,13 +7,15 @@ from functools import partial
 
 import dns.message
 import dns.rcode
+import dns.rdatatype
 import dns.update
 import pytest
 
 from gslb.config.files.key_directory import KeyDirectory
-from gslb.control.dns.dnssec.jobs import OpenZone
+from gslb.control.dns.dnssec.jobs import OpenZone, SignDynamic
 from gslb.control.dns.dnssec.validity import DAY_S
 from gslb.errors import SigningError
+from gslb.store.replay import SENDER_S
 from gslb.tools.dnssec_keys import create_ring
 from tests.simulation.dynamic_updates import (
     CHALLENGE,
@@ -22,7 +24,9 @@ from tests.simulation.dynamic_updates import (
     allow_updates,
     exchange,
     new_update,
+    txt_records,
 )
+from tests.simulation.helpers import skip_time
 from tests.simulation.signer import InlineSigner
 from tests.simulation.trace import FENCED, NEAREST
 from tests.support.signed_zones import texts, validate
@@ -167,6 +171,73 @@ def test_an_edge_that_was_off_renews_and_tells_its_secondaries(new_cluster, off_
     cluster.until(lambda: a_month_later(ZONE, "SOA") != soa, within_s=2)
 
 
+def rcodes(days_later):
+    """Ask for one answer of each kind, and validate those that aren't SERVFAIL."""
+    questions = (ZONE, "DNSKEY"), (NEAREST, "A"), (CHALLENGE, "TXT"), (f"nowhere.{ZONE}", "A")
+    queries = (dns.message.make_query(*question, want_dnssec=True) for question in questions)
+    responses = [exchange("edge-1", query.to_wire()) for query in queries]
+    for response in responses:
+        if response.rcode() != dns.rcode.SERVFAIL:
+            for rrset in (*response.answer, *response.authority):
+                if rrset.rdtype == dns.rdatatype.RRSIG:
+                    assert rrset[0].expiration > time.time() + days_later * DAY_S
+    return [dns.rcode.to_text(response.rcode()) for response in responses]
+
+
+def transfer_rcode():
+    return exchange("edge-1", dns.message.make_query(ZONE, "AXFR").to_wire()).rcode()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("was_off", [True, False], ids=["restart", "jump"])
+def test_18_expired_signatures_are_never_served(new_cluster, monkeypatch, was_off):
+    cluster = start_signed(new_cluster, secondaries=[{"addresses": ["0.0.0.0/0"]}])
+    assert add_challenge("token") == dns.rcode.NOERROR
+    cluster.kill("redis")
+    cluster.wait(SENDER_S + 1)  # until then, the clocks of the other nodes would outvote the edge's
+    signed = ["NOERROR", "NOERROR", "NOERROR", "NXDOMAIN"]
+    assert rcodes(0) == signed  # they are cached now
+    assert transfer_rcode() == dns.rcode.NOERROR
+
+    run = InlineSigner.run
+    broken = object  # the kind of jobs that fail
+
+    async def crash_if_broken(signer, job):
+        if isinstance(job, broken):
+            raise SigningError("the signer has crashed")
+        return await run(signer, job)
+
+    monkeypatch.setattr(InlineSigner, "run", crash_if_broken)
+    if was_off:
+        restart(cluster, 60 * DAY_S)
+    else:
+        cluster.nodes["edge-1"].host.clock_error_s = 60 * DAY_S
+        cluster.wait(1.5)
+    assert rcodes(60) == ["SERVFAIL"] * 4
+    assert transfer_rcode() == dns.rcode.SERVFAIL
+    assert cluster.resolve() == ["dublin"]
+    assert txt_records("edge-1") == ["token"]
+
+    # The static signatures are renewed first.
+    broken = SignDynamic
+    cluster.until(lambda: rcodes(60)[1] == "NOERROR", within_s=7, poll_s=0.5)
+    monkeypatch.undo()
+    cluster.until(lambda: rcodes(60) == signed, within_s=7, poll_s=0.5)
+    assert validated(CHALLENGE, "TXT", days_later=60) == ['"token"']
+    assert transfer_rcode() == dns.rcode.NOERROR
+
+
+@pytest.mark.slow
+def test_a_clock_that_was_ahead_costs_no_signatures(new_cluster, monkeypatch):
+    cluster = start_signed(new_cluster)
+    cluster.kill("redis")
+    break_signers(monkeypatch)
+    restart(cluster, 60 * DAY_S)
+    cluster.until(lambda: ("signing_failed", ZONE) in cluster.problems(), within_s=15, poll_s=1)
+    restart(cluster)
+    assert validated(NEAREST)
+
+
 @pytest.mark.slow
 def test_a_secondary_that_a_reload_adds_is_told_about_renewed_signatures(new_cluster):
     cluster = start_signed(new_cluster)
@@ -176,10 +247,7 @@ def test_a_secondary_that_a_reload_adds_is_told_about_renewed_signatures(new_clu
     cluster.kill("redis")
     cluster.wait(5)
     soa = validated(ZONE, "SOA")
-    running = list(filter(cluster.is_running, cluster.programs))
-    cluster.freeze(*running)
-    cluster.wait(DAY_S)
-    cluster.thaw(*running)
+    skip_time(cluster, DAY_S)
     cluster.until(lambda: validated(ZONE, "SOA") != soa, within_s=5)
 
 

@@ -410,6 +410,8 @@ class Zones:
                 old is None
                 or old.static.signatures != new.static.signatures
                 or old.dynamic.content.keys != new.dynamic.content.keys
+                # An empty table stands for one that has expired.
+                or not (old.dynamic.signatures.table.data and new.dynamic.signatures.table.data)
             ):
                 is_renewed = True
             elif (

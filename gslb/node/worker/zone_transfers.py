@@ -27,6 +27,7 @@ from gslb.model import Plan, Secondary, Service, World
 
 SHARE = 0.1  # of a busy worker's time; 200,000 records need a second of work
 TURN_S = 0.001  # the CPU time after which sending pauses
+TURN_MAX_S = 0.5  # of one turn, no more counts: a pause of the machine may appear as CPU time
 BLOCKED_S = 0.02  # the interval for checking whether a blocked secondary has read
 WAITING_MAX = 100  # transfers of one secondary, the running one included
 LOG_LINES = TokenBucket(0.1, 20)
@@ -101,7 +102,7 @@ class ZoneTransfers:
         if transport == "udp" and query.type == AXFR:  # RFC 5936 §4.2
             return REFUSED
         world = self._worlds.get(request.zone)
-        if world is None:
+        if world is None or _has_expired(world, request.zone):
             return SERVFAIL
         transfer = ZoneTransfer(world, request.zone, request.wire, query)
         if transport == "udp" or not transfer.is_needed:
@@ -154,7 +155,16 @@ class ZoneTransfers:
             if 0 < blocked == len(self._queues):
                 await asyncio.sleep(BLOCKED_S)
             else:
-                await _pause(time.thread_time() - began)
+                await _pause(min(time.thread_time() - began, TURN_MAX_S))
+
+
+def _has_expired(world: World, zone: str) -> bool:
+    """Whether control withholds signatures of a zone. Secondaries then keep their copies."""
+    view = world.status.updates[zone].view
+    assert view is not None  # see `swap`
+    version = view.signed_version
+    parts = world.signatures.get(version), world.status.signatures.get(version)
+    return any(not part.signatures.table.data for part in parts if part is not None)
 
 
 async def _pause(work_s: float) -> None:

@@ -12,7 +12,7 @@ EXPIRY_PAGE_S = 14 * DAY_S
 def signing_problem(
     zone: str, error: str, left_s: float | None, *, has_unsigned_changes: bool
 ) -> Problem | None:
-    """Report a zone whose signer fails, or that has no signatures yet.
+    """Report a zone whose signer fails, or that has no valid signatures.
 
     Args:
         zone: Its name.
@@ -20,17 +20,17 @@ def signing_problem(
         left_s: The time until its first signature expires; None if it has none.
         has_unsigned_changes: Whether new records or addresses wait for the signer.
     """
-    if left_s is None:
+    if left_s is None or left_s <= 0:
+        state = f"{zone} has no signatures"
+        if left_s is not None:
+            state = f"the signatures of {zone} have expired"
         reason = error or "the signer is still working"
-        text = f"{zone} has no signatures at {{nodes}}, so resolvers get SERVFAIL there: {reason}"
+        text = f"{state} at {{nodes}}, so resolvers get SERVFAIL there: {reason}"
         return Problem("signing_failed", zone, text, "page" if error else "")
     if not error:
         return None
 
-    if left_s > 0:
-        effect = f"its signatures stay valid for {left_s / DAY_S:.0f} days"
-    else:
-        effect = "its signatures have expired"
+    effect = f"its signatures stay valid for {left_s / DAY_S:.0f} days"
     if has_unsigned_changes:
         effect += ", and changes to it are not served"
     text = f"{zone} can't be signed at {{nodes}}; {effect}: {error}"

@@ -7,7 +7,7 @@ There are three kinds of work. Each has its own signer process, so that none wai
   content until the new one is signed, which takes milliseconds.
 - Combinations of addresses, for the current health. Nothing waits for them.
 
-If a signer fails, the workers keep what they have.
+If a signer fails, the workers keep what they have, until it expires.
 """
 
 from __future__ import annotations
@@ -43,7 +43,13 @@ from gslb.control.dns.dnssec.models import KeySource
 from gslb.control.dns.dnssec.problems import signing_problem
 from gslb.control.dns.dnssec.rrsets import ZoneSource
 from gslb.control.dns.dnssec.signer_process import SignerProcess
-from gslb.control.dns.dnssec.validity import DAY_S, is_due, keys_after
+from gslb.control.dns.dnssec.validity import (
+    DAY_S,
+    dynamic_to_serve,
+    is_due,
+    keys_after,
+    static_to_serve,
+)
 from gslb.control.dns.dnssec.wildcard_copies import CopyCosts
 from gslb.control.health.target_names import TargetNames
 from gslb.control.plans.component import Plans
@@ -274,7 +280,7 @@ class ZoneSigning(Component):
                     await self._has_started.wait()
 
     def waiting_for(self) -> str:
-        unsigned = [name for name, zone in self._zones.items() if not zone.tables]
+        unsigned = [name for name in self._zones if (self.expires_s(name) or 0) <= self._now_s()]
         # A zone that can't be signed must not keep the edge from serving the others.
         if unsigned and not self._has_started.is_set():
             return f"the signatures of {some_names(unsigned)}"
@@ -288,12 +294,19 @@ class ZoneSigning(Component):
         updates = dict(status.updates)
         for name, zone in self._zones.items():
             updates[name] = zone.dynamic.content.updates if zone.dynamic else ZoneUpdates()
-        signatures = {
-            zone.source.version: zone.dynamic
+        # Signatures expire at once if the clock jumps, and the loops may all be waiting for a job.
+        now_s = self._now_s()
+        if any(static_to_serve(static, now_s) != static for static in self._published.values()):
+            self._publish_static()
+        return replace(status, updates=updates, signatures=self._dynamic_signatures())
+
+    def _dynamic_signatures(self) -> dict[str, DynamicSignatures]:
+        now_s = self._now_s()
+        return {
+            zone.source.version: dynamic_to_serve(zone.dynamic, now_s)
             for zone in (*self._zones.values(), *self._next_zones.values())
             if zone.dynamic is not None
         }
-        return replace(status, updates=updates, signatures=signatures)
 
     async def sign_config(self, config: Config) -> None:
         """Sign the changed zones of a new configuration, and send the result to the workers.
@@ -441,8 +454,9 @@ class ZoneSigning(Component):
             work.error = ""
 
     def _publish_static(self) -> None:
+        now_s = self._now_s()
         signatures = {
-            zone.source.version: zone.static
+            zone.source.version: static_to_serve(zone.static, now_s)
             for zone in (*self._zones.values(), *self._next_zones.values())
             if zone.static is not None
         }
@@ -521,7 +535,7 @@ class ZoneSigning(Component):
                     await self._wait_for_reload()
                     if name not in self._zones or await self._renew_dynamic(self._zones[name]):
                         failed.discard(name)
-                if self._has_unpublished_content():
+                if self._publisher.status.signatures != self._dynamic_signatures():
                     self._evaluate()
             finally:
                 self._round_stalls_at = math.inf
@@ -535,11 +549,6 @@ class ZoneSigning(Component):
         while time.monotonic() < self._paused_until:
             await asyncio.sleep(PAUSE_POLL_S)
             self._update_wanted()
-
-    def _has_unpublished_content(self) -> bool:
-        published = self._publisher.status.signatures
-        zones = self._zones.values()
-        return any(published.get(zone.source.version) != zone.dynamic for zone in zones)
 
     async def _close_old_versions(self) -> None:
         """Replace the signer after a reload, because it keeps the zones that it has opened."""
@@ -645,7 +654,7 @@ class ZoneSigning(Component):
         for name, zone in self._zones.items():
             expires_s = self.expires_s(name)
             left_s = None if expires_s is None else expires_s - self._now_s()
-            if left_s is None and snapshot.is_starting:
+            if (left_s is None or left_s <= 0) and snapshot.is_starting:
                 continue
             has_changes = not zone.is_current
             if problem := signing_problem(

@@ -9,7 +9,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from gslb.edge.dns.dnssec.signatures import Rrsig
-from gslb.model.dnssec import Signatures, SigningKey, ZoneKeys
+from gslb.model import SharedBytes
+from gslb.model.dnssec import DynamicSignatures, Signatures, SigningKey, StaticSignatures, ZoneKeys
 
 DAY_S = 86_400
 # A signature is replaced when it has less time left. It is also the margin before its inception.
@@ -37,6 +38,29 @@ def is_reusable(signature: Rrsig, ttl_s: int, now_s: int) -> bool:
 def is_due(signatures: Signatures, key: SigningKey, now_s: int) -> bool:
     """Whether the signer must run, although no record has changed."""
     return signatures.dnskey != key.dnskey or signatures.expires_s - now_s < MARGIN_S - BATCH_S
+
+
+def static_to_serve(static: StaticSignatures, now_s: int) -> StaticSignatures:
+    """Return what the workers get of the static signatures: see `_unless_expired`."""
+    combinations = static.combinations and _unless_expired(static.combinations, now_s)
+    return StaticSignatures(static.chain, _unless_expired(static.signatures, now_s), combinations)
+
+
+def dynamic_to_serve(dynamic: DynamicSignatures, now_s: int) -> DynamicSignatures:
+    """Return what the workers get of the dynamic signatures: see `_unless_expired`."""
+    signatures = _unless_expired(dynamic.signatures, now_s)
+    return dynamic if signatures is dynamic.signatures else replace(dynamic, signatures=signatures)
+
+
+def _unless_expired(signatures: Signatures, now_s: int) -> Signatures:
+    """Withhold a table from the moment when its first signature expires.
+
+    Queries for signatures then get SERVFAIL, which sends a resolver to another edge, and all other
+    queries get their usual answers. Control keeps the table, because its clock may be wrong.
+    """
+    if now_s < signatures.expires_s:
+        return signatures
+    return replace(signatures, table=SharedBytes(b""))
 
 
 def keys_after(static: Signatures, keys: ZoneKeys) -> ZoneKeys:

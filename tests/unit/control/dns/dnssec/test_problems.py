@@ -24,3 +24,9 @@ def test_it_pages_if_clients_are_or_will_soon_be_affected(left_s, has_changes, l
 
 def test_work_in_progress_is_no_problem():
     assert signing_problem("example.com", "", 40 * DAY_S, has_unsigned_changes=True) is None
+
+
+def test_expired_signatures_are_a_ticket_while_the_signer_works():
+    problem = signing_problem("example.com", "", -1, has_unsigned_changes=False)
+    assert problem.level == ""
+    assert "have expired at {nodes}, so resolvers get SERVFAIL" in problem.text
