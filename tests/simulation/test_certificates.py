@@ -369,6 +369,23 @@ def test_a_failing_renewal_of_six_days_is_a_ticket_and_then_a_page(new_cluster):
     assert served_serial(cluster, "dublin") == old
 
 
+def test_a_certificate_that_expired_while_all_nodes_were_off_is_reported_and_renewed(new_cluster):
+    cluster, ca = small(new_cluster)
+    cluster.start()
+    cluster.until(lambda: served_serial(cluster, "dublin"), ORDERED_S, 0.5)
+    old = served_serial(cluster, "dublin")
+    cluster.stop(*cluster.nodes)
+    ca.skip(100 * DAY_S)
+    ca.unreachable_from = {"edge-1"}
+    cluster.start(*cluster.nodes)
+    cluster.wait(4)
+    [problem] = (one for one in certificate_problems(cluster) if one.component == NEAREST)
+    assert (problem.level, problem.text.endswith("has expired")) == ("page", True)
+
+    ca.unreachable_from = set()
+    cluster.until(lambda: served_serial(cluster, "dublin") > old, 2 * ORDERED_S, 0.5)
+
+
 def test_a_certificate_that_begins_far_in_the_future_is_refused(new_cluster):
     cluster, ca = small(new_cluster)
     ca.backdate_s = -30 * DAY_S

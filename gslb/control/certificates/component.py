@@ -161,25 +161,27 @@ class CertificateWatcher(Component):
 
         if keep_unused:
             pairs = {**self.keys.pairs, **pairs}
-        if pairs == self.keys.pairs and authorities == self.keys.authorities:
-            return
-
-        # Read the refused files again at the next check. A certificate that has just been loaded
-        # may cover the names that they lack.
-        for refused in self.errors:
-            self._file_stamps.pop(refused, None)
+        if pairs != self.keys.pairs or authorities != self.keys.authorities:
+            # Read the refused files again at the next check. A certificate that has just been
+            # loaded may cover the names that they lack.
+            for refused in self.errors:
+                self._file_stamps.pop(refused, None)
 
         self._distribute(replace(self.keys, pairs=pairs, authorities=authorities))
 
     def set_automatic(self, certificates: tuple[CertifiedKey, ...]) -> None:
         """Set the certificates of the listeners with `certificates: auto`."""
-        if certificates != self.keys.automatic:
-            self._distribute(replace(self.keys, automatic=certificates))
+        self._distribute(replace(self.keys, automatic=certificates))
 
     def _distribute(self, keys: TlsSecrets) -> None:
-        self.keys = keys
-        for receive in self._receivers:
-            receive(keys)
+        """Pass the keys to the receivers if they have changed, or if a certificate has expired."""
+        now = time.time()
+        infos = (key.facts for key in (*keys.pairs.values(), *keys.automatic))
+        keys = replace(keys, expired=frozenset(info for info in infos if info.expires <= now))
+        if keys != self.keys:
+            self.keys = keys
+            for receive in self._receivers:
+                receive(keys)
 
     def _read_pair(
         self, pairs: Mapping[KeyPair, CertifiedKey], now: float, pair: KeyPair

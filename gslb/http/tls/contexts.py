@@ -30,15 +30,16 @@ import os
 import ssl
 import sys
 import tempfile
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from dataclasses import replace
 from functools import lru_cache, partial
 from typing import Generic, TypeVar
 
 from gslb.common import linux
 from gslb.errors import TlsError
 from gslb.http.tls.client_hello import offers_tls_1_3
-from gslb.http.tls.material import CertifiedKey, TlsSecrets
+from gslb.http.tls.material import CertificateInfo, CertifiedKey, TlsSecrets
 from gslb.model import ListenTls, ServerTls
 from gslb.model.listeners import DEFAULT_CIPHERS
 
@@ -124,7 +125,7 @@ class TlsTerminator:
         Raises:
             TlsError: OpenSSL rejects a setting. Nothing has changed in that case.
         """
-        available = keys.of_listener(tls)
+        available = list(_prefer_valid(keys.of_listener(tls), keys.expired))
         inputs = (tls, http2, available, keys.authorities.get(tls.client_ca))
         if inputs == self._inputs:
             return
@@ -372,6 +373,22 @@ def _load_authorities(context: ssl.SSLContext, pem: bytes | None) -> None:
         raise TlsError(
             f"authorities are refused by OpenSSL: {error.reason}", "write them in PEM", "ca"
         ) from error
+
+
+def _prefer_valid(
+    certificates: Sequence[CertifiedKey], expired: Container[CertificateInfo]
+) -> Iterator[CertifiedKey]:
+    """Limit each expired certificate to the names for which there is no valid one.
+
+    For those it stays: clients then show the actual fault, and some of them don't check.
+    """
+    valid = SniTable((one.facts.names, one) for one in certificates if one.facts not in expired)
+    for material in certificates:
+        facts = material.facts
+        if facts not in expired or valid.default is None:
+            yield material
+        elif names := tuple(name for name in facts.names if valid.own(name) is None):
+            yield replace(material, facts=replace(facts, names=names))
 
 
 def certificates_by_name(certificates: Sequence[CertifiedKey]) -> SniTable[Alternatives]:

@@ -50,12 +50,14 @@ class CertifiedKey:
 class TlsSecrets:
     """All certificates of a node by their sources, and all CAs by the paths of their files.
 
-    `automatic` has the certificates of all listeners with `certificates: auto`.
+    `automatic` has the certificates of all listeners with `certificates: auto`. `expired` lists
+    those that have expired, so that workers get new secrets at that moment.
     """
 
     pairs: Mapping[CertificateSource, CertifiedKey] = field(default_factory=dict)
     authorities: Mapping[str, bytes] = field(default_factory=dict)
     automatic: tuple[CertifiedKey, ...] = ()
+    expired: frozenset[CertificateInfo] = frozenset()
 
     def of_listener(self, tls: ListenTls) -> list[CertifiedKey]:
         """Return the certificates that a listener presents, except those that aren't loaded."""

@@ -1,9 +1,12 @@
 """The certificates of a node are reported as reloaded only if they have changed."""
 
 import os
+import time
+from functools import partial
 from types import SimpleNamespace
 
 from gslb.control.certificates.component import CertificateWatcher
+from gslb.http.tls.contexts import TlsTerminator
 from gslb.model import KeyPair, Listener, ListenTls
 from tests.support.certificates import Authority
 
@@ -94,3 +97,31 @@ def test_a_renewed_certificate_without_a_name_in_use_is_refused_until_another_ha
     watcher._reload_changed()
     assert watcher.errors == {}
     assert watcher.keys.pairs[pairs[0]].facts.names == ("www.example.com",)
+
+
+def test_a_certificate_that_expires_keeps_only_the_names_without_a_valid_one(tmp_path, monkeypatch):
+    authority = Authority(tmp_path)
+    issued = [
+        authority.issue("www.example.com", "example.org", "example.net", days=1),
+        authority.issue("*.example.com", "example.org", days=3),
+    ]
+    tls = ListenTls(tuple(KeyPair(str(one.certificate), str(one.key)) for one in issued))
+    terminator = TlsTerminator()
+    receivers = [partial(terminator.update, tls)]
+    watcher = CertificateWatcher("edge-1", SimpleNamespace(config=CONFIG), receivers, ())
+    listeners = (Listener("127.0.0.1:8443", tls=tls),)
+    watcher.configure(
+        SimpleNamespace(listeners=listeners, balancer=None, services={}, aliases={}, regions={})
+    )
+    files = [one.certificate.read_bytes() for one in issued]
+    now = time.time()
+
+    def presented(days_later):
+        monkeypatch.setattr(time, "time", lambda: now + days_later * 86_400)
+        watcher._reload_changed()
+        names = "www.example.com", "example.org", "example.net"
+        return [files.index(terminator._names.find(name)[0].certificate) for name in names]
+
+    assert presented(0) == [0, 0, 0]
+    assert presented(2) == [1, 1, 0]
+    assert presented(4) == [0, 0, 0]
