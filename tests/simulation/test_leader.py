@@ -18,6 +18,7 @@ from tests.simulation.helpers import (
     node_status,
     query,
     region_status,
+    skip_time,
     start,
 )
 from tests.support.config_file import parse
@@ -124,3 +125,23 @@ def test_with_two_primaries_the_answer_survives_a_restart_until_the_operator_dec
 
     cluster.output("override", "force", "down", f"{DATABASE}@dublin")
     assert answer() == "virginia"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("was_off", [True, False], ids=["off", "paused"])
+def test_after_three_years_an_edge_has_its_leader_overrides_and_last_answers(cluster, was_off):
+    promote(cluster, "virginia")
+    cluster.output("override", "weight", "virginia", "50%")
+    cluster.kill("dublin")
+    cluster.until(lambda: cluster.resolve() == ["virginia"], FAILOVER_S)
+    cluster.wait(STARTUP_S)
+
+    # The edge finds nobody whom it could ask, and only its memory keeps clients from Dublin.
+    cluster.kill("virginia", "dublin-db", "virginia-db", *(["edge-1"] if was_off else []))
+    skip_time(cluster, 3 * 365 * 86_400)
+    if was_off:
+        cluster.start("edge-1")
+        cluster.until(cluster.resolve, within_s=5)
+    assert_answer_stays(cluster, "virginia", 6)
+    assert cluster.resolve() == ["virginia"]
+    assert [override.action for override in cluster.status().overrides] == ["weight:50"]

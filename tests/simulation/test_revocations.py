@@ -20,7 +20,7 @@ from tests.simulation.bundles import (
 )
 from tests.simulation.cluster import address, admin_url
 from tests.simulation.config_edits import use_node_keys
-from tests.simulation.helpers import start
+from tests.simulation.helpers import skip_time, start
 from tests.simulation.programs import TOKEN
 
 pytestmark = pytest.mark.slow
@@ -76,6 +76,19 @@ def test_a_rollback_restores_no_token_and_older_files_need_a_confirmation(new_cl
     cluster.wait(2)
     assert [tokens(cluster, node) for node in cluster.nodes] == [{"gslb_ada2", "gslb_eve"}] * 2
     cluster.until(lambda: not cluster.problems(), within_s=15)
+
+
+def test_a_token_is_still_revoked_after_three_years(new_cluster):
+    cluster = started(new_cluster)
+    set_operators(cluster, ada="gslb_ada")
+    cluster.output(*apply_command(cluster))
+    cluster.output("rollback", "--yes")
+    cluster.stop(*cluster.nodes)
+    skip_time(cluster, 3 * 365 * 86_400)
+    cluster.start(*cluster.nodes)
+    cluster.wait_ready()
+    assert [tokens(cluster, node) for node in cluster.nodes] == [{"gslb_ada"}] * 2
+    cluster.until(lambda: REVOKED in cluster.problems(), within_s=5)
 
 
 def test_root_repairs_a_lockout(new_cluster):
