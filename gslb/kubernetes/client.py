@@ -33,6 +33,7 @@ CONNECT_S = 3.0
 WATCH_S = 10
 SILENCE_MAX_S = WATCH_S + 5.0
 EXPENSIVE_EVENT_S = 0.01  # of CPU time; an ordinary one takes 0.0002 s
+PAUSE_MAX_S = 5.0  # after such an event; a pause of the machine may appear as CPU time
 PAGE_OBJECTS = 250
 # Unless a page has only one object. Parsed, it may be 25 times as large, and no other task runs then.
 PAGE_BYTES_MAX = 2 << 20
@@ -150,7 +151,7 @@ class KubernetesClient:
                 used_s = time.thread_time() - started_at
                 cpu_s[item["metadata"]["namespace"]] += used_s
                 if is_paced and used_s >= EXPENSIVE_EVENT_S:
-                    await asyncio.sleep(used_s)
+                    await asyncio.sleep(min(used_s, PAUSE_MAX_S))
         return WatchResult(version, cpu_s)
 
     async def next_namespace(self, path: str, selectors: Mapping[str, str], version: str) -> str:

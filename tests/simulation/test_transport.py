@@ -14,6 +14,7 @@ from gslb.model import State
 from gslb.store.redis import RedisStore
 from gslb.store.signatures import Signer
 from tests.simulation.cluster import address
+from tests.simulation.processes import clock
 from tests.simulation.programs import CLUSTER_KEY, Program
 from tests.support.reports import full_payload
 
@@ -159,3 +160,18 @@ def test_a_subscription_stays_while_it_is_idle_and_is_replaced_if_it_is_silent(n
     for connection in before:
         connection.put_response = lambda _: None
     cluster.until(lambda: len(subscribers() - before) == 2, 12)
+
+
+def test_a_machine_that_is_paused_while_it_reads_heartbeats_goes_on_at_once(new_cluster):
+    cluster, reader, writer, _ = started(new_cluster, store_count=1)
+    cluster.programs["redis"].notification_loss = 1.0
+
+    def pause_once():
+        del reader.sync.after_exchange
+        clock.elapsed_s += 600
+
+    reader.sync.after_exchange = pause_once
+    cluster.wait(2)
+    assert clock.elapsed_s > 600
+    writer.change(manifest="second")
+    cluster.until(lambda: reader.members.known[WRITER].get(MANIFEST) == "second", within_s=10)

@@ -26,6 +26,7 @@ from gslb.store.encoding import CURSOR, NODES_MAX, Rejected, ValueKey
 from gslb.store.redis import NO_ROOM, ROUND_VALUES_BYTES, TOO_LARGE, RedisStore, Round, RoundReply
 
 ROUND_GAP_MIN_S = 0.05  # however many notifications arrive
+PAUSE_MAX_S = 1.0  # after heartbeats; they seem to take hours if the machine is paused meanwhile
 LATE_S = 0.25  # a round is late if it takes this much longer than a round trip
 RETRY_S = 1.0  # after a failure
 RENEW_S = 5.0  # how often a node renews its values, and notices those that the server has lost
@@ -208,7 +209,7 @@ class StoreEndpoint:
             self.wakeup.set()
         self._sync.after_exchange()
         # A server that floods this node gets at most half of control's time.
-        await asyncio.sleep(time.monotonic() - now)
+        await asyncio.sleep(min(time.monotonic() - now, PAUSE_MAX_S))
 
     def _receive_value(self, key: ValueKey, data: bytes) -> None:
         try:
