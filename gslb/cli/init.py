@@ -344,13 +344,13 @@ def _family(address: str) -> str:
 
 
 def redis_notes(hosts: Sequence[Host]) -> Iterator[str]:
-    """Note the hosts that lack the address family of a Redis, which has its edge's first address."""
+    """Note the hosts that have no address family in common with a Redis."""
     for host in hosts:
-        family = _family(host.addresses[0])
-        cut_off = [other.name for other in hosts if family not in map(_family, other.addresses)]
+        families = set(map(_family, host.addresses))
+        cut_off = [one.name for one in hosts if families.isdisjoint(map(_family, one.addresses))]
         if host.edge and cut_off:
             yield (
-                f"the Redis of {host.edge} is reached by {family}: make sure that "
+                f"the Redis of {host.edge} is reached by {_family(host.addresses[0])}: make sure that "
                 f"{', '.join(cut_off)} can connect to {host.addresses[0]}"
             )
 
@@ -383,7 +383,8 @@ def format_ports(hosts: Sequence[HostInstructions]) -> Iterator[str]:
             "you": host.operator_ports,
         }
         rules = (f"{', '.join(ports)} for {who}" for who, ports in audiences.items() if ports)
-        yield f"  {host.name:{width}}  {'; '.join(rules)}"
+        families = " (IPv4 and IPv6)" if len(host.addresses) > 1 else ""
+        yield f"  {host.name:{width}}  {'; '.join(rules)}{families}"
 
 
 def _format_summary(summary: InitSummary) -> Iterator[str]:

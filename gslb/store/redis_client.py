@@ -8,12 +8,15 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import re
+import socket
 import time
 from collections.abc import Awaitable, Mapping
 from dataclasses import dataclass
-from typing import Final, TypedDict, TypeVar, cast
+from functools import partial
+from typing import Any, Final, TypedDict, TypeVar, cast
 from urllib.parse import parse_qsl, unquote, urlsplit
 
+from aiohappyeyeballs import start_connection
 from redis.asyncio import Redis
 from redis.asyncio.cluster import ClusterNode, RedisCluster
 from redis.asyncio.connection import SSLConnection
@@ -32,6 +35,7 @@ CONNECTIONS_MAX = 4
 CONNECT_TIMEOUT_S = 10.0
 # The part of it for TCP and TLS with one host, so that a dead Sentinel leaves time for the next.
 HANDSHAKE_TIMEOUT_S = 4.0
+SECOND_ADDRESS_S = 0.25  # the head start of a server's first address (RFC 8305 §5)
 CLOSE_TIMEOUT_S = 1.0
 # The key of the index of session records, after the prefix (control/balancing/sessions/records.py).
 SESSIONS = "session"
@@ -140,17 +144,47 @@ def _single_client(url: str) -> Redis:
         url, max_connections=CONNECTIONS_MAX, retry=_no_retry(), **_connection_options()
     )
     if client.connection_pool.connection_class is SSLConnection:
-        client.connection_pool.connection_class = _RenewingConnection
+        client.connection_pool.connection_class = _TlsConnection
     return client
 
 
-class _RenewingConnection(SSLConnection):
-    """Uses the current certificate files whenever it connects, and not those of its first time."""
+class _TlsConnection(SSLConnection):
+    """Uses the current certificate files whenever it connects, and not those of its first time.
+
+    The option `ipv6` of the URL is a second address of the server. All nodes have the same URL,
+    and each uses the address that it can reach (RFC 8305). With two URLs instead, a node would
+    take them for two servers, and report one as unreachable.
+    """
+
+    def __init__(self, ipv6: str = "", **options: Any) -> None:
+        super().__init__(**options)
+        self._ipv6 = ipv6
+        self._socket: socket.socket | None = None  # connected to either address
+
+    async def _connect(self) -> None:
+        if not self._ipv6:
+            await super()._connect()
+            return
+        resolve = partial(asyncio.get_running_loop().getaddrinfo, type=socket.SOCK_STREAM)
+        async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
+            addresses = [
+                *await resolve(self.host, self.port),
+                *await resolve(self._ipv6, self.port),
+            ]
+            self._socket = await start_connection(addresses, happy_eyeballs_delay=SECOND_ADDRESS_S)
+            try:
+                await super()._connect()
+            except BaseException:
+                self._socket.close()  # no transport owns it if the files can't be read
+                raise
 
     def _connection_arguments(self) -> Mapping[str, object]:
         # While this reference exists, redis-py reuses the context, unless its files have changed.
         _previous, self.ssl_context.context = self.ssl_context.context, None
-        return super()._connection_arguments()
+        arguments = super()._connection_arguments()
+        if self._socket is None:
+            return arguments
+        return {"sock": self._socket, "server_hostname": self.host, "ssl": arguments["ssl"]}
 
 
 def _split_url(url: str, scheme: str) -> _MultiHostUrl:

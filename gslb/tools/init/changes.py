@@ -128,7 +128,7 @@ class ClusterChange:
         common = config.edge
         entry = yaml_files.edge_entry(name, addresses, common.admin.listen, common.dns.listen)
         self._main.append(["edges"], entry)
-        self._main.append(["state", "redis"], yaml_files.scalar(redis_files.url(addresses[0])))
+        self._main.append(["state", "redis"], yaml_files.scalar(redis_files.url(addresses)))
 
         # Each zone gets it in the way in which it lists the first edge: by address, or by name.
         for zone, listed in self._nameserver_entries(next(iter(config.edges))).items():

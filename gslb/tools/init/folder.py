@@ -122,7 +122,7 @@ def new_host_files(host: Host, authority_key: str) -> dict[str, str]:
         "admin.key": admin.key,
     }
     if host.edge:
-        files |= redis_files.server_files(host.addresses[0], authority_key)
+        files |= redis_files.server_files(host.addresses, authority_key)
     return files
 
 

@@ -8,6 +8,7 @@ need no new file for another one.
 from __future__ import annotations
 
 import ipaddress
+from collections.abc import Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 
@@ -39,12 +40,13 @@ VALID_UNTIL = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
 VALID_FROM = datetime(2000, 1, 1, tzinfo=UTC)
 
 
-def url(address: str) -> str:
-    """Return the URL of the Redis at this address."""
+def url(addresses: Sequence[str]) -> str:
+    """Return the URL of the Redis on the host with these addresses, of which IPv4 comes first."""
     files = (
         f"ssl_ca_certs={AUTHORITY_FILE}&ssl_certfile={CLIENT_FILE}&ssl_keyfile={CLIENT_KEY_FILE}"
     )
-    return f"rediss://{host_port(address, PORT)}/0?{files}"
+    ipv6 = f"ipv6={addresses[1]}&" if len(addresses) > 1 else ""
+    return f"rediss://{host_port(addresses[0], PORT)}/0?{ipv6}{files}"
 
 
 def new_key() -> str:
@@ -69,11 +71,14 @@ def client_files() -> dict[str, str]:
     return {CLIENT_FILE: _certificate("gslb nodes", key), CLIENT_KEY_FILE: key}
 
 
-def server_files(address: str, authority_key: str) -> dict[str, str]:
-    """Generate the certificate and the configuration of a Redis at this address."""
+def server_files(addresses: Sequence[str], authority_key: str) -> dict[str, str]:
+    """Generate the certificate and the configuration of a Redis, for addresses as in `url`."""
+    # Only the families that the operator has named, because the firewall may not cover the other.
+    # With "-", Redis also starts if IPv6 is switched off.
+    bind = "::*" if ":" in addresses[0] else "* -::*" if len(addresses) > 1 else "*"
     config = f"""\
 # The Redis through which gslb's nodes share their state. Start it in this directory.
-bind {"::*" if ":" in address else "*"}
+bind {bind}
 port 0
 tls-port {PORT}
 tls-cert-file {CERTIFICATE_FILE}
@@ -90,12 +95,14 @@ save ""
 maxmemory 256mb
 """
     key = new_key()
-    certificate = _certificate(address, key, authority_key)
+    certificate = _certificate(addresses[0], key, authority_key, addresses)
     return {CONFIG_FILE: config, CERTIFICATE_FILE: certificate, KEY_FILE: key}
 
 
-def _certificate(name: str, key: str, authority_key: str = "") -> str:
-    """Return a self-signed certificate, or one of the authority for the IP address ``name``."""
+def _certificate(
+    name: str, key: str, authority_key: str = "", addresses: Sequence[str] = ()
+) -> str:
+    """Return a self-signed certificate, or one of the authority for these IP addresses."""
     public_key = _load_key(key).public_key()
     signer = _load_key(authority_key or key)
     is_authority = name == AUTHORITY_NAME
@@ -126,8 +133,8 @@ def _certificate(name: str, key: str, authority_key: str = "") -> str:
         .add_extension(issuer_id, critical=False)
     )
     if authority_key:
-        names = x509.SubjectAlternativeName([x509.IPAddress(ipaddress.ip_address(name))])
-        builder = builder.add_extension(names, critical=False)
+        names = [x509.IPAddress(ipaddress.ip_address(address)) for address in addresses]
+        builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
     return builder.sign(signer, hashes.SHA256()).public_bytes(serialization.Encoding.PEM).decode()
 
 

@@ -62,7 +62,7 @@ def _cluster_file(
         *_alerts_section(layout),
         "state:",
         "  redis:\t# one on the host of each edge; any one of them is enough",
-        *(f"    - {scalar(redis_files.url(edge[0]))}" for edge in layout.edges.values()),
+        *(f"    - {scalar(redis_files.url(edge))}" for edge in layout.edges.values()),
         "secrets:",
         "  cluster: {file: cluster.key}\t# signs what the nodes share",
         "  cookie: {file: cookie.key}\t# signs session cookies and forwarded requests",

@@ -27,22 +27,32 @@ def host(tmp_path, monkeypatch):
     create_cluster(tmp_path, layout)
     host = tmp_path / "a b&c"
     write_host_folder(host, ClusterFolder(tmp_path).files_for("edge-1"))
-    authority_key = (tmp_path / "redis-ca.key").read_text()
-    for name, text in redis_files.server_files("127.0.0.1", authority_key).items():
-        (host / name).write_text(text)  # init refuses loopback addresses
+    write_server_files(host, ["127.0.0.1"])  # init refuses loopback addresses
     return host
 
 
-@contextlib.contextmanager
-def running_redis(host):
-    def is_listening():
-        with socket.socket() as client:
-            return client.connect_ex(("127.0.0.2", redis_files.PORT)) == 0
+def write_server_files(host, addresses):
+    authority_key = (host.parent / "redis-ca.key").read_text()
+    for name, text in redis_files.server_files(addresses, authority_key).items():
+        (host / name).write_text(text)
 
-    command = ["redis-server", "redis.conf", "--bind", "127.0.0.1", "127.0.0.2"]
+
+def is_listening(address):
+    with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET) as client:
+        return client.connect_ex((address, redis_files.PORT)) == 0
+
+
+async def ping(url):
+    async with connect(url) as client:
+        return await client.ping()
+
+
+@contextlib.contextmanager
+def running_redis(host, last_address="127.0.0.2", options="--bind 127.0.0.1 127.0.0.2"):
+    command = ["redis-server", "redis.conf", *options.split()]
     with subprocess.Popen(command, cwd=host) as server:
         try:
-            until(is_listening, 30, "Redis listens")
+            until(lambda: is_listening(last_address), 30, "Redis listens")
             yield
         finally:
             server.kill()
@@ -100,3 +110,31 @@ async def test_a_node_stays_logged_in_while_the_client_certificate_is_replaced(h
         await log_in()
         with redis.Redis.from_url(url_of(thief)) as old, pytest.raises(redis.ConnectionError):
             old.ping()
+
+
+@pytest.mark.parametrize("addresses", [["127.0.0.1"], ["::1"], ["127.0.0.1", "::1"]])
+async def test_redis_serves_the_address_families_of_its_edge(host, monkeypatch, addresses):
+    monkeypatch.chdir(host)
+    write_server_files(host, addresses)
+    with running_redis(host, addresses[-1], options=""):
+        assert list(filter(is_listening, ["127.0.0.1", "::1"])) == addresses
+        for url in (redis_files.url(addresses), redis_files.url(addresses[-1:])):
+            assert await ping(url)
+
+
+@pytest.mark.parametrize("reachable", ["127.0.0.1", "::1"])
+async def test_a_node_uses_the_address_of_a_redis_that_it_can_reach(host, monkeypatch, reachable):
+    monkeypatch.chdir(host)
+    addresses = ["127.0.0.1", "::1"]
+    write_server_files(host, addresses)
+    with running_redis(host, reachable, f"--bind {reachable}"):
+        assert await ping(redis_files.url(addresses))
+
+
+async def test_a_redis_must_prove_its_address_over_ipv6_too(host, monkeypatch):
+    monkeypatch.chdir(host)
+    with (
+        running_redis(host, "::1", "--bind ::1"),
+        pytest.raises(redis.ConnectionError, match="mismatch"),
+    ):
+        await ping(redis_files.url(["127.0.0.2", "::1"]))

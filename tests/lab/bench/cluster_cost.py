@@ -120,11 +120,11 @@ class Cluster:
     def _start_redis(self, address: str) -> str:
         key = (self.folder / redis_files.AUTHORITY_KEY_FILE).read_text()
         folder = shutil.copytree(self.folder / "secrets", self.folder / address)
-        for name, text in redis_files.server_files(address, key).items():
+        for name, text in redis_files.server_files([address], key).items():
             (folder / name).write_text(text)
         command = ["redis-server", folder / "redis.conf", "--dir", folder, "--bind", address]
         self.processes.start(address, command, CORES)
-        return redis_files.url(address).replace("=", f"={folder}/")
+        return redis_files.url([address]).replace("=", f"={folder}/")
 
     def _start_node(self, node: str, *, has_checks: bool) -> int:
         folder = self._host(node)

@@ -171,11 +171,15 @@ def test_existing_balancers_need_no_consent_and_a_registered_domain_gets_www(her
 def test_ipv6_coordinates_and_a_host_with_two_nodes(here):
     edges = "--edge 2001:db8::1,192.0.2.1 --edge 2001:db8::2"
     regions = "--region null=-33.9,18.4 192.0.2.1 [::1]:81 --region Oslo 2001:db8::3 true:81"
+    regions += " --region Paris 192.0.2.4 true:81"
     result = gslb(f"init --domain a.example.com {edges} {regions} --agree-to-terms")
     assert re.findall(r"note: the Redis of .*", result.output) == [
-        "note: the Redis of edge-1 is reached by IPv4: make sure that edge-2, oslo can connect to 192.0.2.1"
+        "note: the Redis of edge-2 is reached by IPv6: make sure that paris can connect to 2001:db8::2"
     ]
+    assert re.findall(r"(\S+) .* \(IPv4 and IPv6\)", result.output) == ["edge-1"]
+    assert "\nbind * -::*\n" in (here / "hosts/edge-1/redis.conf").read_text()
     config = load(here / "config", environment=None)
+    assert config.state.redis[0].startswith("rediss://192.0.2.1:6380/0?ipv6=2001:db8::1&")
     assert (config.regions["null"].location.latitude, config.regions["oslo"].location.country) == (
         -33.9,
         "NO",
