@@ -6,6 +6,7 @@
 #   curl -sL --resolve www.example.com:8080:127.0.0.1 http://www.example.com:8080/hello
 #   docker compose -f deploy/compose/compose.yaml stop eu-west       # … and query again after a few seconds
 # The nodes have fixed addresses, since DNS returns them and the front door redirects to them.
+# Their host names are fixed, too: with Docker's random ones, each new container would be a new node.
 name: gslb
 
 x-node: &node
@@ -50,6 +51,7 @@ x-backends: &backends
 services:
   edge-1:
     <<: *node
+    hostname: edge-1
     command: [edge, --name, edge-1, --config, /etc/gslb]
     volumes: ["./config:/etc/gslb:ro", "edge-1:/var/lib/gslb"]
     networks: {gslb: {ipv4_address: 172.28.0.53}}
@@ -57,16 +59,19 @@ services:
 
   eu-west:
     <<: *node
+    hostname: eu-west-1
     command: [region, --name, eu-west, --config, /etc/gslb]
     volumes: ["./config:/etc/gslb:ro", "eu-west:/var/lib/gslb"]
     networks: {gslb: {ipv4_address: 172.28.0.11}}
   us-east:
     <<: *node
+    hostname: us-east-1
     command: [region, --name, us-east, --config, /etc/gslb]
     volumes: ["./config:/etc/gslb:ro", "us-east:/var/lib/gslb"]
     networks: {gslb: {ipv4_address: 172.28.0.12}}
   ap-south:
     <<: *node
+    hostname: ap-south-1
     command: [region, --name, ap-south, --config, /etc/gslb]
     volumes: ["./config:/etc/gslb:ro", "ap-south:/var/lib/gslb"]
     networks: {gslb: {ipv4_address: 172.28.0.13}}

@@ -50,6 +50,7 @@ PACKAGES = {  # Debian's package for each program
     "ldns-signzone": "ldnsutils",
     "ldns-verify-zone": "ldnsutils",
     "lego": "lego",
+    "logrotate": "logrotate",
     "mount": "mount",
     "named-compilezone": "bind9-utils",
     "nft": "nftables",

@@ -134,6 +134,27 @@ def test_a_units_documentation_is_installed(unit):
     assert " docs /usr/share/doc/gslb\n" in (DEPLOY / "install").read_text()
 
 
+# The installer
+
+
+@pytest.mark.parametrize(("had_unit", "expected"), [("false", ["disable"]), ("true", [])])
+def test_the_installer_stops_only_a_redis_that_it_has_brought(had_unit, expected):
+    """The real commands would change this machine."""
+    [function] = re.findall(r"(?ms)^add_redis\(\).*?^}", (DEPLOY / "install").read_text())
+    script = f"""
+        has_unit={had_unit}
+        has_systemd() {{ true; }}
+        add_package() {{ has_unit=true; echo "$1"; }}
+        systemctl() {{ if [ "$1" = cat ]; then $has_unit; else echo "$1"; fi; }}
+        {function}
+        add_redis
+    """
+    assert subprocess.check_output(["sh", "-euc", script], text=True).split() == [
+        "redis-server",
+        *expected,
+    ]
+
+
 # The image
 
 DOCKERFILE = (DEPLOY / "Dockerfile").read_text()
@@ -266,6 +287,14 @@ def test_compose_keeps_state_and_rights_small():
             assert target in {"/etc/gslb", "/var/lib/gslb"}
         # whose Dockerfile has one
         assert "healthcheck" in service or "GSLB_IMAGE" in service["image"]
+
+
+def test_a_new_container_is_the_same_node_with_the_same_state(tmp_path):
+    state = config_of("compose", tmp_path).state.directory
+    nodes = {name: one for name, one in yaml(COMPOSE)["services"].items() if "volumes" in one}
+    assert len({node["hostname"] for node in nodes.values()}) == len(nodes) == 4
+    for name, node in nodes.items():
+        assert f"{name}:{state}" in node["volumes"]
 
 
 def test_only_nodes_with_the_password_reach_redis(tmp_path):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gzip
 import os
 import subprocess
 import sys
@@ -14,6 +15,7 @@ from gslb.common.request_logs import request_log
 from gslb.common.request_logs.request_log import RequestLog
 from gslb.model import RequestLogRule
 from tests.support.proxy_harness import until
+from tests.support.sandbox import ROOT
 
 
 class Lines:
@@ -61,6 +63,29 @@ async def test_lines_of_two_workers_stay_whole_over_a_rotation(opened, tmp_path,
             line for line in wanted if line[:1] == letter
         ]
     assert oct(file.stat().st_mode & 0o777) == "0o640"
+
+
+@pytest.mark.needs("logrotate")
+@pytest.mark.parametrize("node", ["gslb-edge-edge-1", "gslb-region-eu-west"])
+async def test_the_shipped_logrotate_file_loses_no_line(opened, tmp_path, monkeypatch, node):
+    monkeypatch.setattr(request_log, "MOVED_S", 0.0)
+    folder = tmp_path / "private" / node  # as systemd arranges it for a DynamicUser
+    folder.mkdir(mode=0o750, parents=True)
+    (tmp_path / node).symlink_to(folder)
+    rules = tmp_path / "rules"
+    rules.touch(0o644)
+    rules.write_text(
+        (ROOT / "deploy/logrotate/gslb").read_text().replace("/var/log", str(tmp_path))
+    )
+
+    log = opened(tmp_path / node / "access.log")
+    for count, line in enumerate((b"first", b"second", b"third"), 1):
+        subprocess.run(["logrotate", "--force", "--state", tmp_path / "state", rules], check=True)
+        log.add((line,))
+        await until(lambda count=count: log._written == count)
+    assert gzip.decompress((folder / "access.log.2.gz").read_bytes()) == b"first\n"
+    assert (folder / "access.log.1").read_bytes() == b"second\n"
+    assert (folder / "access.log").read_bytes() == b"third\n"
 
 
 async def test_a_pipe_that_nobody_reads_costs_lines_and_no_time(opened, tmp_path, monkeypatch):
