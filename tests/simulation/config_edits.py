@@ -16,6 +16,7 @@ from tests.simulation.cluster import Cluster
 from tests.simulation.programs import CLUSTER_KEY
 from tests.simulation.trace import NEAREST
 from tests.support.mmdb_tree import tree_of
+from tests.support.small_geo import NEVER_OLD_S
 
 COORDINATES = {"DE": (52.5, 13.4), "IE": (53.3, -6.3), "US": (39.0, -77.5)}
 
@@ -64,7 +65,9 @@ def geo_database(countries: Mapping[str, str]) -> bytes:
         latitude, longitude = COORDINATES[country]
         location = {"latitude": latitude, "longitude": longitude}
         records.append({"country": {"iso_code": country}, "location": location})
-    return serialize(tree_of(networks, 32), records, MmdbHeader("City", "a test", 1), 4).content
+    return serialize(
+        tree_of(networks, 32), records, MmdbHeader("City", "a test", NEVER_OLD_S), 4
+    ).content
 
 
 def use_geo_database(cluster: Cluster, path: Path, countries: Mapping[str, str]) -> None:

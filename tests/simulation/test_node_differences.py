@@ -1,18 +1,22 @@
 """A node that differs from the others, or stays outside the cluster, is named with the reason."""
 
+import time
+
 import pytest
 
+from data.geoip.mmdb import ABSENT, MmdbHeader, serialize
 from gslb import __version__
 from gslb.admin import client
-from gslb.control.cluster.nodes.component import NodeMonitor
+from gslb.control.cluster.nodes.component import GEO_GRACE_S, NodeMonitor
 from gslb.control.rollout.component import Rollout
 from tests.simulation.bundles import apply, apply_command, with_bundles
 from tests.simulation.cluster import address
 from tests.simulation.config_edits import remove_redis
-from tests.simulation.helpers import start
+from tests.simulation.helpers import skip_time, start
 from tests.simulation.programs import TOKEN
 
 pytestmark = pytest.mark.slow
+DAY_S = 86_400
 COMPARISON_S = 6  # nodes compare their reports every five seconds
 
 
@@ -195,3 +199,30 @@ def test_nobody_is_accused_after_a_wrong_cluster_key_is_repaired(new_cluster):
     assert not cluster.problems()
     cluster.wait(10)
     assert {alert.subject for alert in cluster.trace.notifications} == {"edge-2"}
+
+
+def test_a_geoip_database_that_is_over_a_year_old_is_a_ticket(new_cluster):
+    cluster = new_cluster(servers_per_region=1)
+    header = MmdbHeader("City", "a test", int(time.time()) - 364 * DAY_S)
+    database = serialize((0, ABSENT), [{"country": {"iso_code": "DE"}}], header, 4)
+    cluster.file("geo.mmdb").path.write_bytes(database.content)
+    cluster.file("gslb.yaml").add("geo", {"database": "geo.mmdb"})
+    cluster.start()
+    cluster.wait_ready()
+
+    def old_databases(after_s):
+        skip_time(cluster, after_s)
+        cluster.wait(3)
+        return [one for one in cluster.status().problems if one.rule == "geo_database_old"]
+
+    assert old_databases(DAY_S / 2) == []
+    [problem] = old_databases(DAY_S)
+    assert problem.level == "ticket"
+    assert "`geo.database` to a newer file" in " ".join(cluster.gslb("status").stdout.split())
+
+    # This is also why tests with real clocks still pass when the bundled database is old.
+    cluster.stop("edge-1")
+    cluster.start("edge-1")
+    cluster.wait_ready()
+    assert old_databases(GEO_GRACE_S - 60) == []
+    assert old_databases(60)

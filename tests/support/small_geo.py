@@ -16,6 +16,7 @@ import maxminddb
 from data.geoip.mmdb import ABSENT, MmdbHeader, Tree, Value, graft, serialize
 from gslb.common.packaged_data import geo_database
 
+NEVER_OLD_S = 4_102_444_800  # a build date in 2100, so that no run sees `geo_database_old`
 BITS = {4: 16, 6: 24}  # the longest prefix, but around these:
 _EXACT = "8.8.8.0 81.2.69.142 103.21.124.0 192.0.2.0 198.51.100.0 203.0.113.0 2001:db8::"
 EXACT = [int(ipaddress.ip_address(address)) for address in _EXACT.split()]
@@ -65,6 +66,4 @@ def _content() -> bytes:
 
     with maxminddb.open_database(geo_database()) as reader:
         root = graft(tree(4, 0, 0), tree(6, 0, 0))
-        return serialize(
-            root, values, MmdbHeader("City", "a test", reader.metadata().build_epoch)
-        ).content
+        return serialize(root, values, MmdbHeader("City", "a test", NEVER_OLD_S)).content

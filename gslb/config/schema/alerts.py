@@ -386,6 +386,9 @@ class RulesSection(Section):
     config_refused: AlertRule = Field(
         AlertRule(), description="a new configuration or GeoIP database was refused"
     )
+    geo_database_old: AlertRule = Field(
+        AlertRule(), description="an edge's GeoIP database is more than a year old"
+    )
     state_unsaved: AlertRule = Field(
         AlertRule(), description="a file of the state directory can't be written, as on a full disk"
     )

@@ -18,7 +18,12 @@ from gslb.control.cluster.members import Members
 from gslb.control.cluster.nodes.differences import Difference, NodeComparison, comparable_entries
 from gslb.control.cluster.nodes.host_resources import HostMonitor
 from gslb.control.cluster.nodes.models import SUMMARY, NodeMonitorStatus
-from gslb.control.cluster.nodes.problems import misread_nodes, node_differences, resource_shortages
+from gslb.control.cluster.nodes.problems import (
+    misread_nodes,
+    node_differences,
+    old_geo_database,
+    resource_shortages,
+)
 from gslb.control.plans.component import Plans
 from gslb.health.resources import describe
 from gslb.model.problems import Problem
@@ -28,6 +33,8 @@ from gslb.steering.geo.database import GeoFile
 
 COMPARE_S = 5.0
 TEXT_MAX = 300
+# An old GeoIP database is reported after this time, so that a demo or an installation begins calmly.
+GEO_GRACE_S = 3600.0
 
 
 class NodeMonitor(Component):
@@ -45,6 +52,7 @@ class NodeMonitor(Component):
         self._plans = plans
         self._host = host
         self._members = members
+        self._started_at = time.monotonic()
         self._comparison = NodeComparison()
         self._config: Config | None = None  # the source of the fingerprints
         self._fingerprints: dict[str, str] = {}
@@ -100,6 +108,10 @@ class NodeMonitor(Component):
         yield from node_differences(self.differences)
         yield from misread_nodes(self._context.node, self._members.alive(snapshot.now))
         yield from resource_shortages(self.shortages)
+        database = self._plans.geo.locations.database
+        is_settled = snapshot.now - self._started_at >= GEO_GRACE_S
+        if database is not None and is_settled and self._context.role == "edge":
+            yield from old_geo_database(database.build_epoch, self._context.unix_s())
 
     def describe(self) -> NodeMonitorStatus:
         texts = *(difference.text for difference in self.differences), *self.shortages.values()

@@ -1,4 +1,4 @@
-"""Problems with nodes: missing, lost, different from the others, or short of resources."""
+"""Problems with nodes: missing, lost, different from the others, outdated or short of resources."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ from gslb.model.problems import Level, Problem
 
 LOST_SHOWN_MAX = 10  # lost nodes of one region that have a problem of their own
 MISREAD_SHOWN_MAX = 5  # the same for the nodes with invalid reports
+GEO_AGE_MAX_S = 365 * 86_400
 
 
 class Absence(NamedTuple):
@@ -143,3 +144,14 @@ def resource_shortages(shortages: Mapping[str, str]) -> Iterator[Problem]:
     """Report the resources that run out on this node, given a text for each component."""
     for component, text in shortages.items():
         yield Problem("resource_shortage", component, text)
+
+
+def old_geo_database(built_s: float, now_s: float) -> Iterator[Problem]:
+    """Report a GeoIP database that is more than a year old. Both times are Unix time."""
+    if now_s - built_s > GEO_AGE_MAX_S:
+        day = datetime.fromtimestamp(built_s, UTC).strftime("%Y-%m-%d")
+        text = (
+            f"the GeoIP database of {day} at {{nodes}} is more than a year old, so some clients go "
+            "to a distant region: upgrade gslb, or set `geo.database` to a newer file"
+        )
+        yield Problem("geo_database_old", "GeoIP", text)
