@@ -118,6 +118,17 @@ def test_results_of_stale_or_unknown_leases_are_ignored():
     assert (breaker.phase, breaker.free) == (BreakerPhase.HALF_OPEN, 2)
 
 
+@pytest.mark.parametrize("late_s", [0.0, LEASE_S], ids=["held", "expired"])
+def test_a_probe_that_fails_after_the_breaker_has_closed_does_not_open_it_again(late_s):
+    breaker, now = half_open(BreakerRule(half_open_probes=2))
+    slow = breaker.lease(1, now)
+    now += late_s
+    breaker.tick(now)
+    breaker.result(breaker.lease(2, now), ok=True, now=now)
+    breaker.result(slow, ok=False, now=now)
+    assert breaker.phase is BreakerPhase.CLOSED
+
+
 def test_results_of_requests_do_not_count_unless_closed():
     breaker, now = half_open()
     breaker.count(0, 99, 99, now)

@@ -140,6 +140,13 @@ def test_the_first_node_of_the_first_region_goes_first_then_that_of_each_other_r
         configurations |= {node: report(NEW, now_ms) for node in expected}
 
 
+def test_a_node_behind_two_canaries_expects_to_wait_for_both():
+    reports = {"eu/a": report(NEW, 2_000), "us/a": OLD}
+    verdict = evaluate_canary(CANARY, "us/b", REGIONS, reports, 3_000)
+    assert (verdict.step, verdict.until_ms) == (CanaryStep.WAIT, 2_000 + 2 * MINUTE)
+    assert evaluate_canary(CANARY, "us/b", REGIONS, reports | {"eu/a": OLD}, 3_000).until_ms == 0
+
+
 def test_a_configuration_that_the_first_node_refuses_for_its_servers_is_refused_by_all():
     configurations = {"eu/a": report("old", 0, latest=NEW, refused="no"), "eu/b": OLD, "us/a": OLD}
     for node in ("eu/b", "us/a", "us/b"):

@@ -37,6 +37,11 @@ def test_only_a_confirmation_lifts_a_rollback_or_a_failure():
     assert lifted.rollback == Rollback("", 5001)  # a slow clock
 
 
+def test_a_node_objects_only_to_the_version_that_has_failed():
+    assert not decisions.objection(decisions.reverted(CHANGED, "no port"), "next")
+    assert not decisions.objection(decisions.reverted(CHANGED), "new")
+
+
 def test_a_shared_reload_names_who_has_confirmed_it():
     confirmation = ReloadRequest(accepted=frozenset({"clients-move"}), author="ada")
     assert decisions.merged([ReloadRequest(author="bob"), confirmation]) == confirmation

@@ -102,6 +102,15 @@ def test_after_a_restart_values_stay_until_they_are_replaced_or_withdrawn(pair):
     assert member.values == {}
 
 
+def test_after_a_change_of_keys_a_value_is_fetched_again_though_it_has_not_changed(pair):
+    reader, writer, member = pair
+    writer.publish()
+    reader.inbox.read_again()
+    reader.hear(writer)
+    assert list(reader.inbox.reads(0, 0.0, is_nearest=True)) == [writer.outbox.key("manifest")]
+    assert member.get(MANIFEST) == "good"
+
+
 def test_no_unsigned_value_passes_for_that_of_a_signed_member():
     reader = CoreNode("edge-1")
     writer = CoreNode("edge-2", keys=())
