@@ -4,9 +4,11 @@ from dataclasses import replace
 
 import pytest
 
-from gslb.health.address_view import usable_addresses
-from gslb.model import State
-from tests.support.address_votes import EU4, EU4B, EU6, ROUND_S, SETS, US6, Judge
+from gslb.health.address_view import OwnedAddress, usable_addresses
+from gslb.health.probe_options import ProbeOptions
+from gslb.health.targets import AddressSet, Reach, Targets
+from gslb.model import RegionAddresses, State
+from tests.support.address_votes import EU4, EU4B, EU6, ROUND_S, SETS, US4, US6, Judge
 
 DOWN, DRAINING = State.DOWN, State.DRAINING
 
@@ -33,6 +35,14 @@ def test_internal_addresses_are_omitted_without_affecting_the_others():
     assert usable == replace(addresses.published, internal_omitted=("10.0.0.1",))
 
 
+def test_an_ipv6_address_is_omitted_like_an_ipv4_one_and_a_missing_family_is_not_lost():
+    internal = ("fd00::1", "fd00::2", "10.0.0.1")
+    addresses = AddressSet("eu", RegionAddresses((), (EU6, US6)), internal)
+    usable = usable_addresses(addresses, {EU6: DOWN, "fd00::1": DOWN})
+    assert usable == RegionAddresses((), (US6,), internal_omitted=("fd00::1",))
+    assert not usable_addresses(AddressSet("eu", RegionAddresses((EU4, EU4B))), {EU4: DOWN}).lost
+
+
 @pytest.mark.parametrize(
     ("votes", "is_omitted"),
     [
@@ -41,6 +51,7 @@ def test_internal_addresses_are_omitted_without_affecting_the_others():
         ({"edge-1": "down", "edge-2": "up"}, False),
         ({"edge-1": "up", "edge-2": "down", "us/a": "down"}, True),
         ({"edge-1": "up", "us/a": "down", "us/b": "down"}, False),  # a region has one vote
+        ({"us/a": "down", "us/b": "up"}, False),
         ({"edge-1": "unconfirmed", "edge-2": "unconfirmed"}, False),
         ({"eu/a": "down"}, False),
         ({"edge-1": "draining", "edge-2": "up"}, True),
@@ -61,6 +72,51 @@ def test_an_address_returns_when_the_votes_against_it_are_stale():
 
 
 @pytest.mark.parametrize(
+    ("own", "other", "stays_out"), [("down", "up", True), ("up", "down", False)]
+)
+def test_in_a_tie_an_address_returns_only_if_this_observer_sees_it_up(own, other, stays_out):
+    judge = Judge()
+    assert judge.count({"edge-1": {EU4: "down"}}) == [EU4]
+    assert judge.count({"edge-1": {EU4: own}, "edge-2": {EU4: other}}) == [EU4] * stays_out
+
+
+def test_the_votes_of_a_suspect_or_on_an_unknown_address_hide_no_others():
+    judge = Judge()
+    judge.health.regions.suspects = ("edge-2",)
+    votes = {"edge-2": {EU4B: "down"}, "edge-3": {"192.0.2.99": "down", EU4: "down"}}
+    assert judge.count(votes) == [EU4]
+
+
+def test_an_address_is_judged_only_if_its_owner_has_a_second_one():
+    judge = Judge()
+    addresses = {"eu": (EU4, EU4B), "us": (US4,)}
+    sets = {name: AddressSet(name, RegionAddresses(own)) for name, own in addresses.items()}
+    judge.health.configure(sets, {})
+    judge.count({"edge-1": {EU4: "down", US4: "down"}})
+    assert list(judge.health.faults) == [("eu", EU4)]
+    judge.health.configure({"us": sets["us"]}, {})
+    assert judge.health.usable() == {}
+
+
+@pytest.mark.parametrize(
+    ("votes", "is_omitted"),
+    [
+        ({}, True),
+        ({"edge-1": {EU4: "unconfirmed"}}, True),
+        ({"edge-2": {EU4: "up"}}, False),
+        ({"edge-1": {EU4: "unconfirmed"}, "edge-2": {EU4: "up"}}, False),
+    ],
+)
+def test_an_address_that_was_down_before_a_restart_stays_out_until_it_answers(votes, is_omitted):
+    judge = Judge()
+    targets = Targets(Reach())
+    targets.configure(SETS["eu"], ProbeOptions())
+    judge.health.configure(SETS, {"eu": targets})
+    judge.health.restored = {OwnedAddress("eu", EU4), OwnedAddress("us", US4)}  # us isn't probed
+    assert judge.count(votes) == [EU4] * is_omitted
+
+
+@pytest.mark.parametrize(
     ("from_eu", "is_omitted"),
     [
         ({EU6: "up", US6: "up"}, True),  # a firewall in front of eu
@@ -71,5 +127,38 @@ def test_an_address_returns_when_the_votes_against_it_are_stale():
 def test_two_hosts_need_evidence_that_lasts_for_a_round(from_eu, is_omitted):
     judge = Judge(eu={"edge-1"}, us={"edge-2"})
     votes = {"edge-1": from_eu, "edge-2": {EU6: "unconfirmed", US6: "up"}}
-    assert judge.count(votes) == []
-    assert judge.count(votes, now=ROUND_S) == [EU6] * is_omitted
+    assert judge.count(votes, now=100.0) == []
+    assert judge.count(votes, now=100.0 + ROUND_S) == [EU6] * is_omitted
+
+
+@pytest.mark.parametrize(
+    "votes",
+    [
+        {"edge-1": {EU6: "up"}, "edge-2": {EU6: "unconfirmed"}, "edge-3": {US4: "up"}},
+        {"edge-1": {EU6: "up", US6: "up"}, "edge-2": {EU6: "unconfirmed"}, "edge-3": {EU6: "up"}},
+        {"edge-1": {EU6: "up"}, "edge-2": {US6: "up"}, "edge-3": {EU6: "unconfirmed"}},
+        {"edge-1": {EU6: "up"}, "edge-3": {EU6: "unconfirmed", US6: "up"}},
+    ],
+    ids=["another family", "another host sees it up", "its own host", "the same observer"],
+)
+def test_a_witness_must_reach_another_region_from_outside_and_in_the_same_family(votes):
+    judge = Judge(eu={"edge-1"}, us={"edge-2"})
+    assert judge.count(votes) == judge.count(votes, now=ROUND_S) == []
+
+
+def test_another_hosts_success_outweighs_an_unconfirmed_failure_that_its_own_host_shares():
+    judge = Judge(eu={"edge-1"})
+    votes = {"edge-1": {EU6: "unconfirmed"}, "edge-2": {EU6: "unconfirmed"}, "edge-3": {EU6: "up"}}
+    assert judge.count(votes) == judge.count(votes, now=ROUND_S) == []
+
+
+def test_an_address_that_is_down_stays_so_when_only_its_own_host_sees_it_up():
+    judge = Judge(eu={"edge-1"}, us={"edge-2"})
+    assert judge.count({"edge-2": {EU6: "down"}}) == [EU6]
+    assert judge.count({"edge-1": {EU6: "up", US6: "up"}}, now=0.1) == [EU6]
+
+
+def test_one_observer_takes_no_address_from_its_own_host_without_a_witness():
+    judge = Judge(eu={"edge-1"})
+    votes = {"edge-1": {EU4: "up"}, "edge-2": {EU4: "down"}, "edge-3": {EU4B: "up"}}
+    assert judge.count(votes) == judge.count(votes, now=ROUND_S) == []

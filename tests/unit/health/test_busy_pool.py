@@ -2,7 +2,14 @@
 
 import pytest
 
-from gslb.health.busy_pool import BURST_CONNECTIONS, WAIT_S, BusyPool, CheckResult, RequestTotals
+from gslb.health.busy_pool import (
+    ANSWER_S,
+    BURST_CONNECTIONS,
+    WAIT_S,
+    BusyPool,
+    CheckResult,
+    RequestTotals,
+)
 
 QUICK = CheckResult(passed=True, timeout_share=0.01)
 SLOW = CheckResult(passed=True, timeout_share=0.6)
@@ -50,6 +57,29 @@ def test_a_timeout_counts_without_answers_waiting_requests_or_busy_peers(fault):
 def test_an_error_is_excused_only_for_a_while_and_if_requests_are_refused_too():
     assert excused(ERROR, errors=3) == WAIT_S - 1
     assert excused(ERROR) == excused(CLOSED, errors=3) == 0
+
+
+def test_a_peer_whose_checks_become_slow_no_longer_counts_as_fast():
+    pool = BusyPool()
+    for now, peer in enumerate((QUICK, QUICK, SLOW)):
+        pool.excuses("peer", peer, RequestTotals(now), 4.0, now)
+        totals = RequestTotals(now, took_s=2.0 * now)
+        assert pool.excuses("web-1", TIMEOUT, totals, 4.0, now) is (peer is SLOW)
+
+
+def test_requests_wait_if_they_take_half_of_the_checks_timeout():
+    for took_s, is_excused in ((1.9, False), (2.0, True)):
+        pool = BusyPool()
+        pool.excuses("web-1", TIMEOUT, RequestTotals(), 4.0, 0)
+        assert pool.excuses("web-1", TIMEOUT, RequestTotals(1, 0, took_s), 4.0, 1) is is_excused
+
+
+def test_a_server_that_stops_answering_is_excused_only_for_a_moment():
+    pool = BusyPool()
+    pool.excuses("web-1", TIMEOUT, RequestTotals(), 1.0, 0)
+    totals = RequestTotals(1, took_s=2.0)
+    results = [pool.excuses("web-1", TIMEOUT, totals, 1.0, now) for now in (1, 1 + ANSWER_S)]
+    assert results == [True, False]
 
 
 def test_removed_servers_are_no_peers():

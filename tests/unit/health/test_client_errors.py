@@ -35,6 +35,23 @@ def test_a_rise_must_be_large_and_have_several_networks(networks, before, after,
     assert bool(worse(old, {"www": votes(networks, after, requests=20)})) == is_worse
 
 
+def test_five_networks_are_enough_for_a_rise():
+    rise = rise_of(levels({"www": votes(5) * 20}), {"www": votes(5, 1.0) * 20})
+    assert (rise.is_likely, rise.is_clear) == (True, True)
+
+
+@pytest.mark.parametrize(("share", "is_likely"), [(0.04, False), (0.07, True)])
+def test_a_rise_that_excuses_those_of_other_nodes_may_be_half_as_large(share, is_likely):
+    after = {"www": votes(400, share, requests=100)}
+    assert rise_of(levels({"www": votes(400)}), after).is_likely is is_likely
+
+
+def test_a_rise_is_less_certain_if_the_networks_differed_before():
+    after = {"www": votes(20, 0.7) * 20}
+    assert worse({"www": votes(20, 0.5) * 20}, after)
+    assert not worse({"www": (votes(10, 1.0) + votes(10, first=10)) * 20}, after)
+
+
 @pytest.mark.parametrize("visitors", [0, 3, 50])
 def test_four_networks_veto_nothing_however_many_requests_they_send(visitors):
     attack = votes(4, 1.0, requests=10_000, first=1000) * 60

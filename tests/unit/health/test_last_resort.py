@@ -60,6 +60,7 @@ def test_regions_that_still_answer_are_better_than_those_that_were_up_last(healt
 def test_while_a_region_can_be_used_nothing_replaces_health(health):
     for state in (State.UP, State.UNKNOWN, State.DRAINING):
         assert last_resort_of(health, 110.0, us=RegionStatus(state)) == ()
+        assert last_resort_of(health, 110.0 + HOLD_S, us=RegionStatus(state)) == ()
 
 
 def test_what_an_operator_forced_down_is_never_used(health):

@@ -1,16 +1,17 @@
 """What an observer makes of the probes of a region with another balancer.
 
-tests/simulation/test_observed_shares.py has whole clusters, and the return after an outage.
+tests/simulation/test_observed_shares.py has whole clusters.
 """
 
 import random
 
 import pytest
 
-from gslb.health.observed_share import OVERLOAD_S, ObservedShare
+from gslb.health.observed_share import OVERLOAD_S, REFUSAL_S, ObservedShare
 from gslb.model import RegionStatus, State
 
 UP = RegionStatus(State.UP, "up")
+DOWN = RegionStatus(State.DOWN, "down")
 
 
 class Observer:
@@ -95,3 +96,54 @@ def test_no_failure_is_excused_from_the_first_one_that_overload_does_not_explain
     observer.probe(10, wait_s=0.6)
     assert not observer.excuses(may_be_overload=False)
     assert not observer.excuses()
+
+
+def test_nothing_but_503s_is_excused_only_for_a_few_seconds():
+    observer = Observer()
+    observer.probe(1, wait_s=0.6)
+    assert sum(observer.excuses(has_replied=True) for _ in range(9)) == REFUSAL_S - 1
+
+
+def test_a_region_is_fine_only_with_fast_probes_and_all_its_clients():
+    observer = Observer()
+    assert observer.share.is_fine
+    observer.probe(1, wait_s=0.6)
+    assert not observer.share.is_fine
+    observer.probe(2, wait_s=0.6)
+    observer.probe(1)
+    assert not observer.share.is_fine
+
+
+def test_slow_probes_in_quick_succession_move_nobody():
+    observer = Observer()
+    for now in (5.3, 5.6, 5.9):
+        observer.share.record_pass(0.7, 0.02, now)
+    observer.share.update(UP, now, is_failing=False, other_is_up=True, other_is_fine=True)
+    assert observer.share.apply(UP, spill=1.0) == UP
+
+
+@pytest.mark.parametrize(
+    ("periods", "other_is_up", "share"),
+    [
+        ([(1, UP), (4, DOWN), (1, UP)], True, 0.1),
+        ([(1, UP), (4, DOWN), (10, UP)], True, 0.25),
+        ([(1, UP), (4, DOWN), (60, RegionStatus(State.DRAINING)), (1, UP)], True, 0.1),
+        ([(1, UP), (3, DOWN), (1, UP), (3, DOWN), (1, UP)], True, 1.0),
+        ([(60, DOWN), (1, UP)], True, 1.0),
+        ([(1, UP), (4, DOWN), (1, RegionStatus(State.UP, forced=True))], True, 1.0),
+        ([(1, UP), (4, DOWN), (1, UP)], False, 1.0),
+    ],
+    ids=["outage", "later", "drained", "short outages", "new", "forced up", "the last one"],
+)
+def test_clients_return_gradually_after_an_outage(periods, other_is_up, share):
+    observed = ObservedShare()
+    statuses = [status for seconds, status in periods for _ in range(seconds)]
+    for now, status in enumerate(statuses, 100):
+        observed.update(
+            status,
+            now,
+            is_failing=status is DOWN,
+            other_is_up=other_is_up or status is DOWN,
+            other_is_fine=True,
+        )
+    assert observed.apply(statuses[-1], spill=1.0).share == share

@@ -47,6 +47,37 @@ def test_a_slow_request_that_fails_later_is_one_bad_outcome():
     assert window.score(2.0) == Score(bad=1.0, slow=1.0, failed=1.0, networks=1, bad_networks=1)
 
 
+def test_a_response_that_breaks_in_a_later_second_votes_as_bad():
+    first, second = VoteTally(), VoteTally()
+    first.add_good(1, b"/")
+    second.turn_bad(1, b"/")
+    earlier, later = (tally.sample(GROUP).votes for tally in (first, second))
+    assert Score.of(earlier + later).bad == Score.of(later).bad == 1.0
+
+
+def test_a_score_is_the_mean_of_the_shares_of_the_networks():
+    tally = VoteTally()
+    for _ in range(2):
+        tally.add_bad(1, b"/", is_slow=True)
+        tally.add_good(1, b"/")
+        tally.add_good(2, b"/")
+        tally.add_refusal(2)
+    tally.add_failure(1)
+    votes = tally.sample(GROUP).votes
+    assert Score.of(votes + tally.sample(GROUP).votes) == Score(
+        bad=0.25, slow=0.25, failed=0.125, spread=0.25, networks=2, bad_networks=1
+    )
+    assert [vote.refused for vote in votes] == [0, 2]
+
+
+def test_a_score_leaves_out_the_samples_from_before_a_cut():
+    window = OutcomeWindow()
+    window.add(sample(failed=[1]), 1.0)
+    window.add(sample(good=[2]), 2.0)
+    assert (window.score(2.0).bad, window.score(2.0, since=1.0).bad) == (0.5, 0.0)
+    assert window.counts(1.0) == OutcomeCounts(requests=1)
+
+
 def test_a_request_that_is_passed_on_votes_but_is_not_counted_twice():
     tally = VoteTally()
     tally.add_passed_on(1, b"/")
@@ -75,6 +106,22 @@ def test_one_network_adds_only_so_much_to_the_load():
 def test_a_broken_url_is_told_from_a_broken_pool(bad_path, failing, is_one_url):
     taken = sample(good=range(failing, 100), failed=range(failing), bad_path=bad_path)
     assert Score.of(taken.votes).is_one_url is is_one_url
+
+
+def test_failures_of_two_urls_are_not_those_of_one():
+    samples = (
+        sample(good=range(20, 100)),
+        sample(failed=range(10), bad_path=b"/export"),
+        sample(failed=range(10, 20), bad_path=b"/import"),
+    )
+    assert not Score.of(vote for taken in samples for vote in taken.votes).is_one_url
+
+
+def test_a_broken_url_is_recognized_if_its_clients_also_ask_for_others():
+    good = sample(good=[*range(100)] * 3)
+    failed = sample(failed=[*range(100)] * 2, bad_path=b"/export")
+    for votes in (good.votes + failed.votes, failed.votes + good.votes):
+        assert Score.of(votes).is_one_url
 
 
 def test_a_busy_pool_is_scored_by_its_last_seconds_and_a_quiet_one_by_minutes():

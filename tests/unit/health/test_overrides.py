@@ -12,6 +12,9 @@ from gslb.common.patterns import WILDCARDS_MAX
 from gslb.health.overrides import (
     OVERRIDES_MAX,
     STATES,
+    WAITS,
+    WAITS_HERE,
+    Exclusions,
     OverrideIndex,
     Overrides,
     SafetyRule,
@@ -45,6 +48,33 @@ def test_targets(text):
 def test_what_is_no_target(text):
     with pytest.raises(ValueError, match="not a target"):
         parse_target(text)
+
+
+@pytest.mark.parametrize(
+    ("host", "service"),
+    [
+        ("alias.test", "www.test"),
+        ("new.test", "new.test"),
+        ("*.test", "*.test"),
+        ("?.test", "?.test"),
+    ],
+)
+def test_a_host_name_stands_for_its_service_but_a_pattern_does_not(host, service):
+    target = parse_target(f"{host}@eu", lambda name: "" if name == "new.test" else "www.test")
+    assert target.service == service
+
+
+@pytest.mark.parametrize(
+    ("pattern", "name", "is_match"),
+    [
+        ("eu?", "eu1", True),
+        ("eu/*", "us/web", False),
+        ("www*@eu", "www.test@us", False),
+        ("*", "www.test@eu", False),
+    ],
+)
+def test_a_pattern_matches_only_if_each_part_does(pattern, name, is_match):
+    assert bool(OverrideIndex(with_override(pattern).states(NOW)).latest(name)) is is_match
 
 
 def test_a_star_is_not_a_slash():
@@ -118,6 +148,42 @@ def test_override_ends_exactly_at_its_expiry():
     assert overrides.of_region("eu", NOW + 999)
     assert overrides.of_region("eu", NOW + 1000) is None
     assert STATES["drain"] is State.DRAINING
+
+
+@pytest.mark.parametrize(
+    ("actions", "health", "reason"),
+    [
+        ({}, State.UP, ""),
+        ({}, State.DOWN, "unhealthy"),
+        ({"eu": "up"}, State.DOWN, ""),
+        ({"eu": "drain"}, State.UP, "drain"),
+        ({"www@eu": "down"}, State.UP, "down"),
+        ({"www@eu": "up", "eu": "drain"}, State.UP, ""),
+        ({"api@eu": "down"}, State.UP, ""),
+        ({"eu": "weight:0"}, State.UP, "weight 0"),
+        ({"www@eu": "weight:0"}, State.UP, "weight 0"),
+        ({"eu": "weight:1"}, State.UP, ""),
+    ],
+)
+def test_why_a_region_takes_no_new_clients_of_a_service(actions, health, reason):
+    overrides = Overrides("a")
+    for target, action in actions.items():
+        overrides.set(target, action, reason="", author="", now_ms=NOW)
+    assert Exclusions(overrides, NOW).reason("eu", health, "www") == reason
+
+
+def test_an_override_for_all_services_does_not_exclude_the_region_itself():
+    for action in ("drain", "weight:0"):
+        assert Exclusions(with_override("*@eu", action), NOW).reason("eu", State.UP) == ""
+
+
+def test_a_drain_says_how_long_resolvers_may_still_send_clients():
+    drain = with_override("eu-*", expires_ms=NOW + 60_000).active(NOW)[0]
+    ttls = {"eu-1": 10.0, "eu-2": 30.0, "us": 300.0}
+    shown = drain.describe(NOW + 5000, ttls)
+    assert (shown.age_s, shown.ends_in_s, shown.dns_ends_in_s) == (5.0, 55.0, 25.0)
+    assert drain.describe(NOW + 40_000, ttls).dns_ends_in_s == 0.0
+    assert replace(drain, action="up").describe(NOW, ttls).dns_ends_in_s is None
 
 
 # Several nodes
@@ -288,6 +354,8 @@ CAPACITIES = {"eu": 100, "us": 100, "ap": 50}
         ),
         (SafetyRule(keep_up=2, of=("eu", "us", "ap")), {"ap": "drain"}, ""),
         (SafetyRule(capacity=0.5), {"eu": "drain"}, ""),
+        (SafetyRule(capacity=0.6), {"eu": "drain"}, ""),
+        (SafetyRule(keep_up=2, of=("eu", "us")), {"us": "drain"}, "take out us (drain)"),
         (
             SafetyRule(capacity=0.5),
             {"eu": "drain", "ap": "down"},
@@ -408,6 +476,15 @@ def test_a_failback_of_a_wildcard_is_not_one_of_the_names_below_it():
         assert (
             OverrideIndex(overrides.states(NOW)).latest("shop.apps.test@eu") is not None
         ) is others
+
+
+def test_only_a_drain_by_failback_without_an_end_is_a_wait_and_it_keeps_no_sessions():
+    wait = replace(with_override().active(NOW)[0], author="failback", reason=WAITS)
+    assert (wait.is_wait, wait.is_unconfirmed, wait.session_share(NOW)) == (True, False, 0.0)
+    here = replace(wait, reason=WAITS_HERE)
+    assert here.is_unconfirmed
+    for change in ({"author": "ada"}, {"action": "auto"}, {"expires_ms": NOW + 1}):
+        assert not replace(here, **change).is_unconfirmed
 
 
 def test_the_overrides_of_one_region_leave_room_for_the_wait_of_another():

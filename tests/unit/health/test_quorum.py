@@ -120,6 +120,27 @@ def test_two_observers_mark_a_region_down_despite_isolation():
 
 
 @pytest.mark.parametrize(
+    ("views", "sees_up", "state"),
+    [
+        ((DOWN, UP), False, DOWN),
+        ((UP, DOWN), True, UP),
+        ((UP, UP, DOWN, DOWN), True, DOWN),
+    ],
+)
+def test_a_tie_keeps_a_region_down_unless_only_one_other_observer_objects(views, sees_up, state):
+    status = decide_status(
+        override=None,
+        self_report=None,
+        views=dict(zip(("me", "b", "c", "d"), views, strict=False)),
+        isolated=False,
+        last_good=None,
+        before=DOWN,
+        sees_up=sees_up,
+    )
+    assert status.state is state
+
+
+@pytest.mark.parametrize(
     ("case", "reason"),
     [
         ({"views": {"a": DOWN, "b": DOWN, "c": UP}}, "2 of 3 observers see it down"),

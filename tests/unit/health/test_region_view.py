@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 
 from gslb.health.evidence import Evidence
 from gslb.health.quorum import SelfReportState
+from gslb.health.region_reports import POOLS, PoolReport
 from gslb.health.region_view import (
     FRESH_S,
     LAST_REPORT_S,
@@ -16,7 +17,8 @@ from gslb.health.region_view import (
     RegionHealth,
     parse_self_report,
 )
-from gslb.model import State
+from gslb.health.uptimes import GOOD_S
+from gslb.model import ShareCause, State
 from tests.support.votes import hear_votes
 
 NAMES = ("eu", "us", "ap")
@@ -179,6 +181,85 @@ def test_a_new_configuration_keeps_what_is_known_of_those_that_stay():
     assert states(regions, 3) == {"us": "up", "sa": "unknown"}
 
 
+def test_new_options_apply_to_a_region_that_is_already_probed():
+    regions = healthy()
+    own = {"eu": ProbeOptions(rise=2, fall=1), "us": ProbeOptions(rise=2, fall=3, interval_s=0.1)}
+    regions.configure(NAMES, ProbeOptions(rise=2, fall=3), own=own)
+    probe(regions, 3, eu=False, us=False, ap=False)
+    assert regions.own_view() == {"eu": "down", "us": "up", "ap": "up"}
+    assert regions.evaluate(3)["us"].changes_in_s == 2 * 0.1
+
+
+def test_a_region_that_is_removed_and_added_again_has_no_last_good_state():
+    regions = healthy()
+    for names in (NAMES[1:], NAMES):
+        regions.configure(names, regions.options)
+    probe(regions, 3, eu=False, gone=False)
+    assert states(regions, 3)["eu"] == "unknown"
+
+
+def test_a_probe_that_a_later_one_has_overtaken_does_not_replace_its_self_report():
+    regions = healthy()
+    regions.record_probe("eu", True, "200", b'{"state": "draining"}', 3.1, took_s=0.1)
+    regions.record_probe("eu", True, "200", b'{"state": "up"}', 3.2, took_s=0.7)
+    assert states(regions, 3.2)["eu"] == "draining"
+
+
+def test_the_body_of_a_failed_probe_is_no_self_report():
+    regions = healthy()
+    regions.record_probe("eu", False, "status 404", b'{"state": "no_servers"}', 3)
+    assert states(regions, 3)["eu"] == "up"
+
+
+def test_a_self_report_in_a_probe_ends_when_the_probes_see_the_region_down():
+    regions = healthy()
+    regions.record_probe("eu", True, "200", b'{"state": "up"}', 3)
+    for now in (3.3, 3.6, 3.9):
+        probe(regions, now, eu=False, us=True, ap=True)
+    assert states(regions, 3.9)["eu"] == "down"
+
+
+def test_a_node_that_cannot_probe_a_region_has_no_vote_on_it():
+    regions = healthy()
+    regions.observations["eu"].abstains = True
+    for tick in range(3, 6):
+        probe(regions, tick, eu=False, us=True, ap=True)
+    assert "eu" not in regions.own_view()
+    assert (states(regions, 5)["eu"], regions.stale) == ("unknown", False)
+
+
+@pytest.mark.parametrize(
+    ("is_up", "forced", "good"),
+    [
+        (True, None, NAMES),
+        (False, None, ("us", "ap")),
+        (False, State.UP, NAMES),
+        (True, State.DRAINING, ("us", "ap")),
+    ],
+)
+def test_a_region_becomes_a_last_resort_by_being_up_for_a_minute(is_up, forced, good):
+    regions = picture(fall=1)
+    for now in (0, GOOD_S):
+        probe(regions, now, eu=is_up, us=True, ap=True)
+        regions.evaluate(now, forced and {"eu": (forced, "")})
+    assert regions.uptimes.good_before_fall(NAMES) == good
+
+
+def test_a_drain_takes_a_region_off_the_last_resorts():
+    regions = healthy()
+    regions.evaluate(2 + GOOD_S)
+    regions.evaluate(3 + GOOD_S, {"eu": (State.DRAINING, "")})
+    assert regions.uptimes.good_before_fall(NAMES) == ("us", "ap")
+
+
+def test_the_last_good_states_of_an_isolated_node_add_to_no_uptime():
+    regions = healthy()
+    for now in (3, 4, 5, 5 + GOOD_S):
+        probe(regions, now, eu=False, us=False, ap=False)
+        regions.evaluate(now)
+    assert regions.uptimes.good_before_fall(NAMES) == ()
+
+
 def test_evidence_names_its_age_and_source():
     regions = healthy()
     hear_votes(regions, "edge-2", {"regions": {"eu": "up"}}, 2.0)
@@ -247,6 +328,56 @@ def test_an_observer_that_sees_nothing_up_has_no_vote_while_another_sees_somethi
     assert states(regions, 3) == {"eu": "up", "us": "up", "ap": "up"}
     assert regions.suspects == ("edge-2", "edge-3")
     assert "not counted" in regions.evidence(3)["eu"]["view of edge-2"].message
+
+
+@pytest.mark.parametrize(
+    ("blind", "own", "is_suspect"),
+    [
+        (["eu", "us"], {"eu": False, "us": True}, True),
+        (["eu", "us"], {"eu": False, "us": True, "ap": False}, False),
+        (["eu"], {"eu": False, "us": True}, False),
+    ],
+)
+def test_a_suspect_sees_two_regions_down_while_another_observer_sees_half_of_its_own_up(
+    blind, own, is_suspect
+):
+    regions = picture(fall=1)
+    probe(regions, 0, **own)
+    hear_votes(regions, "edge-2", {"regions": dict.fromkeys(blind, "down")}, 0)
+    regions.evaluate(0)
+    assert regions.suspects == (("edge-2",) if is_suspect else ())
+
+
+def test_suspects_take_no_region_down_after_the_time_of_a_hold_either():
+    regions = healthy()
+    for now in (3, 3 + regions.options.hold_s):
+        probe(regions, now, eu=True, us=True, ap=True)
+        for edge in ("edge-2", "edge-3"):
+            hear_votes(regions, edge, {"regions": dict.fromkeys(NAMES, "down")}, now)
+        assert set(states(regions, now).values()) == {"up"}
+
+
+@pytest.mark.parametrize("extra", [{"eu": "unknown"}, {"new": "up"}])
+def test_a_vote_that_says_nothing_here_does_not_clear_a_suspect(extra):
+    regions = healthy()
+    hear_votes(regions, "edge-2", {"regions": extra | {"us": "down", "ap": "down"}}, 2)
+    regions.evaluate(2)
+    assert regions.suspects == ("edge-2",)
+
+
+@pytest.mark.parametrize(
+    ("node", "votes", "is_suspect"),
+    [("edge-2", "xy", True), ("w/a", "xy", False), ("w/a", "xz", True)],
+)
+def test_in_a_large_cluster_a_region_is_suspect_only_if_one_of_its_targets_is_up(
+    node, votes, is_suspect
+):
+    regions = picture()
+    regions.configure((*NAMES, *"wxyz"), regions.options)
+    probe(regions, 0, eu=True, z=True)
+    hear_votes(regions, node, {"regions": dict.fromkeys(votes, "down")}, 0)
+    regions.evaluate(0)
+    assert bool(regions.suspects) is is_suspect
 
 
 @pytest.mark.parametrize(
@@ -334,6 +465,15 @@ def test_a_region_whose_few_targets_all_fail_keeps_its_vote():
     assert (regions.suspects, regions.isolated) == ((), False)
 
 
+def test_a_regions_node_that_loses_its_network_is_isolated_before_any_region_is_down():
+    regions = RegionHealth("home/a", ProbeOptions(), "home")
+    regions.configure(NAMES, ProbeOptions(), unprobed={"eu"})
+    for now, ok in enumerate((True, False)):
+        probe(regions, now, us=ok, ap=ok)
+        regions.evaluate(now)
+        assert regions.isolated is not ok
+
+
 def test_an_unprobed_region_follows_its_self_report_but_not_its_saved_state():
     regions = RegionHealth("home/a", ProbeOptions(), "home")
     regions.configure(NAMES, ProbeOptions(), unprobed={"eu"})
@@ -365,6 +505,22 @@ def test_reported_node_shares_are_averaged_and_replace_the_probed_share():
     hear_votes(regions, "eu/a", {"region": "eu", "state": "up", "share": 0.5}, 3)
     hear_votes(regions, "eu/b", {"region": "eu", "state": "up", "share": 1.0}, 3)
     assert shares(regions, 3)["eu"] == 0.75
+
+
+def test_the_share_in_a_probe_is_believed_only_while_it_is_fresh():
+    regions = healthy()
+    regions.record_probe("eu", True, "200", b'{"state": "up", "share": 0.25}', 3)
+    assert shares(regions, 3 + FRESH_S + 0.1)["eu"] == 1.0
+
+
+def test_the_pools_that_a_node_reports_expire_if_a_newer_value_never_arrives():
+    regions = healthy()
+    pool = PoolReport("www", "web", 1.0, 0.5, 0.75, ShareCause.SLOW)
+    report = {"region": "eu", "state": "up", POOLS.name: json.loads(json.dumps([pool]))}
+    hear_votes(regions, "eu/a", report, 10)
+    assert regions.pool_reports(10) == {"eu": {"www": [pool]}}
+    regions.peers["eu/a"].missing_since = {POOLS.name: 9 - FRESH_S}
+    assert regions.pool_reports(10) == {"eu": {}}
 
 
 @pytest.mark.parametrize("share", [0, -1, 2, float("nan"), "0.5", None, True, [], 1e999])
@@ -401,6 +557,36 @@ def test_two_of_three_that_fail_together_are_suspect_until_another_observer_agre
     assert regions.evaluate(3.5)["us"].state is State.DOWN
 
 
+def test_the_configured_capacities_and_hold_decide_which_region_is_held_for_how_long():
+    regions = healthy()
+    options = ProbeOptions(rise=2, fall=3, hold_s=5.0)
+    regions.configure(NAMES, options, {"eu": 600.0, "us": 100.0, "ap": 300.0})
+    assert two_of_three_fail(regions) == ["us"]
+    assert states(regions, 3.4 + 5.0)["eu"] == "down"
+
+
+@pytest.mark.parametrize(
+    ("own", "took_s", "is_held"),
+    [
+        ({}, 0.0, False),
+        ({}, 4.0, True),
+        ({"interval_s": 5.0}, 0.0, True),
+        ({"timeout_s": 5.0}, 0.0, True),
+    ],
+)
+def test_failures_count_as_simultaneous_within_the_slowest_round_of_probes(own, took_s, is_held):
+    regions = picture()
+    regions.configure(NAMES, ProbeOptions(fall=1), own={"ap": ProbeOptions(**own)})
+    regions.record_probe("ap", True, "200", None, 4, took_s)
+    probe(regions, 4, eu=True, us=True)
+    regions.evaluate(4)
+    for name, now in (("eu", 5), ("us", 9)):
+        probe(regions, now, **{name: False})
+        regions.record_probe("ap", True, "200", None, now + 0.5, took_s)
+        found = states(regions, now + 0.5)
+    assert found == {"eu": "down", "us": "up" if is_held else "down", "ap": "up"}
+
+
 def test_the_last_of_three_regions_confirms_that_the_others_are_down():
     regions = healthy()
     region_says(regions, "ap/a", "ap", 3.3, {"eu": "down", "us": "down"})
@@ -417,6 +603,16 @@ def test_missing_reports_do_not_confirm_a_mass_failure():
     assert two_of_three_fail(regions) == ["eu"]
     probe(regions, 3 + FRESH_S, ap=True)
     assert regions.evaluate(3.4 + FRESH_S)["us"].state is State.UP
+
+
+@pytest.mark.parametrize(("other", "state"), [("up", "down"), ("down", "up")])
+def test_the_failure_of_an_unprobed_region_counts_once_another_one_is_seen_up(other, state):
+    regions = RegionHealth("home/a", ProbeOptions(), "home")
+    regions.configure(NAMES, ProbeOptions(), unprobed={"eu", "us"})
+    for now, eu, us in ((0, "up", "up"), (1, "down", other), (5, "down", other)):
+        hear_votes(regions, "edge-1", {"regions": {"eu": eu, "us": us}}, now)
+        found = states(regions, now)
+    assert found["eu"] == state
 
 
 def test_the_last_report_of_a_region_that_died_counts_for_two_seconds():
@@ -486,6 +682,19 @@ def test_a_region_that_was_down_before_the_blindness_stays_so():
         states(regions, tick)
     probe(regions, 26, us=True)
     assert states(regions, 26) == {"eu": "down", "us": "up", "ap": "up"}
+    assert regions.own_view()["eu"] == "down"
+
+
+@pytest.mark.parametrize(("ok", "body"), [(True, None), (False, b"")], ids=["passed", "wrong"])
+def test_after_a_moment_of_isolation_a_region_goes_down_only_by_a_new_probe(ok, body):
+    regions = healthy(100)
+    for tick in range(103, 106):
+        probe(regions, tick, eu=False, us=False, ap=False)
+        states(regions, tick)
+    regions.record_probe("us", ok, "", body, 106)
+    for now in (106, 106 + regions.options.hold_s):
+        assert states(regions, now)["eu"] == "up"
+    assert regions.own_view()["eu"] == "down", "so short an isolation resets nothing"
 
 
 def test_an_observer_that_is_suddenly_alone_takes_nothing_down_for_having_flapped():
@@ -545,6 +754,8 @@ def test_split_views_keep_failure_reasons_and_forced_regions_keep_health_state()
         probe(regions, tick, eu=True, us=False, ap=True)
     assert regions.evaluate(7.5, {"us": (State.UP, "canary")})["us"].state is State.UP
     assert (regions.unforced["us"].state, regions.own_failures()) == (State.DOWN, {"us": "refused"})
+    regions.evaluate(8)
+    assert regions.split == regions.unforced == {}
 
 
 def test_one_other_observer_does_not_keep_a_region_down_that_has_recovered():
@@ -565,6 +776,20 @@ def test_regions_that_all_drain_end_the_isolation_but_not_the_distrust_of_other_
     assert set(states(regions, 3.0).values()) == {"draining"}
     assert not regions.isolated
     assert regions.sees_nothing
+
+
+def test_one_region_that_drains_does_not_end_the_isolation():
+    regions = healthy()
+    probe(regions, 3.0, eu=False, us=False, ap=False)
+    region_says(regions, "eu/a", "eu", 3.0, {}, "draining")
+    regions.evaluate(3.0)
+    assert regions.isolated
+
+
+def test_a_node_that_probes_nothing_is_not_blind():
+    regions = RegionHealth("eu/a", ProbeOptions(), "eu")
+    regions.evaluate(0)
+    assert not regions.sees_nothing
 
 
 class TwoHosts:
@@ -617,6 +842,24 @@ def test_a_silent_host_loses_its_clients_until_it_is_heard_again():
     hosts = TwoHosts()
     assert hosts.run(4, blocked={"us"}, is_silent=True) == {"us"}
     assert hosts.run(1, blocked={"eu", "us"}) == set()
+
+
+def test_a_region_whose_clients_have_left_stays_down_once_it_is_seen_to_be_blocked():
+    hosts = TwoHosts()
+    assert hosts.run(4, blocked={"us"}, is_silent=True) == {"us"}
+    assert hosts.run(0.5, blocked={"us"}) == {"us"}
+    assert hosts.health.blocked == {"us"}
+
+
+@pytest.mark.parametrize(("blocked", "down"), [(["eu"], ["eu"]), (["eu", "us"], [])])
+def test_with_a_third_region_clients_leave_one_blocked_region_but_not_two(blocked, down):
+    regions = picture()
+    regions.shared_hosts = {"eu": {"edge-1"}, "us": {"edge-2"}}
+    for now in range(5):
+        probe(regions, now, eu=True, us="us" not in blocked, ap=True)
+        hear_votes(regions, "edge-2", {"regions": {"eu": "down", "us": "up", "ap": "up"}}, now)
+        statuses = regions.evaluate(now, None if "us" in blocked else {"us": (State.DRAINING, "")})
+    assert [name for name, status in statuses.items() if status.state is State.DOWN] == down
 
 
 def test_clients_do_not_leave_for_a_region_that_is_drained():

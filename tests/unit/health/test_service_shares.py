@@ -41,3 +41,14 @@ def test_an_override_a_failed_region_and_an_unknown_service_get_no_share():
     assert not applied(RegionStatus(State.UP, forced=True)).services
     assert not applied(RegionStatus(State.DOWN)).services
     assert not applied(RegionStatus(State.UP), service="removed").services
+
+
+def test_a_share_does_not_bring_back_a_service_that_is_down_and_other_rows_still_count():
+    rows = {
+        service: [PoolReport(service, "web", 1.0, 0.02, 0.25, ShareCause.SLOW)]
+        for service in ("removed", "api", "www")
+    }
+    down = RegionStatus(State.DOWN)
+    status = Status(regions={"eu": RegionStatus(State.UP)}, services={"api@eu": down})
+    status = with_pool_shares(status, PLAN, {"eu": rows}, 1.0)
+    assert (status.of("api", "eu"), status.of("www", "eu").share) == (down, 0.25)

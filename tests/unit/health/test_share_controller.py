@@ -2,13 +2,23 @@
 
 import random
 from collections import defaultdict
+from itertools import pairwise
 
 import pytest
 
-from gslb.health.outcomes import OutcomeWindow, RequestGroup, VoteTally
+from gslb.health.outcomes import (
+    OutcomeCounts,
+    OutcomeSample,
+    OutcomeWindow,
+    RequestGroup,
+    Vote,
+    VoteTally,
+)
 from gslb.health.share_controller import (
     DNS_LAG_S,
     PAUSE_MAX_S,
+    RETURN_S,
+    TRIAL_S,
     Phase,
     PoolEvidence,
     ShareController,
@@ -166,3 +176,236 @@ def test_without_forwarding_only_many_failures_move_clients(errors, dns_share):
     pool = Pool({HERE: errors, "b": 0.0}, dns_ttl_s=10.0)
     assert pool.run(60).dns_share == dns_share
     assert Phase.TRYING not in pool.phases
+
+
+# Second by second, without chance
+
+
+def votes(bad, of=40, *, is_slow=False, bad_path=b"/"):
+    """One request from each of the networks."""
+    return tuple(
+        Vote(network, 1, 1, int(is_slow), int(not is_slow), bad_path=bad_path)
+        if network < bad
+        else Vote(network, 1, 0, 0, 0, good_path=b"/")
+        for network in range(of)
+    )
+
+
+GOOD = votes(0)
+FAILED = votes(40)
+SLOW = votes(40, is_slow=True)
+
+
+class Script:
+    """The test says which votes arrive in each second, whatever the controller has decided."""
+
+    def __init__(self, **others):
+        self.others = others or {"b": 0.0}
+        self.controller = ShareController()
+        self.now = 0
+
+    def run(self, seconds, here, moved=None, **evidence):
+        for _ in range(seconds):
+            self.now += 1
+            windows = {region: self._window(own) for region, own in (moved or {}).items()}
+            known = PoolEvidence(self._window(here), windows, self.others, **evidence)
+            if not self.controller.rest(known.here, known.load, self.now):
+                self.controller.update(known, self.now)
+        return self.controller
+
+    def move(self, here):
+        """Run a trial that succeeds."""
+        self.run(3, here)
+        assert self.run(1, here, {"b": GOOD}).phase is Phase.MOVING
+        return self
+
+    def _window(self, own):
+        window = OutcomeWindow()
+        window.add(
+            OutcomeSample(RequestGroup("www", "web"), OutcomeCounts(len(own)), 0, own), self.now
+        )
+        return window
+
+
+@pytest.mark.parametrize("between", [GOOD, votes(1)], ids=["none", "one"])
+def test_a_trial_begins_after_three_bad_seconds_in_a_row(between):
+    script = Script()
+    script.run(2, FAILED)
+    script.run(1, between)
+    assert script.run(2, FAILED).destinations == {}
+    assert script.run(1, FAILED).destinations == {"b": 1.0}
+
+
+@pytest.mark.parametrize(
+    ("here", "others", "tried"),
+    [
+        (votes(5, of=5), {"b": 0.0}, ["b"]),
+        (votes(4, of=4), {"b": 0.0}, []),
+        (votes(16), {"b": 0.0}, ["b"]),
+        (votes(5), {"b": 0.0}, []),  # it may be chance
+        (votes(16), {"b": 0.1}, []),  # and so may the score of the other region
+        (votes(16, bad_path=b"/export"), {"b": 0.0}, []),
+        (FAILED, {"b": 0.7, "c": 1.0}, ["b"]),
+        (FAILED, {"b": 0.92}, []),
+    ],
+)
+def test_only_regions_that_are_clearly_better_are_tried(here, others, tried):
+    assert list(Script(**others).run(5, here).destinations) == tried
+
+
+@pytest.mark.parametrize(("networks", "share"), [(10, 0.5), (40, 0.7), (200, 0.9)])
+def test_a_trial_moves_a_dozen_networks_but_a_tenth_to_half_of_all(networks, share):
+    assert Script().run(3, votes(networks, of=networks)).share == pytest.approx(share)
+
+
+def test_a_few_good_seconds_in_another_region_start_nothing():
+    script = Script(b=0.5)
+    script.run(10, votes(20))
+    script.others = {"b": 0.0}
+    assert script.run(5, votes(20)).phase is Phase.KEEPING
+    assert script.run(5, votes(20)).phase is Phase.TRYING
+
+
+@pytest.mark.parametrize(("bad", "reported"), [(4, 0.0), (5, 0.5)])
+def test_a_few_networks_cannot_make_a_region_report_a_bad_score(bad, reported):
+    assert Script().run(1, votes(bad, of=10)).reported_score == reported
+
+
+def test_the_pause_after_a_failed_trial_doubles_and_starts_anew_with_the_next_fault():
+    script = Script()
+    failed = votes(5, of=5)
+
+    def pauses(seconds):
+        trials = [s for s in range(seconds) if script.run(1, failed, {"b": failed}).destinations]
+        return [(later - earlier) // 60 for earlier, later in pairwise(trials)]
+
+    assert pauses(200) == [1, 2]
+    script.now += 2 * PAUSE_MAX_S
+    assert pauses(100) == [1]
+
+
+@pytest.mark.parametrize(
+    ("here", "moved", "early", "late"),
+    [
+        (FAILED, votes(0, of=3), Phase.MOVING, Phase.MOVING),
+        (FAILED, votes(0, of=2), Phase.TRYING, Phase.TRYING),
+        (SLOW, (), Phase.TRYING, Phase.TRYING),
+        (FAILED, votes(4, of=4), Phase.TRYING, Phase.KEEPING),
+        (votes(20), votes(16), Phase.KEEPING, Phase.KEEPING),
+        (votes(20), votes(14), Phase.TRYING, Phase.KEEPING),
+        (votes(20), votes(10), Phase.TRYING, Phase.MOVING),
+    ],
+)
+def test_a_trial_ends_early_only_if_its_result_is_clear(here, moved, early, late):
+    script = Script()
+    assert script.run(5, here, {"b": moved}).phase is early
+    assert script.run(int(TRIAL_S), here, {"b": moved}).phase is late
+    assert not script.controller.cannot_forward
+
+
+def test_a_trial_in_which_nothing_can_be_forwarded_leaves_the_fault_to_dns_until_it_ends():
+    script = Script()
+    assert not script.run(int(TRIAL_S), FAILED).cannot_forward
+    controller = script.run(3, FAILED)
+    assert (controller.cannot_forward, controller.share) == (True, 1.0)
+    assert not script.run(1, GOOD).cannot_forward
+
+
+def test_a_trial_without_requests_ends_once_it_is_overdue_and_the_fault_is_over():
+    script = Script()
+    script.run(3, FAILED)
+    assert script.run(5, GOOD).phase is Phase.TRYING
+    controller = script.run(int(TRIAL_S), GOOD)
+    assert (controller.share, controller.cannot_forward) == (1.0, False)
+
+
+@pytest.mark.parametrize(
+    ("here", "other", "cause", "cuts"),
+    [
+        (FAILED, 0.0, ShareCause.ERRORS, [0.0, 0.75, 0.0, 0.75]),
+        (FAILED, 0.5, ShareCause.ERRORS, [0.0, 0.5, 0.0, 0.5]),
+        (SLOW, 0.0, ShareCause.SLOW, [0.0, 0.1, 0.0, 0.13]),
+    ],
+)
+def test_cuts_come_every_other_second_and_are_small_for_slow_responses(here, other, cause, cuts):
+    script = Script(b=other, c=1.0)
+    shares = [script.run(3, here).share]
+    shares += [script.run(1, here, {"b": GOOD}).share for _ in cuts]
+    assert [1 - after / before for before, after in pairwise(shares)] == pytest.approx(cuts)
+    assert script.controller.cause is cause
+
+
+def test_cuts_for_slow_responses_start_small_again_after_the_share_has_risen():
+    script = Script().move(SLOW)
+    script.run(10, SLOW)
+    before = script.run(2, GOOD).share
+    assert script.run(1, SLOW).share == pytest.approx(0.9 * before)
+
+
+def test_a_share_min_of_1_starts_no_trial():
+    assert Script().run(5, FAILED, share_min=1.0).phase is Phase.KEEPING
+
+
+def test_dns_takes_no_more_clients_away_while_they_return():
+    script = Script().move(FAILED)
+    script.run(int(DNS_LAG_S) - 5, FAILED)
+    assert {script.run(1, GOOD).dns_share for _ in range(20)} == {1.0}
+
+
+def test_without_forwarding_a_cut_waits_until_dns_has_carried_out_the_last_one():
+    script = Script()
+    shares = [script.run(seconds, FAILED, dns_ttl_s=10.0).share for seconds in (3, 11, 1)]
+    assert shares == [0.25, 0.25, 0.1]
+
+
+@pytest.mark.parametrize(
+    ("here", "other", "rise"), [(GOOD, 0.0, 0.01), (GOOD, 0.3, 0.05), (votes(4), 0.3, 0.01)]
+)
+def test_clients_return_faster_if_only_this_region_does_well(here, other, rise):
+    script = Script().move(FAILED)
+    script.others = {"b": other}
+    before = script.controller.share
+    assert script.run(1, here).share == pytest.approx(before + rise)
+
+
+def test_clients_are_shown_as_returning_once_the_share_has_risen_for_a_while():
+    script = Script().move(FAILED)
+    script.run(20, FAILED)
+    assert script.run(int(RETURN_S) - 1, GOOD).cause is ShareCause.ERRORS
+    assert script.run(1, GOOD).cause is ShareCause.RETURNING
+
+
+def test_a_region_above_its_capacity_sheds_in_steps_and_takes_clients_back_well_below_it():
+    script = Script()
+    shares = [script.run(1, GOOD, load=2.0).share for _ in range(6)]
+    assert shares == [1.0, 1.0, 1.0, 0.5, 0.5, 0.25]
+    assert script.run(5, GOOD, load=0.97).share == 0.25
+    controller = script.run(20, GOOD, load=0.9)
+    assert (controller.share, controller.cause) == (pytest.approx(0.45), ShareCause.CAPACITY)
+
+
+def test_a_destination_that_fails_loses_clients_in_steps_and_regains_them_slowly():
+    script = Script().move(FAILED)
+    shares = [script.run(1, FAILED, {"b": FAILED}).destinations["b"] for _ in range(3)]
+    assert shares == pytest.approx([0.8, 0.8, 0.64])
+    assert script.run(10, FAILED, {"b": GOOD}).destinations["b"] == pytest.approx(0.74)
+
+
+@pytest.mark.parametrize(
+    ("here", "moved", "keeps"),
+    [
+        (FAILED, votes(24), True),
+        (FAILED, votes(32), False),
+        (GOOD, votes(8), True),
+        (GOOD, votes(12), False),
+        (GOOD, votes(4, of=4), True),
+    ],
+)
+def test_a_destination_loses_clients_if_it_is_much_worse_or_as_overloaded(here, moved, keeps):
+    script = Script().move(FAILED)
+    assert (script.run(1, here, {"b": moved}).destinations["b"] == 1.0) is keeps
+
+
+def test_dns_takes_no_clients_to_a_region_that_has_no_room_for_them():
+    script = Script().move(FAILED)
+    assert script.run(int(DNS_LAG_S) + 20, FAILED, {"b": FAILED}).dns_share == 1.0

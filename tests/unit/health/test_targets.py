@@ -1,5 +1,7 @@
 """A region with several addresses answers if one of them does, and fails as fast as a region with one."""
 
+import pytest
+
 from gslb.config.schema.region import by_family
 from gslb.health.check import CheckRule
 from gslb.health.probe_options import ProbeOptions
@@ -151,6 +153,41 @@ def test_internal_addresses_and_ipv6_of_an_active_passive_service_keep_no_region
     assert checked.record_probe(A, False, "timeout", 1.0, 0.1).ok is False
 
 
+def test_ipv6_keeps_any_other_region_up():
+    checked = targets(A, SIX)
+    checked.record_probe(A, False, "timeout", 1.0, 0.1)
+    assert checked.record_probe(SIX, True, "status 200", 1.0, 0.1).ok
+
+
+@pytest.mark.parametrize("body", [None, b""])
+def test_a_failed_round_has_a_response_if_any_address_has_one(body):
+    both = targets(A, B)
+    both.record_probe(A, False, "timeout", 1.0, 0.1)
+    assert both.record_probe(B, False, "failed", 1.0, 0.1, body).body == body
+
+
+@pytest.mark.parametrize(
+    ("address", "body", "is_out_of_reach"),
+    [(PRIVATE, None, True), (PRIVATE, b"", False), (SIX, None, False)],
+)
+def test_a_silent_region_is_out_of_reach_only_if_it_is_private(address, body, is_out_of_reach):
+    reach = Reach()
+    checked = targets(address, reach=reach)
+    checked.record_probe(address, False, "failed", 1.0, 0.1, body)
+    assert not checked.is_out_of_reach, "this host reaches nothing"
+    targets(A, reach=reach).record_probe(A, True, "status 200", 2.0, 0.1)
+    assert checked.is_out_of_reach is is_out_of_reach
+
+
+def test_the_confirmation_of_a_failure_ends_when_the_address_is_up_again():
+    checked = targets(A, B, fall=1)
+    checked.record_probe(A, False, "status 503", 1.0, 0.1, b"")
+    for now in (2.0, 3.0):
+        checked.record_probe(A, True, "status 200", now, 0.1)
+    checked.record_probe(A, False, "timeout", 4.0, 0.1)
+    assert states(checked) == {A: "unconfirmed"}
+
+
 def test_services_are_checked_in_one_family():
     checked = targets(A, B, SIX, fall=1)
     assert checked.reachable() == (A, B)
@@ -158,6 +195,15 @@ def test_services_are_checked_in_one_family():
     assert checked.reachable() == (B,)
     checked.record_probe(B, False, "timeout", 1.0, 0.1)
     assert checked.reachable() == (SIX,)
+    checked.record_probe(SIX, False, "timeout", 1.0, 0.1)
+    assert checked.reachable() == (A, B)
+
+
+def test_services_are_checked_at_a_draining_node_only_if_all_drain():
+    checked = targets(A, B)
+    for address, reachable in ((A, (B,)), (B, (A, B))):
+        checked.record_probe(address, True, "status 200", 1.0, 0.1, b'{"state": "draining"}')
+        assert checked.reachable() == reachable
 
 
 def test_the_best_self_report_counts_for_the_region_and_each_one_for_its_address():

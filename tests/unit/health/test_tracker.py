@@ -29,6 +29,7 @@ def feed(tracker: Tracker, results: str) -> list[State | None]:
         (UP, "-+-+-", DOWN),  # failures add up although successes come between them
         (UP, "--++++-", DOWN),  # four successes don't clear them …
         (UP, "--+++++-", UP),  # … five in a row do (ok=5)
+        (UP, "-+++++--", UP),  # also a single one
         (DOWN, "+", DOWN),
         (DOWN, "++", UP),
         (DOWN, "+-+", DOWN),
@@ -42,7 +43,13 @@ def test_state_follows_rise_and_fall_thresholds(initial, results, state):
 
 
 def test_how_many_successes_it_takes_to_be_believed_at_first():
-    for results, state in (("++", UNKNOWN), ("++-++", UNKNOWN), ("++-+++", UP), ("++---", DOWN)):
+    for results, state in (
+        ("++", UNKNOWN),
+        ("++-++", UNKNOWN),
+        ("++-+++", UP),
+        ("++---", DOWN),
+        ("--+--", UNKNOWN),
+    ):
         tracker = Tracker(rise=10, fall=3, first=3)
         feed(tracker, results)
         assert tracker.state is state
@@ -171,6 +178,8 @@ def test_one_that_goes_down_again_and_again_needs_longer_and_is_forgiven_in_time
         ("---++++-", 14),
         ("---+-+-", 19),
         ("-+-+-", 15),  # it went down by failures with successes between them
+        ("-+--", 15),
+        ("-+-" + "+" * 10 + "---", 10),
         ("-++++++++++---", 10),  # they were forgotten
         ("-+-+-+-", 19),
     ],

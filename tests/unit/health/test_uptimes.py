@@ -68,6 +68,15 @@ def test_a_restart_forgets_nothing():
     assert away.good_before_fall(NAMES) == ("eu", "us")
 
 
+def test_a_restart_keeps_the_times_of_each_region():
+    uptimes = seen((61, "eu"), (WINDOW_S + 2, "us"), (10, "us ap"))
+    later = Uptimes()
+    later.restore(uptimes.saved_state(uptimes.seen_at, 5000.0), 7.0, 5002.0)
+    assert later.seen_at == 5.0
+    later.observe({"ap": True}, (), 8.0)
+    assert later.good_before_fall(NAMES) == ("us",)
+
+
 @pytest.mark.parametrize(
     "broken",
     [

@@ -59,3 +59,12 @@ def test_sessions_see_a_region_without_the_name_as_down():
     service = Service("*.test", REGIONS, (), takes_claims=True).with_claims((RegionClaim("b"),))
     status = status_for_claims(service, Status(regions=dict.fromkeys("ab", RegionStatus(State.UP))))
     assert [status.of("*.test", region).state for region in "ab"] == [State.DOWN, State.UP]
+
+
+def test_an_override_and_the_share_of_a_claim_apply_to_its_name():
+    claims = RegionClaim("a", forced=State.DOWN), RegionClaim("b", share=0.5)
+    service = Service("*.test", REGIONS, (), takes_claims=True).with_claims(claims)
+    regions = dict.fromkeys("ab", RegionStatus(State.UP, share=0.5))
+    status = status_for_claims(service, Status(regions=regions))
+    assert status.of("*.test", "a") == RegionStatus(State.DOWN, "", forced=True)
+    assert status.of("*.test", "b").share == 0.25

@@ -1,12 +1,23 @@
 from ipaddress import ip_address
 
-from gslb.model import Decision, Location, Region, RegionStatus, Service, State, Status
+from gslb.model import (
+    Decision,
+    Location,
+    Region,
+    RegionAddresses,
+    RegionStatus,
+    Service,
+    State,
+    Status,
+)
 from gslb.steering import decision_cache
 from gslb.steering.decision_cache import DecisionCache
 from gslb.steering.geo.locate import Locator
+from gslb.steering.policies.fence import Fence
 from gslb.steering.policy import POLICIES
 
 NAME = "www.example.com"
+CLIENT = ip_address("192.0.2.1")
 REGIONS = tuple(
     Region(name, Location(0.0, 0.0), (), (), f"http://{name}.example.net") for name in ("eu", "us")
 )
@@ -45,6 +56,25 @@ def test_a_status_of_another_generation_drops_the_decisions():
     assert decisions.find(NAME, client, 0.0) is first
     decisions.update(Status(1, {"eu": RegionStatus(State.DOWN)}))
     assert [region.name for region in decisions.find(NAME, client, 0.0).regions] == ["us"]
+
+
+def test_a_retry_goes_to_another_region_only_while_that_is_up():
+    decisions = cache(status=Status(services={f"{NAME}@eu": RegionStatus(State.UP)}))
+    assert decisions.find_without(frozenset({"eu"}), NAME, CLIENT, 0.0).regions == REGIONS[1:]
+    decisions.update(Status(1, services={f"{NAME}@us": RegionStatus(State.DOWN)}))
+    assert decisions.find_without(frozenset({"eu"}), NAME, CLIENT, 0.0) is None
+
+
+def test_only_the_clients_of_a_lost_family_leave_a_region():
+    decisions = cache(status=Status(addresses={"eu": RegionAddresses(lost=6)}))
+    clients = CLIENT, ip_address("2001:db8::1")
+    assert [decisions.find(NAME, client, 0.0).regions[0] for client in clients] == [*REGIONS]
+
+
+def test_a_fence_also_limits_the_regions_of_sessions_and_retries():
+    services = {NAME: Service(NAME, REGIONS, (Fence(unknown=("us",)), POLICIES.get("failover")()))}
+    fenced = DecisionCache(services, Status(), Locator(None, services).find, str)
+    assert (fenced.permitted(NAME, CLIENT), cache().permitted(NAME, CLIENT)) == ({"us"}, None)
 
 
 def test_one_decision_for_a_hash_unit_where_a_hash_decides():

@@ -10,6 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gslb.health.services.leadership import find_leader
 from gslb.model import (
     Candidate,
     Client,
@@ -30,6 +31,7 @@ from gslb.steering import engine
 from gslb.steering.policies.failover import Failover
 from gslb.steering.policies.fence import Fence
 from gslb.steering.policies.geo import Geo
+from gslb.steering.policies.leader import Leader
 from gslb.steering.policies.limit import Limit
 from gslb.steering.policies.nearest import Nearest
 from gslb.steering.policies.weighted import Weighted
@@ -174,6 +176,7 @@ def test_all_down_fallback_addresses_of_the_family() -> None:
     assert decide(service, family=6, cluster_status=DOWN).addresses == ("2001:db8::99",)
     assert {note.region for note in four.trace} == {"eu", "us", "ap"}
     assert decide(service).addresses == ()
+    assert decide(replace(service, when_all_down=WhenAllDown.ALL), cluster_status=DOWN).regions
 
 
 def test_without_a_fallback_of_the_family_all_steer() -> None:
@@ -336,6 +339,20 @@ def test_answers_in_turn_go_through_the_rest_of_the_chain() -> None:
     assert decision.regions == decision.alternatives[0]
 
 
+def test_two_answers_take_turns():
+    service = replace(SERVICE, regions=(EU, US), chain=(Weighted(by="answer"),))
+    assert decide(service).alternatives == ((EU,), (US,))
+
+
+def test_an_answer_depends_on_the_client_hash_if_any_policy_does():
+    assert decide(replace(SERVICE, chain=(Weighted(by="client"), Limit()))).hashed
+
+
+def test_the_lowest_limit_of_addresses_counts():
+    chain = (Limit(regions=3, addresses=4), Limit(regions=3, addresses=2))
+    assert decide(replace(SERVICE, chain=chain)).address_limit == 2
+
+
 def test_rotation_never_puts_an_unknown_region_before_up_ones() -> None:
     chain = (Weighted(weights={"eu": 1, "us": 1, "ap": 1}, by="answer"),)
     decision = decide(
@@ -387,6 +404,14 @@ def test_ttl_follows_the_soonest_change(seconds: float, ttl_s: int, until: float
 
 def test_ttl_is_the_longest_while_nothing_moves() -> None:
     assert (decide().ttl_s, decide().valid_until) == (10, math.inf)
+
+
+@pytest.mark.parametrize("other", [State.UP, State.DOWN])
+def test_an_answer_has_the_shortest_ttl_while_the_leader_is_not_settled(other):
+    service = replace(SERVICE, regions=(EU, US), chain=(Leader(),), ttl_min_s=2, ttl_max_s=30)
+    leadership = find_leader("eu", status(eu=State.UP, us=other).regions)
+    decision = decide(service, cluster_status=replace(UP, leaders={service.name: leadership}))
+    assert decision.ttl_s == (2 if other is State.UP else 30)
 
 
 def test_a_change_of_a_region_without_the_family_moves_nothing() -> None:
@@ -693,6 +718,27 @@ def test_overflow_of_several_answers() -> None:
     assert shares == {"ap eu us", "ap us us"}
 
 
+def test_an_overflow_region_of_unknown_state_takes_no_clients():
+    service = replace(SERVICE, chain=(Limit(),), overflow={"eu": ("us", "ap")})
+    cluster_status = status(eu=RegionStatus(State.UP, share=0.0), us=State.UNKNOWN, ap=State.UP)
+    assert names(decide(service, cluster_status=cluster_status)) == ["ap"]
+
+
+def test_only_internal_clients_leave_a_region_whose_internal_addresses_are_down():
+    inside = InternalAddresses(("10.0.0.0/8",), ipv4=("10.0.0.1",))
+    service = replace(SERVICE, regions=(replace(EU, internal=inside), US))
+    addresses = RegionAddresses(EU.ipv4, EU.ipv6, internal_omitted=inside.ipv4)
+    cluster_status = replace(UP, addresses={"eu": addresses})
+    for networks, family, region in (
+        ((), 4, "eu"),
+        (inside.networks, 4, "us"),
+        (inside.networks, None, "eu"),
+    ):
+        views = engine.views(service, ClientNetwork(BERLIN, networks))
+        decision = engine.decide(service, views, Client(1, family=4), family, cluster_status, NOW)
+        assert names(decision) == [region]
+
+
 def test_internal_clients_get_internal_addresses_of_the_families_that_there_are() -> None:
     inside = InternalAddresses(("10.0.0.0/8",), ipv4=("10.0.0.1",))
     service = replace(SERVICE, regions=(replace(EU, internal=inside), US, AP))
@@ -745,6 +791,12 @@ def test_addresses_of_host_names_come_with_the_status() -> None:
     assert names(decide(service, family=6, cluster_status=cluster_status)) == ["us"]
     assert names(decide(service)) == ["us"]  # not resolved yet
     assert decide(replace(SERVICE, regions=(named,))).outcome == "unresolved"
+    assert decide(replace(SERVICE, regions=(named, AP)), family=6).outcome == "unresolved"
+    only_ipv6 = replace(UP, addresses={"eu": RegionAddresses((), EU.ipv6)})
+    assert (
+        decide(replace(service, regions=(named,)), cluster_status=only_ipv6).outcome == "no_address"
+    )
+    assert decide(replace(service, home="eu"), cluster_status=only_ipv6).outcome == "no_address"
     assert (
         decide(replace(SERVICE, regions=(named,)), family=6, cluster_status=cluster_status).outcome
         == "no_address"
@@ -758,6 +810,7 @@ def test_the_own_name_of_a_region_has_only_its_families() -> None:
     cluster_status = replace(UP, addresses={"eu": RegionAddresses(("192.0.2.70",))})
     assert decide(home_service, family=6, cluster_status=cluster_status).outcome == "no_address"
     assert names(decide(home_service, cluster_status=cluster_status)) == ["eu"]
+    assert names(decide(home_service, family=None, cluster_status=cluster_status)) == ["eu"]
     # while it can't be resolved, another one stands in
     assert names(decide(home_service)) == ["us"]
 
@@ -814,6 +867,7 @@ def test_ipv4_only_service_never_answers_with_ipv6():
         )
         assert (decision.outcome, decision.regions) == ("no_address", ())
         assert {note.region for note in decision.trace} == {"eu", "us", "ap"}
+    assert names(decide(service)) == ["eu"]
 
 
 # Manual failback

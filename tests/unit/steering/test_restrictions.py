@@ -21,6 +21,7 @@ from gslb.model import (
     Status,
     WhenAllDown,
 )
+from gslb.model.steering import RegionClaim
 from gslb.steering.engine import decide, views
 from gslb.steering.policies.failover import Failover
 from gslb.steering.policies.fence import Fence
@@ -133,3 +134,21 @@ def test_the_name_of_a_region_outside_leads_inside_unless_another_service_sends_
     name = Service("us.test", REGIONS, with_fences_of(users[-1].chain, users), home="us")
     assert (answer(name, status()), answer(name, status(), AMERICAN)) == ([expected], ["us"])
     assert answer(replace(name, home="west"), status(west=DOWN)) == ["north"]
+
+
+def test_the_name_of_a_region_leads_there_if_the_fence_of_any_service_permits_it():
+    users = [SERVICE, replace(SERVICE, chain=(Fence(countries={"DE": ("us", "west")}),))]
+    name = Service("us.test", REGIONS, with_fences_of((Failover(),), users), home="us")
+    assert answer(name, status()) == ["us"]
+
+
+@pytest.mark.parametrize(
+    ("waiting", "expected"), [(("us",), "west"), (("west", "north", "us"), "north")]
+)
+def test_a_region_outside_the_fence_that_waits_for_its_failback_gets_no_client(waiting, expected):
+    assert answer(SERVICE, replace(status(), waiting={SERVICE.name: waiting})) == [expected]
+
+
+def test_if_all_regions_that_claim_a_name_wait_the_one_that_served_last_keeps_it():
+    service = replace(SERVICE, takes_claims=True).with_claims((RegionClaim("west"),))
+    assert answer(service, replace(status(), waiting={SERVICE.name: ("west",)})) == ["west"]

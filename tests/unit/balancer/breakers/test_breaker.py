@@ -71,6 +71,26 @@ def test_a_bad_probe_opens_it_for_twice_as_long_up_to_a_limit():
     assert max(rests) == RULE.open_for_s * OPEN_GROWTH_MAX
 
 
+def test_each_phase_counts_from_zero():
+    breaker, now = half_open()
+    for ok in (True, True, False):
+        breaker.result(breaker.lease(1, now), ok=ok, now=now)
+    now += 60.0
+    breaker.tick(now)
+    for _ in range(3):
+        assert breaker.phase is BreakerPhase.HALF_OPEN
+        breaker.result(breaker.lease(1, now), ok=True, now=now)
+    breaker.count(0, 1, 1, now)
+    breaker.tick(now + 600.0)
+    assert breaker.phase is BreakerPhase.CLOSED
+
+
+def test_a_probe_that_fails_after_a_long_wait_still_doubles_the_time():
+    breaker, now = half_open()
+    breaker.result(breaker.lease(1, now + 600.0), ok=False, now=now + 600.0)
+    assert breaker.reason == "a probe failed; retry after 1m"
+
+
 def test_open_time_backoff_resets_after_staying_closed_as_long():
     breaker, now = half_open(BreakerRule(failures=1, open_for_s=10.0))
     breaker.result(breaker.lease(1, now), ok=True, now=now)
@@ -93,6 +113,7 @@ def test_a_lost_worker_or_a_lost_result_keeps_nothing_half_open():
     for owner in (1, 2):
         breaker.lease(owner, now)
     breaker.lost(1)
+    breaker.tick(now + LEASE_S - 0.1)
     assert breaker.free == 1
     breaker.tick(now + LEASE_S)
     assert breaker.free == 2

@@ -55,6 +55,15 @@ def test_error_rate_below_the_threshold_does_not_trip():
     assert trigger(failures=0, error_rate=0.5).add(60, 40, 40, 0.0) == ""
 
 
+def test_all_successes_count_against_an_error_rate_and_end_a_row():
+    window = trigger(failures=3, error_rate=0.4, min_requests=1)
+    assert not any(window.add(2, 1, 1, 0.0) for _ in range(9))
+
+
+def test_with_an_error_rate_one_failure_in_a_row_can_still_be_enough():
+    assert trigger(failures=1, error_rate=0.5).add(9, 1, 1, 0.0)
+
+
 def test_successes_never_trip_it():
     window = trigger(failures=0, error_rate=0.1, min_requests=1)
     window.add(0, 0, 0, 0.0)

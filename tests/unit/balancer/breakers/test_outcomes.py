@@ -51,6 +51,24 @@ def test_successes_between_end_the_row():
     assert tally.take()[0].tripped == ""
 
 
+def test_each_success_counts_once_against_an_error_rate():
+    tally = OutcomeTally("web", BreakerRule(failures=0, error_rate=0.5, min_requests=1))
+    for _ in range(3):
+        tally.succeeded(A)
+    results = [tally.failed(A, CONNECT, 0.0) for _ in range(3)]
+    assert results == ["", "", "3 of 6 requests failed within 10s"]
+
+
+def test_a_trip_is_reported_once_and_a_status_without_the_server_keeps_its_counts():
+    tally = OutcomeTally("web", RULE)
+    for _ in range(3):
+        tally.failed(A, CONNECT, 0.0)
+        tally.update({})
+    assert tally.take()[0].tripped
+    tally.succeeded(A)
+    assert not tally.take()[0].tripped
+
+
 def test_without_a_rule_nothing_trips():
     tally = OutcomeTally("web", None)
     assert [tally.failed(A, CONNECT, 0.0) for _ in range(9)] == [""] * 9
@@ -86,6 +104,7 @@ def test_an_unused_lease_goes_back():
     tally = OutcomeTally("web", RULE)
     tally.answer("a", 3, 9, None)
     assert tally.take() == [Outcome("web", "a", 3, probe=(9, None))]
+    assert tally.take() == []
 
 
 def test_probes_that_wait_are_bounded():
@@ -103,14 +122,15 @@ def test_another_rule_starts_anew():
     tally.failed(A, SERVER_ERROR, 0.0)
     tally.configure(replace(RULE, failures=9))
     assert tally.take() == []
+    assert not any(tally.failed(A, CONNECT, 0.0) for _ in range(8))
 
 
 def test_a_server_that_is_back_in_starts_anew():
     tally = OutcomeTally("web", RULE)
     for _ in range(3):
-        tally.failed(A, SERVER_ERROR, 0.0)
+        tally.failed(A, CONNECT, 0.0)
     tally.forget("a")
-    assert [tally.failed(A, CONNECT, 0.0) for _ in range(3)][-1] == "3 failures in a row"
+    assert [tally.failed(A, CONNECT, 0.0) for _ in range(3)] == ["", "", "3 failures in a row"]
 
 
 def test_a_worker_leaves_the_decision_about_5xx_responses_to_control():

@@ -25,6 +25,7 @@ def test_failures_in_a_row_deserve_ejection():
     outliers = detector()
     assert failed(outliers, "s0", 4) == ""
     assert failed(outliers, "s0", 1) == "5 failures in a row"
+    assert failed(outliers, "s0", 4) == ""
 
 
 def test_gateway_failures_have_a_row_of_their_own():
@@ -33,6 +34,13 @@ def test_gateway_failures_have_a_row_of_their_own():
     assert failed(outliers, "s0", 1) == ""  # a plain 500 ends the row
     assert failed(outliers, "s0", 2, gateway=True) == ""
     assert failed(outliers, "s0", 1, gateway=True) == "3 gateway failures in a row"
+    assert failed(outliers, "s0", 2, gateway=True) == ""
+
+
+@pytest.mark.parametrize(("errors", "gateway"), [(0, 0), (1, 0), (0, 1)])
+def test_a_limit_of_1_ejects_at_once_and_0_never(errors, gateway):
+    outliers = detector(replace(RULE, consecutive_5xx=errors, consecutive_gateway_failures=gateway))
+    assert bool(failed(outliers, "s0", 1, gateway=True)) == bool(errors or gateway)
 
 
 def test_success_resets_consecutive_5xx_and_gateway_failures():
@@ -68,9 +76,36 @@ def test_healthy_intervals_reset_the_ejection_backoff():
     assert "s0" not in outliers.reason  # 30 s again, not 60
 
 
+@pytest.mark.parametrize(("healthy_intervals", "lasts_s"), [(0, 90.0), (1, 60.0), (9, 30.0)])
+def test_each_interval_in_the_pool_forgives_one_ejection(healthy_intervals, lasts_s):
+    outliers = detector(replace(RULE, base_ejection_s=30.0, interval_s=100.0))
+    outliers.eject("s0", "reason", IDS, 0.0)
+    outliers.tick(30.0, IDS)
+    outliers.eject("s0", "reason", IDS, 50.0)
+    outliers.tick(100.0, IDS)  # this interval ends during the second ejection
+    for now in range(110, 111 + 100 * healthy_intervals, 10):
+        outliers.tick(now, IDS)
+    outliers.eject("s0", "reason", IDS, now)
+    outliers.tick(now + lasts_s - 1, IDS)
+    assert "s0" in outliers.reason
+    outliers.tick(now + lasts_s, IDS)
+    assert "s0" not in outliers.reason
+
+
+def test_a_server_returns_from_an_ejection_without_its_old_failures():
+    outliers = detector(replace(RULE, base_ejection_s=5.0, consecutive_gateway_failures=5))
+    outliers.observe("s0", 1, REQUESTS_MIN, (4, 4), 4, 0.0)
+    outliers.eject("s0", "reason", IDS, 0.0)
+    assert failed(outliers, "s0", 9) == ""
+    outliers.tick(5.0, IDS)
+    assert failed(outliers, "s0", 4, gateway=True) == ""
+    interval(outliers, dict.fromkeys(IDS[1:], 1.0))
+    assert outliers.reason == {}
+
+
 @pytest.mark.parametrize(
     ("servers", "share", "allowed"),
-    [(10, 0.3, 3), (10, 0.1, 1), (3, 0.1, 1), (1, 1.0, 0), (10, 0.0, 0)],
+    [(10, 0.3, 3), (10, 0.1, 1), (3, 0.1, 1), (2, 0.1, 1), (1, 1.0, 0), (10, 0.0, 0)],
 )
 def test_max_ejected_limits_concurrent_ejections(servers, share, allowed):
     outliers = detector(replace(RULE, max_ejected=share), IDS[:servers])
@@ -102,6 +137,36 @@ def test_success_rate_outlier_is_ejected():
     assert outliers.reason == {"s0": "success rate 50.0%, the pool's 94.1%"}
 
 
+def test_success_rates_are_those_of_all_reports_in_one_interval():
+    outliers = detector()
+    for now, failures in ((10.0, 0), (20.0, 25)):
+        for _ in range(2):
+            for server in IDS:
+                bad = failures if server == "s0" else 0
+                outliers.observe(server, 50 - bad, bad, (0, 0), 0, now - 1)
+        assert (outliers.is_due(now - 1), outliers.is_due(now)) == (False, True)
+        outliers.tick(now, IDS)
+    assert outliers.reason == {"s0": "success rate 50.0%, the pool's 95.0%"}
+
+
+def test_failures_in_an_earlier_interval_make_no_outlier():
+    outliers = detector()
+    outliers.observe("s0", 1, REQUESTS_MIN - 2, (0, 0), 0, 0.0)
+    outliers.tick(10.0, IDS)
+    for server in IDS:
+        outliers.observe(server, REQUESTS_MIN, 0, (0, 0), 0, 15.0)
+    outliers.tick(20.0, IDS)
+    assert outliers.reason == {}
+
+
+def test_one_of_two_outliers_stays_if_they_are_the_last_servers():
+    outliers = detector(replace(RULE, success_rate_stdev=1.0))
+    for server in IDS:
+        outliers.observe(server, REQUESTS_MIN, 900 if server in IDS[:2] else 0, (0, 0), 0, 0.0)
+    outliers.tick(10.0, IDS[:2])
+    assert len(outliers.reason) == 1
+
+
 def test_no_success_rate_ejection_with_too_few_servers_or_requests():
     outliers = detector(ids=IDS[: HOSTS_MIN - 1])
     interval(outliers, dict.fromkeys(IDS[1 : HOSTS_MIN - 1], 1.0) | {"s0": 0.0})
@@ -128,6 +193,7 @@ def test_new_plans_keep_what_is_known():
     outliers.eject("s0", "reason", IDS, 0.0)
     outliers.eject("s1", "reason", IDS, 0.0)
     outliers.configure(RULE, [*IDS[1:], "new"])
+    outliers.tick(1.0, IDS)
     assert outliers.reason == {"s1": "reason"}
     assert failed(outliers, "s0", 9) == ""  # unknown now
     assert failed(outliers, "new", 5) != ""

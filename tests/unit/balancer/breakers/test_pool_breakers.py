@@ -103,6 +103,42 @@ def test_an_outlier_is_ejected_and_comes_back():
     assert breakers.states["a"].reason == "its ejection has ended"
 
 
+def test_a_new_plan_changes_or_ends_the_ejections():
+    pool = replace(POOL, breaker=None, outliers=OUTLIERS)
+    breakers = guards(pool)
+    breakers.configure(replace(pool, outliers=replace(OUTLIERS, consecutive_5xx=1)), 0.0)
+    failures(breakers, count=1)
+    assert phases(breakers) == {"a": BreakerPhase.EJECTED}
+    breakers.configure(replace(pool, outliers=None), 1.0)
+    assert phases(breakers) == {"a": BreakerPhase.CLOSED}
+
+
+@pytest.mark.parametrize(("kind", "ejected"), [(CONNECT, 1), (SERVER_ERROR, 0)])
+def test_only_gateway_failures_count_for_their_own_limit(kind, ejected):
+    rule = OutlierRule(consecutive_5xx=0, consecutive_gateway_failures=3)
+    breakers = guards(replace(POOL, breaker=None, outliers=rule))
+    breakers.add(
+        Outcome("web", "a", 0, 0, {kind: 3}, (3, 0 if kind == SERVER_ERROR else 3)), {}, 0.0
+    )
+    assert breakers.ejected == ejected
+
+
+def test_a_server_that_has_returned_is_ejected_again_but_not_for_one_failure():
+    breakers = guards(replace(POOL, breaker=None, outliers=OUTLIERS))
+    failures(breakers)
+    breakers.tick({}, 20.0)
+    for count, ejected in ((1, 1), (2, 2)):
+        failures(breakers, count=count, now=20.0)
+        assert breakers.ejected == ejected
+
+
+def test_a_server_whose_breaker_opens_is_not_ejected_as_well():
+    breakers = guards(replace(POOL, outliers=OUTLIERS))
+    for _ in range(2):
+        failures(breakers)
+        assert phases(breakers) == {"a": BreakerPhase.OPEN}
+
+
 def test_last_healthy_server_is_not_ejected():
     breakers = guards(replace(POOL, breaker=None, outliers=OUTLIERS))
     failures(breakers, states={"b": State.DOWN, "c": State.DRAINING})
@@ -118,6 +154,23 @@ def test_a_server_that_left_the_plan_is_forgotten_and_another_rule_starts_anew()
     breakers.configure(replace(POOL, breaker=replace(RULE, failures=9)), 2.0)
     assert phases(breakers) == {"b": BreakerPhase.CLOSED}
     assert breakers.states["b"].epoch > 101
+    failures(breakers, "b", count=8)
+    assert phases(breakers) == {"b": BreakerPhase.CLOSED}
+
+
+def test_a_server_that_is_added_again_has_a_new_breaker():
+    breakers = guards()
+    failures(breakers)
+    for pool in (replace(POOL, servers=SERVERS[1:]), POOL):
+        breakers.configure(pool, 1.0)
+    failures(breakers, count=1)
+    assert phases(breakers) == {}
+
+
+def test_server_errors_at_the_end_of_a_batch_open_the_breaker():
+    breakers = guards()
+    breakers.add(Outcome("web", "a", 0, 5, {SERVER_ERROR: 3}, (3, 0)), {}, 0.0)
+    assert phases(breakers) == {"a": BreakerPhase.OPEN}
 
 
 def test_the_same_plan_again_changes_nothing():
@@ -186,6 +239,17 @@ def test_ignored_failures_do_not_add_up_with_later_ones():
     assert open_servers(breakers) == []
 
 
+def test_failures_count_again_as_soon_as_other_servers_are_back_or_added():
+    for make_room in (lambda one: one.tick({}, 0.0), lambda one: one.configure(POOL, 0.0)):
+        breakers = guards()
+        failures(breakers, states={"b": State.DOWN, "c": State.DOWN})
+        make_room(breakers)
+        failures(breakers, count=2)
+        assert open_servers(breakers) == []
+        failures(breakers, count=1)
+        assert open_servers(breakers) == ["a"]
+
+
 def test_an_open_breaker_closes_when_the_other_servers_are_down():
     breakers = guards()
     failures(breakers)
@@ -193,3 +257,15 @@ def test_an_open_breaker_closes_when_the_other_servers_are_down():
     assert open_servers(breakers) == ["a"]
     breakers.tick({"b": State.DOWN, "c": State.DOWN}, 2.0)
     assert open_servers(breakers) == []
+
+
+def test_only_an_open_breaker_is_closed_to_keep_to_max_open():
+    servers = (*SERVERS, Server("d", "127.0.0.1", 9004))
+    breakers = guards(replace(POOL, servers=servers))
+    failures(breakers)
+    breakers.tick({"b": State.DOWN, "c": State.DOWN, "d": State.DOWN}, 0.0)
+    breakers.tick({}, 0.0)
+    failures(breakers, "b")
+    failures(breakers, "c")
+    breakers.tick({"d": State.DOWN}, 1.0)
+    assert open_servers(breakers) == ["c"]

@@ -78,6 +78,22 @@ def test_without_control_it_admits_requests_again_after_its_time():
     assert world.ask("", 11.0)
 
 
+def test_a_route_that_has_closed_again_admits_at_once_and_counts_failures_again():
+    world = World()
+    for epoch in (1, 2):
+        assert [world.ask(GATEWAY, 1.0) for _ in range(4)] == [True] * 3 + [False]
+        world.breaker.update({f"{world.name}/{ALL}": BreakerState(BreakerPhase.CLOSED, epoch)}, 1.0)
+    assert world.ask("", 1.0)
+
+
+def test_a_status_without_a_decision_does_not_end_a_workers_own_trip():
+    world = World()
+    for _ in range(3):
+        world.ask(GATEWAY, 1.0)
+    world.breaker.update({}, 1.0)
+    assert not world.ask("", 1.0)
+
+
 @pytest.mark.parametrize(
     ("result", "phase"),
     [("", BreakerPhase.CLOSED), (GATEWAY, BreakerPhase.OPEN), (None, BreakerPhase.HALF_OPEN)],

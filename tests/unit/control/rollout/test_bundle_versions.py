@@ -7,6 +7,7 @@ from gslb.config.files.revisions import Revisions
 from gslb.config.files.texts import Revision
 from gslb.control.rollout.bundle_versions import (
     BundleStep,
+    is_out_of_reach,
     next_serial,
     next_step,
     version_in_use,
@@ -44,6 +45,14 @@ def test_next_step_depends_on_accepted_and_newest_bundle_versions(
     newest = Manifest(cluster="test", version="5", replaces=replaces)
     revisions = Revisions(texts(current), texts(previous))
     assert next_step(newest, revisions, is_given_up=is_given_up) is step
+
+
+@pytest.mark.parametrize(
+    ("current", "is_lost"), [("5", False), ("2", False), ("1", False), ("4", True)]
+)
+def test_a_node_between_the_replaced_bundle_and_the_newest_is_out_of_reach(current, is_lost):
+    newest = Manifest(cluster="test", version="5", replaces="2")
+    assert is_out_of_reach(newest, Revisions(texts(current))) is is_lost
 
 
 @pytest.mark.parametrize(

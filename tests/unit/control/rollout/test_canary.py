@@ -13,6 +13,7 @@ from gslb.control.rollout.canary import (
     evaluate_file_canary,
     has_missed_canary,
     refusal_by_peers,
+    restarts_before,
     undone_elsewhere,
 )
 from gslb.control.rollout.models import CONFIGURATION, ConfigurationReport, ConfigurationState
@@ -67,6 +68,56 @@ def test_a_canary_that_goes_wrong_stops_the_change(configurations, reason):
     )
     assert verdict.step is CanaryStep.REFUSE
     assert reason in verdict.reason
+
+
+@pytest.mark.parametrize(
+    ("state", "expected"),
+    [
+        ({"version": NEW, "latest": NEW, "activating": True}, CanaryStep.WAIT),
+        ({"version": NEW, "latest": "newer", "activating": True}, CanaryStep.APPLY),
+        ({"version": NEW, "latest": NEW, "refused": "no"}, CanaryStep.APPLY),
+        ({"version": "old", "latest": NEW}, CanaryStep.WAIT),
+        ({"version": "old", "latest": NEW, "refused": "no", "pending": "retry"}, CanaryStep.WAIT),
+        ({"version": "old", "latest": "other", "refused": "no"}, CanaryStep.WAIT),
+        ({"version": "old", "latest": NEW, "refused": "no"}, CanaryStep.REFUSE),
+    ],
+)
+def test_a_node_follows_what_its_canary_node_has_finally_done_with_this_version(state, expected):
+    assert step("a", {"b": report(since_ms=0, **state)}, 2 * MINUTE) is expected
+
+
+def test_a_node_at_which_an_operator_has_confirmed_a_version_outlasts_the_canarys_refusal():
+    refused = {"b": report("old", 0, latest=NEW, refused="no")}
+    assert step("a", refused, 1_000, replace(CANARY, outlasts_refusal=True)) is CanaryStep.WAIT
+
+
+@pytest.mark.parametrize(
+    ("other", "has_missed"),
+    [
+        (report(NEW, MINUTE), True),
+        (report(NEW, MINUTE + 1), False),
+        (report(NEW, 0, "a worker died"), False),
+        (report(NEW, 0, activating=True), False),
+    ],
+)
+def test_a_late_node_skips_only_a_canary_that_has_passed(other, has_missed):
+    assert has_missed_canary(Canary(NEW, 2 * MINUTE, MINUTE), "a", {"b": other}) is has_missed
+
+
+@pytest.mark.parametrize(
+    ("state", "waits"),
+    [
+        ({"latest": NEW, "activating": True}, True),
+        ({"latest": NEW, "pending": "its canary", "needs_restart": ("workers",)}, True),
+        ({"latest": NEW, "pending": "its canary"}, False),
+        ({"latest": NEW, "needs_restart": ("workers",)}, False),
+        ({"latest": "other", "activating": True}, False),
+    ],
+)
+def test_nodes_restart_for_a_version_one_after_another(state, waits):
+    other = report("old", 0, **state)
+    assert restarts_before(NEW, "a", EDGES, {"b": other}) == ("b" if waits else "")
+    assert restarts_before(NEW, "a", EDGES, {"c": other}) == ""
 
 
 def test_a_configuration_that_the_first_edge_never_gets_is_refused_in_the_end():
@@ -164,6 +215,9 @@ def test_a_new_node_goes_by_the_peers_that_share_its_clients():
     assert refusal_by_peers(NEW, "us/b", reports, "") == "us/a has refused the version new: no"
     assert refusal_by_peers(NEW, "eu/b", reports, "earlier") == ""
     assert refusal_by_peers(NEW, "us/b", {"us/a": OLD}, "earlier") == "earlier"
+    assert refusal_by_peers(NEW, "ap/a", reports, "earlier") == ""
+    assert refusal_by_peers(NEW, "ap/a", {"us/a": reports["us/a"]}, "").startswith("us/a has")
+    assert refusal_by_peers(NEW, "ap/a", {}, "earlier") == ""
 
 
 def test_without_the_store_the_first_region_goes_first():
@@ -182,6 +236,7 @@ def test_a_version_that_any_node_has_undone_reaches_no_further_one():
     reports = {"east/a": report("old", 0, latest=NEW, undone=True)}
     assert "east/a have fared worse" in undone_elsewhere(NEW, reports)
     assert not undone_elsewhere("newer", reports)
+    assert not undone_elsewhere(NEW, {"east/a": report("old", 0, latest=NEW)})
 
 
 def test_a_region_that_changes_goes_first_and_each_knows_that_best_about_itself():
@@ -193,3 +248,21 @@ def test_a_region_that_changes_goes_first_and_each_knows_that_best_about_itself(
     at_west = changed_first(regions, {"east"}, NEW, "west/a", {"east/a": unchanged})
     at_east = changed_first(regions, {"west"}, NEW, "east/a", {"west/a": unchanged})
     assert at_west == at_east
+
+
+@pytest.mark.parametrize(
+    ("node", "changed", "latest", "said", "first"),
+    [
+        ("west/a", set(), NEW, (True, False), "east"),
+        ("west/a", set(), "other", (True,), "west"),
+        ("west/a", {"east"}, NEW, (None,), "east"),
+        ("east/9", {"east"}, NEW, (False,), "east"),
+        ("east/9", set(), NEW, (True,), "east"),
+    ],
+)
+def test_a_region_changes_if_any_of_its_nodes_says_so(node, changed, latest, said, first):
+    reports = {
+        f"east/{number}": replace(report("old", 0, latest=latest), changes_region=changes)
+        for number, changes in enumerate(said)
+    }
+    assert changed_first(("west", "east"), changed, NEW, node, reports)[0] == first

@@ -1,10 +1,21 @@
 """Which errors speak against a revision, and which ones an operator has confirmed."""
 
+from dataclasses import replace
+
 import pytest
 
 from gslb.config.compile.plan import compile_plan
 from gslb.config.files.revisions import Baseline
-from gslb.control.rollout.judgement import levels_to_watch, reported_rises, worse_services
+from gslb.control.rollout.judgement import (
+    can_tell,
+    has_enough_clients,
+    levels_to_watch,
+    reported_rises,
+    servfail_services,
+    worse_services,
+)
+from gslb.model import Status
+from gslb.steering.policies.leader import Leader
 from tests.support.client_votes import levels, votes
 from tests.support.config_files import loaded
 
@@ -58,3 +69,22 @@ def test_a_node_reports_the_services_whose_errors_have_risen():
     assert reported_rises(baseline, [{WWW: votes(30), API: votes(30)}], ()) == {}
     periods = {WWW: votes(30, 0.3), API: votes(30)}, {WWW: votes(30, 0.8), API: votes(30)}
     assert reported_rises(baseline, periods, ()) == {WWW: 0.8, "*": 0.4}
+
+
+def test_a_node_reports_only_the_servfail_that_is_new():
+    assert reported_rises(Baseline(answered=(WWW,)), [{}], [WWW, API]) == {WWW: 1.0}
+
+
+def test_only_an_edge_finds_servfail_and_only_for_a_service_without_an_answer(tmp_path):
+    config = loaded(tmp_path)
+    for region, expected in ((None, (API,)), ("east", ())):
+        plan = compile_plan(config, generation=0, region=region, geo=None)
+        services = {**plan.services, API: replace(plan.services[API], chain=(Leader(),))}
+        assert servfail_services(replace(plan, services=services), Status()) == expected
+
+
+@pytest.mark.parametrize(("networks", "is_enough"), [(0, False), (4, False), (5, True)])
+def test_a_judgement_needs_five_client_networks(networks, is_enough):
+    recent = {WWW: votes(networks)} if networks else {}
+    assert has_enough_clients(levels(recent)) is is_enough
+    assert can_tell(Baseline(errors=BEFORE), recent) is is_enough

@@ -6,7 +6,7 @@ import pytest
 
 from gslb.config.files.bundle import Manifest
 from gslb.control.rollout.models import UNKNOWN_VERSION, ConfigurationState, RolloutOverview
-from gslb.control.rollout.progress import Goal, NodeProgress, cluster_progress
+from gslb.control.rollout.progress import Goal, NodeProgress, cluster_progress, replaced_version
 
 BUNDLE = Manifest(cluster="test", version="5-0", replaces="4-0", key="AAAAAAAAaaaa")
 OLD = ConfigurationState(version="4-0", latest="4-0", keys=("AAAAAAAA",))
@@ -23,6 +23,8 @@ def overview(node, nodes, unreachable=()):
     ("state", "is_rollback", "expected", "detail"),
     [
         (NEW, False, "done", ""),
+        (replace(NEW, undone=True, refused="it can't"), False, "stuck", "it can't"),
+        (replace(OLD, latest="5-0", undone=True, refused="worse"), False, "undone", "worse"),
         (replace(NEW, activating=True, needs_restart=("log",)), False, "activating", "for log"),
         (replace(OLD, refused="of version 4"), False, "waiting", ""),
         (replace(OLD, latest="5-0", pending="the canary"), False, "waiting", "the canary"),
@@ -59,3 +61,26 @@ def test_a_node_is_unreachable_only_if_none_hears_it_and_knows_its_own_state_bes
         "west/a": done,
         "east": NodeProgress("unreachable"),
     }
+
+
+REFUSING = replace(OLD, latest="5-0", refused="no secret")
+
+
+@pytest.mark.parametrize(
+    ("states", "version"),
+    [
+        ({}, "5-0"),
+        ({"edge-2": REFUSING}, "4-0"),
+        ({"edge-2": OLD}, "5-0"),
+        ({"edge-2": replace(NEW, refused="a later one")}, "5-0"),
+        ({"eu/c": REFUSING}, "5-0"),
+        ({"eu/c": REFUSING, "eu/d": REFUSING}, "4-0"),
+        ({"eu/c": replace(REFUSING, undone=True)}, "4-0"),
+        ({"eu/c": replace(OLD, undone=True)}, "5-0"),
+    ],
+)
+def test_no_rollback_returns_to_a_bundle_that_was_undone_or_that_half_of_a_role_refused(
+    states, version
+):
+    nodes = dict.fromkeys(("edge-1", "eu/a", "eu/b"), NEW) | states
+    assert replaced_version([replace(overview("edge-1", nodes), newest=BUNDLE)]) == version

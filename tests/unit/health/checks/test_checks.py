@@ -86,6 +86,9 @@ def test_tcp_check_matches_the_reply_against_expect():
     assert not check.is_complete(b"+PONG")
     assert check.is_complete(b"x+PONG\r\n")
     assert check.evaluate(ProbeReply(body=b"+PONG\r\n")).ok
+    assert not check.evaluate(ProbeReply(body=b"-ERR")).ok
+    assert TcpCheck(expect="220 ").request().send == b""
+    assert TcpCheck(send="QUIT").request().send == b"QUIT"
     assert (
         check.evaluate(ProbeReply(body=b"-ERR")).reason
         == r"expected '+PONG\\r\\n', received b'-ERR'"

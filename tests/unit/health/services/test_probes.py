@@ -54,6 +54,14 @@ def test_a_host_that_the_check_names_stays():
     assert probe(GrpcCheck()).check.authority == "api.example.com"
 
 
+def test_a_check_trusts_its_own_authorities_or_else_those_of_the_regions():
+    region = Region("eu", Location(0, 0), (), (), "https://eu.test")
+    service = Service("api.test", (region,), ())
+    for own, expected in (("own.pem", "own.pem"), ("", "all.pem")):
+        rule = CheckRule(HttpCheck(), ca=own)
+        assert service_probe(service, region, rule, ProbeOptions(), "all.pem").ca == expected
+
+
 @pytest.mark.parametrize(
     ("name", "aliases", "host"),
     [

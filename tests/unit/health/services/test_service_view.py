@@ -8,7 +8,7 @@ from gslb.control.cluster.members import Members
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.region_reports import FRESH_S
 from gslb.health.services.reports import SERVICE_CHECKS
-from gslb.health.services.service_view import ServiceHealth
+from gslb.health.services.service_view import RESPONSES_AFTER_SILENCE, ServiceHealth
 from gslb.model import Location, Region, RegionStatus, Service, State
 from tests.support.members import hear
 
@@ -68,6 +68,12 @@ def test_a_service_fails_alone():
     assert health.statuses([API], UP, health.evaluate(UP)) == {}
 
 
+def test_a_service_that_is_down_in_its_second_region_only_is_down_there():
+    health = observer()
+    probe(health, US, False, False, False)
+    assert down(health, services=(Service("www", REGIONS, ()), API)).keys() == {"api@us"}
+
+
 def test_one_observer_never_takes_a_service_down_that_others_see_up():
     health = observer()
     second = observer("edge-2")
@@ -107,6 +113,144 @@ def test_the_views_of_others_are_enough_and_end_with_their_reports():
     )
     probe(health, EU, True)
     assert down(health) == {}
+
+
+def test_new_votes_of_the_same_observer_take_a_service_down_and_bring_it_back():
+    health, other = observer(), observer("edge-2")
+    for results, expected in (([], set()), ([False] * 3, {"api@eu"}), ([True] * 12, set())):
+        probe(other, EU, *results)
+        deliver_reports(health, other)
+        assert down(health).keys() == expected
+    deliver_reports(health, other, now=1.1 + FRESH_S)
+    health.choose()
+    assert (down(health), health.down) == ({}, set())
+
+
+def test_a_stale_or_unchanged_report_hides_no_other_vote():
+    health, other = observer(), observer("edge-4")
+    probe(other, EU, False, False, False)
+    peers = [peer("edge-2", {}), peer("edge-3", {}), peer("edge-4", other.report())]
+    peers[0].heard_at = -FRESH_S
+    for _ in range(2):
+        health.read_votes(peers, 1.0)
+        assert health.views.keys() == {"edge-3", "edge-4"}
+    assert down(health).keys() == {"api@eu"}
+
+
+def reporting(node, ok):
+    """Another observer, with a result for EU."""
+    other = observer(node)
+    probe(other, EU, *[ok] * 3)
+    return other
+
+
+def test_the_nodes_of_a_region_have_one_vote_and_the_best_one_counts():
+    health = observer()
+    probe(health, EU, False, False, False)
+    reports = {"us/a": reporting("edge-2", False), "us/b": reporting("edge-2", True)}
+    health.read_votes([peer(node, other.report()) for node, other in reports.items()], 1.0)
+    assert down(health) == {}
+
+
+def test_the_first_votes_for_a_service_outvote_the_one_against_it():
+    health = observer()
+    probe(health, EU, False, False, False)
+    deliver_reports(health, observer("edge-2"), observer("edge-3"))
+    assert down(health)
+    deliver_reports(health, reporting("edge-2", True), reporting("edge-3", True))
+    assert down(health) == {}
+
+
+def test_a_regions_node_votes_for_its_region_and_not_while_that_is_a_suspect():
+    health = ServiceHealth("us/a", "us")
+    health.configure({EU: EU}, {EU: OPTIONS}, {"eu": ("us",)})
+    probe(health, EU, False, False, False)
+    assert down(health, suspects=["us"]) == {}
+    assert health.result(EU, ["us"], None).state is State.UNKNOWN
+    assert down(health)["api@eu"].startswith("us sees it down")
+    assert down(health, isolated=True), "it keeps its last known state"
+
+
+def test_new_limits_apply_to_a_check_that_already_runs():
+    health = observer()
+    health.configure({EU: EU}, {EU: ProbeOptions(fall=1)}, {"eu": ()})
+    probe(health, EU, False)
+    assert down(health)
+
+
+def test_a_suspect_takes_no_service_down_and_has_no_say_about_the_leader():
+    health = observer()
+    deliver_reports(health, reporting("edge-2", False))
+    assert down(health, suspects=["edge-2"]) == {}
+    assert health.result(EU, (), None).state is State.DOWN
+    assert health.result(EU, ["edge-2"], None).state is State.UNKNOWN
+
+
+def test_a_tie_keeps_a_service_down_only_while_this_observer_sees_it_down():
+    health = observer()
+    probe(health, EU, False, False, False)
+    assert down(health)
+    deliver_reports(health, reporting("edge-2", True))
+    assert down(health)
+    probe(health, EU, True, True)
+    deliver_reports(health, reporting("edge-2", False))
+    assert down(health) == {}
+
+
+@pytest.mark.parametrize(
+    ("results", "state", "changes_in_s"),
+    [([True], State.UP, None), ([True, False], State.UP, 0.0), ([False], State.DOWN, 0.0)],
+)
+def test_the_first_check_of_a_leader_counts_at_once(results, state, changes_in_s):
+    health = observer()
+    probe(health, EU, *results)
+    result = health.result(EU, (), None)
+    assert (result.state, result.changes_in_s) == (state, changes_in_s)
+
+
+def test_a_new_leader_is_in_doubt_shortly_after_both_checks_had_no_response():
+    health = observer()
+    probe(health, US, True)
+    for pair in (EU, EU, EU, US):
+        health.record_probe(pair, False, "timeout", 1.0, responded=False)
+    probe(health, US, *[True] * (RESPONSES_AFTER_SILENCE - 1))
+    assert health.may_pass_unnoticed("api", "eu", "us")
+    deliver_reports(health, reporting("edge-2", False))
+    assert not health.may_pass_unnoticed("api", "eu", "us"), "another observer agrees"
+    deliver_reports(health, reporting("edge-2", True))
+    assert health.may_pass_unnoticed("api", "eu", "us")
+    probe(health, US, True)
+    assert not health.may_pass_unnoticed("api", "eu", "us")
+
+
+def test_a_new_leader_is_not_in_doubt_if_the_old_one_refuses_but_is_if_that_passes_again():
+    health = observer()
+    health.record_probe(US, False, "timeout", 1.0, responded=False)
+    probe(health, EU, False, False, False)
+    assert not health.may_pass_unnoticed("api", "eu", "us")
+    probe(health, EU, True)
+    assert health.may_pass_unnoticed("api", "eu", "us")
+    assert not health.may_pass_unnoticed("api", "eu", "ap"), "other nodes run that check"
+
+
+def test_a_new_plan_keeps_the_results_of_the_checks_that_stay():
+    health = observer()
+    probe(health, EU, False, False, False)
+    probe(health, US, False, False, False)
+    assert down(health).keys() == {"api@eu", "api@us"}
+    health.report()
+    health.configure({EU: EU}, {EU: OPTIONS}, {"eu": ()})
+    probe(health, US, False)
+    assert (down(health).keys(), health.down) == ({"api@eu"}, {EU})
+    other = observer("edge-2")
+    deliver_reports(other, health)
+    assert down(other).keys() == {"api@eu"}
+
+
+def test_a_vote_on_a_service_that_this_node_does_not_know_is_ignored():
+    health = observer(pairs=(US,))
+    deliver_reports(health, reporting("edge-2", False))
+    assert health.evaluate(UP) == {}
 
 
 def test_a_service_in_a_region_that_only_others_probe_is_tried_again_without_votes():
@@ -160,7 +304,9 @@ def test_a_region_name_follows_the_services_behind_it_if_they_agree():
     name = Service("eu.test", REGIONS, (), home="eu", users=("api", "www"))
     probe(health, EU, False, False, False)
     assert down(health, services=(API, name)).keys() == {"api@eu"}
-    probe(health, ("www", "eu"), False, False, False)
+    probe(health, ("www", "eu"), True, False)
+    assert down(health, services=(name, API)).keys() == {"api@eu"}
+    probe(health, ("www", "eu"), False, False)
     assert down(health, services=(API, name)).keys() == {"api@eu", "eu.test@eu"}
 
 

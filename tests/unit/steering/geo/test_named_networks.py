@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -10,7 +11,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from data.geoip.mmdb import MmdbHeader, graft, serialize
-from gslb.model import ClientNetwork, GeoSource, Location, Region, Service
+from gslb.model import ClientNetwork, GeoSource, InternalAddresses, Location, Region, Service
 from gslb.steering.geo.build_tables import build_tables
 from gslb.steering.geo.database import AsnDatabase, Database
 from gslb.steering.geo.locate import Locator
@@ -88,6 +89,11 @@ def model(
         country,
         f"AS{number}" if number in {64496, 64497} else None,
     )
+
+
+def test_the_internal_networks_of_a_region_are_named() -> None:
+    region = replace(REGIONS[0], internal=InternalAddresses(("10.0.0.0/8",), ipv4=("10.0.0.1",)))
+    assert NamedNetworks([Service("any", (region,), ())], {}).cidrs == {"10.0.0.0/8"}
 
 
 def networks(bits: int, starts: list[int]) -> st.SearchStrategy[Network]:

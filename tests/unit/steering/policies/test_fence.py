@@ -40,6 +40,10 @@ def test_without_unknown_such_clients_are_not_fenced():
     assert permitted(Fence(countries={"DE": ("eu",)})) is None
 
 
+def test_the_regions_for_unknown_clients_are_a_rule_like_the_others():
+    assert Fence(unknown=("north",)).rules() == {"unknown location": ("north",)}
+
+
 def test_places_are_written_as_for_geo():
     with pytest.raises(ValueError, match="not a country"):
         Fence(countries={"de": ("eu",)})

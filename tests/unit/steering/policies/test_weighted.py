@@ -105,3 +105,10 @@ def test_smooth_order_is_exact_for_small_totals(weights: list[int]) -> None:
         turns[index] * sum(weights) == turns.total() * weight
         for index, weight in enumerate(weights)
     )
+
+
+@pytest.mark.parametrize(
+    ("weights", "turns"), [([700, 201, 99], [45, 13, 6]), ([1000, 500, 1, 1], [41, 21, 1, 1])]
+)
+def test_large_weights_are_scaled_by_the_largest_remainders(weights, turns):
+    assert Counter(smooth_order(weights)) == dict(enumerate(turns))
