@@ -464,13 +464,13 @@ def violated_rule(
 
     for rule in rules:
         up = [region for region in rule.of if region not in out]
-        if rule.keep_up and len(up) < rule.keep_up:
+        if len(up) < rule.keep_up:
             reasons = ", ".join(f"{region} ({out[region]})" for region in rule.of if region in out)
             return (
                 f"at least {rule.keep_up} of {', '.join(rule.of)} must stay up; "
                 f"this would take out {reasons}"
             )
-        if rule.capacity and total and remaining < rule.capacity * total:
+        if remaining < rule.capacity * total:
             return (
                 f"{remaining / total:.0%} of the capacity would remain, "
                 f"but the minimum is {rule.capacity:.0%}"

@@ -77,9 +77,7 @@ class Breaker:
             # It stays open twice as long each time, unless it has been closed for as long as it was
             # open.
             was_closed = self.phase is BreakerPhase.CLOSED
-            resets_backoff = was_closed and (
-                not self._open_for_s or now - self.since_s >= self._open_for_s
-            )
+            resets_backoff = was_closed and now - self.since_s >= self._open_for_s
             self._backoff_factor = (
                 1 if resets_backoff else min(2 * self._backoff_factor, OPEN_GROWTH_MAX)
             )

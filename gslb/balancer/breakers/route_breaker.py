@@ -134,7 +134,7 @@ class RouteBreaker:
     def update(self, breakers: Mapping[str, BreakerState], now: float) -> None:
         """Apply the state that control has decided for this breaker."""
         new = of_pool(self.name, breakers).get(ALL, _CLOSED)
-        self.tally.update({ALL: new} if new is not _CLOSED else {})
+        self.tally.update({ALL: new})
         old = self._state
         self._state = new
         if new.epoch == old.epoch:
