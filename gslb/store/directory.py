@@ -189,7 +189,8 @@ class StateDirectory:
     def save(self, name: StateFileName, value: Mapping[str, object]) -> bool:
         """Write `value` to a file as JSON, and return whether it is on disk.
 
-        If that fails, `unsaved` names the file, and `retry` tries again.
+        If that fails, `unsaved` names the file, and `retry` tries again. A file that already has
+        this content is left alone.
         """
         # This value supersedes any earlier one that is still waiting for `retry`.
         self._unsaved_content.pop(name, None)
@@ -202,10 +203,17 @@ class StateDirectory:
         data = b"gslb-state %d %s\n%s" % (FORMAT, hashlib.sha256(body).hexdigest().encode(), body)
         if len(data) > FILE_MAX_BYTES:
             self._record_failure(name, f"it is longer than the limit of {FILE_MAX_BYTES} bytes")
-        elif self.write(name, data):
+        elif self._is_on_disk(name, data) or self.write(name, data):
             return True
         else:
             self._unsaved_content[name] = data
+        return False
+
+    def _is_on_disk(self, name: str, data: bytes) -> bool:
+        # The file is read, and not remembered, because an earlier control process may have changed
+        # it since the fork. After a failure, it may have the content without having been flushed.
+        with contextlib.suppress(OSError, ValueError), open_own(self.path / name) as file:
+            return name not in self.unsaved and file.read(len(data) + 1) == data
         return False
 
     def retry(self) -> None:

@@ -2,6 +2,7 @@
 
 import hashlib
 import json
+from collections import Counter
 
 import pytest
 
@@ -100,3 +101,23 @@ def test_request_totals_begin_at_zero_after_a_stop_and_a_start(new_cluster):
             assert cluster.get("dublin").status == 200
         assert totals() == (5, 5)
         cluster.stop("dublin")
+
+
+@pytest.mark.slow
+def test_idle_nodes_write_only_their_uptimes_and_traffic_and_those_once_a_minute(new_cluster):
+    cluster = new_cluster(region_count=1, servers_per_region=1)
+    cluster.start()
+    cluster.wait(65)  # the first regular saves create files
+    folders = [state_folder(cluster, node) for node in ("edge-1", "dublin-a")]
+
+    def stamps():
+        files = (file for folder in folders for file in folder.rglob("*"))
+        return {(file, file.stat().st_mtime_ns) for file in files}
+
+    writes = Counter()
+    for _ in range(13):
+        before = stamps()
+        cluster.wait(5)
+        writes.update(file for file, _ in stamps() - before)
+    assert {file.name for file in writes} - {"timeline.db-shm"} == {"last-good", "timeline.db-wal"}
+    assert max(writes.values()) <= 2

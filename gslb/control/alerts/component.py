@@ -318,7 +318,9 @@ class AlertManager(Component):
             "sent": self._deduplicator.dump(),
             "problems": self._problems.dump(),
         }
-        self._context.directory.save("alerts", to_json(state) | self._context.clock.mark())
+        # The mark differs each time, so with it, even a file without entries would be rewritten.
+        saved = to_json(state) | self._context.clock.mark() if any(state.values()) else {}
+        self._context.directory.save("alerts", saved)
 
     # Status and metrics
 

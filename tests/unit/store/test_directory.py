@@ -212,6 +212,26 @@ def test_what_could_not_be_saved_is_reported_once_and_tried_again(directory, mon
     assert directory.load("last-good") == STATE
 
 
+def test_a_file_is_written_only_if_its_content_on_disk_differs(directory, monkeypatch):
+    flushed = []
+    directory.save("last-good", STATE)
+    monkeypatch.setattr(os, "fsync", flushed.append)
+    assert directory.save("last-good", STATE)
+    assert not flushed
+
+    with (directory.path / "last-good").open("ab") as file:
+        file.write(b"damage")
+    assert directory.save("last-good", STATE)
+    assert directory.load("last-good") == STATE
+
+
+def test_a_failure_ends_when_the_old_content_is_saved_again(directory):
+    directory.save("last-good", STATE)
+    assert not directory.save("last-good", {"x": object()})
+    assert directory.save("last-good", STATE)
+    assert directory.unsaved == {}
+
+
 # Last known good
 
 

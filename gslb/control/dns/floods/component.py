@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import time
 from collections.abc import Callable, Iterable
 
@@ -16,7 +17,8 @@ from gslb.runtime.publisher import Publisher
 from gslb.runtime.shared_memory import DNS
 
 PUBLISH_INTERVAL_S = 1.0
-SAVE_INTERVAL_S = 60.0
+FORGET_EVERY_TICKS = 60
+SAVE_EVERY_TICKS = 600  # and at a stop; after a crash, the newest networks are learned again
 
 
 class FloodControl(Component):
@@ -61,13 +63,14 @@ class FloodControl(Component):
                 self._outdated_slots.remove(slot)
 
     async def run(self) -> None:
-        while True:
-            for _ in range(round(SAVE_INTERVAL_S / PUBLISH_INTERVAL_S)):
-                await asyncio.sleep(PUBLISH_INTERVAL_S)
-                self._table.end_suspensions(self._now_s())
-                self._publish()
-            self._table.forget_old(self._now_s())
-            await self._save()
+        for tick in itertools.count(1):
+            await asyncio.sleep(PUBLISH_INTERVAL_S)
+            self._table.end_suspensions(self._now_s())
+            self._publish()
+            if tick % FORGET_EVERY_TICKS == 0:
+                self._table.forget_old(self._now_s())
+            if tick % SAVE_EVERY_TICKS == 0:
+                await self._save()
 
     async def stop(self) -> None:
         await self._save()

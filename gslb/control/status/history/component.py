@@ -41,6 +41,9 @@ from gslb.runtime.context import NodeContext
 UNSAVED_MAX = 20_000  # events that wait for the disk: 200 from each of 100 nodes
 SAVE_INTERVAL_S = 1.0
 RETRY_S = 10.0  # the same, after the database has failed
+# A transaction writes at least 8 KiB, so uneventful traffic is saved a minute at a time. A crash
+# loses these samples, but other nodes have them, too.
+MOMENTS_PER_SAVE = 12
 CLOSE_TIMEOUT_S = 1.0
 
 T = TypeVar("T")
@@ -73,7 +76,7 @@ class History(Component):
 
     async def run(self) -> None:
         while True:
-            await self._save()
+            await self._save(moments_min=MOMENTS_PER_SAVE)
             await asyncio.sleep(RETRY_S if self.storage_error else SAVE_INTERVAL_S)
 
     async def stop(self) -> None:
@@ -139,15 +142,20 @@ class History(Component):
         found = [moment for moment in self._unsaved_moments if from_s <= moment.at_s <= to_s]
         with contextlib.suppress(DatabaseUnavailable):
             found += await self._in_thread(self._database.moments, from_s, to_s, step_s)
-        return sorted(found, key=lambda moment: moment.at_s)
+        # Keep the worst moment of each step, as the database does.
+        found.sort(key=lambda moment: moment.failed_share or 0.0)
+        worst = {moment.at_s // step_s: moment for moment in found}
+        return [worst[step] for step in sorted(worst)]
 
     # The database
 
-    async def _save(self) -> None:
+    async def _save(self, moments_min: int = 1) -> None:
+        """Write all unsaved rows if there are events, failed requests, or enough moments."""
         self._collect()
         events = dict(self._unsaved_events)
         moments = list(self._unsaved_moments)
-        if self._database.is_open and not events and not moments:
+        is_due = events or len(moments) >= moments_min or any(each.failures for each in moments)
+        if self._database.is_open and not is_due:
             return
         try:
             await self._in_thread(self._database.add, events, moments)

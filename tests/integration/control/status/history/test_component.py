@@ -11,7 +11,7 @@ from gslb.control.cluster.members import Members
 from gslb.control.status.history import component, database
 from gslb.control.status.history.component import History
 from gslb.control.status.history.entries import EventFilter
-from gslb.control.status.history.timeline import Moment
+from gslb.control.status.history.timeline import FailureRate, Moment
 
 
 @pytest.fixture
@@ -64,6 +64,19 @@ async def test_old_traffic_is_deleted_and_a_long_step_shows_a_short_outage(histo
         history.add_moment(Moment(at_s, 1.0, 0.5 if at_s == 235 else 0.0, None, {}))
     await history._save()
     assert [moment.failed_share for moment in await history.moments(0, 300, 100)] == [0.0, 0.5]
+
+
+async def test_traffic_waits_for_a_full_batch_unless_requests_fail(history):
+    await history._save()
+    for at_s in (0, 5):
+        history.add_moment(Moment(at_s, 1.0, 0.1 - at_s / 100, None, {}))
+        await history._save(moments_min=9)
+    assert len(history._unsaved_moments) == 2
+    assert [moment.at_s for moment in await history.moments(0, 99, 100)] == [0]
+
+    history.add_moment(Moment(10, 1.0, 0.5, None, {}, 0.0, (FailureRate("www", "eu", 1.0, 0.5),)))
+    await history._save(moments_min=9)
+    assert not history._unsaved_moments
 
 
 async def test_newest_rows_wait_in_memory_while_the_file_is_unusable(
