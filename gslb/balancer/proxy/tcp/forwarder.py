@@ -72,7 +72,7 @@ class Forwarder:
         self._counters: Counters | None = None
         # These pools had connections at the last sweep, so their gauges may need to be reset.
         self._counted: set[str] = set()
-        self._timer = self.loop.call_later(SWEEP_INTERVAL_S, self._sweep)
+        self._timer: asyncio.TimerHandle | None = None  # sweeps begin with the first listener
 
     def swap(self, plan: Plan, counters: Counters) -> None:
         """Use a Plan for new connections from now on."""
@@ -93,6 +93,7 @@ class Forwarder:
         """Accept connections on `sock`. `head_s` limits the wait for a PROXY header."""
         tcp_listener = TcpListener(self, sock, listener, head_s)
         self.listeners[listener.address] = tcp_listener
+        self._timer = self._timer or self.loop.call_later(SWEEP_INTERVAL_S, self._sweep)
         return tcp_listener
 
     def count(self, name: str, amount: int, **labels: str) -> None:
@@ -131,7 +132,8 @@ class Forwarder:
         return len(self.sessions)
 
     def close(self) -> None:
-        self._timer.cancel()
+        if self._timer is not None:
+            self._timer.cancel()
         for session in tuple(self.sessions):
             session.abort()
 

@@ -55,11 +55,15 @@ class Notifier(Component):
         self._serials: dict[Target, int] = {}  # the serial of each target's latest notice
         self._pending: dict[Target, _PendingNotify] = {}
         self._in_flight = 0
+        self._has_secondaries = asyncio.Event()
 
     def configure(self, plan: Plan) -> None:
         self._plan = plan
+        if any(zone.secondaries for zone in plan.zones.values()):
+            self._has_secondaries.set()
 
     async def run(self) -> None:
+        await self._has_secondaries.wait()
         while True:
             await asyncio.sleep(POLL_S)
             plan = self._plan

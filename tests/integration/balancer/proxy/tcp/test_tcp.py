@@ -111,6 +111,7 @@ async def start():
         counters = local_counters(plan)
         proxy = Proxy(plan, counters)
         forwarder = Forwarder(lambda: proxy.pools, proxy.runtime.clients, proxy.meter)
+        assert forwarder._timer is None, "a region without TCP listeners needs no sweeps"
         forwarder.open(sock, listener, 1.0)
         forwarder.swap(plan, counters)
         forwarder.connect_s = timeouts.get("connect_s", 0.5)

@@ -78,3 +78,19 @@ async def test_notify_is_retried_until_the_secondary_answers(
     [line] = caplog.records
     assert line.getMessage().endswith("responds with REFUSED to a NOTIFY for example.com")
     assert f"accept NOTIFY messages from {source}" in line.remedy
+
+
+async def test_polling_begins_with_the_first_secondary(monkeypatch):
+    monkeypatch.setattr(notifier, "POLL_S", 0)
+    scoreboard = Scoreboard(1)
+    scoreboard.rows[0].header[READY] = 1
+    ours = Notifier(SimpleNamespace(scoreboard=scoreboard), SimpleNamespace(status=Status()))
+    task = asyncio.create_task(ours.run())
+    zone = make_zone("example.com", {"ns1.example.com": ("127.0.0.1",)})
+    for secondaries in ((), (Secondary(None, ()),)):
+        plan = Plan("test", 1, {}, {}, {"": dataclasses.replace(zone, secondaries=secondaries)})
+        ours.configure(plan)
+        for _ in range(5):
+            await asyncio.sleep(0)
+        assert (ours._last_checked[0] is plan) == bool(secondaries)
+    task.cancel()
