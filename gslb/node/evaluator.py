@@ -52,6 +52,7 @@ class StatusEvaluator:
         self._components = components
         self._control_row = context.scoreboard.rows[0]
         self._saved_at = time.monotonic()
+        self._saved_states: object = None  # the content of `last-good`, without its times
         self._supervisor_stall = StallTimer(time.monotonic())
 
     async def run(self) -> None:
@@ -307,8 +308,18 @@ class StatusEvaluator:
         self._components.services.restore(from_json(SavedServices, document))
 
     def _save_last_good(self, status: Status) -> None:
-        self._saved_at = time.monotonic()
-        if not status.stale:
-            regions = self._components.regions.saved_state()
-            services = self._components.services.saved_state()
+        """Save the states if they have changed, and else the uptimes every SAVE_INTERVAL_S.
+
+        Shares and counts of failed probes change the steering far more often than the states.
+        """
+        if status.stale:
+            return
+        regions = self._components.regions.saved_state()
+        services = self._components.services.saved_state()
+        uptimes = regions.uptimes and ({*regions.uptimes.up_for_s}, {*regions.uptimes.good_ago_s})
+        states = replace(regions, uptimes=None), uptimes, services
+        now = time.monotonic()
+        if states != self._saved_states or now - self._saved_at >= SAVE_INTERVAL_S:
+            self._saved_states = states
+            self._saved_at = now
             self._context.directory.save("last-good", to_json(regions) | to_json(services))

@@ -105,7 +105,7 @@ def test_request_totals_begin_at_zero_after_a_stop_and_a_start(new_cluster):
 
 @pytest.mark.slow
 def test_idle_nodes_write_only_their_uptimes_and_traffic_and_those_once_a_minute(new_cluster):
-    cluster = new_cluster(region_count=1, servers_per_region=1)
+    cluster = new_cluster(servers_per_region=1)
     cluster.start()
     cluster.wait(65)  # the first regular saves create files
     folders = [state_folder(cluster, node) for node in ("edge-1", "dublin-a")]
@@ -121,3 +121,17 @@ def test_idle_nodes_write_only_their_uptimes_and_traffic_and_those_once_a_minute
         writes.update(file for file, _ in stamps() - before)
     assert {file.name for file in writes} - {"timeline.db-shm"} == {"last-good", "timeline.db-wal"}
     assert max(writes.values()) <= 2
+
+
+def test_the_last_good_state_is_saved_at_once_for_a_new_state_but_not_for_a_share(new_cluster):
+    cluster = new_cluster(servers_per_region=1)
+    cluster.start()
+    cluster.wait_ready()
+    file = state_folder(cluster, "edge-1") / "last-good"
+    saved = file.read_text()
+    cluster.output("override", "weight", "dublin", "50%")
+    cluster.wait(1)
+    assert file.read_text() == saved
+
+    cluster.kill("dublin")
+    cluster.until(lambda: '"dublin":"down"' in file.read_text(), within_s=3)
