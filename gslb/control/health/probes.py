@@ -20,7 +20,7 @@ class SendProbe(Protocol):
 
 
 class Probes(Component):
-    """Sends the probes of its targets, and counts the results.
+    """Sends the probes of its targets, and exports the counts of their results.
 
     Args:
         on_result: Called with `(key, ok, reason, body, now)` after each probe.
@@ -38,7 +38,6 @@ class Probes(Component):
     ) -> None:
         self._on_result = on_result
         self.took_s = 0.0  # the duration of the probe whose result is reported now
-        self._counts: dict[tuple[str, bool], int] = {}
         self.runner = ProbeRunner(
             self._record_result,
             clock=time.monotonic,
@@ -53,8 +52,6 @@ class Probes(Component):
     ) -> None:
         self.took_s = rtt_s
         self._on_result(key, ok, reason, body, now)
-        labels = name_of(key), ok
-        self._counts[labels] = self._counts.get(labels, 0) + 1
 
     async def run(self) -> None:
         await self.runner.start()
@@ -63,7 +60,8 @@ class Probes(Component):
         await self.runner.stop()
 
     def gauge(self, put: Callable[..., None]) -> None:
-        for (target, ok), count in self._counts.items():
-            put("gslb_health_checks_total", count, target=target, result="ok" if ok else "failed")
+        for key, ok, count in self.runner.result_counts():
+            result = "ok" if ok else "failed"
+            put("gslb_health_checks_total", count, target=name_of(key), result=result)
         for key, left_s, _ in self.runner.certificates():
             put("gslb_checked_certificate_expiry_seconds", left_s, target=name_of(key))

@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import math
 import random
+from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Hashable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -96,6 +97,13 @@ class _ProbeGroup:
         return max(self.target.fast_interval_s, late_s)
 
 
+class _Watch(NamedTuple):
+    """What belongs to the key of a target: its probes, and how many have passed and failed."""
+
+    group: _ProbeGroup
+    results: Counter[bool]
+
+
 # The fields of a ProbeTarget that must be equal for targets to share a probe; see `set_targets`.
 _GroupKey = tuple[Check, str, float | None, ServerTls | None, str, str, tuple[str, ...], bool]
 # Called with the key, ok, reason, the round-trip time in seconds, the excerpt (see Result; None if
@@ -136,7 +144,7 @@ class ProbeRunner:
         self._rng = rng
         self._is_changing = changing
         self._groups: dict[_GroupKey, _ProbeGroup] = {}
-        self._group_of: dict[Hashable, _ProbeGroup] = {}
+        self._watches: dict[Hashable, _Watch] = {}
         self._slots = asyncio.Semaphore(concurrent_max)
         self._spacing_s = 1.0 / rate_max
         self._next_turn = -math.inf
@@ -181,7 +189,12 @@ class ProbeRunner:
             if group_key not in groups and group.task is not None:
                 group.task.cancel()
         self._groups = groups
-        self._group_of = {key: group for group in groups.values() for key in group.members}
+        old = self._watches
+        self._watches = {
+            key: _Watch(group, old[key].results if key in old else Counter())
+            for group in groups.values()
+            for key in group.members
+        }
         if self._is_running:
             self._start_new_groups()
 
@@ -189,7 +202,7 @@ class ProbeRunner:
         for group_key, group in groups.items():
             if group.last_outcome is not None:
                 for key in group.members.keys() - before[group_key]:
-                    self._report(key, *group.last_outcome)
+                    self._report(key, group, group.last_outcome)
 
     def hurry(self, keys: Collection[Hashable]) -> None:
         """Probe these targets now, without waiting for their interval."""
@@ -213,6 +226,7 @@ class ProbeRunner:
     async def stop(self) -> None:
         """Cancel all probes. No result is reported after this."""
         self._is_running = False
+        self._watches = {}
         tasks = [group.task for group in self._groups.values() if group.task is not None]
         for task in tasks:
             task.cancel()
@@ -221,7 +235,13 @@ class ProbeRunner:
 
     def last_result(self, key: Hashable) -> ProbeResult | None:
         """Return the details of the result that was last passed to `on_result` for a target."""
-        return self._group_of[key].last_result
+        return self._watches[key].group.last_result
+
+    def result_counts(self) -> Iterator[tuple[Hashable, bool, int]]:
+        """Yield each key, whether probes have passed, and how many of them."""
+        for key, watch in self._watches.items():
+            for ok, count in watch.results.items():
+                yield key, ok, count
 
     def undecided(self) -> Iterator[str]:
         """Yield the names of the targets that have no result yet, or whose state is changing."""
@@ -298,23 +318,25 @@ class ProbeRunner:
         group.last_result = result
         group.last_outcome = _Outcome(result.ok, result.reason, now - started, result.excerpt, now)
         for key in tuple(group.members):
-            # An earlier callback may have removed this target.
-            if key in group.members:
-                self._report(key, *group.last_outcome)
+            self._report(key, group, group.last_outcome)
 
-    def _report(
-        self, key: Hashable, ok: bool, reason: str, took_s: float, body: bytes | None, now: float
-    ) -> None:
+    def _report(self, key: Hashable, group: _ProbeGroup, outcome: _Outcome) -> None:
         """Report a result. If the callback raises, report a failure of this target instead."""
+        # The target may have been removed or changed by an earlier callback, or during the probe:
+        # a cancellation takes a turn of the event loop to get there, and the reply may come first.
+        watch = self._watches.get(key)
+        if watch is None or watch.group is not group:
+            return
+
+        watch.results[outcome.ok] += 1
         with Contained(f"the result of a probe of {name_of(key)}"):
-            self._on_result(key, ok, reason, took_s, body, now)
+            self._on_result(key, *outcome)
             return
 
         # This point is reached only if the callback has raised an exception.
         with Contained(f"the result of a probe of {name_of(key)}"):
-            self._on_result(
-                key, False, "its reply can't be used: see this node's log", took_s, None, now
-            )
+            reason = "its reply can't be used: see this node's log"
+            self._on_result(key, *outcome._replace(ok=False, reason=reason, excerpt=None))
 
     def _interval_s(self, group: _ProbeGroup) -> float:
         """Return the shortest interval that any of the targets needs now."""

@@ -175,6 +175,13 @@ GUARDS = [
         "tests/integration/common/request_logs/test_request_log.py -k nobody_reads",
     ),
     Guard(
+        10,
+        "gslb/health/probing/runner.py",
+        "if watch is None or watch.group is not group:",
+        "if watch is None:",
+        "tests/integration/health/probing/test_runner.py -k overtakes",
+    ),
+    Guard(
         11,
         "gslb/steering/geo/locate.py",
         "return value, max(length, scope_outside(address))",

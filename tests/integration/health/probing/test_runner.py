@@ -13,7 +13,7 @@ import uvloop
 from gslb.health.check import BODY_MAX_BYTES
 from gslb.health.checks.http import HttpCheck
 from gslb.health.checks.tcp import TcpCheck
-from gslb.health.probing.probes import ProbeTarget
+from gslb.health.probing.probes import ProbeResult, ProbeTarget
 from gslb.health.probing.runner import ProbeRunner
 from tests.support.faulty_server import faulty_servers
 from tests.support.probe_runner import running, until
@@ -253,6 +253,42 @@ async def test_removed_targets_are_not_reported():
         runner.set_targets({})
         await asyncio.sleep(0.3)
         assert results == []
+
+
+@pytest.mark.parametrize("later", [{}, {"a": target("http://elsewhere")}], ids=["gone", "moved"])
+async def test_a_reply_that_overtakes_the_removal_of_its_target_is_dropped(later):
+    results, sent, reply = [], [], asyncio.Event()
+
+    async def probe(probed):
+        sent.append(probed)
+        await (reply if len(sent) == 1 else asyncio.Event()).wait()
+        return ProbeResult(True, "fine")
+
+    runner = ProbeRunner(
+        lambda *result: results.append(result),
+        clock=now_s,
+        rng=random.Random(1),
+        changing=lambda _: False,
+        probe=probe,
+    )
+    runner.set_targets({"a": target("http://here")})
+    await runner.start()
+    await until(lambda: sent)
+    reply.set()
+    runner.set_targets(later)
+    await asyncio.sleep(0)  # the probe ends in this turn of the event loop
+    await runner.stop()
+    assert results == []
+
+
+async def test_results_are_counted_for_as_long_as_their_target_exists():
+    async with backend() as good, running({"a": target(good.url)}) as (runner, results):
+        await until(lambda: results)
+        passed = len(results)
+        runner.set_targets({"a": target(f"http://127.0.0.1:{free_port()}")})
+        assert list(runner.result_counts()) == [("a", True, passed)]
+        runner.set_targets({})
+        assert list(runner.result_counts()) == []
 
 
 async def test_the_fast_interval_while_in_doubt():
