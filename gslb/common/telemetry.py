@@ -13,6 +13,7 @@ from __future__ import annotations
 import bisect
 import itertools
 import sys
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, MutableSequence, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -26,15 +27,15 @@ if TYPE_CHECKING:
 # their metric's "other".
 MAX_SERIES = 1_048_576
 
-# The metrics of control may have this many series. Further ones are left out.
-MAX_OBSERVED = 65_536
+# A control process passes on this many totals that it has inherited, but has no series for.
+ABSENT_TOTALS_MAX = 1000
 
 # The buckets for a server's response times. All of TIMES would be too many for 5,000 servers.
 SERVER_TIMES = TIMES[3::4]
 # Each server has this many cells. See balancer/server_stats.py for their layout.
 SERVER_CELLS = 11 + len(SERVER_TIMES) + 1
 
-# This many removed servers keep their cells.
+# This many removed servers keep their cells, and so do as many removed series of each width.
 LEFT_MAX = 1000
 
 # The first cells absorb series without a slot, so that `index` always returns a valid cell.
@@ -55,110 +56,125 @@ def _series_key(name: str, values: Iterable[str]) -> str:
     return "\t".join((name, *(value.replace("\t", " ") for value in values)))
 
 
-class _RemovedServer(NamedTuple):
-    """The cells of a server that has left the Plan."""
+def _width(key: str) -> int:
+    """Return the number of cells of a series, or of a server."""
+    metric = METRICS.get(key.partition("\t")[0])
+    return SERVER_CELLS if metric is None else metric.width
+
+
+def _series_keys(plan: Plan) -> list[str]:
+    """Return the series of the workers' metrics, in the order in which they get cells.
+
+    If the cells run out, that must hit the metrics that have used them up, and never those of the
+    node itself. So the "other" series come first, and then the metrics with the fewest series.
+    """
+    metrics = [metric for metric in METRICS.values() if metric.by == "worker"]
+    others = [_series_key(one.name, (OTHER,) * len(one.labels)) for one in metrics if one.labels]
+    by_metric = [[_series_key(one.name, values) for values in one.series(plan)] for one in metrics]
+    by_metric.sort(key=len)
+    return [*others, *itertools.chain.from_iterable(by_metric)]
+
+
+class _RemovedCells(NamedTuple):
+    """The cells of a series or a server that has left the Plan."""
 
     first_cell: int
-    generation: int  # of the first Plan without this server
+    generation: int  # of the first Plan without it
 
 
 class SeriesTable:
-    """Decides which cell of shared memory holds each series of the workers' metrics.
+    """Decides which cells of shared memory hold each series of the workers, and each server.
 
-    The index of a series' first cell is called its slot. A slot never changes, so workers with an
-    old Plan and with a new one count in the same place.
+    The index of the first cell is called the slot. It never changes while its owner is in the Plan,
+    so workers with an old Plan and with a new one count in the same place.
 
-    Servers have separate cells, which are reused, since servers may come and go for years.
+    Servers, pools and services may come and go for years, so cells are reused. What was removed
+    disappears from the metrics at once, but keeps its cells, so that its totals continue if it
+    returns. After `LEFT_MAX` further removals, something new gets them, provided that no worker's
+    Plan still has the old owner.
+
+    Attributes:
+        slots: The slot of each series of the Plan.
+        servers: The slot of each server, by `pool/id`.
+        without_cells: How many series and servers of the Plan have found no room.
+        forgotten: What had been counted in the cells that were reused, by metric.
     """
 
     def __init__(self) -> None:
         self.slots: Mapping[str, int] = {}
-        self.servers: Mapping[str, int] = {}  # the first cell of each server, by `pool/id`
-        self._removed: dict[str, _RemovedServer] = {}
+        self.servers: Mapping[str, int] = {}
+        self.without_cells = 0
+        self.forgotten = Counter[str]()
+        self._removed = defaultdict[int, dict[str, _RemovedCells]](dict)  # by width, oldest first
         self._next_free_cell = SCRATCH_CELLS
 
-    def assign(self, plan: Plan) -> Mapping[str, int]:
-        """Add the series of ``plan``, and return the slot of each series.
+    def assign(
+        self, plan: Plan, servers: Iterable[str] = (), rows: Sequence[Cells] = (), oldest: int = 0
+    ) -> Mapping[str, int]:
+        """Return the slots of the series of ``plan``, and of its servers.
 
         Beyond `MAX_SERIES`, a series gets no slot, and counts as "other".
-        """
-        slots = dict(self.slots)
-        worker_metrics = [metric for metric in METRICS.values() if metric.by == "worker"]
-
-        # Add the "other" series first, so that they get a slot even if the cells run out.
-        for metric in worker_metrics:
-            if metric.labels:
-                self._add(slots, metric, (OTHER,) * len(metric.labels))
-
-        for metric in worker_metrics:
-            for values in metric.series(plan):
-                self._add(slots, metric, values)
-        self.slots = slots
-        return slots
-
-    def assign_servers(self, keys: Iterable[str], generation: int, oldest: int) -> list[int]:
-        """Assign cells to the servers of a Plan.
-
-        A removed server keeps its cells, so that its totals continue if it returns. After
-        `LEFT_MAX` further removals, a new server gets them, provided that no worker's Plan still
-        has the old one.
 
         Args:
-            keys: The servers, as ``pool/id``.
-            generation: The generation of this Plan.
-            oldest: The oldest generation that a worker uses.
-
-        Returns:
-            The first cell of each reused block, which must be cleared.
+            plan: The new Plan.
+            servers: Its servers, as ``pool/id``.
+            rows: The cells of the workers. Those that are reused are cleared.
+            oldest: The oldest generation of a Plan that a worker uses.
         """
-        current = dict.fromkeys(keys)
-        for key, first_cell in self.servers.items():
-            if key not in current:
-                self._removed[key] = _RemovedServer(first_cell, generation)
+        series = _series_keys(plan)
+        servers = list(servers)
+        wanted = dict.fromkeys([*series, *servers])
+        slots = {**self.slots, **self.servers}
+        for key in [key for key in slots if key not in wanted]:
+            self._removed[_width(key)][key] = _RemovedCells(slots.pop(key), plan.generation)
 
-        # Servers that stay or return keep their cells.
-        assigned = {key: self.servers[key] for key in current if key in self.servers}
-        assigned |= {
-            key: self._removed.pop(key).first_cell for key in current if key in self._removed
-        }
-
-        reused = []
-        added = [key for key in current if key not in assigned]
+        # All that return get their cells back before any are reused.
+        added = [key for key in wanted if key not in slots]
         for key in added:
-            is_full = self._next_free_cell + SERVER_CELLS > MAX_SERIES
+            if removed := self._removed[_width(key)].pop(key, None):
+                slots[key] = removed.first_cell
+        for key in added:
+            if key not in slots and (slot := self._allocate(_width(key), rows, oldest)):
+                slots[key] = slot
 
-            # If cells are scarce or too many servers were removed, consider the cells of the one
-            # that was removed first. They are safe to reuse once no worker's Plan has it.
-            reusable = None
-            if self._removed and (is_full or len(self._removed) > LEFT_MAX):
-                reusable = next(iter(self._removed))
-            if reusable is not None and self._removed[reusable].generation <= oldest:
-                assigned[key] = self._removed.pop(reusable).first_cell
-                reused.append(assigned[key])
-            elif not is_full:
-                assigned[key] = self._next_free_cell
-                self._next_free_cell += SERVER_CELLS
+        self.slots = {key: slots[key] for key in series if key in slots}
+        self.servers = {key: slots[key] for key in servers if key in slots}
+        self.without_cells = len(wanted) - len(slots)
+        return slots
 
-        self.servers = assigned
-        return reused
+    def _allocate(self, width: int, rows: Sequence[Cells], oldest: int) -> int | None:
+        """Return the first of `width` cells that are zero, or None if there is no room."""
+        is_full = self._next_free_cell + width > MAX_SERIES
+        removed = self._removed[width]
+        if removed and (is_full or len(removed) > LEFT_MAX):
+            key, (first, generation) = next(iter(removed.items()))
+            if generation <= oldest:
+                del removed[key]
+                if width == 1:
+                    self.forgotten[key.partition("\t")[0]] += summed(rows, first)[0]
+                for row, cell in itertools.product(rows, range(first, first + width)):
+                    row[cell] = 0
+                return first
+
+        if is_full:
+            return None
+        self._next_free_cell += width
+        return self._next_free_cell - width
 
     def series(self, name: str) -> Iterator[tuple[Labels, int]]:
-        """Yield the labels and the first cell of each series of a metric, even from old Plans."""
-        for key, slot in self.slots.items():
+        """Yield the labels and the first cell of each series of a metric, even of removed ones."""
+        removed = self._removed[METRICS[name].width].items()
+        slots = ((key, cells.first_cell) for key, cells in removed)
+        for key, slot in itertools.chain(self.slots.items(), slots):
             metric, *values = key.split("\t")
             if metric == name:
                 yield tuple(values), slot
 
     def total(self, rows: Iterable[Sequence[int]], *names: str) -> int:
-        """Return the sum of all series of these counters, in the rows of all processes."""
+        """Return all that these counters have ever counted, in the rows of all processes."""
         cells = [cell for name in names for _, cell in self.series(name)]
-        return sum(row[cell] for row in rows for cell in cells)
-
-    def _add(self, slots: dict[str, int], metric: Metric, values: Labels) -> None:
-        key = _series_key(metric.name, values)
-        if key not in slots and self._next_free_cell + metric.width <= MAX_SERIES:
-            slots[key] = self._next_free_cell
-            self._next_free_cell += metric.width
+        forgotten = sum(self.forgotten[name] for name in names)
+        return forgotten + sum(row[cell] for row in rows for cell in cells)
 
 
 class Counters:
@@ -229,6 +245,9 @@ def total(rows: Sequence[Cells], slots: Mapping[str, int], name: str, **labels: 
 class Gauges:
     """The metrics of the control process, which are set before each scrape.
 
+    They need no limit of their own, because they only mirror tables that have one. A limit would
+    hide whichever metrics are set last.
+
     Args:
         past: The `totals` of the previous control process at its last scrape. Counters continue
             from these.
@@ -252,8 +271,7 @@ class Gauges:
             )
 
         key = name, tuple(str(labels[label]) for label in metric.labels)
-        if key in self.values or len(self.values) < MAX_OBSERVED:
-            self.values[key] = float(value) + self._past_totals.get(key, 0.0)
+        self.values[key] = float(value) + self._past_totals.get(key, 0.0)
 
     def totals(self) -> Mapping[tuple[str, Labels], float]:
         """Return the counters that would be lost with this process, for its successor."""
@@ -262,9 +280,9 @@ class Gauges:
             for (name, labels), value in self.values.items()
             if METRICS[name].kind == "counter" and not METRICS[name].outlives_control
         }
-        # The current series come first, so that the limit drops past ones, and their values win.
-        merged = {**current, **self._past_totals, **current}
-        return dict(itertools.islice(merged.items(), MAX_OBSERVED))
+        # An absent series may come back, for example with the next event that it counts.
+        absent = (item for item in self._past_totals.items() if item[0] not in current)
+        return current | dict(itertools.islice(absent, ABSENT_TOTALS_MAX))
 
 
 class Collector:
@@ -369,8 +387,8 @@ def reference() -> str:
         "even if a process is replaced. The same applies to those in `/v1/servers` and in the",
         "registry's `server_metrics`.",
         "",
-        f"A label value that is in no Plan, or beyond the limit of {MAX_SERIES} cells per process,",
-        f'counts as "{OTHER}".',
+        "The series of a removed server, pool or service disappear. A label value that isn't in the",
+        f'configuration, or is beyond the limit of {MAX_SERIES} cells per process, counts as "{OTHER}".',
         (
             f"The buckets of a histogram end at {', '.join(f'{bound:g}' for bound in SECONDS)} "
             "seconds."

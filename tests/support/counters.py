@@ -11,14 +11,11 @@ from gslb.model import Plan
 
 def local_counters(plan: Plan) -> Counters:
     """Counters for `plan` and its servers, as a worker has them in shared memory."""
-    table = SeriesTable()
     pools = plan.balancer.pools.values() if plan.balancer is not None else ()
-    table.assign_servers(
-        [f"{pool.name}/{server.id}" for pool in pools for server in pool.servers], 1, 0
-    )
+    servers = [f"{pool.name}/{server.id}" for pool in pools for server in pool.servers]
     # only pages that are used cost time
     cells = memoryview(mmap.mmap(-1, 8 * MAX_SERIES, mmap.MAP_PRIVATE)).cast("q")
-    return Counters(cells, {**table.assign(plan), **table.servers})
+    return Counters(cells, SeriesTable().assign(plan, servers))
 
 
 def server_stats(counters: Counters, server: str) -> ServerStats:

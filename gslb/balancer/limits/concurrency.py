@@ -121,12 +121,22 @@ class ConcurrencyLimiter:
         part_cell: int = 0,
     ) -> None:
         self.name = name
-        self.limit_max = limit_max
-        self.gradient = gradient
         self._cells = cells
         self._cell = cell
         self._other_workers = others
+        self.configure(limit_max, gradient, part_cell)
+
+    def configure(self, limit_max: int, gradient: GradientLimit | None, part_cell: int) -> None:
+        """Apply new settings. The running requests stay counted."""
+        self.limit_max = limit_max
+        self.gradient = gradient
         self._part_cell = part_cell
+
+    def retire(self) -> None:
+        """Count the last requests of a removed limit in private, since its cell may be reused."""
+        self._cells = [self.running]
+        self._cell = 0
+        self._other_workers = ()
 
     @property
     def running(self) -> int:

@@ -147,8 +147,6 @@ class Limiter:
         # The keys are the name of a limit and the reason for the refusal.
         self._refusal_cells: dict[tuple[str, str], int] = {}
         self._lag_cell = 0
-        # The cells of concurrency limits that this process has already reset to zero.
-        self._reset_cells: set[int] = set()
 
     @property
     def exempt(self) -> Mapping[str, NetworkSet]:
@@ -192,39 +190,37 @@ class Limiter:
         new: Mapping[str, ConcurrencyLimit],
         counters: Counters,
     ) -> None:
-        """Replace the concurrency limiters with those of a new configuration.
+        """Apply the concurrency limits of a new configuration.
 
-        Running requests stay counted, because the count is in shared memory and not in the limiter.
-        An adaptive limit keeps its current value unless its settings have changed.
+        A limit keeps its limiter, and so its running requests stay counted. An adaptive limit keeps
+        its current value unless its settings have changed.
         """
-        concurrency: dict[str, ConcurrencyLimiter] = {}
-        for name, limit in new.items():
-            cell = counters.index("gslb_limit_active_requests", limit=name)
+        for name in old.keys() - new.keys():
+            self.concurrency.pop(name).retire()
 
+        for name, limit in new.items():
+            if old.get(name) == limit:
+                continue
             gradient = None
             if limit.adaptive is not None:
-                previous = self.concurrency.get(name)
-                if previous is not None and old.get(name) == limit:
-                    gradient = previous.gradient
-                gradient = gradient or GradientLimit(
-                    limit.adaptive, self._workers, self.runtime.clock()
-                )
+                gradient = GradientLimit(limit.adaptive, self._workers, self.runtime.clock())
+            part_cell = counters.index("gslb_limit_concurrency", limit=name)
+            if name in old:
+                self.concurrency[name].configure(limit.limit_max, gradient, part_cell)
+                continue
 
-            if cell not in self._reset_cells:
-                self._reset_cells.add(cell)
-                # A worker that died may have left its count of running requests in this cell.
-                counters.cells[cell] = 0
-
-            concurrency[name] = ConcurrencyLimiter(
+            cell = counters.index("gslb_limit_active_requests", limit=name)
+            # A worker that died may have left its count of running requests in this cell.
+            counters.cells[cell] = 0
+            self.concurrency[name] = ConcurrencyLimiter(
                 name,
                 limit.limit_max,
                 gradient,
                 counters.cells,
                 cell,
                 self._other_workers,
-                counters.index("gslb_limit_concurrency", limit=name),
+                part_cell,
             )
-        self.concurrency = concurrency
 
     def _bind_metrics(self, counters: Counters) -> None:
         """Look up the cells of the metrics, which can move with each configuration."""

@@ -125,7 +125,7 @@ class ProxyPool:
         self.recorder: OutcomeRecorder | None = None
         self.loads: dict[str, tuple[LoadReport, float]] = {}
         self.servers = ServerCells("", {})
-        self.services = ServiceCells(counters)
+        self.services = ServiceCells(Counters(counters.cells, {}))
         self.active = 0
         self.try_deadline = 0.0
         self.servers_to_close: Collection[str] = ()
@@ -173,7 +173,11 @@ class ProxyPool:
         self.state.share_inflight(self.inflight)
 
         # The cells of these servers were just written, and may need clearing later.
-        self._published_servers |= connections.keys() | self.connections.keys()
+        self._published_servers = {
+            server_id
+            for server_id in self._published_servers.union(connections, self.connections)
+            if f"{self.name}/{server_id}" in counters.slots
+        }
         self.connections = connections
 
         # Forget the servers that were removed.
@@ -387,12 +391,16 @@ class ProxyPool:
         self.servers = ServerCells(name, counters.slots)
 
     def leave(self) -> None:
-        """Stop counting by server, because the new Plan doesn't have this pool.
+        """Stop counting, because the new Plan doesn't have this pool.
 
-        The cells may be given to other servers while the pool's last requests are still running.
+        The cells may get other owners while the pool's last requests are still running.
         """
-        self.servers = ServerCells("", {})
+        scratch = Counters(self.cells, {})
+        self._bind_metrics(scratch)
+        self.services = ServiceCells(scratch)
         self.inflight.update({})
+        if self.queue is not None:
+            self.queue.configure(scratch)
 
     def answered(self, digit: int, seconds: float, host: str, server_id: str = "") -> None:
         """Count a response in the metrics of its pool, its service and its server.

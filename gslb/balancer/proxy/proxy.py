@@ -253,6 +253,7 @@ class Proxy:
     def _configure(self, plan: Plan, balancer: Balancer, status: Status) -> None:
         """Apply a new Plan to all components, and close the connections to removed servers."""
         counters = self._counters(plan)
+        self._slots = counters.slots
         self.runtime.configure(plan, balancer, counters)
         self.guard.memory.limit_bytes = balancer.buffers.memory_bytes or self._default_buffer_bytes
         self.guard.memory.body_bytes_max = balancer.buffers.body_bytes
@@ -273,6 +274,8 @@ class Proxy:
         in_use: dict[_ConnectionsKey, ServerConnections] = {}
         for name in self.pools.keys() - balancer.pools.keys():
             self.pools[name].leave()
+        for name in self._region_pools.keys() - balancer.region_failover.pools.keys():
+            self._region_pools[name].leave()
         self.pools = {
             name: self._update_pool(pool, status, in_use, plan, self.pools)
             for name, pool in balancer.pools.items()

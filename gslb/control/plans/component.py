@@ -4,14 +4,13 @@ A Plan is the compiled form of the configuration, which the workers use to answe
 
 The supervisor keeps the active configuration in memory. If the control process is replaced, the new
 process continues with that configuration, even if the files on disk are invalid by then. As a
-result, the generation numbers of Plans and the slots assigned to metrics never go back.
+result, the generation numbers of Plans never go back, and metrics keep their slots.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from array import array
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -20,8 +19,9 @@ from typing import TypeVar
 from gslb.balancer.own_address import without_own
 from gslb.common.events import emit
 from gslb.common.json_documents import to_json
+from gslb.common.logs import is_repeat
 from gslb.common.tasks import SerialExecutor
-from gslb.common.telemetry import SERVER_CELLS, SeriesTable
+from gslb.common.telemetry import SeriesTable
 from gslb.common.text import some_names
 from gslb.config.compile.plan import compile_plan, needs_restart
 from gslb.config.files.ledger_file import LedgerFile
@@ -53,7 +53,6 @@ from gslb.steering.geo.locate import Locator
 CONFIG = "config"
 REVISIONS = "revisions"
 SERVERS = "servers"
-_ZEROED_SERVER_CELLS = array("q", bytes(8 * SERVER_CELLS))
 
 T = TypeVar("T")
 
@@ -303,11 +302,14 @@ class Plans(Component):
 
         workers = self._context.scoreboard.workers
         oldest_generation = min(row.header[PLAN_GENERATION] for row in workers)
-        keys = map(str, self.servers())
-        for first_cell in self.series.assign_servers(keys, plan.generation, oldest_generation):
-            for row in workers:
-                row.cells[first_cell : first_cell + SERVER_CELLS] = _ZEROED_SERVER_CELLS
-        return replace(plan, counters={**self.series.assign(plan), **self.series.servers})
+        rows = [row.cells for row in workers]
+        counters = self.series.assign(plan, map(str, self.servers()), rows, oldest_generation)
+        if self.series.without_cells and not is_repeat("metrics without cells"):
+            log.warning(
+                "%d series and servers have no metrics of their own: the table of metrics is full",
+                self.series.without_cells,
+            )
+        return replace(plan, counters=counters)
 
     def _merge_registry(
         self, balancer: Balancer, declared: Mapping[str, Pool]

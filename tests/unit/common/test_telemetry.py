@@ -1,8 +1,9 @@
-"""Metrics: names by Prometheus's rules, slots that never move, sums over workers, read back by Prometheus's parser."""
+"""Metrics: names by Prometheus's rules, stable slots, sums over workers, read back by Prometheus's parser."""
 
 import pickle
 import re
 from array import array
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -12,7 +13,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from gslb.common import telemetry
 from gslb.common.metrics import METRICS, SECONDS
-from gslb.common.telemetry import MAX_SERIES, Collector, Counters, Gauges, SeriesTable
+from gslb.common.telemetry import MAX_SERIES, SERVER_CELLS, Collector, Counters, Gauges, SeriesTable
 from gslb.model import Balancer, Location, Plan, Pool, Region, Service
 from tests.support.counters import local_counters
 
@@ -112,12 +113,12 @@ def test_slots_never_move_nor_overlap_even_after_a_restart(plans, restart_at):
         if number == restart_at:
             table = pickle.loads(pickle.dumps(table))
         slots = table.assign(plan)
-        assert slots_by_key.items() <= slots.items()
+        assert all(slots_by_key.get(key, slot) == slot for key, slot in slots.items())
         used_slots = used(slots)
         assert len(used_slots) == len(set(used_slots))
         assert min(used_slots) >= telemetry.SCRATCH_CELLS
         assert slots == table.assign(plan)
-        slots_by_key = dict(slots)
+        slots_by_key |= slots
 
 
 def test_slots_are_the_same_for_the_same_plans():
@@ -148,36 +149,71 @@ def test_a_full_table_counts_as_other(monkeypatch):
     )
 
 
+def test_a_full_table_leaves_out_pools_and_servers_but_no_metric_of_the_node(monkeypatch):
+    monkeypatch.setattr(telemetry, "MAX_SERIES", 3000)
+    table = SeriesTable()
+    plan = region_plan(*(f"pool-{number}" for number in range(200)))
+    slots = table.assign(plan, (f"pool-0/{number}" for number in range(200)))
+    assert SeriesTable().assign(region_plan()).keys() <= slots.keys()
+    assert table.without_cells > 200
+
+
+def assign_servers(table, servers, generation, oldest):
+    """Return the first cells of the servers that have got those of another one."""
+    row = [1] * 5000
+    table.assign(replace(region_plan(), generation=generation), servers, [row], oldest)
+    return [first for first in table.servers.values() if not any(row[first:][:SERVER_CELLS])]
+
+
 def test_servers_keep_their_cells_until_others_need_them(monkeypatch):
     monkeypatch.setattr(telemetry, "LEFT_MAX", 2)
     table = SeriesTable()
-    assert table.assign_servers("abc", 1, 0) == []
+    assert assign_servers(table, "abc", 1, 0) == []
     first = dict(table.servers)
-    table.assign_servers("", 2, 1)
+    assign_servers(table, "", 2, 1)
     assert table.servers == {}
-    table.assign_servers("b", 3, 1)
+    assign_servers(table, "b", 3, 1)
     assert table.servers["b"] == first["b"]  # it is back, and its totals continue
-    table.assign_servers("", 4, 1)
+    assign_servers(table, "", 4, 1)
     # a worker has a Plan with `a`, so this gets cells of its own
-    assert table.assign_servers("d", 5, 1) == []
+    assert assign_servers(table, "d", 5, 1) == []
     assert table.servers["d"] not in first.values()
     # `a` came back, so two have left: all keep their cells
-    assert table.assign_servers("dea", 6, 2) == []
-    assert table.assign_servers("de", 7, 6) == []
+    assert assign_servers(table, "dea", 6, 2) == []
+    assert assign_servers(table, "de", 7, 6) == []
     # the one that left first
-    assert table.assign_servers("def", 8, 7) == [first["c"]] == [table.servers["f"]]
+    assert assign_servers(table, "def", 8, 7) == [first["c"]] == [table.servers["f"]]
     assert len({*table.servers.values()}) == 3
 
 
 def test_a_full_table_has_no_cells_for_more_servers_until_some_leave(monkeypatch):
-    monkeypatch.setattr(
-        telemetry, "MAX_SERIES", telemetry.SCRATCH_CELLS + 2 * telemetry.SERVER_CELLS
-    )
+    first_server = max(used(SeriesTable().assign(region_plan()))) + 1
+    monkeypatch.setattr(telemetry, "MAX_SERIES", first_server + 2 * SERVER_CELLS)
     table = SeriesTable()
-    table.assign_servers("abc", 1, 0)
-    assert list(table.servers) == ["a", "b"]
-    assert table.assign_servers("bc", 2, 1) == []
-    assert table.assign_servers("bc", 3, 2) == [table.servers["c"]]
+    assign_servers(table, "abc", 1, 0)
+    assert (list(table.servers), table.without_cells) == (["a", "b"], 1)
+    assert assign_servers(table, "bc", 2, 1) == []
+    assert assign_servers(table, "bc", 3, 2) == [table.servers["c"]]
+
+
+def test_pools_can_come_and_go_for_ever(monkeypatch):
+    monkeypatch.setattr(telemetry, "LEFT_MAX", 2)
+    name = "gslb_http_retries_total"
+    table = SeriesTable()
+    row = cells()
+    ends = []
+    for number in range(1, 30):
+        plan = replace(region_plan(f"pool-{number}"), generation=number)
+        counters = Counters(row, table.assign(plan, (), [row], number - 1))
+        counters.add(counters.index(name, pool=f"pool-{number}"))
+        counters.observe(counters.index("gslb_http_request_seconds", pool=f"pool-{number}"), 1)
+        ends.append(max(used(table.slots)))
+        assert table.total([row], name) == number
+    assert max(ends) == max(ends[:10])
+    samples = scraped(row, series=table)
+    assert {dict(labels).get("pool") for _, labels in samples} == {None, "pool-29"}
+    assert samples[name, (("pool", "pool-29"),)] == 1
+    assert samples["gslb_http_request_seconds_count", (("pool", "pool-29"),)] == 1
 
 
 # Counting
@@ -291,12 +327,19 @@ def test_totals_of_control_continue_after_its_death():
     assert scrape(third, 1, 102) == [6, 102, 1]
 
 
-def test_gauges_are_bounded(monkeypatch):
-    monkeypatch.setattr(telemetry, "MAX_OBSERVED", 3)
+def test_totals_without_a_series_are_limited(monkeypatch):
+    monkeypatch.setattr(telemetry, "ABSENT_TOTALS_MAX", 3)
+    gauges = Gauges({("gslb_outlier_ejections_total", (f"pool-{n}",)): 1 for n in range(9)})
+    gauges.set("gslb_outlier_ejections_total", 1, pool="pool-8")
+    assert list(gauges.totals().values()) == [2, 1, 1, 1]
+
+
+def test_many_servers_hide_no_other_metric():
     gauges = Gauges()
-    for number in range(9):
-        gauges.set("gslb_region_up", 1, region=f"r{number}")
-    assert len(gauges.values) == 3
+    for number in range(70_000):
+        gauges.set("gslb_server_up", 1, pool="web", server=number)
+    gauges.set("gslb_store_up", 1, endpoint="redis")
+    assert len(gauges.values) == 70_001
 
 
 def test_own_finds_only_series_with_a_cell():

@@ -177,7 +177,8 @@ class Traffic:
                     array("q", map(sum, zip(*times, strict=True))),
                     total(cells.client_errors),
                 )
-        return TrafficSample(now, pools, total(self._removed_pool_cells))
+        forgotten = sum(self._plans.series.forgotten[name] for name in _FAILURE_RESULTS_BY_METRIC)
+        return TrafficSample(now, pools, forgotten + total(self._removed_pool_cells))
 
     def _find_cells(self) -> None:
         """Find the cells of the Plan's pools, and of pools that have been removed."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import socket
 import struct
 from dataclasses import replace
@@ -20,6 +21,8 @@ from gslb.model import (
     Route,
     Shedding,
     Split,
+    Status,
+    World,
 )
 from tests.support.proxy_harness import (
     FAST,
@@ -197,8 +200,6 @@ async def test_batch_is_refused_first_when_the_loop_lags(start, backend, monkeyp
 
 
 async def test_a_new_plan_keeps_the_state_of_limits(start, backend):
-    from gslb.model import Status, World
-
     plan = plan_of(pool_of([await backend()]), limits=rate(burst=1))
     running = await start(plan)
     assert await statuses(running.port, b"", b"") == [200, 429]
@@ -207,6 +208,50 @@ async def test_a_new_plan_keeps_the_state_of_limits(start, backend):
     other = replace(plan, generation=3, balancer=replace(plan.balancer, limits=rate(burst=3)))
     running.proxy.swap(World(other, Status()))
     assert await statuses(running.port, b"") == [200]
+
+
+async def test_the_last_request_of_a_removed_pool_and_limit_writes_to_no_cell_of_theirs(
+    start, backend
+):
+    """By then, the cells may have other owners."""
+    may_answer = asyncio.Event()
+
+    async def answer_late(server, reader, writer):
+        server.heads.append(await read_head(reader))
+        await may_answer.wait()
+        writer.write(server.reply)
+
+    slow = await backend(answer_late)
+    limits = Limits(concurrency={"c": ConcurrencyLimit("c", 5)}, for_all=("c",))
+    running = await start(plan_of(pool_of([slow], "old"), limits=limits))
+    response = asyncio.create_task(statuses(running.port, b""))
+    await until(lambda: slow.heads)
+    running.proxy.swap(World(plan_of(pool_of([await backend()]), generation=2), Status()))
+
+    slots = running.counters.slots.items()
+    cells = [cell for key, cell in slots if {"old", "c"} & set(re.split("[\t/]", key))]
+    before = [running.counters.cells[cell] for cell in cells]
+    may_answer.set()
+    assert await response == [200]
+    assert [running.counters.cells[cell] for cell in cells] == before
+
+
+async def test_a_limit_that_is_changed_still_counts_its_running_requests(start, backend):
+    async def never_answer(server, reader, _):
+        server.heads.append(await read_head(reader))
+        await reader.read()
+
+    def plan(limit_max):
+        limits = Limits(concurrency={"c": ConcurrencyLimit("c", limit_max)}, for_all=("c",))
+        return plan_of(pool_of([server]), limits=limits)
+
+    server = await backend(never_answer)
+    running = await start(plan(5))
+    first = asyncio.create_task(statuses(running.port, b""))
+    await until(lambda: server.heads)
+    running.proxy.swap(World(plan(1), Status()))
+    assert await statuses(running.port, b"") == [503]
+    first.cancel()
 
 
 async def test_exempt_networks_are_neither_counted_nor_refused(start, backend):
