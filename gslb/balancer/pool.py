@@ -386,7 +386,8 @@ class PoolState:
 
     def suspect(self, server_id: str, now: float) -> None:
         """Avoid a server until `trust` is called, because a connect failed or is slow."""
-        self._suspects[server_id] = now + SUSPECT_S
+        if server_id in self._servers_by_id:  # it may have left during the connect
+            self._suspects[server_id] = now + SUSPECT_S
 
     def trust(self, server_id: str) -> None:
         """Record that a connection to the server succeeded."""

@@ -11,7 +11,7 @@ import pytest
 from tests.simulation.applications import Shop, VirtualHosts
 from tests.simulation.config_edits import remove_redis
 from tests.simulation.crowds import Crowd, locate_crowds, start_crowds
-from tests.simulation.helpers import explain, node_report, share_cookie_key, start
+from tests.simulation.helpers import explain, node_report, reload, share_cookie_key, start
 from tests.simulation.http_clients import Browser, client_at, request
 from tests.simulation.outcomes import between, failed_share, moved_share
 from tests.simulation.processes import clock
@@ -214,6 +214,31 @@ def test_a_request_is_served_here_if_the_other_region_cannot_take_it(new_cluster
     cluster.wait(15)
     requests = between(cluster.trace.requests, killed_s + 0.2)
     assert (failed_share(requests), served_by(requests)) == (0, {"dublin"})
+
+
+def test_a_request_that_comes_back_after_a_reload_takes_the_new_route(new_cluster):
+    def split_between(*names):
+        pools = dict.fromkeys(names, web)
+        routes = [{"match": {}, "pools": dict.fromkeys(names, 50)}]
+        file.update("balancer", pools=pools, routes=routes)
+
+    cluster = prepare(new_cluster)
+    file = cluster.file("dublin.yaml")
+    web = file.get("balancer/pools/web")
+    split_between("a", "b")
+    visit(cluster, Crowd("dublin", 15, from_s=0))
+    set_servers(cluster, "dublin", status=500)
+    cluster.until(lambda: moved_share(cluster.trace.requests[-20:]) > 0.5, within_s=MOVE_S)
+
+    set_servers(cluster, "dublin", status=200)
+    with cluster.partition("dublin", "virginia"):
+        cut_s = clock.elapsed_s
+        cluster.wait(1)
+        split_between("c", "d")
+        reload(cluster, "--skip-canary", on="dublin")
+        cluster.wait(6)
+    requests = between(cluster.trace.requests, cut_s, cut_s + 1)
+    assert served_by(each for each in requests if each.duration_s > 1) == {"dublin"}
 
 
 def test_a_region_that_cannot_forward_moves_its_clients_by_dns(new_cluster):

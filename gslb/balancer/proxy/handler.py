@@ -568,7 +568,8 @@ class RequestHandler:
         exchange = self.exchange
         self._meter.passed_on(exchange)
         exchange.turned_back()
-        if self._run(exchange, exchange.route, exchange.route.steps):
+        route = self._rules.find(exchange)  # a reload may have removed the pools of the old one
+        if self._run(exchange, route, route.steps):
             self._forward(exchange)
             request.resume_after_wait()
 

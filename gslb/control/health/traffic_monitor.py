@@ -360,8 +360,9 @@ class TrafficMonitor(Component):
                 servers[request.server] += count
                 statuses[request.kind] += count
         balancer = self._plans.plan.balancer
-        size = len(balancer.pools[pool].servers) if balancer is not None else 0
-        status = shared_status(servers, statuses, size)
+        if balancer is None or pool not in balancer.pools:  # its last outcomes may come late
+            return ""
+        status = shared_status(servers, statuses, len(balancer.pools[pool].servers))
         if not status:
             return ""
         return f"all servers answer {status}: check their shared dependencies, such as a database"

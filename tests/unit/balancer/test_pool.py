@@ -164,6 +164,13 @@ def picked(pool: PoolState, now: float) -> set[str]:
     return {pool.pick(None, now).id for _ in range(4)}
 
 
+def test_a_connect_that_fails_after_its_server_has_left_makes_no_suspect():
+    pool = PoolState(make(A, B))
+    pool.update(make(B), {})
+    pool.suspect("a", 0.0)
+    assert pool.suspects_to_test(1.0) == []
+
+
 def test_a_suspect_is_avoided_until_a_connection_is_made():
     pool = PoolState(make(A, B, C))
     pool.suspect("a", 0.0)

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable
 from gslb.balancer.proxy.connector import refuse_admin
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.sni import server_name_for
+from gslb.balancer.proxy.upstream import ServerConnections
 from gslb.balancer.routing.rewrite import HeaderEdits
 from gslb.common.metrics import MIRRORED
 from gslb.common.server_streams import open_connection
@@ -74,13 +75,16 @@ class Mirrors:
             self.count("no_server")
             return
         pool.started(server)
-        task = self._loop.create_task(self._send(pool, server, request))
+        # By the time the task starts, the pool may no longer have this server.
+        connections = pool.connections[server.id]
+        task = self._loop.create_task(self._send(pool, server, connections, request))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _send(self, pool: ProxyPool, server: Server, request: bytes) -> None:
+    async def _send(
+        self, pool: ProxyPool, server: Server, connections: ServerConnections, request: bytes
+    ) -> None:
         """Send one copy on a new connection, and read and discard the response."""
-        connections = pool.connections[server.id]
         tls = connections.tls
         transport = None
         first_data = b""

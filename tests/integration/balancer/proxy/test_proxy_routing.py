@@ -245,6 +245,14 @@ async def test_a_mirror_gets_copies_and_its_responses_are_discarded(start, backe
     assert {fields_of(head)["connection"] for head in shadow.heads} == {"close"}
 
 
+async def test_a_copy_is_sent_even_if_its_server_leaves_before_its_task_starts(start, backend):
+    shadow = await backend()
+    running = await start(plan_of(pool_of([shadow])))
+    running.proxy._mirrors.send(running.proxy.pools["web"], b"GET / HTTP/1.1\r\n\r\n", 0.0)
+    running.proxy.swap(World(plan_of(pool_of([]), generation=2), Status()))
+    await until(lambda: shadow.heads, timeout_s=20)
+
+
 async def test_a_mirror_that_hangs_or_is_down_does_not_delay_clients(start, backend, free_port):
     async def hangs(origin, reader, writer):
         origin.heads.append(await read_head(reader))
