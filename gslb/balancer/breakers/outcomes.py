@@ -8,7 +8,7 @@ and reports why. Control sums the reports of all workers, and decides.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from dataclasses import dataclass, field
 
 from gslb.balancer.breakers.failure_window import FailureWindow
@@ -94,6 +94,10 @@ class OutcomeTally:
         for server, count in list(self._counts.items()):
             if count.epoch != self._epochs.get(server, 0):
                 del self._counts[server]
+
+    def keep_only(self, servers: Container[str]) -> None:
+        """Clear the counts of the servers that have left the pool."""
+        self._counts = {server: one for server, one in self._counts.items() if server in servers}
 
     # Results
 

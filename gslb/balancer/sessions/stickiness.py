@@ -145,6 +145,7 @@ class CookieStickiness:
 
             # Mark removed servers, so that `is_new` doesn't mistake them for new ones.
             self._unknown_tags |= dict.fromkeys(old_ids.keys() - self._ids_by_tag.keys(), 0)
+            self._unknown_tags = dict([*self._unknown_tags.items()][-UNKNOWN_MAX:])
 
             self._old_tags = {
                 tag(old_secret, pool, server_id): server_tag

@@ -157,10 +157,11 @@ class AlertDeduplicator:
     # Reports and persistence
 
     def expire(self, now: float, unix_s: float) -> None:
-        """Forget old notifications and attempts."""
+        """Forget old notifications and attempts, and what removed receivers were waiting for."""
         expired_s = unix_s - SENT_RETENTION_S
         self._sent = {key: sent for key, sent in self._sent.items() if sent.at_s >= expired_s}
         self._tried = {key: at for key, at in self._tried.items() if now - at <= RETRY_S}
+        self._waiting = {name: self._waiting.get(name, {}) for name in self._receivers()}
         self._reports.clear()
 
     def report(self, now: float) -> list[SentNotification]:

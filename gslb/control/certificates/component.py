@@ -106,6 +106,9 @@ class CertificateWatcher(Component):
             key: stamp for key, stamp in self._file_stamps.items() if key in wanted
         }
         self.errors = {key: error for key, error in self.errors.items() if key in wanted}
+        self._expiry_logged_at = {
+            pair: at for pair, at in self._expiry_logged_at.items() if pair in wanted
+        }
 
         # The previous keys stay until the next check. Workers need them until they have the Plan,
         # and a listener that changes to `certificates: auto` takes them over.

@@ -156,6 +156,7 @@ class OutcomeRecorder:
         pool = self._state.pool
         self._guarded = pool.guarded
         self.tally.configure(pool.breaker)
+        self.tally.keep_only({server.id for server in pool.servers})
         self.tally.update(of_pool(pool.name, breakers))
 
     # Outcomes

@@ -10,7 +10,7 @@ import contextlib
 import json
 import logging
 import time
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
@@ -71,15 +71,11 @@ class Autoscaler(Component):
         self._members = members
         self._peers: tuple[str, ...] = ()  # see SavedScaling
         self._partition = ""
-
-        # This node's active requests and requests per second, by pool.
-        self._loads: dict[str, tuple[float, float]] = {}
         self._reconcilers: dict[str, Reconciler] = {}
         self._saved = SavedScaling()
         self._balancer: Balancer | None = None
         self._calls: set[asyncio.Task[None]] = set()
         self._events = deque[ScalingEvent](maxlen=EVENTS_MAX)
-        self._event_counts = Counter[tuple[str, str]]()  # by pool and action
 
         context.directory.restore("scaling", self._restore)
         registry.removed.connect(self._on_server_removed)
@@ -159,7 +155,7 @@ class Autoscaler(Component):
         pools = {}
         for name, reconciler in self._reconcilers.items():
             draining = reconciler.draining(time.monotonic())
-            pools[name] = json_fields(PeerPool(self._loads.get(name, (0.0, 0.0)), draining))
+            pools[name] = json_fields(PeerPool(reconciler.own_load, draining))
         return {SCALING.name: pools} if pools else {}
 
     def _with_peers(self, name: str, view: PoolView, problem: str, now: float) -> PoolView:
@@ -169,7 +165,8 @@ class Autoscaler(Component):
         requests = view.load.requests or 0.0
 
         # The load in a view is an average per active server, but nodes exchange totals.
-        self._loads[name] = round(connections * active, 3), round(requests * active, 3)
+        own_load = round(connections * active, 3), round(requests * active, 3)
+        self._reconcilers[name].own_load = own_load
         peers = {
             member.node: member.get(SCALING)[name]
             for member in self._members.of_region(self._context.region, now)
@@ -218,9 +215,10 @@ class Autoscaler(Component):
         self._peers = self._saved.peers
 
     def _save(self) -> None:
-        # A pool that has lost its rule stays in the file, because its servers may still run.
-        pools = {name: reconciler.saved() for name, reconciler in self._reconcilers.items()}
-        state = SavedScaling({**self._saved.pools, **pools}, self._peers)
+        # A pool that has lost its rule stays in the file if it has servers, which may still run.
+        pools = {name: pool for name, pool in self._saved.pools.items() if pool.servers}
+        pools |= {name: reconciler.saved() for name, reconciler in self._reconcilers.items()}
+        state = SavedScaling(pools, self._peers)
         if state != self._saved:
             self._saved = state
             self._context.directory.save("scaling", to_json(state))
@@ -228,7 +226,8 @@ class Autoscaler(Component):
     def _record_event(self, pool: str, action: str, text: str, trace: Sequence[str] = ()) -> None:
         at = iso_time(self._context.unix_s())
         self._events.append(ScalingEvent(at=at, pool=pool, action=action, text=text, trace=trace))
-        self._event_counts[pool, action] += 1
+        if pool in self._reconcilers:  # the driver may answer after the pool was removed
+            self._reconcilers[pool].event_counts[action] += 1
         log.log(logging.WARNING if action == "failed" else logging.INFO, "pool %s: %s", pool, text)
 
     # Status and metrics
@@ -245,8 +244,9 @@ class Autoscaler(Component):
                 yield Problem("scaling_suspended", f"{region}/{name}", text)
 
     def gauge(self, put: Callable[..., None]) -> None:
-        for (pool, action), count in self._event_counts.items():
-            put("gslb_scaling_events_total", count, pool=pool, action=action)
+        for pool, reconciler in self._reconcilers.items():
+            for action, count in reconciler.event_counts.items():
+                put("gslb_scaling_events_total", count, pool=pool, action=action)
 
     def overview(self) -> ScalingOverview:
         """Return the body of `/scaling`."""

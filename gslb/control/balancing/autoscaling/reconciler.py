@@ -10,6 +10,7 @@ as a lack of servers.
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
@@ -67,10 +68,16 @@ class Reconciler:
 
     Once a second, call `decide`. Then apply `to_register`, `to_drain` and `to_remove` to the
     registry, and make the call that `begin_call` returns.
+
+    Attributes:
+        own_load: This node's active requests and requests per second. The owner sets them.
+        event_counts: The number of the pool's events, by action. The owner counts them.
     """
 
     def __init__(self, rule: ScalingRule, saved: SavedPool) -> None:
         self.rule = rule
+        self.own_load = (0.0, 0.0)
+        self.event_counts = Counter[str]()
         self._scaler = Scaler(rule)
         self._view = PoolView({}, Load(0, 0))
         self._suspended_reason = ""

@@ -70,7 +70,6 @@ class DnssecKeys(Component):
         self._keys: dict[str, ZoneKeys] = {}
         self._file_errors: dict[str, str] = {}
         self._progress: defaultdict[str, ZoneProgress] = defaultdict(ZoneProgress)
-        self._broken_chains: set[str] = set()
         self._query_at: dict[str, float] = {}
         self._served: list[str] = []  # see KEY_RINGS
 
@@ -231,11 +230,10 @@ class DnssecKeys(Component):
                 views = await queries.own_servers(section, delegated, port)
                 progress.servers.record(views, time.monotonic())
 
-        if progress.is_chain_broken(self._zones.get(zone), nameservers(section, zone)):
-            self._broken_chains.add(zone)
+        hosts = nameservers(section, zone)
+        progress.has_broken_chain = progress.is_chain_broken(self._zones.get(zone), hosts)
+        if progress.has_broken_chain:
             self._query_at[zone] = started_at + QUERY_INTERVAL_S
-        else:
-            self._broken_chains.discard(zone)
 
     def _update_progress(self, zone: str, now: float) -> None:
         saved = self._zones.get(zone)
@@ -264,7 +262,7 @@ class DnssecKeys(Component):
             yield Problem(
                 "signing_failed", f"{zone} keys", text, "" if zone in self._keys else "page"
             )
-        for zone in sorted(self._broken_chains & self._progress.keys()):
+        for zone in sorted(zone for zone, one in self._progress.items() if one.has_broken_chain):
             text = (
                 f"the DS records of {zone} in the parent zone match no key at {{nodes}}: "
                 "validating resolvers answer SERVFAIL"

@@ -84,9 +84,11 @@ class ZoneProgress:
         edges: The digest of the key ring that each edge serves; "" if it isn't ours.
         servers: The answers of the zone's name servers, including secondaries.
         parents: The answers of the parent zone's servers.
+        has_broken_chain: The result of `is_chain_broken` after the last queries.
     """
 
     def __init__(self) -> None:
+        self.has_broken_chain = False
         self.edges = Sightings[str]("the first reports")
         self.servers = Sightings[ServerView]("the first answers")
         self.parents = Sightings[ParentView](

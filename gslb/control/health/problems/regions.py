@@ -36,7 +36,8 @@ class RegionLosses:
             now: Monotonic seconds.
             is_starting: If true, only regions that were up or are `restored` count as lost.
         """
-        self._seen_up.update(restored)
+        self._seen_up = {name for name in (*self._seen_up, *restored) if name in status.regions}
+        self._returns_until = {name: at for name, at in self._returns_until.items() if now < at}
         problems = []
         for name, region in status.regions.items():
             if region.state is State.UP:

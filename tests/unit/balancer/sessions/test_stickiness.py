@@ -144,6 +144,14 @@ def test_unknown_servers_are_bounded(monkeypatch):
         assert len(stickiness._unknown_tags) <= 3
 
 
+def test_removed_servers_are_bounded_even_if_no_session_names_them(monkeypatch):
+    monkeypatch.setattr(module, "UNKNOWN_MAX", 3)
+    stickiness = sticking()
+    for number in range(20):
+        stickiness.update("web", (replace(A, id=f"web-{number}"),))
+    assert len(stickiness._unknown_tags) == 3
+
+
 def test_failback():
     for failback_s, back in ((0.0, True), (600.0, False)):
         stickiness = sticking(failback_s=failback_s)
