@@ -3,16 +3,19 @@
 import asyncio
 import socket
 from contextlib import suppress
+from dataclasses import replace
 
 import pytest
 
 from gslb.control.health import prober_process
-from gslb.control.health.prober_process import NO_RESULT, RemoteProber
+from gslb.control.health.prober_process import NO_RESULT, RemoteProber, _CommandHandler
 from gslb.health.checks.tcp import TcpCheck
 from gslb.health.probing.probes import ProbeResult, ProbeTarget
 from gslb.http.tls.material import TlsSecrets
 from gslb.runtime.link import Link
 from gslb.runtime.messages import FailedTasks, NewKeys, ProbeCommand, ProbeReport
+from tests.support.footprint import Footprint
+from tests.support.sandbox import free_port
 
 TARGET = ProbeTarget(TcpCheck(), "http://127.0.0.1:1", 1.0, 1.0, 0.05)
 FINE = ProbeResult(True, "fine", b"")
@@ -94,3 +97,22 @@ async def test_a_cancelled_probe_leaves_nothing_behind(remote):
             await other.got.get()
     assert remote._pending_results == {}
     other.link.close()
+
+
+async def test_neither_end_of_the_link_remembers_a_target(remote):
+    """The simulator's nodes have no prober process, so test_churn.py doesn't see these objects."""
+    ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    handler = _CommandHandler(theirs)
+    handler.connect(b"", [theirs])
+    remote.connect(ours)
+    port = free_port()
+    footprints = []
+    for number in range(3):
+        await remote.probe(replace(TARGET, url=f"http://127.0.0.{number + 2}:{port}"))
+        footprints.append(Footprint([("control", remote), ("the prober", handler)]))
+    handler._link.close()
+
+    *earlier, last = footprints
+    assert "Prober._cached_context" in last.sizes
+    assert not last.growth(*earlier, at_least=1)
+    assert not last.mentions(r"127\.0\.0\.\d")
