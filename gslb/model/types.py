@@ -14,7 +14,7 @@ import re
 from collections.abc import Callable
 from pathlib import Path
 from typing import Annotated, Any, Literal, Protocol, TypedDict, cast
-from urllib.parse import quote, unquote_plus, urlsplit
+from urllib.parse import parse_qs, quote, unquote_plus, urlsplit
 
 from annotated_types import Ge, Le, MaxLen, MinLen
 from pydantic import (
@@ -400,6 +400,14 @@ def _redis_url(text: str) -> str:
         )
         remedy = f"write it as {forms}or redis+cluster://host:6379,host:6379{encoded}"
         raise refusal("this is not the URL of a Redis", remedy)
+    for address in parse_qs(parts.query).get("ipv6", ()):
+        if parts.scheme != "rediss":
+            raise refusal("only a rediss:// URL takes the option ipv6", "remove the option")
+        try:
+            ipaddress.IPv6Address(address)
+        except ValueError:
+            remedy = "write it without brackets and port, such as ipv6=2001:db8::1"
+            raise refusal("the option ipv6 is not an IPv6 address", remedy) from None
     return text
 
 
