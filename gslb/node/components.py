@@ -149,7 +149,7 @@ class Components:
             # This node, problems and alerts
             self.workers,
             self._host,
-            NodeMonitor(context, plans, self._host, self.members),
+            NodeMonitor(context, plans, self._host, self.members, self.store.watchers),
             self._traffic,
             self._problems,
             self._alerts,

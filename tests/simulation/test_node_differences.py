@@ -8,12 +8,15 @@ from data.geoip.mmdb import ABSENT, MmdbHeader, serialize
 from gslb import __version__
 from gslb.admin import client
 from gslb.control.cluster.nodes.component import GEO_GRACE_S, NodeMonitor
+from gslb.control.dns.claims import publisher
 from gslb.control.rollout.component import Rollout
 from tests.simulation.bundles import apply, apply_command, with_bundles
 from tests.simulation.cluster import address
 from tests.simulation.config_edits import remove_redis
 from tests.simulation.helpers import skip_time, start
 from tests.simulation.programs import TOKEN
+from tests.simulation.trace import APPS, IN_BOTH
+from tests.simulation.watchers import add_watcher, claim
 
 pytestmark = pytest.mark.slow
 DAY_S = 86_400
@@ -81,7 +84,7 @@ def test_a_node_whose_reports_are_not_understood_is_named_with_both_versions(
     cluster.wait(3)
     text = (
         f"edge-1 (gslb {__version__}) can't read all that dublin/a (gslb 0.1.0) reports: "
-        "configuration;"
+        "configuration; install the same version on both"
     )
     [problem] = cluster.status().problems
     assert (problem.rule, problem.component) == ("node_differs", "dublin/a reports")
@@ -92,6 +95,21 @@ def test_a_node_whose_reports_are_not_understood_is_named_with_both_versions(
 
     monkeypatch.undo()
     cluster.until(lambda: cluster.problems() == set(), within_s=COMPARISON_S)
+
+
+def test_a_kubernetes_watcher_that_is_not_understood_is_named_too(new_cluster, monkeypatch):
+    cluster = new_cluster(servers_per_region=1)
+    service = {"regions": ["dublin"], "from": "kubernetes"}
+    cluster.file("gslb.yaml").update("services", **{APPS: service})
+    add_watcher(cluster, "dublin", claim(IN_BOTH))
+    start(cluster)
+    assert cluster.problems() == set()
+
+    monkeypatch.setattr(publisher, "__version__", "9.0.0")
+    monkeypatch.setattr(publisher, "json_fields", lambda _: ["a later format"])
+    cluster.wait(3)
+    [problem] = (one for one in cluster.status().problems if one.rule == "node_differs")
+    assert "can't read all that dublin/watcher-1 (gslb 9.0.0) reports" in problem.text
 
 
 def test_nodes_do_not_differ_during_a_rolling_reload(new_cluster):

@@ -46,12 +46,18 @@ class NodeMonitor(Component):
     """
 
     def __init__(
-        self, context: NodeContext, plans: Plans, host: HostMonitor, members: Members
+        self,
+        context: NodeContext,
+        plans: Plans,
+        host: HostMonitor,
+        members: Members,
+        watchers: Members,
     ) -> None:
         self._context = context
         self._plans = plans
         self._host = host
         self._members = members
+        self._watchers = watchers
         self._started_at = time.monotonic()
         self._comparison = NodeComparison()
         self._config: Config | None = None  # the source of the fingerprints
@@ -106,7 +112,8 @@ class NodeMonitor(Component):
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         yield from node_differences(self.differences)
-        yield from misread_nodes(self._context.node, self._members.alive(snapshot.now))
+        senders = *self._members.alive(snapshot.now), *self._watchers.alive(snapshot.now)
+        yield from misread_nodes(self._context.node, senders)
         yield from resource_shortages(self.shortages)
         database = self._plans.geo.locations.database
         is_settled = snapshot.now - self._started_at >= GEO_GRACE_S

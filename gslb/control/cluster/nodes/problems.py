@@ -127,9 +127,12 @@ def node_differences(differences: Iterable[Difference]) -> Iterator[Problem]:
 def misread_text(node: str, member: Member) -> str:
     """Say which values of a member are invalid for `node`, with the versions of both."""
     version = member.get(SUMMARY).get("version", "of an unknown version")
+    remedy = "install the same version on both"
+    if version == __version__:
+        remedy = "they are different builds, or a report exceeds its limit"
     return (
         f"{node} (gslb {__version__}) can't read all that {member.node} (gslb {version}) reports: "
-        f"{some_names(member.invalid)}; install the same version on both"
+        f"{some_names(member.invalid)}; {remedy}"
     )
 
 

@@ -9,10 +9,12 @@ from collections.abc import Iterable
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
 
+from gslb import __version__
 from gslb.common.json_documents import JsonObject, json_fields
 from gslb.common.logs import is_repeat
 from gslb.common.text import some_names
 from gslb.config.schema.config import Config
+from gslb.control.cluster.nodes.models import SUMMARY
 from gslb.control.cluster.sync.store_sync import LocalNode, StoreSync
 from gslb.control.dns.claims.codec import (
     CLAIMS_MAX,
@@ -91,7 +93,10 @@ class ClaimPublisher:
         self._report = replace(self._report, error=error[:ERROR_MAX])
 
     def _payload(self) -> JsonObject:
-        return {WATCHER_REPORT.name: json_fields(self._report)}
+        return {
+            WATCHER_REPORT.name: json_fields(self._report),
+            SUMMARY.name: {"version": __version__},  # for a node that can't read the report
+        }
 
     async def run(self) -> None:
         """Publish until this coroutine is cancelled. Then call `close`."""

@@ -14,7 +14,7 @@ def test_a_lost_node_still_has_a_vote_and_a_stopped_one_has_none():
         plan=SimpleNamespace(regions={}), config=SimpleNamespace(reload=SimpleNamespace(canary=0.0))
     )
     host = SimpleNamespace(shortages=[Shortage("disk", "/", 3)])
-    monitor = NodeMonitor(SimpleNamespace(node="a"), plans, host, members)
+    monitor = NodeMonitor(SimpleNamespace(node="a"), plans, host, members, members)
 
     def receive(now, **keys):
         for node, key in keys.items():
