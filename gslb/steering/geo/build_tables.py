@@ -68,7 +68,7 @@ def _read(
     kind: type[GeoFile[Any]], source: GeoSource, view_of: Callable[[Any], Hashable]
 ) -> ClassTable:
     """Build the table of one database. `view_of` maps its values to views."""
-    database = kind(source.path)
+    database = kind(source.path, mapped=source.mapped)
     try:
         if database.stamp != source.stamp:
             raise GeoError(f"{source.path} has changed: its tables are built when the node uses it")

@@ -10,15 +10,15 @@ The format is described in the MaxMind DB File Format Specification, version 2.0
 
 from __future__ import annotations
 
-import sys
-from array import array
 from collections.abc import Collection, Iterator
 from mmap import mmap
+from struct import Struct
 
 NETWORKS_MAX = 1 << 26  # per family; a damaged tree could yield networks without end
-# Tables for `bytes.translate` that extract the upper and the lower four bits of each byte.
-_HIGH_NIBBLES = bytes(value >> 4 for value in range(256))
-_LOW_NIBBLES = bytes(value & 15 for value in range(256))
+# These read a node, by the bits of a child. They get 24 bits as 8 and 16.
+_NODE_24 = Struct(">BHBH").unpack_from
+_NODE_28 = Struct(">BHI").unpack_from
+_NODE_32 = Struct(">II").unpack_from
 
 
 class DamagedTree(ValueError):
@@ -68,7 +68,7 @@ class Tree:
         depth = 0
         while value < self.node_count and depth < bits:
             depth += 1
-            value = self._child(value, address >> bits - depth & 1)
+            value = self._children(value)[address >> bits - depth & 1]
         return value, depth
 
     def walk(
@@ -87,7 +87,6 @@ class Tree:
         Raises:
             DamagedTree: The tree is too deep, or has too many networks.
         """
-        left, right = self._unpack()
         bits = 32 if family == 4 else 128
         node_count = self.node_count
         alias = self._roots[4]
@@ -104,49 +103,18 @@ class Tree:
                 raise DamagedTree("the search tree is deeper than an address is long")
             else:
                 depth += 1
-                stack.append((right[value], first | 1 << bits - depth, depth))
-                stack.append((left[value], first, depth))
+                left, right = self._children(value)
+                stack.append((right, first | 1 << bits - depth, depth))
+                stack.append((left, first, depth))
         raise DamagedTree(f"the search tree contains more than {NETWORKS_MAX:,} networks")
 
-    def _child(self, node: int, side: int) -> int:
-        """Return the left (0) or right (1) child of `node`."""
-        content = self._content
+    def _children(self, node: int) -> tuple[int, int]:
+        """Return the left and the right child of `node`."""
         if self._record_bits == 24:
-            start = node * 6 + side * 3
-            return int.from_bytes(content[start : start + 3])
+            left_high, left, right_high, right = _NODE_24(self._content, node * 6)
+            return left_high << 16 | left, right_high << 16 | right
         if self._record_bits == 32:
-            start = node * 8 + side * 4
-            return int.from_bytes(content[start : start + 4])
-        start = node * 7
-        if side:
-            return int.from_bytes(content[start + 3 : start + 7]) & 0x0FFF_FFFF
+            return _NODE_32(self._content, node * 8)
         # The middle byte holds the highest four bits of both children.
-        return int.from_bytes(content[start : start + 3]) | content[start + 3] >> 4 << 24
-
-    def _unpack(self) -> tuple[array[int], array[int]]:
-        """Return the left and the right children of all nodes.
-
-        Copying whole columns of bytes is a hundred times faster than decoding each node.
-        """
-        tree = self._content[: self.size_bytes]
-        step = self._record_bits // 4
-        columns = [tree[index::step] for index in range(step)]
-        if self._record_bits == 24:
-            zeros = bytes(self.node_count)
-            return _join([zeros, *columns[:3]]), _join([zeros, *columns[3:]])
-        if self._record_bits == 32:
-            return _join(columns[:4]), _join(columns[4:])
-        highs = columns[3].translate(_HIGH_NIBBLES)
-        lows = columns[3].translate(_LOW_NIBBLES)
-        return _join([highs, *columns[:3]]), _join([lows, *columns[4:]])
-
-
-def _join(columns: list[bytes]) -> array[int]:
-    """Assemble 32-bit numbers from columns of their bytes, the most significant first."""
-    joined = bytearray(len(columns[0]) * 4)
-    for index, column in enumerate(columns):
-        joined[index::4] = column
-    numbers = array("I", bytes(joined))
-    if sys.byteorder == "little":
-        numbers.byteswap()
-    return numbers
+        left_high, left, right = _NODE_28(self._content, node * 7)
+        return right >> 28 << 24 | left_high << 16 | left, right & 0x0FFF_FFFF

@@ -3,14 +3,19 @@
 A chain of policies distinguishes few classes of clients, so most neighbouring networks merge, and a
 table takes a few hundred kilobytes. One `bisect` and two XORs find a client's class and its scope
 (RFC 7871): the widest prefix around the client in which all clients have this class.
+
+Before they merge, a database has millions of intervals. As Python objects, these would take more
+memory than the rest of the node. So they pass through iterators, and are stored only in arrays.
 """
 
 from __future__ import annotations
 
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Hashable, Iterable, Mapping, MutableSequence, Sequence, Sized
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence, Sized
 from dataclasses import dataclass
+from itertools import chain, groupby, pairwise
+from operator import itemgetter
 from typing import Any
 
 from gslb.steering.geo.ipv4_in_ipv6 import RANGES, WHOLE_ADDRESS, shifted, unwrap
@@ -21,6 +26,7 @@ _END_4 = 1 << 32
 _END_6 = 1 << 128
 
 Network = tuple[int, int, int, Any]  # family, first address, prefix length, value
+Intervals = Iterable[tuple[int, int]]  # the first address and the class of each, in order from 0
 # The networks to use without a database: 0.0.0.0/0 and ::/0, both without a location.
 NOWHERE: tuple[Network, ...] = ((4, 0, 0, None), (6, 0, 0, None))
 
@@ -113,11 +119,10 @@ class ClassTable:
         # If all clients have one class, the embedded address doesn't matter, and the scope is 0.
         if len(numbers) == 1:
             new_class[EMBEDDED] = 1
-        starts4, classes4 = _renumber_and_merge(4, self.starts4, self.classes4, new_class)
-        starts6, classes6 = _renumber_and_merge(6, self._whole_starts6(), self.classes6, new_class)
-        return _make_table(
-            starts4, classes4, starts6, classes6, [None, *numbers], new_class[self.unlocated]
-        )
+        table = _TableBuilder()
+        for family in (4, 6):
+            table.add(family, ((start, new_class[old]) for start, old in self._intervals(family)))
+        return table.finish(numbers, new_class[self.unlocated])
 
     def overlay(self, other: ClassTable, view_of: Callable[[Any, Any], Hashable]) -> ClassTable:
         """Return a table whose views combine those of two tables by `view_of(ours, theirs)`."""
@@ -130,22 +135,18 @@ class ClassTable:
                 return EMBEDDED
             return numbers.setdefault((ours, theirs), len(numbers) + 1)
 
-        starts4, classes4 = _split_intervals(
-            4, self.starts4, self.classes4, other.starts4, other.classes4, number
-        )
-        own6 = self._whole_starts6()
-        other6 = other._whole_starts6()
-        starts6, classes6 = _split_intervals(6, own6, self.classes6, other6, other.classes6, number)
+        table = _TableBuilder()
+        for family in (4, 6):
+            table.add(family, _split(self._intervals(family), other._intervals(family), number))
         unlocated = number(self.unlocated, other.unlocated)
-        views = [
-            None,
-            *(view_of(self.views[ours], other.views[theirs]) for ours, theirs in numbers),
-        ]
-        return _make_table(starts4, classes4, starts6, classes6, views, unlocated)
+        views = [view_of(self.views[ours], other.views[theirs]) for ours, theirs in numbers]
+        return table.finish(views, unlocated)
 
-    def _whole_starts6(self) -> list[int]:
-        """Return the starts of the IPv6 intervals as whole addresses."""
-        return [high << 64 | self.lows6.get(index, 0) for index, high in enumerate(self.starts6)]
+    def _intervals(self, family: int) -> Intervals:
+        if family == 4:
+            return zip(self.starts4, self.classes4, strict=True)
+        starts = (high << 64 | self.lows6.get(index, 0) for index, high in enumerate(self.starts6))
+        return zip(starts, self.classes6, strict=True)
 
 
 def build(networks: Iterable[Network], views_of: Callable[[Any], Hashable]) -> ClassTable:
@@ -155,24 +156,22 @@ def build(networks: Iterable[Network], views_of: Callable[[Any], Hashable]) -> C
         networks: All addresses of both families, in address order, IPv4 first.
         views_of: Returns the views for the value of a network. It is called once for each value.
     """
-    numbers: dict[Hashable, int] = {None: 1}
-    starts = {4: _new_starts(4), 6: _new_starts(6)}
-    classes = {4: array("I"), 6: array("I")}
-    last: tuple[int, int] = (0, 0)
-    for family, first, _, value in networks:
-        number = numbers.get(value)
-        if number is None:
-            number = len(numbers) + 1
-            numbers[value] = number
-        if last != (family, number):
-            starts[family].append(first)
-            classes[family].append(number)
-            last = family, number
-    starts6, classes6 = _mark_embedded_ranges(list(starts[6]), list(classes[6]))
-    by_location = _make_table(
-        starts[4], classes[4], starts6, classes6, [None, *numbers], numbers[None]
-    )
-    return by_location.regroup(views_of)
+    numbers = {views_of(None): 1}
+    classes = {None: 1}  # by value
+
+    def class_of(value: Any) -> int:
+        class_id = classes.get(value)
+        if class_id is None:
+            class_id = classes[value] = numbers.setdefault(views_of(value), len(numbers) + 1)
+        return class_id
+
+    builder = _TableBuilder()
+    for family, of_family in groupby(networks, itemgetter(0)):
+        intervals = ((first, class_of(value)) for _, first, _, value in of_family)
+        builder.add(family, intervals if family == 4 else _mark_embedded_ranges(intervals))
+    table = builder.finish(numbers, unlocated=1)
+    # A table of a single class needs no EMBEDDED intervals, which `regroup` removes.
+    return table.regroup(lambda view: view) if len(numbers) == 1 else table
 
 
 def class_type(views: Sized) -> str:
@@ -184,78 +183,62 @@ def class_type(views: Sized) -> str:
     return "I"
 
 
-def _new_starts(family: int) -> MutableSequence[int]:
-    """Return an empty column of addresses. An array takes a tenth of the memory, if they fit."""
-    return array("I") if family == 4 else []
+class _TableBuilder:
+    """Collects the intervals of a ClassTable, and merges neighbours of the same class."""
+
+    def __init__(self) -> None:
+        self._starts = {4: array("I"), 6: array("Q")}
+        self._lows6: dict[int, int] = {}
+        self._classes = {4: array("I"), 6: array("I")}
+
+    def add(self, family: int, intervals: Intervals) -> None:
+        """Add all intervals of a family."""
+        starts = self._starts[family]
+        classes = self._classes[family]
+        last = -1
+        for start, class_id in intervals:
+            if class_id == last:
+                continue
+            if family == 6 and start & _LOW_64:
+                self._lows6[len(starts)] = start & _LOW_64
+            starts.append(start if family == 4 else start >> 64)
+            classes.append(class_id)
+            last = class_id
+
+    def finish(self, views: Iterable[Any], unlocated: int) -> ClassTable:
+        """Return the table, given the views of the classes from 1 upwards."""
+        all_views = (None, *views)
+        code = class_type(all_views)
+        return ClassTable(
+            starts4=self._starts[4],
+            classes4=array(code, self._classes[4]),
+            starts6=self._starts[6],
+            lows6=self._lows6,
+            classes6=array(code, self._classes[6]),
+            views=all_views,
+            unlocated=unlocated,
+            firsts4=array("I", (0, len(self._starts[4]))),
+        )
 
 
-def _make_table(
-    starts4: Sequence[int],
-    classes4: Sequence[int],
-    starts6: Sequence[int],
-    classes6: Sequence[int],
-    views: list[Any],
-    unlocated: int,
-) -> ClassTable:
-    code = class_type(views)
-    return ClassTable(
-        starts4=array("I", starts4),
-        classes4=array(code, classes4),
-        starts6=array("Q", (start >> 64 for start in starts6)),
-        lows6={index: start & _LOW_64 for index, start in enumerate(starts6) if start & _LOW_64},
-        classes6=array(code, classes6),
-        views=tuple(views),
-        unlocated=unlocated,
-        firsts4=array("I", (0, len(starts4))),
-    )
+def _split(ours: Intervals, theirs: Intervals, number: Callable[[int, int], int]) -> Intervals:
+    """Split our intervals where theirs start. `number` combines the classes of a part."""
+    last = [(_END_6, EMBEDDED)]  # starts after all addresses
+    upcoming = chain(theirs, last)
+    next_start, next_class = next(upcoming)
+    their_class = next_class
+    for (start, our_class), (end, _) in pairwise(chain(ours, last)):
+        while start < end:
+            if start == next_start:
+                their_class = next_class
+                next_start, next_class = next(upcoming)
+            yield start, number(our_class, their_class)
+            start = next_start  # noqa: PLW2901 - the start of the next part
 
 
-def _renumber_and_merge(
-    family: int, starts: Iterable[int], classes: Iterable[int], new_class: Sequence[int]
-) -> tuple[Sequence[int], Sequence[int]]:
-    """Renumber the classes of the intervals, and merge neighbours of the same class."""
-    merged_starts = _new_starts(family)
-    merged_classes = array("I")
-    last = -1
-    for start, old in zip(starts, classes, strict=True):
-        new = new_class[old]
-        if new != last:
-            merged_starts.append(start)
-            merged_classes.append(new)
-            last = new
-    return merged_starts, merged_classes
-
-
-def _split_intervals(
-    family: int,
-    starts: Sequence[int],
-    classes: Sequence[int],
-    other_starts: Sequence[int],
-    other_classes: Sequence[int],
-    number: Callable[[int, int], int],
-) -> tuple[Sequence[int], Sequence[int]]:
-    """Split the intervals where the others start. `number` combines the classes of a part."""
-    cut_starts = _new_starts(family)
-    cut_classes = array("I")
-    for index, (first, other) in enumerate(zip(other_starts, other_classes, strict=True)):
-        left = bisect_right(starts, first) - 1
-        if index + 1 < len(other_starts):
-            right = bisect_left(starts, other_starts[index + 1])
-        else:
-            right = len(starts)
-        cut_starts.append(first)
-        cut_starts.extend(starts[left + 1 : right])
-        cut_classes.extend(number(ours, other) for ours in classes[left:right])
-    return cut_starts, cut_classes
-
-
-def _mark_embedded_ranges(starts: list[int], classes: list[int]) -> tuple[list[int], list[int]]:
+def _mark_embedded_ranges(intervals: Intervals) -> Intervals:
     """Give each IPv6 range that embeds IPv4 addresses an interval of its own."""
+    is_embedded = []
     for first, length in RANGES:
-        end = first + (1 << 128 - length)
-        left = bisect_left(starts, first)
-        right = bisect_right(starts, end)
-        # The interval that contains `end` continues there. It exists, as the first starts at 0.
-        starts[left:right] = [first, end]
-        classes[left:right] = [EMBEDDED, classes[right - 1]]
-    return starts, classes
+        is_embedded += [(first, True), (first + (1 << 128 - length), False)]
+    return _split(intervals, is_embedded, lambda class_id, inside: EMBEDDED if inside else class_id)

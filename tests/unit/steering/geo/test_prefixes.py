@@ -2,6 +2,7 @@ from __future__ import annotations
 
 import ipaddress
 import itertools
+import tracemalloc
 from bisect import bisect_right
 from collections.abc import Hashable, Iterator
 
@@ -198,3 +199,16 @@ def test_thousands_of_classes() -> None:
     networks += [(4, 70_000 << 12, 20, None), (6, 0, 0, None)]
     table = build(networks, lambda location: location)
     assert table.views[table.find(69_999 << 12, 4)[0]] == Location(0.0, 6.9999)
+
+
+def test_building_takes_few_bytes_for_each_interval() -> None:
+    count = 20_000
+    ipv6 = ((6, n << 96, 32, n % 7) for n in range(count))
+    tracemalloc.start()
+    try:
+        table = build(itertools.chain([(4, 0, 0, None)], ipv6), str).regroup(str.upper)
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert len(table.starts6) > count
+    assert peak_bytes < 32 * count  # as a Python object, one address takes 48
