@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 import os
 import resource
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from gslb.control.plans.component import Plans
-from gslb.health.resources import Shortage, Supply, find_shortages
+from gslb.health.resources import Shortage, Supply, describe, find_shortages
 from gslb.model import Plan
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
@@ -19,6 +20,8 @@ from gslb.runtime.shared_memory import PID
 
 INTERVAL_S = 10.0
 PROC = Path("/proc")
+
+log = logging.getLogger("gslb.control")
 
 
 class HostMonitor(Component):
@@ -33,8 +36,16 @@ class HostMonitor(Component):
         while True:
             # In a thread, because a disk may hang.
             measured = await asyncio.to_thread(measure, self._context, self._plans.plan)
-            self.shortages = find_shortages(measured)
+            self.update(measured)
             await asyncio.sleep(INTERVAL_S)
+
+    def update(self, measured: Iterable[Supply]) -> None:
+        """Log each new shortage. One that freezes the host may be over before its alert is due."""
+        known = describe(self._context.node, self.shortages)
+        self.shortages = find_shortages(measured)
+        for component, text in describe(self._context.node, self.shortages).items():
+            if component not in known:
+                log.warning("%s", text)
 
 
 def measure(context: NodeContext, plan: Plan) -> list[Supply]:

@@ -5,6 +5,7 @@ import resource
 from types import SimpleNamespace
 
 from gslb.control.cluster.nodes import host_resources
+from gslb.health.resources import Supply
 from gslb.runtime import host_limits
 from gslb.runtime.shared_memory import PID
 
@@ -60,3 +61,13 @@ def test_the_limit_of_a_container_counts_and_its_file_cache_does_not(tmp_path, m
     assert container == ("memory", "its control group", 40 * MIB, 100 * MIB)
     (group / "memory.max").write_text("max\n")
     assert len(measured(tmp_path, 0)) == 2
+
+
+def test_a_shortage_is_logged_when_it_begins(caplog):
+    monitor = host_resources.HostMonitor(SimpleNamespace(node="edge-1"), plans=None)
+    for left_mib in (200, 20, 10, 200, 30):
+        monitor.update([Supply("memory", "the host", left_mib * MIB, 500 * MIB)])
+    assert caplog.messages == [
+        f"edge-1: {percent} % of the memory of the host is left; add memory, or use fewer workers"
+        for percent in (4, 6)
+    ]
