@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 SHOWN_MAX = 20  # a node reports at most this many shortages
 WHERE_MAX = 100  # the maximum length of `Shortage.where`
@@ -92,6 +92,11 @@ def find_shortages(measured: Iterable[Supply]) -> list[Shortage]:
         if share < kind.min_share and supply.left < kind.enough:
             shortages.append(Shortage(supply.kind, supply.where[:WHERE_MAX], int(100 * share)))
     return shortages[:SHOWN_MAX]
+
+
+def can_spare(measured: Iterable[Supply], amount: float) -> bool:
+    """Return whether no resource would be low if `amount` were taken from each."""
+    return not find_shortages(replace(supply, left=supply.left - amount) for supply in measured)
 
 
 def describe(node: str, shortages: Iterable[Shortage]) -> dict[str, str]:

@@ -1,6 +1,6 @@
 """What is nearly used up is reported, with the remedy."""
 
-from gslb.health.resources import Shortage, Supply, describe, find_shortages
+from gslb.health.resources import Shortage, Supply, can_spare, describe, find_shortages
 
 GIB = 1 << 30
 
@@ -26,3 +26,11 @@ def test_low_free_percentage_is_a_shortage_except_on_a_huge_disk():
     assert texts["eu-west/a disk /var/log"].startswith(
         "eu-west/a: 5 % of the disk of /var/log is left; "
     )
+
+
+def test_memory_can_be_spared_if_no_limit_gets_close():
+    host = Supply("memory", "the host", 8 * GIB, 100 * GIB)
+    container = Supply("memory", "its control group", 0.5 * GIB, GIB)
+    assert can_spare([host, container], 0.35 * GIB)
+    assert not can_spare([host, container], 0.45 * GIB)
+    assert can_spare([], GIB)  # nothing could be measured
