@@ -3,6 +3,9 @@
 Each is a container. Its root is an overlay of this machine's, so it can change any file, and nothing remains. It boots
 only the journal and the units that were enabled on it. `ssh` and `scp` for these hosts are small scripts, and the user
 there is root.
+
+With a memory limit, each is like a small VM: it has one core, and no swap. A cached page counts for the control group
+that has read it first, so such a host has its own copies of Python and Redis, and a real disk instead of a tmpfs.
 """
 
 from __future__ import annotations
@@ -10,6 +13,7 @@ from __future__ import annotations
 import compileall
 import contextlib
 import os
+import re
 import shlex
 import shutil
 import subprocess
@@ -19,6 +23,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Self
 
+from tests.support.memory_cgroup import MemoryCgroup
 from tests.support.needs import own_cgroup
 from tests.support.network import Network
 from tests.support.sandbox import ROOT, until
@@ -26,12 +31,14 @@ from tests.support.small_geo import small_geo
 
 BOOT_S = 30.0
 HOME = "/srv/operator"
+DISKS_BYTES = 4 << 30  # of all small hosts together
 
 # Runs in the new namespaces. The units hide home directories and /tmp, so Python and gslb are mounted below /opt.
 _BOOT = r"""
 set -eu
 cd "$LAYERS"
-mkdir -p upper work root
+[ -d upper ] || { mkdir upper; [ -z "$OWN_FILES" ] || tar -cP $OWN_FILES | tar -xC upper; }
+mkdir -p work root
 mount -t overlay overlay -o lowerdir=/,upperdir=upper,workdir=work root
 cd root
 share() { mkdir -p "$2"; mount --bind -o ro "$1" "$2"; }
@@ -40,6 +47,11 @@ mount -t proc proc proc
 mount --bind -o ro proc/sys proc/sys
 mount -t sysfs -o ro sysfs sys
 mount -t cgroup2 cgroup2 sys/fs/cgroup
+if [ -n "$OWN_FILES" ]; then  # a small host, whose nodes look for their limit here
+    mkdir sys/fs/cgroup/memory
+    mount -t cgroup -o memory cgroup sys/fs/cgroup/memory
+    mount -o remount,bind,ro sys/fs/cgroup/memory
+fi
 for name in dev run tmp; do mount -t tmpfs -o mode=755 tmpfs $name; done
 chmod 1777 tmp
 mkdir -p ../opt
@@ -97,6 +109,7 @@ exec env -i container=gslb-test /lib/systemd/systemd --unit=multi-user.target
 _SSH = f"""#!/bin/sh
 [ "$1" != -t ] || shift
 pid=$(cat "$(dirname "$0")/$1.pid") || exit 255
+. "$(dirname "$0")/$1.limits"
 shift
 exec nsenter --target "$pid" --all env -i HOME={HOME} PATH=/opt/python/bin:/usr/local/bin:/usr/sbin:/usr/bin \\
     LD_LIBRARY_PATH=/opt/python/lib sh -c "cd && $*"
@@ -114,7 +127,12 @@ class SystemdHosts:
     """
 
     def __init__(
-        self, network: Network, names: Iterable[str], trusted: Path, source: Path = ROOT
+        self,
+        network: Network,
+        names: Iterable[str],
+        trusted: Path,
+        source: Path = ROOT,
+        memory_bytes: int | None = None,
     ) -> None:
         """`trusted`: a PEM file of the certificate authorities that the services trust.
 
@@ -129,6 +147,11 @@ class SystemdHosts:
         self._disks = network.folder / "disks"
         self._running: dict[str, subprocess.Popen[bytes]] = {}
         self.programs = network.folder / "programs"
+        self.memory_cgroups = {
+            name: MemoryCgroup(network.namespace(name), memory_bytes)
+            for name in self._names
+            if memory_bytes is not None
+        }
 
     def __enter__(self) -> Self:
         compileall.compile_dir(self._source / "gslb", quiet=2)  # the hosts can't write there
@@ -138,11 +161,12 @@ class SystemdHosts:
             (self.programs / name).chmod(0o755)
         with contextlib.ExitStack() as stack:
             self._disks.mkdir()
-            subprocess.run(["mount", "-t", "tmpfs", "tmpfs", self._disks], check=True)
+            self._mount_disks()
             stack.callback(subprocess.run, ["umount", "--lazy", self._disks], check=True)
             self._cgroup.mkdir()
             stack.callback(self._cgroup.rmdir)
             for name in self._names:
+                self._set_limits(name, stack)
                 stack.callback(self.power_off, name)
                 self.power_on(name)
             self._stack = stack.pop_all()
@@ -150,6 +174,29 @@ class SystemdHosts:
 
     def __exit__(self, *_: object) -> None:
         self._stack.close()
+
+    def _mount_disks(self) -> None:
+        """The upper layer of an overlay can't be on the file system of its lower layer."""
+        if not self.memory_cgroups:
+            subprocess.run(["mount", "-t", "tmpfs", "tmpfs", self._disks], check=True)
+            return
+        # With direct I/O, a page that a host has lost comes from the disk, not from this machine's cache.
+        script = f"""truncate -s {DISKS_BYTES} disks.img && mkfs.ext4 -q disks.img && mount -o loop disks.img disks &&
+            losetup --direct-io=on "$(findmnt -no SOURCE disks)" """
+        subprocess.run(["sh", "-c", script], cwd=self._disks.parent, check=True)
+
+    def _set_limits(self, name: str, stack: contextlib.ExitStack) -> None:
+        """Writes the script with which the boot and each command put themselves under the limits of a host."""
+        script = ""
+        if cgroup := self.memory_cgroups.get(name):
+            cgroup.create()
+            stack.callback(cgroup.remove)
+            cores = sorted(os.sched_getaffinity(0))
+            core = cores[self._names.index(name) % len(cores)]
+            # The caller may run under `ip netns exec`, which hides the cgroups.
+            join = f'nsenter --target {os.getpid()} --mount sh -c "echo $$ > {cgroup.folder}/cgroup.procs"'
+            script = f"{join} && taskset -pc {core} $$ > /dev/null || exit 255"
+        self._limits_file(name).write_text(script)
 
     def ssh(self, name: str, command: str) -> subprocess.CompletedProcess[str]:
         arguments = [self.programs / "ssh", self._network.addresses[name], command]
@@ -182,12 +229,14 @@ class SystemdHosts:
             "SOURCE": str(self._source),
             "UNINSTALL": str(ROOT / "deploy/uninstall"),
             "GEO": str(small_geo()),
+            "OWN_FILES": " ".join(_program_files()) if self.memory_cgroups else "",
             "PACKAGES": sysconfig.get_path("purelib"),
             "PYTHON_PREFIX": sys.base_prefix,
             "PYTHON": f"python{sysconfig.get_python_version()}",
         }
         # `ip netns exec` hides the cgroups, so the process joins its own before. The host dies with the test.
         join = f'echo $$ > {shlex.quote(str(self._cgroup / name))}/cgroup.procs && exec "$@"'
+        join = f". {shlex.quote(str(self._limits_file(name)))} && {join}"
         command = ["sh", "-c", join, "sh", "setpriv", "--pdeathsig", "KILL"]
         command += ["ip", "netns", "exec", self._network.namespace(name)]
         command += ["unshare", "--mount", "--pid", "--uts", "--ipc", "--cgroup", "--kill-child"]
@@ -216,6 +265,9 @@ class SystemdHosts:
     def _pid_file(self, name: str) -> Path:
         return self.programs / f"{self._network.addresses[name]}.pid"
 
+    def _limits_file(self, name: str) -> Path:
+        return self._pid_file(name).with_suffix(".limits")
+
     def _has_booted(self, name: str) -> bool:
         """Commands enter the namespaces of systemd, which it has once it is in this cgroup."""
         for pid in (self._cgroup / name / "init.scope/cgroup.procs").read_text().split():
@@ -223,6 +275,14 @@ class SystemdHosts:
                 self._pid_file(name).write_text(pid)
                 return self.ssh(name, "systemctl is-active multi-user.target").returncode == 0
         return False
+
+
+def _program_files() -> set[str]:
+    """Python with its standard library, Redis, and the libraries that they load."""
+    library = Path(sysconfig.get_path("stdlib"))
+    programs = [sys.executable, shutil.which("redis-server"), *library.glob("lib-dynload/*.so")]
+    loaded = subprocess.run(["ldd", *programs], capture_output=True, text=True, check=True).stdout
+    return set(map(os.path.realpath, (library, *programs[:2], *re.findall(r"=> (/\S+)", loaded))))
 
 
 def _remove_cgroup(cgroup: Path) -> None:

@@ -23,8 +23,10 @@ from tests.lab.deployment.monitor import Monitor
 from tests.lab.deployment.routine import STEPS, Routine, older_checkout
 from tests.lab.deployment.scenario import FAILURES, Scenario
 from tests.lab.deployment.sites import NAMES, Site, sites_named
+from tests.lab.deployment.small_hosts import SmallHosts
 from tests.lab.deployment.tutorial import Reader
 from tests.support import needs
+from tests.support.memory_cgroup import own_memory_cgroup
 from tests.support.sandbox import ROOT
 
 PARTS = (
@@ -60,6 +62,14 @@ def parse_options() -> argparse.Namespace:
         help="the tutorial always runs",
     )
     add("--routine", nargs="*", choices=STEPS, help="the tasks of an operator (default: all)")
+    add(
+        "--small",
+        type=int,
+        nargs="?",
+        const=400,
+        metavar="MIB",
+        help="two hosts with one core, and this memory for programs (default: 400, as in a VM with 512 MB)",
+    )
     add("--short", action="store_true", help="for CI: plain processes, and one power-off")
     add(
         "--up",
@@ -74,6 +84,10 @@ def parse_options() -> argparse.Namespace:
         parser.error("--sites needs at least two sites")
     if options.routine is not None and set(options.sites) != set(NAMES):
         parser.error("--routine needs all sites")
+    if options.small is not None:
+        options.two_hosts = True
+        if own_memory_cgroup() is None:
+            parser.error("--small needs root, and the memory controller of cgroup v1")
     parts = TWO_HOSTS_PARTS if options.two_hosts else PARTS
     options.only = options.only or parts
     if not set(options.only) <= set(parts):
@@ -221,6 +235,7 @@ def main() -> int:
             has_systemd=not options.short,
             dual_stack=options.two_hosts,
             source=source,
+            memory_bytes=None if options.small is None else options.small << 20,
         )
         log(f"Starting the hosts in {folder}")
         stack.enter_context(deployment.running())
@@ -228,6 +243,9 @@ def main() -> int:
         stack.enter_context(monitor.running())
         stack.callback(ignore_stop_signals)
 
+        if deployment.is_small:
+            with contextlib.closing(SmallHosts(deployment, monitor).steps()) as selected:
+                return 0 if run_checks(deployment, selected) else 1
         # On a busy machine, one late probe would fail the canary.
         reader = Reader(deployment, canary=not options.short)
         if options.routine is not None:

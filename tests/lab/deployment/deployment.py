@@ -102,8 +102,9 @@ class Deployment:
         has_systemd: bool = True,
         dual_stack: bool = False,
         source: Path = ROOT,
+        memory_bytes: int | None = None,
     ) -> None:
-        """`round_trip_ms` replaces the real distances between all sites.
+        """`round_trip_ms` replaces the real distances between all sites. `memory_bytes` limits each host.
 
         The laptop and the hosts with systemd begin with the gslb of the checkout `source`.
         """
@@ -113,6 +114,7 @@ class Deployment:
         self.sites = sites
         self.has_systemd = has_systemd
         self.dual_stack = dual_stack
+        self.is_small = memory_bytes is not None
         self.home = folder / "home"
         self.cluster = self.home / "my-cluster"
         self.working_directory = self.home
@@ -141,7 +143,7 @@ class Deployment:
 
         self.hosts: SystemdHosts | PlainHosts
         if has_systemd:
-            self.hosts = SystemdHosts(self.network, self.nodes, self._trusted, source)
+            self.hosts = SystemdHosts(self.network, self.nodes, self._trusted, source, memory_bytes)
         else:
             self.hosts = PlainHosts(self.network, self.cluster, self._trusted)
         self.pebble = Pebble(folder, (ADDRESSES[CA_RESOLVER], 53), address=ADDRESSES[PROVIDER])

@@ -107,7 +107,8 @@ class Routine:
         self._deployment = deployment
         self._monitor = monitor
         self._clients = Clients(deployment, dict.fromkeys(deployment.sites, REQUESTS_PER_S))
-        self._frankfurt, new_york, self._sydney = deployment.sites
+        self._frankfurt, new_york, *_ = deployment.sites
+        self._sydney = deployment.sites[-1]
         self._hosts = [*self._frankfurt.hosts, *new_york.hosts]
         self._regions = {site.name: site for site in deployment.sites}
         self._is_upgraded = False
@@ -271,7 +272,8 @@ class Routine:
             ignored = shutil.ignore_patterns(".*", "__pycache__", "build", "tests")
             shutil.copytree(ROOT, release, ignore=ignored)
             shutil.copytree(WHEELS, release / "wheels")
-            shutil.copy(small_geo(), release / "data/gslb-geo.mmdb")
+            if not self._deployment.is_small:
+                shutil.copy(small_geo(), release / "data/gslb-geo.mmdb")
             (release / "gslb/__init__.py").write_text(f'__version__ = "{NEW_VERSION}"\n')
         address = self._deployment.network.addresses[host]
         self._run(f"scp -r {release} {address}:")

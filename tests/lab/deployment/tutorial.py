@@ -78,10 +78,10 @@ class Reader:
         init = ALERTS.sub(f"--alerts {webhook_url}", init)
         self.follow([Step(init), step_with("cd ")])
 
-        # The default depends on the cores of this machine.
-        self._edit("gslb.yaml", "\nedge:\n", "\nedge:\n  workers: 2\n")
-        for site in sites:
-            self._edit(f"{site.name}.yaml", "\nbalancer:\n", "\nbalancer:\n  workers: 2\n")
+        if not deployment.is_small:  # otherwise the default depends on the cores of this machine
+            self._edit("gslb.yaml", "\nedge:\n", "\nedge:\n  workers: 2\n")
+            for site in sites:
+                self._edit(f"{site.name}.yaml", "\nbalancer:\n", "\nbalancer:\n  workers: 2\n")
 
         if deployment.has_systemd:
             self.follow(step_with("http.server").at(site) for site in sites)
