@@ -1,4 +1,4 @@
-"""Builds the prefix tables (client prefix → class and scope) in a process with the lowest priority.
+"""Builds the prefix tables (client prefix → class and scope) in a process with low priority.
 
 Reading a whole city database takes seconds of CPU time, which would delay control's probes and the
 workers' answers. Control calls `build`, which runs this module as a program: it reads a pickled
@@ -31,8 +31,8 @@ from gslb.model import Plan
 from gslb.runtime.host_limits import memory_supplies
 from gslb.steering.geo.prefix_image import pack
 
-NICENESS = 19
-TIMEOUT_S = 1800.0  # with that niceness, the builder gets 1.4 % of a busy core
+NICENESS = 10  # a tenth of a busy core; with less, a busy edge would wait many minutes for relief
+TIMEOUT_S = 300.0
 OOM_SCORE = 1000  # if the kernel has to kill a process, it chooses this one
 # An estimate of the builder's memory. With the shipped database of 9 MiB, it takes 52 MiB.
 BASE_BYTES = 24 << 20
@@ -59,8 +59,8 @@ async def build(plan: Plan) -> bytes:
         if pause_s == PAUSE_MIN_S:
             text = (
                 "the GeoIP lookup tables are postponed, because memory is short: building them "
-                f"takes about {needed_bytes >> 20} MiB. Until then, clients get the same regions, "
-                "but each query takes more CPU time"
+                f"takes about {needed_bytes >> 20} MiB. Until then, each query takes more CPU "
+                "time, and signed answers with `limit` may have fewer regions"
             )
             emit(log, "process", "GeoIP table builder", "postponed", text)
         await asyncio.sleep(pause_s)

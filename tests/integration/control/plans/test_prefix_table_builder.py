@@ -114,12 +114,12 @@ async def test_a_builder_is_killed_when_memory_runs_short_and_starts_again_later
     assert "postponed, because memory is short" in caplog.text
 
 
-def test_the_builder_is_the_last_to_get_the_cpu_and_the_first_to_be_killed():
+def test_the_builder_has_a_low_priority_and_is_the_first_to_be_killed():
     command = [sys.executable, "-m", prefix_table_builder.__name__]
     with subprocess.Popen(command, stdin=subprocess.PIPE) as process:  # it waits for its request
         try:
             score = Path(f"/proc/{process.pid}/oom_score_adj")
             until(lambda: score.read_text() == "1000\n", 60, "the builder has raised its score")
-            assert os.getpriority(os.PRIO_PROCESS, process.pid) == 19
+            assert os.getpriority(os.PRIO_PROCESS, process.pid) == min(os.nice(0) + 10, 19)
         finally:
             process.kill()
