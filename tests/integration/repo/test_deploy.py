@@ -155,6 +155,31 @@ def test_the_installer_stops_only_a_redis_that_it_has_brought(had_unit, expected
     ]
 
 
+@pytest.mark.parametrize(
+    ("available_mib", "swap_mib", "has_nodes", "is_refused"),
+    [
+        (100, 0, "true", True),
+        (175, 0, "true", False),
+        (100, 512, "true", False),
+        (100, 0, "false", False),
+    ],
+)
+def test_the_installer_refuses_an_upgrade_that_would_freeze_the_nodes(
+    tmp_path, available_mib, swap_mib, has_nodes, is_refused
+):
+    meminfo = tmp_path / "meminfo"
+    meminfo.write_text(
+        f"MemTotal: 471040 kB\nMemAvailable: {available_mib << 10} kB\nSwapFree: {swap_mib << 10} kB\n"
+    )
+    functions = re.findall(
+        r"(?ms)^(?:fail|check_memory)\(\).*?^}", (DEPLOY / "install").read_text()
+    )
+    script = "\n".join((*functions, f"has_running_nodes() {{ {has_nodes}; }}", "check_memory"))
+    command = ["sh", "-euc", script.replace("/proc/meminfo", str(meminfo))]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert (done.returncode, "only 100 MiB of memory" in done.stderr) == (is_refused, is_refused)
+
+
 # The image
 
 DOCKERFILE = (DEPLOY / "Dockerfile").read_text()
