@@ -67,7 +67,7 @@ def write(root: Path, results: Mapping[str, Sequence[Row]], machine: str) -> Non
         _wrap(
             f"A steered DNS answer takes {resolver_mix.figure('gslb')} with the optional C module "
             f"({_listed(resolver_mix, NAME_SERVERS[1:])}). An edge uses {edge.figure('gslb')} of "
-            f"memory, and {region.what} {region.figure('gslb')}."
+            f"memory (PSS), and {region.what} {region.figure('gslb')}."
         ),
     )
 
