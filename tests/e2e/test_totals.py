@@ -15,6 +15,11 @@ from tests.support.sandbox import running, until
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 
+def requests_of(pool, totals):
+    pattern = f'gslb_http_requests_total.*"{pool}"'
+    return sum(value for name, value in totals.items() if re.match(pattern, name))
+
+
 def test_totals_never_fall_and_are_exact_while_processes_die_and_pools_come_and_go(small):
     west = small.file("eu-west.yaml")
     west.set("balancer/workers", 2)
@@ -62,6 +67,7 @@ def test_totals_never_fall_and_are_exact_while_processes_die_and_pools_come_and_
 
                 until(asked_more, 20, "requests to a new pool")
                 go_on()
+                removed = requests_of("more", scrapes.read())
                 west.write(without)
                 os.kill(cluster.members["eu-west"].process.pid, signal.SIGHUP)
                 until(
@@ -76,17 +82,9 @@ def test_totals_never_fall_and_are_exact_while_processes_die_and_pools_come_and_
         assert scrapes.fallen == []
         # Only a request whose connection a dying worker had may be missing, or may be counted and not answered.
         lost = len(load.failed) + 2
-        web = sum(
-            value
-            for name, value in after.items()
-            if re.match('gslb_http_requests_total.*"web"', name)
-        )
-        removed = sum(
-            value
-            for name, value in after.items()
-            if re.match('gslb_http_requests_total.*"more"', name)
-        )
+        web = requests_of("web", after)
         assert removed > 5
+        assert not [name for name in after if '"more"' in name]
         assert after["summary"] == web + removed
         same = sum(
             value for name, value in after.items() if name.startswith("gslb_server_requests_total")
