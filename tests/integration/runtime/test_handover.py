@@ -21,7 +21,7 @@ from gslb.runtime.old_worker_table import BEATS, CONNECTIONS, ENDS_MS, OldWorker
 from gslb.runtime.shared_memory import RateLimitMemory, Scoreboard
 from gslb.runtime.sockets import open_group, open_socket, open_unix
 from gslb.store.directory import StateDirectory
-from tests.support.sandbox import until
+from tests.support.sandbox import free_port, until
 
 STREAM = socket.SOCK_STREAM
 DATAGRAM = socket.SOCK_DGRAM
@@ -139,8 +139,8 @@ def predecessor():
     opened = []
 
     def listen(host, kind, *, dry_run, share=True):
-        sock = open_socket(host, 0, kind, share=share)
-        port = sock.getsockname()[1]
+        port = free_port()  # one that the kernel picks may be in use on another address
+        sock = open_socket(host, port, kind, share=share)
         packed = {
             "from": os.getpid(),
             "sockets": [os.dup(sock.fileno())],
