@@ -18,7 +18,7 @@ import aiohttp
 
 from gslb.common import json_documents
 from gslb.common.json_documents import JsonObject
-from gslb.common.subprocesses import kill_process_group
+from gslb.common.subprocesses import allow_unread_input, kill_process_group
 from gslb.errors import GslbError
 from gslb.model import Hook
 
@@ -141,6 +141,7 @@ async def _run_command(hook: Hook, body: bytes, folder: Path) -> bytes:
     assert process.stdin is not None
     assert process.stdout is not None
     assert process.stderr is not None
+    allow_unread_input(process)
     try:
         # The command may not read its input. uvloop then raises RuntimeError.
         with contextlib.suppress(ConnectionError, RuntimeError):
