@@ -61,19 +61,25 @@ def _ports() -> Iterator[int]:
 
 
 def free_port() -> int:
-    """A loopback port that is free for TCP and UDP."""
+    """A port that is free for TCP and UDP on all addresses, as tests also use 127.0.0.2, ::1 and wildcards."""
     for port in itertools.islice(_ports(), _PORTS_PER_WORKER):
         with contextlib.ExitStack() as stack:
             try:
                 _reserve(port)
                 for kind in (socket.SOCK_STREAM, socket.SOCK_DGRAM):
-                    stack.enter_context(socket.socket(socket.AF_INET, kind)).bind(
-                        ("127.0.0.1", port)
-                    )
+                    stack.enter_context(_dual_stack_socket(kind)).bind(("", port))
             except OSError:
                 continue
             return port
     raise AssertionError("no free port")
+
+
+def _dual_stack_socket(kind: socket.SocketKind) -> socket.socket:
+    if not socket.has_dualstack_ipv6():
+        return socket.socket(socket.AF_INET, kind)
+    sock = socket.socket(socket.AF_INET6, kind)
+    sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
+    return sock
 
 
 def _reserve(port: int) -> None:
