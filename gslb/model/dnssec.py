@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from gslb.model.regions import RegionAddresses
 from gslb.model.zones import SharedBytes, ZoneUpdates
@@ -50,7 +50,7 @@ class Signatures:
     """The result of one run of the signer.
 
     Attributes:
-        table: See edge/dns/dnssec/signatures.py. Workers get an empty one once it has expired.
+        table: See edge/dns/dnssec/signatures.py.
         dnskey: The `ZoneKeys.zone_key` that has made them.
         expires_s: When the first of them expires, in Unix time.
         max_ttl_s: The longest TTL among the record sets.
@@ -60,6 +60,14 @@ class Signatures:
     dnskey: bytes
     expires_s: int
     max_ttl_s: int
+
+    def withheld(self) -> Signatures:
+        """Return what workers get instead of these signatures, once one of them has expired."""
+        return replace(self, table=SharedBytes(b""))
+
+    @property
+    def is_withheld(self) -> bool:
+        return not self.table.data
 
 
 @dataclass(frozen=True, slots=True)

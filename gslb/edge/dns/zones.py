@@ -410,8 +410,8 @@ class Zones:
                 old is None
                 or old.static.signatures != new.static.signatures
                 or old.dynamic.content.keys != new.dynamic.content.keys
-                # An empty table stands for one that has expired.
-                or not (old.dynamic.signatures.table.data and new.dynamic.signatures.table.data)
+                or old.dynamic.signatures.is_withheld
+                or new.dynamic.signatures.is_withheld
             ):
                 is_renewed = True
             elif (

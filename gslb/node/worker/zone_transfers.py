@@ -155,7 +155,7 @@ class ZoneTransfers:
             if 0 < blocked == len(self._queues):
                 await asyncio.sleep(BLOCKED_S)
             else:
-                await _pause(min(time.thread_time() - began, TURN_MAX_S))
+                await _pause(time.thread_time() - began)
 
 
 def _has_expired(world: World, zone: str) -> bool:
@@ -164,7 +164,7 @@ def _has_expired(world: World, zone: str) -> bool:
     assert view is not None  # see `swap`
     version = view.signed_version
     parts = world.signatures.get(version), world.status.signatures.get(version)
-    return any(not part.signatures.table.data for part in parts if part is not None)
+    return any(part.signatures.is_withheld for part in parts if part is not None)
 
 
 async def _pause(work_s: float) -> None:
@@ -173,6 +173,7 @@ async def _pause(work_s: float) -> None:
     An idle worker pauses for as long as the turn took. If other work fills half of that pause, the
     worker is busy, and the pause is extended so that transfers stay within SHARE.
     """
+    work_s = min(work_s, TURN_MAX_S)
     began = time.thread_time()
     await asyncio.sleep(work_s)
     if time.thread_time() - began > work_s / 2:

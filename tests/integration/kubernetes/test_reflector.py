@@ -1,6 +1,7 @@
 """Responses that a real API server can't be made to send on cue. tests/lab/interop/kubernetes has real servers."""
 
 import asyncio
+import itertools
 import json
 import ssl
 from dataclasses import replace
@@ -248,17 +249,24 @@ async def test_only_a_namespace_whose_changes_take_too_long_is_isolated(api, mon
     assert "httproutes in the namespace flood exceed the limit" in caplog.text
 
 
-async def test_only_an_isolated_namespace_pauses_after_an_expensive_change(api, monkeypatch):
+@pytest.mark.parametrize(
+    ("used_s", "pause_s"), [(2.0, 2.0), (3600.0, 5.0)], ids=["large object", "paused machine"]
+)
+async def test_only_an_isolated_namespace_pauses_after_an_expensive_change(
+    api, monkeypatch, used_s, pause_s
+):
     pauses = asyncio.Queue()
     monkeypatch.setattr(client, "asyncio", SimpleNamespace(sleep=pauses.put))
-    monkeypatch.setattr(client, "EXPENSIVE_EVENT_S", 0)
     flood = routes_of("flood", 5)
     await api.answer(page() | {"items": flood})
+    clock = SimpleNamespace(thread_time=itertools.count(step=used_s).__next__)
+    monkeypatch.setattr(client, "time", clock)
     await api.answer(event("ADDED", route("a")))
     assert pauses.qsize() == 0
     await api.flood.requests.get()
     await api.flood.answer(event("MODIFIED", flood[0]))
-    assert pauses.qsize() == 1
+    assert pauses.get_nowait() == pause_s
+    assert pauses.empty()
 
 
 async def stall(dialogue):

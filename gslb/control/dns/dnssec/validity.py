@@ -9,7 +9,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 from gslb.edge.dns.dnssec.signatures import Rrsig
-from gslb.model import SharedBytes
 from gslb.model.dnssec import DynamicSignatures, Signatures, SigningKey, StaticSignatures, ZoneKeys
 
 DAY_S = 86_400
@@ -60,7 +59,7 @@ def _unless_expired(signatures: Signatures, now_s: int) -> Signatures:
     """
     if now_s < signatures.expires_s:
         return signatures
-    return replace(signatures, table=SharedBytes(b""))
+    return signatures.withheld()
 
 
 def keys_after(static: Signatures, keys: ZoneKeys) -> ZoneKeys:

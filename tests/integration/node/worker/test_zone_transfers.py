@@ -309,8 +309,8 @@ async def test_a_large_zone_does_not_delay_other_clients():
     assert "Couldn't verify" not in text and "XFR size" in text, text[-500:]
 
 
-@pytest.mark.parametrize(("load", "share"), [(0.0, 0.5), (0.4, 0.5), (0.6, 0.1), (1.0, 0.1)])
-async def test_transfers_get_more_time_while_the_worker_is_idle(monkeypatch, load, share):
+async def pause_after(monkeypatch, work_s, load):
+    """The seconds for which transfers pause after a turn, while other work has this share of the CPU."""
     pauses_s = []
 
     async def sleep(pause_s):
@@ -319,8 +319,19 @@ async def test_transfers_get_more_time_while_the_worker_is_idle(monkeypatch, loa
     clock = SimpleNamespace(thread_time=lambda: load * sum(pauses_s))
     monkeypatch.setattr(zone_transfers, "time", clock)
     monkeypatch.setattr(zone_transfers, "asyncio", SimpleNamespace(sleep=sleep))
-    await zone_transfers._pause(0.001)
-    assert 0.001 / (0.001 + sum(pauses_s)) == pytest.approx(share)
+    await zone_transfers._pause(work_s)
+    return sum(pauses_s)
+
+
+@pytest.mark.parametrize("work_s", [0.001, 0.4])
+@pytest.mark.parametrize(("load", "share"), [(0.0, 0.5), (0.4, 0.5), (0.6, 0.1), (1.0, 0.1)])
+async def test_transfers_get_more_time_while_the_worker_is_idle(monkeypatch, work_s, load, share):
+    pause_s = await pause_after(monkeypatch, work_s, load)
+    assert work_s / (work_s + pause_s) == pytest.approx(share)
+
+
+async def test_transfers_continue_soon_after_the_machine_was_paused_during_a_turn(monkeypatch):
+    assert await pause_after(monkeypatch, work_s=3600.0, load=1.0) < 5.0
 
 
 async def test_a_worker_encodes_the_static_records_for_the_first_transfer_only(monkeypatch):
