@@ -1,9 +1,9 @@
 """The link between control and a worker, and control's side of it, over real socket pairs."""
 
 import asyncio
-import gc
 import os
 import socket
+import uuid
 from dataclasses import replace
 from pathlib import Path
 
@@ -147,22 +147,23 @@ async def test_a_status_never_waits_behind_large_messages_and_nothing_is_sent_tw
     assert len(received[2].image.data) == 50 << 20
 
 
-async def test_workers_share_the_memory_of_a_large_message_and_give_it_back(spread):
+async def test_workers_share_the_memory_of_a_large_message_and_give_it_back(spread, monkeypatch):
+    name = f"test-{uuid.uuid4()}"  # other tests of this process leave such files, too
+    create = linux.memfd_create
+    monkeypatch.setattr(linux, "memfd_create", lambda _: create(name))
+
     def open_files():
         return sum(
-            "memfd:gslb" in os.path.realpath(descriptor)
-            for descriptor in Path("/proc/self/fd").iterdir()
+            name in os.path.realpath(descriptor) for descriptor in Path("/proc/self/fd").iterdir()
         )
 
     def maps():
         return [
             line.split()[4]
             for line in Path("/proc/self/maps").read_text().splitlines()
-            if "memfd:gslb" in line
+            if name in line
         ]
 
-    gc.collect()  # what other tests have left
-    before = open_files()
     spread.publish(Status(1))
     received = []
     for slot in (1, 2):
@@ -183,7 +184,7 @@ async def test_workers_share_the_memory_of_a_large_message_and_give_it_back(spre
     await seen(lambda: len(received) == 2)
     received.clear()
     assert maps() == []
-    assert open_files() == before + 1  # the newest one, for workers to come
+    assert open_files() == 1  # the newest one, for workers to come
 
 
 async def test_files_that_nobody_reads_are_limited(spread):
