@@ -311,10 +311,13 @@ class AdminApi:
         node = self._node
 
         api.get_unversioned(
-            "/healthz", "Whether this node is ready: 200 or 503", self._report_health
+            "/healthz", "Whether this node is ready: 200 or 503", self._report_health, is_probe=True
         )
         api.get_unversioned(
-            "/readyz", "Whether its start is complete, or what it waits for", self._report_startup
+            "/readyz",
+            "Whether its start is complete, or what it waits for",
+            self._report_startup,
+            is_probe=True,
         )
         api.get_unversioned(
             "/metrics", "Prometheus metrics", self._serve_metrics, media="text/plain"

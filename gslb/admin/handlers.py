@@ -120,6 +120,7 @@ class Operation:
             because users with read-only access may call it.
         media: The media type of the response.
         sections: The dataclasses whose fields make up the response, if it has no type of its own.
+        is_probe: Whether it sends its usual body with the status 503 while the node isn't ready.
     """
 
     def __init__(
@@ -131,12 +132,15 @@ class Operation:
         preview: Function | None = None,
         media: str = JSON,
         sections: Sequence[type] = (),
+        *,
+        is_probe: bool = False,
     ) -> None:
         self.method = method
         self.path = path
         self.summary = summary
         self.media = media
         self.sections = sections
+        self.is_probe = is_probe
         self.handler = Call(handler)
         self.preview = None if preview is None else Call(preview)
         self.query: type[StrictModel] | None = self.handler.parameters.get(
@@ -190,10 +194,16 @@ class Operations:
         self._add(Operation(method, V1 + path, summary, handler, preview))
 
     def get_unversioned(
-        self, path: str, summary: str, handler: Function, *, media: str = JSON
+        self,
+        path: str,
+        summary: str,
+        handler: Function,
+        *,
+        media: str = JSON,
+        is_probe: bool = False,
     ) -> None:
         """Add a read-only operation whose path never changes, for health checks and monitoring."""
-        self._add(Operation("GET", path, summary, handler, media=media))
+        self._add(Operation("GET", path, summary, handler, media=media, is_probe=is_probe))
 
     def _add(self, operation: Operation) -> None:
         self.registered.append(operation)

@@ -104,6 +104,12 @@ def _operation(operation: Operation, schemas: Mapping[Key, JsonObject]) -> JsonO
             },
         },
     }
+    if operation.is_probe:
+        bodies = [schemas[operation, "response"], schemas[operation, "error"]]
+        entry["responses"]["503"] = {
+            "description": "The node isn't ready, or can't take the request",
+            "content": {JSON: {"schema": {"anyOf": bodies}}},
+        }
     if operation.body is not None:
         entry["requestBody"] = {
             "required": True,

@@ -62,6 +62,8 @@ def box(tmp_path_factory):
     box.file("gslb.yaml").add("admin", {"operators": {"ada": operator}})
     with running(box.cluster(), "eu-west"):
         until(lambda: box.status("9471")["incarnation"], 20, "the region's node")
+        readiness = f"http://127.0.0.1:{box.ports['9471']}/readyz"
+        until(lambda: get(readiness).status == 200, 60, "its first health checks")
         yield box
 
 

@@ -88,6 +88,14 @@ async def test_the_openapi_document_describes_every_json_response(control):
     assert [name for name in document["components"]["schemas"] if "__" in name] == []
 
 
+@pytest.mark.parametrize("path", ["/healthz", "/readyz"])
+async def test_the_openapi_document_describes_the_503_of_a_node_that_is_not_ready(control, path):
+    responses = (await get(control, OPENAPI))["paths"][path]["get"]["responses"]
+    usual = responses["2XX"]["content"][JSON]["schema"]
+    error = responses["default"]["content"][JSON]["schema"]  # from a node that is overloaded
+    assert responses["503"]["content"][JSON]["schema"] == {"anyOf": [usual, error]}
+
+
 async def test_the_status_consists_of_typed_sections(control):
     untyped = [
         type(component).__name__
