@@ -50,6 +50,7 @@ services:
     regions: [eu-west, us-east, ap-south]
     aliases: [blog.example.com, "*.apps.example.com"]   # names with a CNAME to this service
     steering: [nearest]          # a chain of policies; each a name, or a name with options
+    spillover: always            # any region can serve any request; the default, outage, moves fewer clients
     ttl: {min: 5s, max: 10s}     # max while nothing is changing
     when_all_down: all           # all | primary | last_good | {fallback: [addresses]}
 

@@ -5,8 +5,9 @@ This module decides who may go where. health/share_controller.py decides how man
 
 from __future__ import annotations
 
+import math
 from collections import Counter, defaultdict, deque
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -14,22 +15,39 @@ from gslb.balancer.routing.pool_services import PoolServices
 from gslb.balancer.self_report import checked_capacity
 from gslb.health.outcomes import (
     COUNTED_S,
+    NETWORKS_MIN,
     PRECISE_VOTES,
+    RECENT_VOTES,
     OutcomeCounts,
     OutcomeSample,
     OutcomeWindow,
+    PathHistory,
     RequestGroup,
+    Score,
     Served,
+    Vote,
 )
 from gslb.health.region_reports import PoolReport, RegionReports
-from gslb.health.share_controller import MARGIN, NETWORKS_MIN, Phase, PoolEvidence, ShareController
-from gslb.model import Destination, Plan, PoolShare, ServicePool, State, Status
+from gslb.health.share_controller import MARGIN, Phase, PoolEvidence, ShareController
+from gslb.model import (
+    Destination,
+    Plan,
+    PoolShare,
+    ServicePool,
+    ShareCause,
+    Spillover,
+    State,
+    Status,
+)
+from gslb.steering.spillover import unweighted_regions
 
 LOAD_SAMPLES = 2  # the load of a worker is that of its last messages, which come once a second
 LOAD_FRESH_S = 1.5
 MAJOR_SHARE = 0.25
 SCORE_STEP = 0.02  # smaller changes aren't worth a message to all workers and nodes
 ROUND_TRIP_S = 0.2  # is assumed for a region that this node doesn't probe
+MEASURED_S = 10.0  # the figures of clients that are moved cover this time: they change quickly
+RETRIED_MIN = 5  # fewer requests that other regions serve by retries in this time aren't reported
 
 _SERVED_HERE = (Served.HERE, Served.AS_GUEST)
 
@@ -51,11 +69,26 @@ class ClusterEvidence:
     nodes: int = 1
 
 
+class Spill(NamedTuple):
+    """A service and pool whose clients are served by other regions, as it is reported to people.
+
+    Attributes:
+        share: The measured share of its requests that this node still serves. Those that DNS sends
+            elsewhere can't be counted, so `dns_share` stands for them.
+    """
+
+    share: float
+    dns_share: float
+    cause: ShareCause
+    reason: str
+
+
 class _Scope(NamedTuple):
     """What the configuration allows for the requests of one service and pool.
 
     Attributes:
         services: The services that they may be for.
+        spillover: The strictest setting of these.
         regions: The other regions to which they may be moved.
         can_forward: Whether `region_failover` allows that.
         ttl_s: How long DNS takes to move their clients.
@@ -63,6 +96,7 @@ class _Scope(NamedTuple):
     """
 
     services: Collection[str]
+    spillover: Spillover = Spillover.OFF
     regions: Collection[str] = ()
     can_forward: bool = False
     ttl_s: float = 0.0
@@ -74,24 +108,28 @@ class RegionOutcomes:
 
     Call `configure` with each Plan, `add` with each message of a worker, and `update` once a second.
     Times are monotonic seconds.
+
+    Attributes:
+        spills: Those that move clients, other than for a trial, or retry many requests elsewhere.
     """
 
     def __init__(self) -> None:
         self.windows = defaultdict[RequestGroup, OutcomeWindow](OutcomeWindow)
         self.controllers: dict[ServicePool, ShareController] = {}
+        self.spills: dict[ServicePool, Spill] = {}
+        self._paths = defaultdict[ServicePool, PathHistory](PathHistory)
         # By worker: when its last messages came, with their load and duration.
         self._loads: dict[int, deque[tuple[float, int, float]]] = {}
         # By service and pool, and when they were counted: see `_is_major`.
         self._requests = defaultdict[str, Counter[str]](Counter)
         self._requests_at = 0.0
 
-    def configure(self, plan: Plan, spill: float, pools: Mapping[str, Collection[str]]) -> None:
+    def configure(self, plan: Plan, pools: Mapping[str, Collection[str]]) -> None:
         """Apply a Plan with a balancer. `pools` has the names of the pools of each region."""
         assert plan.balancer is not None
         self._plan = plan
         self._balancer = plan.balancer
         self._services = PoolServices(plan)
-        self._share_min = 1.0 - spill
         self._pools_by_region = pools
         self._tcp_pools = plan.balancer.tcp_pools
         self._scopes: dict[ServicePool, _Scope] = {}
@@ -107,6 +145,8 @@ class RegionOutcomes:
                 self.windows[sample.group].add(sample, now)
             if sample.group.served in _SERVED_HERE:
                 load += sample.load
+            if sample.group.served is Served.HERE:
+                self._paths[sample.group.key].add(sample.votes)
         self._loads.setdefault(worker, deque(maxlen=LOAD_SAMPLES)).append((now, load, duration_s))
 
     def counts(self, since: float) -> dict[RequestGroup, OutcomeCounts]:
@@ -121,12 +161,43 @@ class RegionOutcomes:
                 by_key[group.key].append(window.counts(since))
         return {key: OutcomeCounts.sum(counts) for key, counts in by_key.items()}
 
+    def delivered_by_pool(self, since: float) -> dict[str, OutcomeCounts]:
+        return summed_by(lambda key: key.pool, self.delivered(since))
+
     def is_slow(self, key: ServicePool, now: float) -> bool:
-        """Whether many clients of a pool wait too long, and not only for one URL."""
+        """Whether many clients of a pool wait too long."""
         score = self.windows.get(RequestGroup(*key), OutcomeWindow()).score(
             now, enough=PRECISE_VOTES
         )
-        return score.slow >= MARGIN and score.bad_networks >= NETWORKS_MIN and not score.is_one_url
+        return score.slow >= MARGIN and score.bad_networks >= NETWORKS_MIN
+
+    def votes_of_pool(self, pool: str, since: float, now: float) -> Iterator[Vote]:
+        """Return the latest votes after `since` on what a pool has delivered, to whichever clients."""
+        return (
+            vote
+            for group, window in self.windows.items()
+            if group.pool == pool and group.served in _SERVED_HERE
+            for vote in window.all_votes(now, since, PRECISE_VOTES)
+        )
+
+    def long_poll_share(self, pool: str, now: float) -> float:
+        """Return the share of a pool's requests for a path that is always slow; 0 if others are slow."""
+        requests = 0
+        polls = 0
+        for group, window in self.windows.items():
+            if group.pool != pool or group.served is not Served.HERE:
+                continue
+            if self.is_slow(group.key, now):
+                return 0.0
+            for vote in window.all_votes(now, -math.inf, PRECISE_VOTES):
+                requests += vote.requests
+                polls += vote.slow if vote.slow_path in window.ignored_paths else 0
+        return polls / max(1, requests)
+
+    def spillover_of(self, pool: str) -> Spillover:
+        """Return the strictest setting of the services that a pool may serve."""
+        names = self._services.by_pool.get(pool, ())
+        return Spillover.strictest(self._plan.services[name] for name in names)
 
     def _load(self, cluster: ClusterEvidence, now: float) -> float:
         """Return the region's load as a share of its `capacity`; 0 if it has none."""
@@ -146,32 +217,41 @@ class RegionOutcomes:
 
     def update(self, cluster: ClusterEvidence, now: float) -> dict[ServicePool, PoolShare]:
         """Run all controllers, and return `Status.pool_shares`."""
-        moved = defaultdict[ServicePool, dict[str, OutcomeWindow]](dict)
+        windows = defaultdict[ServicePool, dict[RequestGroup, OutcomeWindow]](dict)
         for group, window in list(self.windows.items()):
             window.expire(now)
             if not window or group.pool not in self._balancer.pools:
                 del self.windows[group]
-            elif group.served is Served.MOVED:
-                moved[group.key][group.region] = window
+            else:
+                windows[group.key][group] = window
 
         # A pool whose clients have all left by DNS keeps its controller, so that they return.
-        active = {group.key for group in self.windows} | self.moving().keys()
         self.controllers = {
             key: self.controllers.get(key) or ShareController()
-            for key in sorted(active)
+            for key in sorted(windows.keys() | self.spills.keys())
             if key.pool in self._balancer.pools
         }
+        for key in self._paths.keys() - self.controllers.keys():
+            del self._paths[key]
 
         load = self._load(cluster, now)
         shares = {}
+        self.spills = {}
         for key, controller in self.controllers.items():
-            here = self.windows.get(RequestGroup(*key)) or OutcomeWindow()
+            own = windows[key]
+            here = own.get(RequestGroup(*key)) or OutcomeWindow()
+            self._ignore_always_bad_paths(key, here, own.values(), now)
             if controller.rest(here, load, now):
                 continue
             scope = self._scope_of(key)
-            others = self._reported_scores(key, scope, cluster)
-            dns_ttl_s = 0.0 if _forwards(scope, controller) else scope.ttl_s
-            evidence = PoolEvidence(here, moved[key], others, load, dns_ttl_s, self._share_min)
+            evidence = PoolEvidence(
+                here,
+                moved={group.region: own[group] for group in own if group.served is Served.MOVED},
+                others=self._reported_scores(key, scope, cluster),
+                load=load,
+                dns_ttl_s=0.0 if _forwards(scope, controller) else scope.ttl_s,
+                needs_outage=scope.spillover is not Spillover.ALWAYS,
+            )
             controller.update(evidence, now)
 
             share = self._share_of(key, scope, cluster, now)
@@ -179,24 +259,35 @@ class RegionOutcomes:
                 shares[key] = share
                 if scope.is_tcp:
                     shares |= {ServicePool(name, key.pool): share for name in scope.services}
+            if (spill := _measure_spill(controller, share.dns_share, own, now)) is not None:
+                self.spills[key] = spill
         return shares
 
-    def moving(self) -> dict[ServicePool, ShareController]:
-        """Return the controllers that send clients away, other than for a trial."""
-        return {key: one for key, one in self.controllers.items() if one.phase is Phase.MOVING}
+    def _ignore_always_bad_paths(
+        self, key: ServicePool, here: OutcomeWindow, windows: Iterable[OutcomeWindow], now: float
+    ) -> None:
+        """Let the same paths be ignored wherever a pool's requests are served, for a fair comparison."""
+        paths = here.ignored_paths
+        if any(vote.bad for vote in here.all_votes(now, -math.inf, RECENT_VOTES)):
+            paths = self._paths[key].always_bad(here.all_votes(now, -math.inf, PRECISE_VOTES))
+        for window in windows:
+            window.ignored_paths = paths
 
     def _reported_scores(
         self, key: ServicePool, scope: _Scope, cluster: ClusterEvidence
-    ) -> dict[str, float]:
+    ) -> dict[str, Score]:
         """Return `PoolEvidence.others`: the regions that are up for all of the services."""
         if cluster.status.draining:
             return {}
         scores = {}
         for region in scope.regions:
             statuses = [cluster.status.of(service, region) for service in scope.services]
-            if all(one is not None and one.state is State.UP and one.share for one in statuses):
+            if all(one is not None and one.state is State.UP and one.weight for one in statuses):
                 reports = self._counterparts(key.pool, scope, region, cluster)
-                scores[region] = max((report.score for report in reports), default=0.0)
+                scores[region] = Score(
+                    bad=max((report.score for report in reports), default=0.0),
+                    failed=max((report.failed for report in reports), default=0.0),
+                )
         return scores
 
     def _counterparts(
@@ -223,12 +314,16 @@ class RegionOutcomes:
         # A minor pool must not move its whole service, unless the region never forwards.
         if scope.can_forward and dns_share < 1.0 and not self._is_major(key, now):
             dns_share = 1.0
+        is_trial = controller.phase is Phase.TRYING
         return PoolShare(
-            score=round(round(controller.reported_score / SCORE_STEP) * SCORE_STEP, 2),
-            share=round(controller.share, 2),
+            score=_in_steps(controller.reported_score.bad),
+            failed=_in_steps(controller.reported_score.failed),
+            share=controller.share if is_trial else round(controller.share, 2),
             dns_share=dns_share,
             cause=controller.cause,
-            is_trial=controller.phase is Phase.TRYING,
+            is_outage=controller.is_outage,
+            is_trial=is_trial,
+            trial_networks=controller.trial_networks,
             destinations=destinations,
         )
 
@@ -236,7 +331,8 @@ class RegionOutcomes:
         """Return the share of the networks that a region keeps. It has no room for others."""
         statuses = (cluster.status.of(service, region) for service in scope.services)
         reports = self._counterparts(pool, scope, region, cluster)
-        return min(one.share for one in (*statuses, *reports) if one is not None)
+        by_health = (status.weighted_share for status in statuses if status is not None)
+        return min([*by_health, *(report.share for report in reports)])
 
     def _is_major(self, key: ServicePool, now: float) -> bool:
         """Whether a pool has got at least MAJOR_SHARE of the requests for its service."""
@@ -244,7 +340,8 @@ class RegionOutcomes:
             self._requests_at = now
             self._requests = defaultdict(Counter)
             for group, counts in self.counts(now - COUNTED_S).items():
-                self._requests[group.service][group.pool] += counts.requests
+                if group.served is not Served.RETRIED:
+                    self._requests[group.service][group.pool] += counts.requests
         requests = self._requests[key.service]
         return requests[key.pool] >= MAJOR_SHARE * requests.total()
 
@@ -270,7 +367,8 @@ class RegionOutcomes:
             names = pools.local  # as for a name of the region that several services share
 
         services = [self._plan.services[name] for name in names]
-        if not services or any(service.is_active_passive for service in services):
+        spillover = Spillover.strictest(services)
+        if spillover is Spillover.OFF:
             return _Scope(names)
 
         rule = self._balancer.region_failover
@@ -282,8 +380,48 @@ class RegionOutcomes:
 
         regions = set.intersection(*({one.name for one in each.regions} for each in services))
         regions.discard(self._balancer.region)
+        for service in services:
+            chains = service.chain, *service.chains_by_location.values()
+            regions -= frozenset.intersection(*map(unweighted_regions, chains))
         ttl_s = max(1.0, *(self._plan.services[name].ttl_max_s for name in names))
-        return _Scope(names, sorted(regions), can_forward, ttl_s, is_tcp)
+        return _Scope(names, spillover, sorted(regions), can_forward, ttl_s, is_tcp)
+
+
+def summed_by(
+    name_of: Callable[[ServicePool], str], counts: Mapping[ServicePool, OutcomeCounts]
+) -> dict[str, OutcomeCounts]:
+    """Add up the counts whose keys have the same name."""
+    by_name: dict[str, list[OutcomeCounts]] = {}
+    for key, own in counts.items():
+        by_name.setdefault(name_of(key), []).append(own)
+    return {name: OutcomeCounts.sum(parts) for name, parts in by_name.items()}
+
+
+def _measure_spill(
+    controller: ShareController,
+    dns_share: float,
+    windows: Mapping[RequestGroup, OutcomeWindow],
+    now: float,
+) -> Spill | None:
+    """Return where the recent requests of a service and pool were served, if that is news."""
+    requests = Counter[Served]()
+    for group, window in windows.items():
+        requests[group.served] += window.counts(now - MEASURED_S).requests
+    retried = requests[Served.RETRIED]
+    total = requests[Served.HERE] + requests[Served.MOVED] + requests[Served.ELSEWHERE]
+    kept = max(0, requests[Served.HERE] - retried) / total if total else 1.0
+
+    if controller.phase is Phase.MOVING:
+        return Spill(round(kept * dns_share, 2), dns_share, controller.cause, controller.reason)
+    if retried < max(RETRIED_MIN, MARGIN * total):
+        return None
+    score = controller.score
+    cause = ShareCause.ERRORS if 2 * score.failed > score.bad else ShareCause.SLOW
+    return Spill(round(kept, 2), dns_share, cause, "other regions answer retries of the others")
+
+
+def _in_steps(score: float) -> float:
+    return round(round(score / SCORE_STEP) * SCORE_STEP, 2)
 
 
 def _forwards(scope: _Scope, controller: ShareController) -> bool:

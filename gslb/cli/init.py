@@ -17,7 +17,7 @@ from gslb.config.files.deploy_keys import PRIVATE_FILE
 from gslb.config.schema.config import Config
 from gslb.config.validate.notes import alert_notes, notes
 from gslb.errors import GslbError
-from gslb.model import Record
+from gslb.model import Record, Spillover
 from gslb.tools.delegation.formats import zone_file
 from gslb.tools.delegation.parent_records import delegation_records, parent_zone
 from gslb.tools.init import folder, redis_files
@@ -37,7 +37,7 @@ from gslb.tools.init.layout import (
     parse_site,
     parse_targets,
 )
-from gslb.tools.init.yaml_files import ADMIN_PORT
+from gslb.tools.init.yaml_files import ADMIN_PORT, SPILLOVER_MEANINGS
 
 T = TypeVar("T")
 
@@ -119,6 +119,14 @@ host_options = together(
     help="The path at which a healthy server responds with 200 to 399.",
 )
 @click.option(
+    "--spillover",
+    type=click.Choice([value.value for value in Spillover]),
+    default=Spillover.OUTAGE.value,
+    show_default=True,
+    help="When clients leave a region that passes its checks, but fails their requests or is slow. "
+    "Choose always only if any region can serve any request, with the same logins and data.",
+)
+@click.option(
     "--alerts",
     default="",
     envvar="GSLB_ALERTS",
@@ -149,6 +157,7 @@ def init(  # noqa: PLR0913 - the options of the command
     regions: Sequence[tuple[str, str, str]],
     balancers: Sequence[tuple[str, str]],
     health_path: str,
+    spillover: str,
     alerts: str,
     agree_to_terms: bool,
     email: str,
@@ -169,6 +178,7 @@ def init(  # noqa: PLR0913 - the options of the command
     layout = ClusterLayout(
         domain="",
         health_path=parse_health_path(health_path),
+        spillover=Spillover(spillover),
         email=parse_email(email),
         acme_directory=parse_acme_directory(acme_directory),
         receiver=parse_receiver(alerts),
@@ -241,6 +251,8 @@ def _ask_questions(layout: ClusterLayout, *, has_agreed: bool) -> None:
 
     _explain("")
     layout.health_path = _ask("Path for health checks", parse_health_path, layout.health_path)
+    if len(layout.regions) > 1:
+        layout.spillover = _ask_for_spillover(layout.spillover)
     if layout.receiver is None:
         question = "Where do alerts go? A webhook's URL, or a PagerDuty key (Enter: nowhere)"
         layout.receiver = _ask(question, parse_receiver, "")
@@ -250,6 +262,19 @@ def _ask_questions(layout: ClusterLayout, *, has_agreed: bool) -> None:
             raise GslbError("nothing was written: without your consent, there are no certificates")
         layout.email = _ask("Mail address for the authority (optional)", parse_email, layout.email)
     _explain("")
+
+
+def _ask_for_spillover(default: Spillover) -> Spillover:
+    _explain(
+        "\nA region can pass its health checks, and still fail requests or be slow. Moving its users "
+        "helps\nonly if the other regions know their logins, and can write their data. They can be moved:"
+    )
+    for value, meaning in SPILLOVER_MEANINGS.items():
+        _explain(f"  {value:6}  {meaning}")
+    choices = click.Choice([value.value for value in Spillover])
+    return Spillover(
+        click.prompt("When may users be moved?", default.value, type=choices, err=True)
+    )
 
 
 def _ask_for_edge(layout: ClusterLayout) -> bool:

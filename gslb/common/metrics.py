@@ -229,6 +229,7 @@ SERVICE_RESULTS = ("ok", "failed")
 LOAD_REPORTS = ("ok", "invalid")
 LIMITED = ("rate_limited", "concurrency_limited", "overloaded")
 TCP_RESULTS = ("ok", "connect_failed", "no_server")
+REGION_RETRIES = ("retry_won", "retry_lost", "hedge_won", "hedge_lost")
 MIRRORED = ("answered", "failed", "too_large", "busy", "no_server")
 STATES = ("up", "unknown", "draining", "down")
 IGNORED = (
@@ -384,6 +385,15 @@ _ALL = (
         "Region failover: requests that arrived while the region drained or had no server.",
         ("result",),
         ("proxied", "redirected", "no_region", "second_hop"),
+        _on_region,
+    ),
+    Metric(
+        "gslb_region_retries_total",
+        "counter",
+        "Requests that were also sent to another region after a 5xx status (retry) or because they "
+        "were slow (hedge), by whether the client got that region's response.",
+        ("result",),
+        REGION_RETRIES,
         _on_region,
     ),
     Metric(
@@ -561,7 +571,7 @@ _ALL = (
     _control(
         "gslb_pool_kept_ratio",
         "gauge",
-        "Share of its clients that the pool keeps, for the service of which it keeps the least.",
+        "Measured share of its requests that the pool serves itself, for the service with the least.",
         ("pool",),
     ),
     _control(

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from statistics import fmean
 
 from gslb.health.outcomes import (
+    NETWORKS_MIN,
     PRECISE_VOTES,
     RECENT_VOTES,
     OutcomeSample,
@@ -23,7 +24,6 @@ from gslb.health.outcomes import (
     Served,
     Vote,
 )
-from gslb.health.share_controller import NETWORKS_MIN
 
 ALL_SERVICES = "*"
 MARGIN = 0.1  # the least rise of the share of errors that counts against a revision
@@ -230,5 +230,5 @@ def main_error(votes: Iterable[Vote]) -> str:
         weight = 1 / max(1, vote.requests)
         kinds["were refused with a 4xx status"] += vote.refused * weight
         kinds["were slow"] += vote.slow * weight
-        kinds["failed"] += (vote.bad - vote.slow) * weight
+        kinds["failed"] += vote.failed_at_once * weight
     return max(kinds, key=kinds.__getitem__, default="failed")

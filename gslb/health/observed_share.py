@@ -14,7 +14,7 @@ things take the same steps, and so give the same answers.
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from enum import Enum
 
 from gslb.model import RegionStatus, State
@@ -166,10 +166,10 @@ class ObservedShare:
         if self.cause is not None:
             self._changed_at = now
 
-    def apply(self, status: RegionStatus, spill: float) -> RegionStatus:
-        """Return the status with this share, if that is lower. `spill` is `probe.spill`."""
-        share = max(SHARES[self._step], 1.0 - spill)
+    def apply(self, status: RegionStatus) -> RegionStatus:
+        """Return the status with this share, if that is lower."""
+        share = SHARES[self._step]
         if self.cause is None or status.state is not State.UP or share >= status.share:
             return status
-        reason = f"{status.reason}; {self.cause.value}: it gets {share:.0%} of them"
-        return replace(status, share=share, reason=reason)
+        reason = f"{self.cause.value}: it gets {share:.0%} of them"
+        return status.limited_to(share, reason, is_outage=self.cause is Cause.RETURNING)

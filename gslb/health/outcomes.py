@@ -14,7 +14,7 @@ from __future__ import annotations
 import math
 from collections import defaultdict, deque
 from collections.abc import Collection, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum, auto
 from itertools import chain, islice
 from typing import NamedTuple
@@ -34,7 +34,14 @@ RECENT_S = 2.0
 RECENT_VOTES = 20
 # A small difference takes this many votes to be told from chance.
 PRECISE_VOTES = 400
-NEARLY_ALL = 0.9  # of the bad outcomes; see `Score.is_one_url`
+# Fewer networks with bad outcomes may be some crawlers, or a stranger, and are evidence of nothing.
+NETWORKS_MIN = 5
+
+# See `PathHistory`.
+PATHS_MAX = 256
+WORKING_BALANCE = 5
+BALANCE_MIN = -20
+IGNORED_SHARE_MAX = 0.75
 
 
 class Served(Enum):
@@ -44,6 +51,7 @@ class Served(Enum):
     AS_GUEST = auto()  # here, for another region, which counts it as its own client's
     MOVED = auto()  # in another region, because the pool keeps only a share of its clients
     ELSEWHERE = auto()  # in another region, for a drain, a session, or the lack of a server
+    RETRIED = auto()  # in another region, by a retry or a hedge; it is counted as HERE, too
     # HERE and AS_GUEST for all pools of a service, with gslb's own responses. Steering ignores this.
     BY_NODE = auto()
 
@@ -89,8 +97,12 @@ class Vote(NamedTuple):
 
     Attributes:
         network: Its `client_unit`.
+        bad: Its requests that were slow, or have failed before that.
+        failed: Those that have failed here, also if another region has served them after all. A slow
+            request may fail in a later sample than the one that has counted it.
         good_path: The path of its last request with a good outcome, if it had one.
-        bad_path: The same for a bad outcome.
+        slow_path: The same for a slow request.
+        failed_path: The same for a failure.
         refused: The good outcomes with a 4xx status. Only health/client_errors.py counts them.
     """
 
@@ -100,8 +112,14 @@ class Vote(NamedTuple):
     slow: int
     failed: int
     good_path: bytes = b""
-    bad_path: bytes = b""
+    slow_path: bytes = b""
+    failed_path: bytes = b""
     refused: int = 0
+
+    @property
+    def failed_at_once(self) -> int:
+        """The failures of requests that weren't slow."""
+        return self.bad - self.slow
 
 
 class OutcomeSample(NamedTuple):
@@ -110,18 +128,29 @@ class OutcomeSample(NamedTuple):
     Attributes:
         load: Like `counts.requests`, but with a limit for each network; 0 without a `capacity`.
         votes: Those of all networks, or of an even selection of them.
+        networks_per_vote: 1, or more for a selection.
     """
 
     group: RequestGroup
     counts: OutcomeCounts
     load: int
     votes: tuple[Vote, ...]
+    networks_per_vote: int = 1
 
 
 class _NetworkTally:
     """Becomes the Vote of a network. Targets are shortened only for the votes that are sent."""
 
-    __slots__ = ("bad", "bad_target", "failed", "good_target", "refused", "requests", "slow")
+    __slots__ = (
+        "bad",
+        "failed",
+        "failed_target",
+        "good_target",
+        "refused",
+        "requests",
+        "slow",
+        "slow_target",
+    )
 
     def __init__(self) -> None:
         self.requests = 0
@@ -130,11 +159,15 @@ class _NetworkTally:
         self.failed = 0
         self.refused = 0
         self.good_target = b""
-        self.bad_target = b""
+        self.slow_target = b""
+        self.failed_target = b""
 
     def vote(self, network: int) -> Vote:
-        paths = path_prefix(self.good_target), path_prefix(self.bad_target)
-        return Vote(network, self.requests, self.bad, self.slow, self.failed, *paths, self.refused)
+        counts = self.requests, self.bad, self.slow, self.failed
+        good, slow, failed = map(
+            path_prefix, (self.good_target, self.slow_target, self.failed_target)
+        )
+        return Vote(network, *counts, good, slow, failed, self.refused)
 
 
 class VoteTally:
@@ -144,10 +177,11 @@ class VoteTally:
     time. The methods take the `client_unit` of a request's client, and the request's target.
     """
 
-    __slots__ = ("_networks", "_passed_on")
+    __slots__ = ("_failed", "_networks", "_passed_on")
 
     def __init__(self) -> None:
         self._networks = defaultdict[int, _NetworkTally](_NetworkTally)
+        self._failed = 0  # the failures that clients have seen
         self._passed_on = 0
 
     def add_good(self, network: int, target: bytes) -> None:
@@ -156,28 +190,33 @@ class VoteTally:
         tally.requests += 1
         tally.good_target = target
 
-    def add_bad(self, network: int, target: bytes, *, is_slow: bool) -> None:
-        """Count a bad outcome. A slow request counts at once, without waiting for its end."""
+    def add_slow(self, network: int, target: bytes) -> None:
+        """Count a slow request at once, without waiting for its end."""
         tally = self._networks[network]
         tally.requests += 1
         tally.bad += 1
-        tally.bad_target = target
-        tally.slow += is_slow
+        tally.slow += 1
+        tally.slow_target = target
 
-    def turn_bad(self, network: int, target: bytes) -> None:
-        """Note that a request was bad after all. `add_good` has counted it, maybe in an earlier tally."""
+    def add_failure(self, network: int, target: bytes, *, is_seen: bool = True) -> None:
+        """Count a failed request. One that its client doesn't see as such only votes as failed."""
+        self._networks[network].requests += 1
+        self.turn_failed(network, target, was_slow=False, is_seen=is_seen)
+
+    def turn_failed(
+        self, network: int, target: bytes, *, was_slow: bool, is_seen: bool = True
+    ) -> None:
+        """Note that a request has failed which was counted as slow or good, maybe in an earlier tally."""
         tally = self._networks[network]
-        tally.bad += 1
-        tally.bad_target = target
+        tally.bad += not was_slow
+        tally.failed += 1
+        tally.failed_target = target
+        self._failed += is_seen
 
     def add_passed_on(self, network: int, target: bytes) -> None:
         """Let a request vote that couldn't be served here, but is served and counted elsewhere."""
-        self.add_bad(network, target, is_slow=False)
+        self.add_failure(network, target, is_seen=False)
         self._passed_on += 1
-
-    def add_failure(self, network: int) -> None:
-        """Note that a request has failed. `add_bad` has counted it, maybe in an earlier tally."""
-        self._networks[network].failed += 1
 
     def add_refusal(self, network: int) -> None:
         """Note that a request has got a 4xx status. `add_good` has counted it."""
@@ -211,7 +250,7 @@ class VoteTally:
         tallies = self._networks.values()
         requests = sum(tally.requests for tally in tallies) - self._passed_on
         slow = sum(tally.slow for tally in tallies)
-        counts = OutcomeCounts(requests, slow, sum(tally.failed for tally in tallies))
+        counts = OutcomeCounts(requests, slow, self._failed)
         load = 0.0
         if allowances is not None:
             for network, tally in self._networks.items():
@@ -221,12 +260,16 @@ class VoteTally:
 
         networks = self._networks
         votes = tuple(networks[network].vote(network) for network in _selection(networks))
-        return OutcomeSample(group, counts, round(load), votes)
+        return OutcomeSample(group, counts, round(load), votes, _stride(networks))
 
 
 def _selection(networks: Collection[int]) -> Iterable[int]:
     """Select networks from the whole second, because slow requests are found in bursts."""
-    return islice(networks, 0, None, max(1, math.ceil(len(networks) / SAMPLED_MAX)))
+    return islice(networks, 0, None, _stride(networks))
+
+
+def _stride(networks: Collection[int]) -> int:
+    return max(1, math.ceil(len(networks) / SAMPLED_MAX))
 
 
 @dataclass(frozen=True, slots=True)
@@ -235,45 +278,92 @@ class Score:
 
     Attributes:
         bad: The mean of the votes, from 0 to 1.
-        slow: The same if only slow responses count.
         failed: The same if only failures count, including those of slow requests.
-        spread: The standard deviation of the votes.
+        slow: The same if only slow responses count.
         networks: How many have voted.
         bad_networks: How many of them had a bad outcome.
-        is_one_url: The bad outcomes are those of one broken URL, or of long polling.
+        failed_networks: How many had a failure.
+        spread: The standard deviation of the votes.
+        failed_spread: The same if only failures count.
     """
 
     bad: float = 0.0
-    slow: float = 0.0
     failed: float = 0.0
-    spread: float = 0.0
+    slow: float = 0.0
     networks: int = 0
     bad_networks: int = 0
-    is_one_url: bool = False
+    failed_networks: int = 0
+    spread: float = 0.0
+    failed_spread: float = 0.0
 
     @classmethod
     def of(cls, votes: Iterable[Vote]) -> Score:
         """Return the score of these votes. All those of one network count as one."""
         merged = _by_network(votes)
-        if not merged:
+        voters = [vote for vote in merged if vote.requests]
+        if not voters:
             return cls()
 
-        shares = [vote.bad / vote.requests for vote in merged]
-        count = len(shares)
-        mean = sum(shares) / count
+        count = len(voters)
+        shares = [vote.bad / vote.requests for vote in voters]
+        bad = sum(shares) / count
+        # A request that hangs is counted when it becomes slow, and fails much later. Its network may
+        # have sent nothing since, so the failures of all networks are set against the present voters.
+        # They can't exceed the bad outcomes, or they would outlast the fault.
+        failures = [vote.failed / max(vote.failed, vote.requests) for vote in merged if vote.failed]
+        failed = min(bad, sum(failures) / count)
         return cls(
-            bad=mean,
-            slow=sum(vote.slow / vote.requests for vote in merged) / count,
-            failed=sum(min(1.0, vote.failed / vote.requests) for vote in merged) / count,
-            spread=math.sqrt(sum((share - mean) ** 2 for share in shares) / count),
+            bad=bad,
+            failed=failed,
+            slow=sum(vote.slow / vote.requests for vote in voters) / count,
             networks=count,
             bad_networks=count - shares.count(0.0),
-            is_one_url=mean > 0 and _is_one_url(merged),
+            failed_networks=len(failures) if failed else 0,
+            spread=_spread(shares, bad),
+            failed_spread=_spread(failures, failed),
+        )
+
+    @property
+    def failures(self) -> Score:
+        """The score in which a slow success is a good outcome."""
+        return replace(
+            self,
+            bad=self.failed,
+            bad_networks=self.failed_networks,
+            spread=self.failed_spread,
         )
 
 
+def _spread(shares: Collection[float], mean: float) -> float:
+    """Return the standard deviation of votes with this mean. Those that are 0 may be left out."""
+    if not mean:
+        return 0.0
+    mean_square = mean * sum(share**2 for share in shares) / sum(shares)
+    return math.sqrt(max(0.0, mean_square - mean**2))
+
+
+def has_few_sources(votes: Iterable[Vote], failed_share: float, tolerated: float) -> bool:
+    """Whether a few networks account for the failures, while the others hardly have any.
+
+    They must be far fewer than the networks that would have a failure if all requests had the same
+    chance. So a service with only a few clients, which all get errors, doesn't count as one of these.
+
+    Args:
+        votes: Those of some period. They may be a selection that lacks the few networks.
+        failed_share: The share of all requests of this period that have failed.
+        tolerated: The share that may fail among the requests of the others.
+    """
+    merged = sorted(_by_network(votes), key=lambda vote: -vote.failed)
+    expected = sum(1.0 - (1.0 - failed_share) ** vote.requests for vote in merged)
+    sources = min(NETWORKS_MIN - 1, math.ceil(expected / 2) - 1)
+    others = merged[sources:]
+    failed = sum(vote.failed for vote in others)
+    requests = sum(vote.requests for vote in others)
+    return sources > 0 and failed <= min(tolerated, failed_share / 3) * requests
+
+
 def _by_network(votes: Iterable[Vote]) -> list[Vote]:
-    """Add up the votes of each network that has sent a request. The first paths are kept."""
+    """Add up the votes of each network, without their paths."""
     merged: dict[int, Vote] = {}
     for vote in votes:
         old = merged.setdefault(vote.network, vote)
@@ -284,33 +374,80 @@ def _by_network(votes: Iterable[Vote]) -> list[Vote]:
                 old.bad + vote.bad,
                 old.slow + vote.slow,
                 old.failed + vote.failed,
-                old.good_path or vote.good_path,
-                old.bad_path or vote.bad_path,
             )
     # A request that has turned bad may have been counted in a sample that isn't among these.
     return [
         vote._replace(requests=vote.bad) if vote.bad > vote.requests else vote
         for vote in merged.values()
-        if vote.requests or vote.bad
     ]
 
 
-def _is_one_url(votes: Collection[Vote]) -> bool:
-    """Whether one path has nearly all bad outcomes, while most requests are for other paths."""
-    bad = defaultdict[bytes, float](float)
-    good = defaultdict[bytes, float](float)
-    for vote in votes:
-        bad[vote.bad_path] += vote.bad / vote.requests
-        good[vote.good_path] += 1.0 - vote.bad / vote.requests
-    worst = max(bad, key=bad.__getitem__)
-    is_minor = 2 * (bad[worst] + good[worst]) < len(votes)
-    return is_minor and bad[worst] >= NEARLY_ALL * sum(bad.values())
+class PathHistory:
+    """Remembers which paths have worked in a pool, to tell a fault from a URL that is always bad.
+
+    Long polls are always slow, and an old link may always get a 500. They would be no better in another
+    region. But if the only URL of an API stops working, that is a fault like any other.
+
+    A path has worked once it has had WORKING_BALANCE more good votes than bad ones. The PATHS_MAX
+    paths that were requested last are remembered.
+    """
+
+    def __init__(self) -> None:
+        self._balances: dict[bytes, int] = {}
+
+    def add(self, votes: Iterable[Vote]) -> None:
+        for vote in votes:
+            if vote.good_path:
+                self._change(vote.good_path, +1)
+            for path in filter(None, (vote.slow_path, vote.failed_path)):
+                self._change(path, -1)
+
+    def _change(self, path: bytes, step: int) -> None:
+        balances = self._balances
+        balance = balances.pop(path, 0)
+        balances[path] = balance if balance >= WORKING_BALANCE else max(BALANCE_MIN, balance + step)
+        if len(balances) > PATHS_MAX:
+            del balances[next(iter(balances))]
+
+    def _has_never_worked(self, path: bytes) -> bool:
+        return bool(path) and self._balances.get(path, 0) < WORKING_BALANCE
+
+    def always_bad(self, votes: Collection[Vote]) -> frozenset[bytes]:
+        """Return the slowest and the most failing one of the paths that have never worked.
+
+        There are only these two, and none if they get nearly all requests, so that a node that starts
+        during a fault still notices that.
+        """
+        requests = {vote.network: vote.requests for vote in _by_network(votes)}
+        slow = defaultdict[bytes, float](float)
+        failing = defaultdict[bytes, float](float)
+        good = defaultdict[bytes, float](float)
+        for vote in votes:
+            if vote.requests > vote.bad:
+                good[vote.good_path] += (vote.requests - vote.bad) / requests[vote.network]
+            if vote.slow and self._has_never_worked(vote.slow_path):
+                slow[vote.slow_path] += vote.slow / requests[vote.network]
+            if vote.failed_at_once and self._has_never_worked(vote.failed_path):
+                failing[vote.failed_path] += vote.failed_at_once / requests[vote.network]
+
+        worst = {max(kind, key=kind.__getitem__) for kind in (slow, failing) if kind}
+        share = sum(good[path] + slow[path] + failing[path] for path in worst) / max(
+            1, len(requests)
+        )
+        return frozenset(worst if share <= IGNORED_SHARE_MAX else ())
 
 
 class OutcomeWindow:
-    """The recent samples of one group, from all workers. Times are monotonic seconds."""
+    """The recent samples of one group, from all workers. Times are monotonic seconds.
+
+    Attributes:
+        ignored_paths: Their bad outcomes have no votes. See `PathHistory.always_bad`.
+        networks_per_vote: That of the last sample.
+    """
 
     def __init__(self) -> None:
+        self.ignored_paths: frozenset[bytes] = frozenset()
+        self.networks_per_vote = 1
         self._counts: deque[tuple[float, OutcomeCounts]] = deque()
         self._votes: deque[tuple[float, tuple[Vote, ...]]] = deque()
         self._vote_count = 0
@@ -319,6 +456,9 @@ class OutcomeWindow:
         return bool(self._counts or self._votes)
 
     def add(self, sample: OutcomeSample, now: float) -> None:
+        if self.ignored_paths and sample.counts.failed:
+            sample = _without_late_failures(sample, self.ignored_paths)
+        self.networks_per_vote = sample.networks_per_vote
         self._counts.append((now, sample.counts))
         self._votes.append((now, sample.votes))
         self._vote_count += len(sample.votes)
@@ -343,7 +483,18 @@ class OutcomeWindow:
         """Return the score of the `votes` for these arguments."""
         return Score.of(self.votes(now, since, enough))
 
+    def latest_score(self, enough: int) -> Score:
+        """Return the score of as few of the last samples as have `enough` votes."""
+        return self.score(math.inf, enough=enough)
+
     def votes(self, now: float, since: float, enough: int) -> list[Vote]:
+        """Like `all_votes`, without the bad outcomes for `ignored_paths`."""
+        votes = self.all_votes(now, since, enough)
+        if not self.ignored_paths:
+            return votes
+        return [_without_paths(vote, self.ignored_paths) for vote in votes]
+
+    def all_votes(self, now: float, since: float, enough: int) -> list[Vote]:
         """Return the votes of the last RECENT_S, and of older samples until there are `enough`.
 
         Samples that arrived at or before `since` never count.
@@ -354,3 +505,27 @@ class OutcomeWindow:
                 break
             votes += sampled
         return votes
+
+
+def _without_paths(vote: Vote, paths: Collection[bytes]) -> Vote:
+    """Return a vote without its slow and failed requests for these paths."""
+    if vote.slow_path not in paths and vote.failed_path not in paths:
+        return vote
+    slow = 0 if vote.slow_path in paths else vote.slow
+    failed, at_once = (0, 0) if vote.failed_path in paths else (vote.failed, vote.failed_at_once)
+    good = max(0, vote.requests - vote.bad)
+    return Vote(vote.network, good + slow + at_once, slow + at_once, slow, failed)
+
+
+def _without_late_failures(sample: OutcomeSample, paths: Collection[bytes]) -> OutcomeSample:
+    """Take back the failures of slow requests for paths that are always bad.
+
+    A browser drops its long poll whenever its user goes to another page, and nothing has failed.
+    """
+    votes = tuple(
+        vote._replace(failed=vote.failed_at_once) if vote.failed_path in paths else vote
+        for vote in sample.votes
+    )
+    late = sum(vote.failed for vote in sample.votes) - sum(vote.failed for vote in votes)
+    failed = max(0, sample.counts.failed - late * sample.networks_per_vote)
+    return sample._replace(counts=sample.counts._replace(failed=failed), votes=votes)

@@ -11,7 +11,6 @@ from pydantic import Strict
 from gslb.health.tracker import Tracker
 from gslb.model.keys import Internal, NullIs, doc
 from gslb.model.types import Count, FilePath, LongTime, Resolver, ShortTime
-from gslb.model.units import Share, ShareRange
 
 # Without a configured timeout, a target has this time to respond, plus the time for its distance.
 RESPONSE_TIMEOUT_S = 0.8
@@ -40,15 +39,6 @@ class ProbeOptions:
             "unless another node confirms that they are down"
         ),
     ] = 30.0
-    spill: Annotated[
-        Share,
-        ShareRange("0%", "100%"),
-        doc(
-            "the largest share of a region's clients that gslb sends to other regions while it is "
-            "up: when servers are down, requests fail or are slow, the load exceeds its "
-            "`capacity`, or it has just returned; 0%: none"
-        ),
-    ] = 1.0
     ca: Annotated[
         FilePath,
         NullIs(""),

@@ -56,6 +56,8 @@ class PoolReport(NamedTuple):
     share: Fraction
     dns_share: Fraction
     cause: Annotated[ShareCause, FromText(ShareCause)]
+    failed: Fraction
+    is_outage: Annotated[bool, Strict()]
 
 
 # By region and service.
@@ -102,7 +104,15 @@ ROUND_TRIPS: ReportField[Mapping[str, float]] = declare_field(
 def pool_reports(shares: Mapping[ServicePool, PoolShare]) -> list[PoolReport]:
     """Return the value of POOLS for `Status.pool_shares`. A trial is nobody else's concern."""
     reports = [
-        PoolReport(*key, own.score, 1.0 if own.is_trial else own.share, own.dns_share, own.cause)
+        PoolReport(
+            *key,
+            score=own.score,
+            share=1.0 if own.is_trial else own.share,
+            dns_share=own.dns_share,
+            cause=own.cause,
+            failed=own.failed,
+            is_outage=own.is_outage,
+        )
         for key, own in shares.items()
         if key.service
     ]
@@ -137,6 +147,8 @@ def mean_of_nodes(by_node: Sequence[Iterable[PoolReport]]) -> dict[str, list[Poo
             share=1.0 - sum(1.0 - row.share for row in rows) / count,
             dns_share=round(1.0 - sum(1.0 - row.dns_share for row in rows) / count, 2),
             cause=min(rows, key=lambda row: row.share).cause,
+            failed=sum(row.failed for row in rows) / count,
+            is_outage=any(row.is_outage for row in rows),
         )
         by_service.setdefault(key.service, []).append(mean)
     return by_service

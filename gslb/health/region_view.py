@@ -349,7 +349,7 @@ class RegionHealth:
         It is the mean of the reports of its nodes.
         """
         shares = [report.share for report in _of_nodes(reports, now)] or [1.0]
-        return max(SHARE_MIN, 1.0 - self.options.spill, sum(shares) / len(shares))
+        return max(SHARE_MIN, sum(shares) / len(shares))
 
     def pool_reports(self, now: float) -> RegionReports:
         """Return what each region reports about its pools, as the mean of its nodes."""
@@ -420,8 +420,8 @@ class RegionHealth:
 
             share = 1.0 if status.forced else self._share(reports[name], now)
             if share < 1.0 and status.state is not State.DOWN:
-                reason = f"{status.reason}; it can serve {share:.0%} of its clients"
-                status = replace(status, share=share, reason=reason)
+                reason = f"it can serve {share:.0%} of its clients"
+                status = status.limited_to(share, reason, is_outage=True)
             statuses[name] = status
 
         self.evaluated = {name: status.state for name, status in statuses.items()}

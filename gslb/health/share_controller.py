@@ -7,6 +7,12 @@ docs/concepts/outcomes.md has the design. The controller has three phases:
        └────────────── they fare no better ────────────┘                                    │
        └────────────────────────────── the share has risen to 1 ────────────────────────────┘
 
+With `spillover: outage`, only failures count against this pool, and only once they are an outage
+(health/outage.py). Slow responses still count against the other regions.
+
+A failure is always worse than a slow success. So failures are compared first, and slowness decides
+only between places whose failures are alike.
+
 A load above the region's `capacity` leads to MOVING without a trial. So do failures in a region that
 can't forward.
 
@@ -22,8 +28,10 @@ from collections import deque
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
+from functools import partial
 
-from gslb.health.outcomes import PRECISE_VOTES, RECENT_VOTES, OutcomeWindow, Score
+from gslb.health.outage import OutageDetector
+from gslb.health.outcomes import NETWORKS_MIN, PRECISE_VOTES, RECENT_VOTES, OutcomeWindow, Score
 from gslb.model.shares import ShareCause
 
 # What "clearly worse" means: by MARGIN, with bad outcomes from NETWORKS_MIN networks, and by a
@@ -31,7 +39,8 @@ from gslb.model.shares import ShareCause
 # pool. If the bad outcomes are confined to some networks, as those of an attacker are, the spread
 # of the votes is so large that it takes about a dozen of them.
 MARGIN = 0.05
-NETWORKS_MIN = 5
+FAILURE_MARGIN = 0.01  # a region with this many more failures is no remedy for slowness
+LAST_NETWORKS_MIN = 2
 START_ERRORS = 3.5
 TRIAL_ERRORS = 2.5
 CUT_ERRORS = 2.0
@@ -39,25 +48,31 @@ HOLD_ERRORS = 1.0  # keeps the share from rising
 START_S = 3.0  # other regions report a common fault within this time
 AVERAGE_S = 5.0  # a good second in another region starts nothing: its average counts, too
 
-TRIAL_NETWORKS = 12  # a trial is for about this many of the recent networks
-TRIAL_SHARE_MIN = 0.1
+TRIAL_NETWORKS = 12  # a trial takes more only if a low error rate couldn't be told from chance
 TRIAL_SHARE_MAX = 0.5
 TRIED_NETWORKS_MIN = 3  # fewer say nothing about another region
 AS_BAD = 0.75  # a trial ends early if the score there is this part of ours
+SETTLE_S = 10.0  # until then, a request that is slow in a trial may yet fail
 TRIAL_S = 30.0  # a difference that takes longer to show isn't worth a move
 PAUSE_MIN_S = 60.0  # before a region is tried again; it doubles each time
 PAUSE_MAX_S = 600.0
 
 # Failures tell how much too much a pool gets, so a cut is as large as their share. Slow responses
 # don't: they are all slow while a queue is full, and remain so while it empties. Cutting by their
-# share would overload the next region, so such cuts begin at CUT_MIN, and grow only slowly.
+# share would overload the next region, so such cuts begin at CUT_MIN, and grow only slowly. So do
+# those towards a region that is slow itself.
 STEP_S = 2.0  # between two cuts, so that each sees the effect of the last
 CUT_MIN = 0.1
 CUT_GROWTH = 1.3
 CUTS_MAX = 6  # they stop growing after so many, at about a half
 CUT_MAX = 0.75
 RISE_PER_S = 0.01
-RECOVERED_VOTES = 10  # so many good ones in a row end a fault: few requests stay during it
+# A fault is over if the last votes show less than OVER_PART of it. There must be enough of them that
+# it would have caused OVER_BAD_VOTES, and at least RECOVERED_VOTES: few requests stay during a fault.
+RECOVERED_VOTES = 10
+OVER_BAD_VOTES = 5
+OVER_PART = 0.25
+PRESENT_BAD_VOTES = 2  # the same for `_is_present`
 RETURN_S = 15.0  # a share that has risen for this long is shown as returning
 FAST_RISE_PER_S = 0.05  # while the pool does well, and all other regions badly
 RELAXED_LOAD = 0.95  # of the capacity; the share rises only below this
@@ -103,15 +118,19 @@ class PoolEvidence:
         others: The regions that may take them, each with the score that it reports for its own.
         load: The region's load as a share of its `capacity`; 0 without one.
         dns_ttl_s: 0 if the node can forward them. Otherwise, how long DNS takes to move them.
-        share_min: The lowest share that the operator allows. With 1, the controller does nothing.
+        needs_outage: Whether the service has `spillover: outage`, and not `always`.
     """
 
     here: OutcomeWindow
     moved: Mapping[str, OutcomeWindow] = field(default_factory=dict)
-    others: Mapping[str, float] = field(default_factory=dict)
+    others: Mapping[str, Score] = field(default_factory=dict)
     load: float = 0.0
     dns_ttl_s: float = 0.0
-    share_min: float = 0.0
+    needs_outage: bool = False
+
+    def against_us(self, score: Score) -> Score:
+        """Return the part of a score of this pool that may move its clients."""
+        return score.failures if self.needs_outage else score
 
 
 @dataclass(slots=True)
@@ -121,23 +140,30 @@ class _OtherRegion:
     Attributes:
         average: The moving average of the scores that it has reported.
         share: The share of the client networks that it may get from here.
-        trial_score: Our own score at the last trial in which clients fared no better there.
+        known: What our clients got when they last fared no better there.
         paused_until: Until then, it is expected to be as bad as that.
     """
 
-    average: float
+    average: Score
     share: float = 1.0
     cut_at: float = -math.inf
-    trial_score: float = 0.0
+    known: Score = field(default_factory=Score)
     pause_s: float = 0.0
     paused_until: float = -math.inf
 
-    def fail_trial(self, own_score: float, now: float) -> None:
+    def add_report(self, reported: Score, elapsed_s: float) -> None:
+        old = self.average
+        part = elapsed_s / AVERAGE_S
+        self.average = Score(
+            old.bad + (reported.bad - old.bad) * part,
+            old.failed + (reported.failed - old.failed) * part,
+        )
+
+    def pause(self, known: Score, now: float) -> None:
         is_repeated = now < self.paused_until + PAUSE_MAX_S
         self.pause_s = min(PAUSE_MAX_S, 2 * self.pause_s) if is_repeated else PAUSE_MIN_S
         self.paused_until = now + self.pause_s
-        self.trial_score = own_score
-        self.share = 0.0
+        self.known = known
 
 
 class ShareController:
@@ -150,6 +176,8 @@ class ShareController:
         dns_share: The share that DNS should send here.
         cause: Why the share is below 1.
         reason: The evidence for the last cut, or why all clients are kept again.
+        is_outage: Whether the fault has been an outage at some time since clients began to leave.
+        trial_networks: Once a trial has enough networks, these. No further ones join it.
         cannot_forward: No request of the last trial has reached another region, for example because
             its route needs the client's certificate. Only DNS is left, until all is well again.
     """
@@ -157,12 +185,15 @@ class ShareController:
     def __init__(self) -> None:
         self.phase = Phase.KEEPING
         self.score = Score()
-        self.reported_score = 0.0
+        self.reported_score = Score()
         self.share = 1.0
         self.dns_share = 1.0
         self.cause = ShareCause.ERRORS
         self.reason = ""
+        self.is_outage = False
+        self.trial_networks: frozenset[int] = frozenset()
         self.cannot_forward = False
+        self._outage = OutageDetector()
         self._others: dict[str, _OtherRegion] = {}
         self._updated_at = math.inf
         self._worse_since = math.inf
@@ -185,8 +216,10 @@ class ShareController:
         """Return whether all is well. This then replaces `update`, and needs less evidence."""
         if self.phase is not Phase.KEEPING or load > 1.0 or here.score(now).bad:
             return False
+        self._updated_at = now
         self._worse_since = math.inf
         self._has_room_at = now
+        self._outage = OutageDetector()
         self.cannot_forward = False
         return True
 
@@ -194,20 +227,21 @@ class ShareController:
         elapsed_s = min(STEP_S, max(0.0, now - self._updated_at))
         self._updated_at = now
         self.score = evidence.here.score(now)
-        # Otherwise a single client of a quiet region could keep others from sending theirs there.
         precise = evidence.here.score(now, enough=PRECISE_VOTES) if self.score.bad else self.score
-        self.reported_score = self.score.bad if precise.bad_networks >= NETWORKS_MIN else 0.0
+        self.reported_score = _widespread_part(self.score, precise)
         self._others = {
             name: self._others.get(name) or _OtherRegion(reported)
             for name, reported in evidence.others.items()
         }
         for name, other in self._others.items():
-            other.average += (evidence.others[name] - other.average) * elapsed_s / AVERAGE_S
+            other.add_report(evidence.others[name], elapsed_s)
 
+        was_outage = self.is_outage and self.phase is not Phase.KEEPING
+        self.is_outage = self._outage.update(evidence.here, elapsed_s, now) or was_outage
         if evidence.load <= 1.0 or self._has_room_at > now:
             self._has_room_at = now
 
-        if not evidence.others or evidence.share_min >= 1.0:
+        if not evidence.others:
             self._keep_all("no other region may take them")
         elif self.phase is not Phase.MOVING and _has_passed(START_S, self._has_room_at, now):
             self._cut_at = -math.inf
@@ -218,10 +252,11 @@ class ShareController:
             self._judge_trial(evidence, now)
 
         previous_share = self.share
+        if self.phase is not Phase.TRYING:
+            self.trial_networks = frozenset()
         if self.phase is Phase.MOVING:
             self._adjust_destinations(evidence, elapsed_s, now)
             self._adjust_share(evidence, elapsed_s, now)
-        self.share = max(self.share, evidence.share_min)
         self._update_dns_share(evidence, now, is_rising=self.share > previous_share)
 
     def _begin(self, phase: Phase, destinations: Collection[str], now: float) -> None:
@@ -242,7 +277,7 @@ class ShareController:
 
     def _expected(
         self, evidence: PoolEvidence, now: float, votes: int = RECENT_VOTES
-    ) -> dict[str, float]:
+    ) -> dict[str, Score]:
         """Return the score that our clients can expect in each other region.
 
         It is the worst that speaks against the region: what it reports, a trial that has failed
@@ -256,42 +291,50 @@ class ShareController:
             elif name in evidence.moved:
                 since = max(self._began_at, now - DESTINATION_S)
                 moved = evidence.moved[name].score(now, since, votes)
-                if moved.bad_networks >= NETWORKS_MIN:
-                    scores.append(moved.bad)
+                scores.append(_widespread_part(moved, moved))
             if now < other.paused_until:
-                scores.append(other.trial_score)
-            expected[name] = max(scores)
+                scores.append(other.known)
+            expected[name] = _worst(*scores)
         return expected
 
     def _find_worse(
         self, evidence: PoolEvidence, errors: float, now: float, since: float = -math.inf
     ) -> Score | None:
-        """Return our score after `since`, if it is clearly worse than in the best other region.
+        """Return our score after `since`, if it may move clients and is clearly worse than elsewhere.
 
         The present shows a large difference soon, and a small one needs the votes of a longer time.
         """
-        recent = evidence.here.score(now, since)
+        if evidence.needs_outage and not self.is_outage:
+            return None
+        recent = evidence.against_us(evidence.here.score(now, since))
         if recent.bad < MARGIN or (evidence.dns_ttl_s and recent.failed < FAILED_MIN_FOR_DNS):
             return None
         expected = self._expected(evidence, now, PRECISE_VOTES)
-        best = min(max(bad, self._others[name].average) for name, bad in expected.items())
-        if recent.bad - best < MARGIN:
+        others = (_worst(score, self._others[name].average) for name, score in expected.items())
+        best = max(others, key=partial(_gain, recent))
+        if _gain(recent, best) < MARGIN:
             return None
 
-        for score in (recent, evidence.here.score(now, since, PRECISE_VOTES)):
-            # Another region's score is as uncertain as ours, unless it has no bad outcomes.
-            other = Score(best, networks=score.networks if best else PRECISE_VOTES)
-            if score.bad_networks >= NETWORKS_MIN and _is_worse(score, other, errors):
-                return None if score.is_one_url else score
+        precise = evidence.against_us(evidence.here.score(now, since, PRECISE_VOTES))
+        for score in (recent, precise):
+            # Late in a move, fewer than NETWORKS_MIN may be left, and they must not be stuck here.
+            most = max(LAST_NETWORKS_MIN, score.networks / 2)
+            networks_min = min(NETWORKS_MIN, most) if self.phase is Phase.MOVING else NETWORKS_MIN
+            if _is_worse_than_expected(score, best, errors, networks_min):
+                return None if _is_over(score, evidence) else score
         return None
 
-    def _explain(self, score: Score, expected: Mapping[str, float]) -> None:
-        is_failing = 2 * score.slow < score.bad
-        self.cause = ShareCause.ERRORS if is_failing else ShareCause.SLOW
-        best = min(expected, key=expected.__getitem__)
+    def _explain(self, score: Score, expected: Mapping[str, Score]) -> None:
+        best = max(expected, key=lambda name: _gain(score, expected[name]))
+        if 2 * score.failed > score.bad:
+            self.cause = ShareCause.ERRORS
+            outcome, here, there = "failed", score.failed, expected[best].failed
+        else:
+            self.cause = ShareCause.SLOW
+            outcome, here, there = "were slow", score.bad, expected[best].bad
         self.reason = (
-            f"{score.bad:.0%} of the requests from {score.networks} networks "
-            f"{'failed' if is_failing else 'were slow'}, against {expected[best]:.0%} in {best}"
+            f"{here:.0%} of the requests from {score.networks} networks {outcome}, "
+            f"against {there:.0%} in {best}"
         )
 
     # KEEPING
@@ -299,9 +342,8 @@ class ShareController:
     def _watch(self, evidence: PoolEvidence, precise: Score, now: float) -> None:
         """Begin a trial once the pool has been worse than elsewhere for START_S."""
         expected = self._expected(evidence, now)
-        best = min(expected.values())
-        # While a fault is everywhere, the scores vary by more than MARGIN, and rise at different times.
-        if self.score.bad - best < MARGIN + min(best, 1.0 - best) / 2:
+        score = evidence.against_us(self.score)
+        if not any(_stands_out(score, other) for other in expected.values()):
             self._worse_since = math.inf
             return
 
@@ -310,64 +352,81 @@ class ShareController:
         if not _has_passed(START_S, self._worse_since, now):
             return
         worse = self._find_worse(evidence, START_ERRORS, now)
-        if worse is None or precise.is_one_url:
+        if worse is None:
             return
 
         self._explain(worse, expected)
-        better = [name for name, bad in expected.items() if bad <= worse.bad - MARGIN]
+        better = [name for name, other in expected.items() if _gain(worse, other) >= MARGIN]
         if evidence.dns_ttl_s:
             self._begin(Phase.MOVING, better, now)
         else:
             self._begin(Phase.TRYING, better, now)
             self._before = worse
-            tried = min(TRIAL_SHARE_MAX, max(TRIAL_SHARE_MIN, TRIAL_NETWORKS / precise.networks))
-            self._cut(tried, now)
+            networks = precise.networks * evidence.here.networks_per_vote
+            self._cut(min(TRIAL_SHARE_MAX, _trial_size(worse) / networks), now)
 
     # TRYING
 
     def _judge_trial(self, evidence: PoolEvidence, now: float) -> None:
         """Compare the outcomes of the forwarded requests with those here."""
+        if _is_over(self._before, evidence):
+            self._keep_all(_RECOVERED)
+            return
+
         # The score that has started the trial was high partly by chance. Use all evidence instead.
-        since_fault = evidence.here.score(now, self._worse_since, PRECISE_VOTES)
+        since_fault = evidence.against_us(
+            evidence.here.score(now, self._worse_since, PRECISE_VOTES)
+        )
         if since_fault.bad_networks >= NETWORKS_MIN:
             self._before = since_fault
-        before = self._before
-        is_overdue = _has_passed(TRIAL_S, self._began_at, now)
+
+        votes = {
+            name: window.votes(now, self._began_at, PRECISE_VOTES)
+            for name, window in evidence.moved.items()
+        }
+        networks = frozenset(vote.network for own in votes.values() for vote in own)
+        if not self.trial_networks and len(networks) >= _trial_size(self._before):
+            self.trial_networks = networks
 
         reached = {
             name for name, one in evidence.moved.items() if one.counts(self._began_at).requests
         }
+        is_overdue = _has_passed(TRIAL_S, self._began_at, now)
         if is_overdue and not reached and self.score.failed >= FAILED_MIN_FOR_DNS:
             self.cannot_forward = True
             self._keep_all("no request could be forwarded")
             return
 
-        for name in self.destinations.keys() & evidence.moved.keys():
-            moved = evidence.moved[name].score(now, self._began_at, PRECISE_VOTES)
-            if moved.networks < TRIED_NETWORKS_MIN:
-                continue
-
-            # A few networks can ask for a broken URL. They may delay the move that a fault of most
-            # networks needs, but not prevent it.
-            is_widespread = moved.bad_networks >= NETWORKS_MIN
-            good_networks = moved.networks - moved.bad_networks
-            hits_most = 2 * before.bad_networks > before.networks
-            if is_overdue and hits_most and not is_widespread and good_networks >= NETWORKS_MIN:
-                moved = Score(networks=good_networks)
-
-            is_as_bad = is_widespread and moved.bad > AS_BAD * before.bad
-            if _is_worse(before, moved, CUT_ERRORS if is_overdue else TRIAL_ERRORS):
-                self.phase = Phase.MOVING
-                self._others[name].trial_score = 0.0  # an earlier trial is refuted
-            elif is_overdue or (is_as_bad and name in reached):
-                self._others[name].fail_trial(before.bad, now)
-
         # In a quiet pool, a trial waits for requests for as long as the fault lasts.
-        has_recovered = is_overdue and self.score.bad < MARGIN
-        if self.phase is Phase.TRYING and has_recovered:
-            self._keep_all(_RECOVERED)
-        elif not self.destinations:
+        for name in self.destinations.keys() & votes.keys():
+            moved = Score.of(votes[name])
+            if moved.networks >= TRIED_NETWORKS_MIN:
+                self._judge_destination(name, moved, now, was_reached=name in reached)
+        if not self.destinations:
             self._keep_all("they fare no better elsewhere")
+
+    def _judge_destination(self, name: str, moved: Score, now: float, *, was_reached: bool) -> None:
+        """Let a region win or lose the trial, if the score of our clients there is clear enough."""
+        before = self._before
+        other = self._others[name]
+        is_overdue = _has_passed(TRIAL_S, self._began_at, now)
+
+        # A few networks can ask for a broken URL. They may delay the move that failures of most
+        # networks need, but not prevent it.
+        good_networks = moved.networks - moved.bad_networks
+        hits_most = 2 * before.failed_networks > before.networks
+        if is_overdue and hits_most and moved.bad_networks < NETWORKS_MIN <= good_networks:
+            moved = Score(networks=good_networks)
+
+        errors = CUT_ERRORS if is_overdue else TRIAL_ERRORS
+        is_better = _exceeds(before, moved, errors) and not _fails_more(moved, before)
+        has_settled = _has_passed(SETTLE_S, self._began_at, now)
+        if is_better or (has_settled and _exceeds(before.failures, moved.failures, errors)):
+            self.phase = Phase.MOVING
+            other.known = Score()  # an earlier trial is refuted
+        elif is_overdue or (was_reached and _is_as_bad(moved, before)):
+            other.pause(_worst(before, _widespread_part(moved, moved)), now)
+            other.share = 0.0
 
     # MOVING
 
@@ -377,19 +436,22 @@ class ShareController:
             if may_cut:
                 self.cause = ShareCause.CAPACITY
                 self.reason = f"the region was at {evidence.load:.0%} of its capacity"
+                self.is_outage = False
                 self._cut(1.0 - 1.0 / evidence.load, now)
             return
 
         # Outcomes from before the last cut has had its effect must not lead to another one.
         since = self._cut_at + evidence.dns_ttl_s
         expected = self._expected(evidence, now)
-        best = min(expected.values())
-        if may_cut and (worse := self._find_worse(evidence, CUT_ERRORS, now, since)):
+        best = min(score.bad for score in expected.values())
+        worse = self._find_worse(evidence, CUT_ERRORS, now, since) if may_cut else None
+        if worse is not None and _is_present(worse, evidence):
             self._explain(worse, expected)
-            for_slowness = min(worse.bad - best, CUT_MIN * CUT_GROWTH**self._cuts)
-            self._cut(max(CUT_MIN, for_slowness, worse.failed - best), now)
+            gain = max(_gain(worse, other) for other in expected.values())
+            growing = min(gain, CUT_MIN * CUT_GROWTH**self._cuts)
+            self._cut(max(CUT_MIN, growing, worse.failed - best), now)
             self._cuts = min(CUTS_MAX, self._cuts + 1)
-        elif evidence.load < RELAXED_LOAD and not self._is_still_worse(evidence, now):
+        elif evidence.load < RELAXED_LOAD and not self._find_worse(evidence, HOLD_ERRORS, now):
             self._cuts = 0
             is_only_good = self.score.bad < MARGIN and best >= MUCH_WORSE
             self.share += (FAST_RISE_PER_S if is_only_good else RISE_PER_S) * elapsed_s
@@ -403,10 +465,6 @@ class ShareController:
             return
         self._held_at = now
 
-    def _is_still_worse(self, evidence: PoolEvidence, now: float) -> bool:
-        has_bad = evidence.here.score(now, enough=RECOVERED_VOTES).bad > 0
-        return has_bad and self._find_worse(evidence, HOLD_ERRORS, now) is not None
-
     def _cut(self, cut: float, now: float) -> None:
         self.share *= 1.0 - min(CUT_MAX, cut)
         self._cut_at = now
@@ -414,16 +472,30 @@ class ShareController:
     def _adjust_destinations(self, evidence: PoolEvidence, elapsed_s: float, now: float) -> None:
         """Send fewer clients to a region that does badly, and more again when it does well."""
         expected = self._expected(evidence, now)
-        best = min(self.score.bad, *expected.values())
+        best = min(self.score.bad, *(score.bad for score in expected.values()))
         limit = min(best + MUCH_WORSE, max(SATURATED, self.score.bad - MUCH_WORSE))
+        places = (self.score, *expected.values())
         for name, other in self._others.items():
-            if expected[name] < limit:
+            there = expected[name]
+            window = evidence.moved.get(name, OutcomeWindow())
+            moved = window.score(now, max(other.cut_at, now - DESTINATION_S), PRECISE_VOTES)
+            adds_failures = moved.failed_networks >= NETWORKS_MIN and _fails_more(
+                moved, evidence.here.score(now, enough=PRECISE_VOTES)
+            )
+            # However slow it is, it keeps the clients whose requests would fail everywhere else.
+            is_only_way_out = there.failed < MARGIN and all(
+                place is there or place.failed >= MARGIN for place in places
+            )
+            if is_only_way_out or (there.bad < limit and not adds_failures):
                 other.share = min(1.0, other.share + RISE_PER_S * elapsed_s)
-            elif name in evidence.moved and _has_passed(STEP_S, other.cut_at, now):
-                moved = evidence.moved[name].score(now, max(other.cut_at, now - DESTINATION_S))
-                if moved.bad_networks >= TRIED_NETWORKS_MIN:
-                    other.share *= 1.0 - min(CUT_MAX, max(DESTINATION_CUT_MIN, moved.failed - best))
+            elif _has_passed(STEP_S, other.cut_at, now):
+                recent = window.score(now, max(other.cut_at, now - DESTINATION_S))
+                if adds_failures or recent.bad_networks >= TRIED_NETWORKS_MIN:
+                    cut = max(DESTINATION_CUT_MIN, recent.failed - best)
+                    other.share *= 1.0 - min(CUT_MAX, cut)
                     other.cut_at = now
+                if adds_failures and now >= other.paused_until:
+                    other.pause(moved.failures, now)
 
     # DNS
 
@@ -448,14 +520,99 @@ class ShareController:
         self.dns_share = max(self.dns_share, lagging) if is_rising else lagging
 
 
-def _is_worse(score: Score, other: Score, errors: float) -> bool:
-    """Whether a score exceeds another by MARGIN, and by this many standard errors.
+# Comparing two scores
 
-    A few votes that are all alike have no spread by chance, so the larger spread counts for both.
+
+def _exceeds(score: Score, other: Score, errors: float, margin: float = MARGIN) -> bool:
+    """Whether a score exceeds another by the margin, and by this many standard errors.
+
+    A few votes that are all alike have no spread by chance, so the larger spread counts for both. A
+    score without networks is taken to be as uncertain as the other one.
     """
     spread = max(score.spread, other.spread)
-    error = spread * math.sqrt(1 / score.networks + 1 / other.networks)
-    return score.bad - other.bad >= max(MARGIN, errors * error)
+    counts = score.networks or other.networks or 1, other.networks or score.networks or 1
+    error = spread * math.sqrt(sum(1 / count for count in counts))
+    return score.bad - other.bad >= max(margin, errors * error)
+
+
+def _fails_more(there: Score, here: Score) -> bool:
+    return _exceeds(there.failures, here.failures, HOLD_ERRORS, FAILURE_MARGIN)
+
+
+def _measures(here: Score, there: Score) -> list[tuple[Score, Score]]:
+    """Return the ways to compare two places: by failures, and by all bad outcomes.
+
+    The second is left out if moving there would trade slow successes for failures.
+    """
+    by_failures = here.failures, there.failures
+    return [by_failures] if _fails_more(there, here) else [by_failures, (here, there)]
+
+
+def _gain(here: Score, there: Score) -> float:
+    """Return by how much clients would fare better there."""
+    return max(ours.bad - theirs.bad for ours, theirs in _measures(here, there))
+
+
+def _stands_out(here: Score, there: Score) -> bool:
+    """Whether we are worse by more than the scores vary while a fault is everywhere."""
+    return any(
+        ours.bad - theirs.bad >= MARGIN + min(theirs.bad, 1.0 - theirs.bad) / 2
+        for ours, theirs in _measures(here, there)
+    )
+
+
+def _is_worse_than_expected(here: Score, there: Score, errors: float, networks_min: float) -> bool:
+    """Whether we are clearly worse than a region, whose score is certain if it is 0."""
+    return any(
+        ours.bad_networks >= networks_min
+        and _exceeds(ours, theirs if theirs.bad else Score(networks=PRECISE_VOTES), errors)
+        for ours, theirs in _measures(here, there)
+    )
+
+
+def _is_as_bad(moved: Score, before: Score) -> bool:
+    """Whether the clients of a trial clearly gain nothing."""
+    return (
+        all(
+            ours.bad < MARGIN
+            or (theirs.bad_networks >= NETWORKS_MIN and theirs.bad > AS_BAD * ours.bad)
+            for ours, theirs in _measures(before, moved)
+        )
+        and moved.bad_networks >= NETWORKS_MIN
+    )
+
+
+def _is_over(fault: Score, evidence: PoolEvidence) -> bool:
+    """Whether the last votes no longer show a fault that had this score."""
+    enough = max(RECOVERED_VOTES, math.ceil(OVER_BAD_VOTES / fault.bad))
+    latest = evidence.against_us(evidence.here.latest_score(enough))
+    return latest.bad < OVER_PART * fault.bad
+
+
+def _is_present(fault: Score, evidence: PoolEvidence) -> bool:
+    """Whether the very last votes still show half of a fault. A cut can wait for a second if not."""
+    latest = evidence.here.latest_score(math.ceil(PRESENT_BAD_VOTES / fault.bad))
+    return 2 * evidence.against_us(latest).bad > fault.bad
+
+
+def _trial_size(fault: Score) -> float:
+    """Return how many networks it takes to show that another region is free of this fault."""
+    return max(TRIAL_NETWORKS, (TRIAL_ERRORS * fault.spread / fault.bad) ** 2)
+
+
+def _widespread_part(score: Score, precise: Score) -> Score:
+    """Return the means of `score` for which `precise` has enough networks, and 0 for the others.
+
+    Otherwise a single client of a quiet region could keep others from sending theirs there.
+    """
+    return Score(
+        score.bad if precise.bad_networks >= NETWORKS_MIN else 0.0,
+        score.failed if precise.failed_networks >= NETWORKS_MIN else 0.0,
+    )
+
+
+def _worst(*scores: Score) -> Score:
+    return Score(max(score.bad for score in scores), max(score.failed for score in scores))
 
 
 def _has_passed(duration_s: float, since: float, now: float) -> bool:

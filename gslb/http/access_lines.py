@@ -33,6 +33,7 @@ FIELDS = {
     "reason": kinds.TEXT,
     "tries": kinds.INTEGER,
     "retry_seconds": kinds.SECONDS,
+    "region_retry": kinds.TEXT,
 }
 # These fields are other names of variables. They make a request search its head, so the format
 # `json` doesn't have them.
@@ -51,6 +52,7 @@ class Details(NamedTuple):
     reason: str = ""  # why gslb responded itself, or why the response is incomplete
     tries: int = 1
     retry_seconds: float = 0.0  # the duration of all tries before the last one
+    region_retry: str = ""  # "retry" or "hedge" if the response is that of a second region
     variables: Sequence[bytes] = ()  # see `AccessLines.with_variables`
 
 
@@ -108,7 +110,7 @@ class AccessLines:
         self.has_variables = bool(variables)
         self._variables_bytes_max = CLIENT_BYTES_MAX - (VALUE_BYTES_MAX if "target" in used else 0)
 
-        usual = {**FIELDS, "reason": "", "tries": "0", "retry_seconds": "0"}
+        usual = {**FIELDS, "reason": "", "tries": "0", "retry_seconds": "0", "region_retry": ""}
         usual |= dict.fromkeys(variables, "")
         if id_prefix is not None:
             usual |= {"request_id": id_prefix.decode("ascii") + kinds.HEXADECIMAL, "tries": "1"}
@@ -154,9 +156,10 @@ class AccessLines:
 
     def _expand(self, time: bytes, details: Details, *others: Any) -> tuple[Any, ...]:
         """Return the values of a record, with its `Details` expanded into separate fields."""
-        request_id, reason, tries, retry_seconds, variables = details
+        request_id, reason, tries, retry_seconds, region_retry, variables = details
         variables = variables or [b""] * len(self._lookups)
-        return time, escaped(request_id), *others, reason.encode(), tries, retry_seconds, *variables
+        rare = reason.encode(), tries, retry_seconds, region_retry.encode()
+        return time, escaped(request_id), *others, *rare, *variables
 
 
 def _format_times(ends: Iterable[float]) -> list[bytes]:

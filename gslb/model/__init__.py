@@ -72,6 +72,7 @@ from gslb.model.steering import (
     Policy,
     PolicyResult,
     Service,
+    Spillover,
     State,
     WhenAllDown,
     below,

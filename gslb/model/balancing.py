@@ -523,7 +523,8 @@ class RegionFailoverRule:
         shared: For a host that several services share, some with a fence: the service that applies,
             with the fences of all of them. See `shared_key`.
         fenced_pools: The name of a pool with exactly these regions, so that no retry leaves a
-            fence. Each region of a fence also has a pool of its own.
+            fence. Each region of a fence also has a pool of its own, and so has each region of a
+            service with limits for its spillover.
     """
 
     mode: Literal["proxy", "redirect", "refuse"] = "proxy"

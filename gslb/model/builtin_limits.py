@@ -11,7 +11,7 @@ from enum import Enum, unique
 OPEN_FILES = "LimitNOFILE"  # systemd's name for `ulimit -n`
 LOCAL_PORT_RANGE = "net.ipv4.ip_local_port_range"
 SOCKET_OPTION_MEMORY = "net.core.optmem_max"
-NO_KEY = "none"  # for a limit that only abuse reaches
+NO_KEY = "none"  # for a limit that only abuse reaches, or that adapts by itself
 
 
 @unique
@@ -107,6 +107,11 @@ class BuiltinLimit(Enum):
     RETRY_BUDGET = (
         "too many retries of a pool have failed: further requests are not retried",
         "balancer.pools.NAME.retries.budget",
+        "",
+    )
+    REGION_RETRY_BUDGET = (
+        "too many retries in other regions have failed or are pending: further ones are not sent",
+        NO_KEY,
         "",
     )
     WORKER_CPU = (

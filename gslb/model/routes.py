@@ -261,6 +261,7 @@ class Route:
         access: The clients that may use it, or None for all.
         body_bytes_max: The largest request body, or 0 for the limit of the pool.
         requires_certificate: Whether the client must have presented a certificate to this node.
+        region_retry: Whether `spillover: always` may send its requests to a second region.
     """
 
     pool: str = ""
@@ -283,6 +284,7 @@ class Route:
     timeouts: RouteTimeouts = RouteTimeouts()
     body_bytes_max: int = 0
     requires_certificate: bool = False
+    region_retry: bool = True
 
     @property
     def listener(self) -> str:

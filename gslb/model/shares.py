@@ -60,15 +60,21 @@ class PoolShare:
 
     Attributes:
         score: The mean share of bad outcomes of their networks, from 0 to 1.
+        failed: The same if only failures count.
         share: The share of the networks that the pool keeps.
         dns_share: The share of the service's clients that DNS should send to the region.
+        is_outage: Whether clients may leave the regions of their rules; see steering/spillover.py.
         is_trial: It is not known yet whether they fare better elsewhere, so no session moves.
+        trial_networks: If there are any, no other network is forwarded.
         destinations: Where the other networks are forwarded, by region. Empty if none are.
     """
 
     score: float = 0.0
+    failed: float = 0.0
     share: float = 1.0
     dns_share: float = 1.0
     cause: ShareCause = ShareCause.ERRORS
+    is_outage: bool = False
     is_trial: bool = False
+    trial_networks: frozenset[int] = frozenset()
     destinations: Mapping[str, Destination] = field(default_factory=dict)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Container, Hashable, Mapping
+from collections.abc import Container, Hashable, Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
@@ -91,6 +91,20 @@ class WhenAllDown(StrEnum):
     FALLBACK = "fallback"
 
 
+class Spillover(StrEnum):
+    """How far a service lets clients be moved from a region that is up, the strictest value first."""
+
+    OFF = "off"
+    OUTAGE = "outage"
+    ALWAYS = "always"
+
+    @classmethod
+    def strictest(cls, services: Iterable[Service]) -> Spillover:
+        """Return the value for requests that may be for any of these services."""
+        values = {service.spillover for service in services}
+        return next((value for value in cls if value in values), cls.OFF)
+
+
 class ClaimReadiness(StrEnum):
     """Which backends of a claimed name have a ready endpoint."""
 
@@ -103,9 +117,10 @@ class RegionClaim(NamedTuple):
     """How well a region serves a name that it claims.
 
     Attributes:
-        share: The share of the name's clients that it can serve.
+        share: The share of the name's clients for which it has endpoints.
         reason: Why it doesn't serve all of them, or "".
         forced: The state that an override for this name sets.
+        weight: The share of the clients that an override for this name gives it.
     """
 
     region: str
@@ -113,6 +128,7 @@ class RegionClaim(NamedTuple):
     share: float = 1.0
     reason: str = ""
     forced: State | None = None
+    weight: float = 1.0
 
 
 # All claims for one name. They don't contain the name, so names share their cached decisions.
@@ -166,7 +182,8 @@ class Service:
             them, so they are left out of ``repr``, from which a zone's serial is computed.
         takes_claims: Whether it has `from: kubernetes`.
         is_active_passive: Whether two regions must never serve it at once, because it has the
-            policy `leader`, or a manual failback of its own or of a region. No share splits it.
+            policy `leader`, or a manual failback of its own or of a region. No weight splits it.
+        spillover: How far clients may be moved from a region that is up. OFF if it is active-passive.
         claims: Empty in the Plan; see `with_claims`.
     """
 
@@ -187,6 +204,7 @@ class Service:
     aliases: tuple[str, ...] = field(default=(), repr=False)
     takes_claims: bool = field(default=False, repr=False)
     is_active_passive: bool = field(default=False, repr=False)
+    spillover: Spillover = field(default=Spillover.OUTAGE, repr=False)
     claims: Claims = field(default=(), repr=False)
 
     def with_claims(self, claims: Claims) -> Service:

@@ -50,6 +50,7 @@ class Plan:
         session_secret: Signs session cookies. It is the same on every node.
         old_session_secrets: Are still accepted, but sign nothing.
         probe_tokens: See http/probe_token.py.
+        spillover_key: Decides which networks leave a region first; see steering/spillover.py.
         session_records: Whether there is a Redis for session records.
         session_cookies: The cookies that the front door reads, by service.
         listeners: This node's HTTP listeners.
@@ -75,6 +76,7 @@ class Plan:
     session_secret: bytes = field(default=b"", repr=False)
     old_session_secrets: tuple[bytes, ...] = field(default=(), repr=False)
     probe_tokens: tuple[bytes, ...] = field(default=(), repr=False)
+    spillover_key: int = field(default=0, repr=False)
     session_records: bool = False
     session_cookies: Mapping[str, tuple[SessionCookie, ...]] = field(default_factory=dict)
     listeners: tuple[Listener, ...] = ()
@@ -133,8 +135,11 @@ class RegionStatus:
         forced: Whether an override set the state.
         changes_in_s: The shortest time after which the state could change, or None while it is
             stable. TTLs depend on it.
-        share: The share of its clients that it can serve, by its self-report or an override. The
-            others get the region that they would get without it.
+        weight: The share of its clients that an override gives it.
+        share: The share of the remaining clients that it can serve. The others spill over to the
+            region that they would get without it, as far as steering/spillover.py allows.
+        outage_share: Like `share`, if only outages count: lost servers, failing requests, and the
+            gradual return afterwards. Load and slowness don't lower it.
         session_share: The share of its sessions that a draining region still serves.
     """
 
@@ -142,8 +147,24 @@ class RegionStatus:
     reason: str = ""
     forced: bool = False
     changes_in_s: float | None = None
+    weight: float = 1.0
     share: float = 1.0
+    outage_share: float = 1.0
     session_share: float = 1.0
+
+    @property
+    def weighted_share(self) -> float:
+        """The share of all its clients that it gets, if their service allows spillover."""
+        return self.weight * self.share
+
+    def limited_to(self, share: float, reason: str, *, is_outage: bool) -> RegionStatus:
+        """Return the status with at most this `share`, and with the reason for that appended."""
+        return replace(
+            self,
+            reason=f"{self.reason}; {reason}",
+            share=min(self.share, share),
+            outage_share=min(self.outage_share, share if is_outage else 1.0),
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -210,6 +231,7 @@ class Status:
         pool_shares: The pools of this node whose clients have bad outcomes, or are sent away.
         waiting: By service, the regions that wait for their manual failback, also a region node's
             own. The one that served last is at the end.
+        spillover_key: That of the Plan, for the steering engine.
     """
 
     generation: int = 0
@@ -232,6 +254,7 @@ class Status:
     fail_open: Mapping[str, bool] = field(default_factory=dict)
     pool_shares: Mapping[ServicePool, PoolShare] = field(default_factory=dict)
     waiting: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    spillover_key: int = field(default=0, repr=False)
 
     def claims_for(self, name: str, service: str) -> Claims:
         """Return the claims for a name of a service, or else those for the service's own name."""

@@ -160,6 +160,7 @@ class StatusEvaluator:
             session_share=session_share,
             aliases=components.regions.names.aliases(),
             claims=overrides.claims(components.claims.names),
+            spillover_key=plan.spillover_key,
         )
 
         # Each of the following steps needs the results of those before it.

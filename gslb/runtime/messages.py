@@ -114,6 +114,7 @@ class StatusChange(Message):
     fail_open: Mapping[str, bool | None] = field(default_factory=dict)
     pool_shares: Mapping[ServicePool, PoolShare | None] = field(default_factory=dict)
     waiting: Mapping[str, tuple[str, ...] | None] = field(default_factory=dict)
+    spillover_key: int = field(default=0, repr=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -48,11 +48,17 @@ def status_for_claims(service: Service, status: Status) -> Status:
 def _health(claim: RegionClaim, health: RegionStatus) -> RegionStatus:
     """Combine a claim with the health of the service in its region."""
     if claim.forced is not None:
-        return RegionStatus(claim.forced, claim.reason, forced=True, share=claim.share)
+        return RegionStatus(claim.forced, claim.reason, forced=True, weight=claim.weight)
     if claim.readiness is ClaimReadiness.NONE and health.state is not State.DOWN:
         return RegionStatus(State.DOWN, claim.reason)
     reason = "; ".join(filter(None, (health.reason, claim.reason)))
-    return replace(health, reason=reason, share=health.share * claim.share)
+    return replace(
+        health,
+        reason=reason,
+        weight=health.weight * claim.weight,
+        share=health.share * claim.share,
+        outage_share=health.outage_share * claim.share,
+    )
 
 
 def most_ready(

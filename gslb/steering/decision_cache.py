@@ -26,6 +26,7 @@ from gslb.model.steering import Claims
 from gslb.steering.engine import decide
 from gslb.steering.hashing import client_unit
 from gslb.steering.restrictions import is_restricted, restriction
+from gslb.steering.spillover import SpilloverLimits, spillover_limits
 
 DECISIONS_MAX = 65_536
 EXCLUDED_SETS_MAX = 32  # see `find_without`
@@ -85,6 +86,14 @@ class DecisionCache(Generic[T]):
         _, views, _ = self._locate(service, int(client), client.version, client.max_prefixlen)
         restricted = restriction(configured, views, self._status)
         return None if restricted is None else restricted.regions
+
+    def spillover_limits(self, service: str, client: Address, here: str) -> SpilloverLimits:
+        """Return where a client may spill over from the region `here`, which the service lacks."""
+        configured = self._services[service]
+        _, views, _ = self._locate(service, int(client), client.version, client.max_prefixlen)
+        statuses = {one.name: self._status.of(service, one.name) for one in configured.regions}
+        usable = [name for name, one in statuses.items() if one is None or one.state is State.UP]
+        return spillover_limits(configured, views, [here, *usable])
 
     def find(self, service: str, client: Address, now: float, claims: Claims = ()) -> T:
         """Return the converted decision for a client of a service, or of a claimed name of it."""

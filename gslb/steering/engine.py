@@ -10,7 +10,7 @@ Three outcomes have no address:
 - "restricted" is an error: the client may get none of the regions that have an address.
 
 A region that can take only a share of its clients is a candidate for that share, which is chosen by
-a hash of the client. This never applies to an active-passive service.
+a hash of the client. steering/spillover.py decides where the others may go.
 
 A client's network has an effect only through `views`. Equal views, hash units and statuses give
 equal decisions, apart from the texts of the trace.
@@ -38,13 +38,13 @@ from gslb.model import (
     Region,
     RegionStatus,
     Service,
+    Spillover,
     State,
     Status,
     WhenAllDown,
 )
 from gslb.model.identifiers import service_key
 from gslb.steering.claims import claimants, is_claimed_by_any, most_ready, status_for_claims
-from gslb.steering.hashing import unit_share
 from gslb.steering.restrictions import (
     Restriction,
     fence_views,
@@ -54,6 +54,7 @@ from gslb.steering.restrictions import (
     restriction,
     without_waiting,
 )
+from gslb.steering.spillover import destinations_by_region, spillover_limits
 
 # An answer contains at most this many addresses, unless a `limit` policy sets a lower number.
 ADDRESSES_MAX = 8
@@ -223,7 +224,7 @@ def decide(
             )
 
     # Remove the regions that are too full for this client, and let the policies rank the others.
-    ranked, substitutes, hashed = _shed_full_regions(service, pool, client, status, notes)
+    ranked, substitutes, hashed = _shed_full_regions(service, pool, views, client, status, notes)
     if len(ranked) < len(pool):
         full = frozenset(
             candidate.region.name
@@ -437,13 +438,10 @@ def steering_key(status: Status) -> tuple[Hashable | Mapping[str, object], ...]:
     A Status keeps its generation as long as this key doesn't change.
     """
     regions = {
-        name: (region.state, region.forced, region.changes_in_s, region.share, region.session_share)
+        name: (region.forced, region.session_share, *_state_and_shares(region))
         for name, region in status.regions.items()
     }
-    services = {
-        name: (service.state, service.changes_in_s, service.share)
-        for name, service in status.services.items()
-    }
+    services = {name: _state_and_shares(service) for name, service in status.services.items()}
     leaders = {
         name: (
             leadership.region,
@@ -453,7 +451,11 @@ def steering_key(status: Status) -> tuple[Hashable | Mapping[str, object], ...]:
         for name, leadership in status.leaders.items()
     }
     others = status.last_resort, status.addresses, status.waiting, status.geo_missing
-    return regions, services, leaders, *others
+    return regions, services, leaders, status.spillover_key, *others
+
+
+def _state_and_shares(health: RegionStatus) -> tuple[Hashable, ...]:
+    return health.state, health.changes_in_s, health.weight, health.share, health.outage_share
 
 
 def _run_chain(
@@ -570,9 +572,14 @@ def _best_available(
 
 
 def _shed_full_regions(
-    service: Service, pool: Ranking, client: Client, status: Status, notes: list[Note]
+    service: Service,
+    pool: Ranking,
+    views: tuple[Hashable, ...],
+    client: Client,
+    status: Status,
+    notes: list[Note],
 ) -> tuple[Ranking, Mapping[str, Candidate], bool]:
-    """Remove the regions that have no room for this client.
+    """Remove the regions that have no room for this client, if it may go to another one.
 
     A full region is not a candidate, unless the service names another region for its overflow. In
     that case the policies rank the full region, and its substitute takes its position in the
@@ -586,62 +593,62 @@ def _shed_full_regions(
         The candidates, the substitutes by the name of the full region, and whether the result
         depends on the client's hash.
     """
-    shares = [
-        (status.of(service.name, candidate.region.name) or _NO_EVIDENCE).share for candidate in pool
-    ]
-
-    # An active-passive service is never split. A share of 0 moves all its clients together.
-    if service.is_active_passive:
-        notes.extend(
-            Note("share", candidate.region.name, kept=True, reason=_NEVER_SPLIT.format(share))
-            for candidate, share in zip(pool, shares, strict=True)
-            if 0.0 < share < 1.0
-        )
-        shares = [math.ceil(share) for share in shares]
+    candidates = {candidate.region.name: candidate for candidate in pool}
+    statuses = {name: status.of(service.name, name) or _NO_EVIDENCE for name in candidates}
+    limited = {name: health for name, health in statuses.items() if health.weighted_share < 1.0}
+    for name, health in limited.items():
+        statuses[name] = _with_applicable_shares(service, name, health, notes)
 
     # There is nothing to shed if no region is full, or if there is no other region to go to.
-    if len(pool) < 2 or min(shares) >= 1.0:
+    if len(pool) < 2 or all(statuses[name].weighted_share >= 1.0 for name in limited):
         return pool, {}, False
 
-    # A region has room for the clients whose hash is below its share.
-    with_room = tuple(
-        candidate
-        for candidate, share in zip(pool, shares, strict=True)
-        if share >= 1.0 or unit_share(client.unit, candidate.region.name) < share
-    )
-    up = {
-        candidate.region.name: candidate for candidate in with_room if candidate.state is State.UP
-    }
+    limits = spillover_limits(service, views, candidates)
+    leaving = destinations_by_region(statuses, limits, client.unit, status.spillover_key)
 
     # Add a note for each full region. If the client has to leave it, look for a substitute among
     # its overflow regions.
     substitutes: dict[str, Candidate] = {}
+    for name in (name for name in limited if statuses[name].weighted_share < 1.0):
+        destinations = leaving.get(name)
+        if destinations is None:
+            result = "this client stays"
+        elif not destinations:
+            result = "no other region has capacity for this client"
+        else:
+            result = "this client goes to another region"
+            for other in service.overflow.get(name, ()):
+                if other in destinations and candidates[other].state is State.UP:
+                    substitutes[name] = candidates[other]
+                    result = f"this client goes to {other}"
+                    break
+        reason = f"can have {statuses[name].weighted_share:.0%} of its clients: {result}"
+        notes.append(Note("share", name, not destinations, reason))
 
-    for candidate, share in zip(pool, shares, strict=True):
-        if share < 1.0:
-            name = candidate.region.name
-            stays = candidate in with_room
-            if stays:
-                result = "this client stays"
-            elif not with_room:
-                result = "no other region has capacity for this client"
-            else:
-                result = "this client goes to another region"
-                for other in service.overflow.get(name, ()):
-                    if other in up:
-                        substitutes[name] = up[other]
-                        result = f"this client goes to {other}"
-                        break
-            reason = f"can have {share:.0%} of its clients: {result}"
-            notes.append(Note("share", name, stays or not with_room, reason))
+    removed = {name for name, destinations in leaving.items() if destinations} - substitutes.keys()
+    # Otherwise a rule or a tier could prefer a region of weight 0 to the destinations.
+    if any(leaving[name].isdisjoint(limits.unweighted) for name in removed & limits.assigned):
+        reason = "weight 0: it gets no spillover"
+        unweighted = sorted(limits.unweighted - removed)
+        notes.extend(Note("share", name, kept=False, reason=reason) for name in unweighted)
+        removed.update(unweighted)
+    return tuple(candidates[name] for name in candidates if name not in removed), substitutes, True
 
-    # If no region has room, keep them all, because the client needs an answer.
-    remaining = tuple(
-        candidate
-        for candidate in pool
-        if candidate in with_room or candidate.region.name in substitutes
-    )
-    return remaining or pool, substitutes, True
+
+def _with_applicable_shares(
+    service: Service, region: str, health: RegionStatus, notes: list[Note]
+) -> RegionStatus:
+    """Return a region's status without the shares that the service rules out, and note these."""
+    if service.spillover is Spillover.OFF and health.share < 1.0:
+        reason = f"its share of {health.share:.0%} doesn't apply: the service has `spillover: off`"
+        notes.append(Note("share", region, kept=True, reason=reason))
+        health = replace(health, share=1.0, outage_share=1.0)
+
+    # An active-passive service is never split. A weight of 0 moves all its clients together.
+    if service.is_active_passive and 0.0 < health.weight < 1.0:
+        notes.append(Note("share", region, kept=True, reason=_NEVER_SPLIT.format(health.weight)))
+        health = replace(health, weight=1.0)
+    return health
 
 
 def _apply_overflow(

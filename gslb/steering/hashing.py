@@ -67,9 +67,12 @@ def score(unit: int, name: str, weight: float) -> float:
     return -weight / math.log(share)
 
 
-def unit_share(unit: int, name: str) -> float:
-    """Return a hash in [0, 1) of a client and `name` that is independent of `score`."""
-    return (mix64(mix64(unit) ^ name64(name)) >> 11) * 2.0**-53
+def unit_share(unit: int, name: str, key: int = 0) -> float:
+    """Return a hash in [0, 1) of a client and `name` that is independent of `score`.
+
+    The hashes with different 64-bit keys are independent of each other.
+    """
+    return (mix64(mix64(unit ^ key) ^ name64(name)) >> 11) * 2.0**-53
 
 
 def rendezvous(

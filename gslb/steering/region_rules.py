@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
-from typing import Literal
+from collections.abc import Hashable, Iterable
+from typing import Literal, Protocol, runtime_checkable
 
 from gslb.model import Candidate, Note, PolicyResult
 
@@ -14,6 +14,17 @@ _SUBDIVISION = re.compile(r"[A-Z]{2}-[A-Z0-9]{1,3}")
 
 Rules = dict[str, tuple[str, ...]]
 Others = Literal["removed", "last"]  # what happens to the regions that a rule doesn't name
+# The rules that match a client, the most specific first. Each is a title for the trace, and the names
+# of regions in order of preference.
+MatchingRules = Iterable[tuple[str, tuple[str, ...]]]
+
+
+@runtime_checkable
+class RulePolicy(Protocol):
+    """A policy in which the operator says which regions a client belongs to."""
+
+    def matching_rules(self, view: Hashable) -> MatchingRules:
+        """Return the rules for a client with this result of `classify`."""
 
 
 def check_locations(
@@ -43,7 +54,7 @@ def check_locations(
 
 def apply_rules(
     policy: str,
-    rules: Iterable[tuple[str, tuple[str, ...]]],
+    rules: MatchingRules,
     candidates: tuple[Candidate, ...],
     others: Others,
 ) -> PolicyResult:
@@ -51,8 +62,7 @@ def apply_rules(
 
     Args:
         policy: The name of the policy, for the trace.
-        rules: The rules that match the client, the most specific first. Each is a title for the
-            trace, and the names of regions in order of preference.
+        rules: The rules that match the client.
         candidates: The regions to choose from.
         others: What happens to the candidates that the rule doesn't name.
     """

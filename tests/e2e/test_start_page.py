@@ -43,8 +43,8 @@ PLACES = ("a machine in Berlin", "a machine in New York")
 BLOCK = re.compile(r"^```(yaml|console)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 SHOWN_S = 60.0
 SOONER = {
-    "edge: {": "probe: {interval: 1s, rise: 2, spill: 0%}\nedge: {workers: 1, ",
-    "    aliases:": "    ttl: {min: 1s, max: 1s}\n    aliases:",
+    "edge: {": "probe: {interval: 1s, rise: 2}\nedge: {workers: 1, ",
+    "    aliases:": "    spillover: off\n    ttl: {min: 1s, max: 1s}\n    aliases:",
 }
 PARENT = """$ORIGIN example.com.
 @ 3600 IN SOA ns hostmaster 1 3600 600 86400 60

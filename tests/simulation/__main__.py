@@ -20,7 +20,10 @@ def parse_arguments() -> argparse.Namespace:
         "--load",
         nargs="*",
         metavar="NAME",
-        help="play load scenarios by name or seed; or all named",
+        help="play load scenarios by name, SEED, untidy:SEED or incident:SEED; or all named",
+    )
+    parser.add_argument(
+        "--spillover", choices=("off", "outage", "always"), help="replace a load's own setting"
     )
     parser.add_argument("--table", action="store_true", help="print a load's requests over time")
     parser.add_argument("--log", action="store_true", help="print the logs of all nodes")

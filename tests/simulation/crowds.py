@@ -21,7 +21,7 @@ from tests.simulation.clients import ID_BYTES, SET_COOKIE
 from tests.simulation.cluster import Cluster, address
 from tests.simulation.network import DNS_PORT, network
 from tests.simulation.processes import Process, clock
-from tests.simulation.programs import HTTP_PORT
+from tests.simulation.programs import HTTP_PORT, LOGIN_COOKIE, LOGIN_PATH
 from tests.simulation.scenario import WARM_UP_S
 from tests.simulation.topology import LOCATIONS
 from tests.simulation.trace import NEAREST, Request
@@ -40,6 +40,8 @@ class Crowd:
         networks: How many /24 networks they are in, at most 200. Each has one client.
         resolvers: How many resolvers they share, which send no client subnet. With 0, each
             network has answers of its own.
+        has_logins: Whether each client is logged in at home, and logs in again when it is asked to.
+        write_share: The share of the requests that are POSTs.
         paths: Each request gets one of these at random.
         is_measured: Whether its failures count. Its moves always do.
     """
@@ -51,8 +53,9 @@ class Crowd:
     networks: int = 60
     resolvers: int = 0
     keeps_cookies: bool = False
+    has_logins: bool = False
     service: str = NEAREST
-    method: str = "GET"
+    write_share: float = 0.0
     paths: tuple[str, ...] = ("/",)
     is_measured: bool = True
 
@@ -97,7 +100,9 @@ async def _arrive(cluster: Cluster, crowd: Crowd) -> None:
     while (at_s := at_s + chance.expovariate(crowd.requests_per_s)) < crowd.until_s:
         await asyncio.sleep(at_s - clock.elapsed_s)
         client = chance.choice(clients)
-        visits.append(client.process.start(client.visit(chance.choice(crowd.paths))))
+        path = chance.choice(crowd.paths)
+        is_write = crowd.write_share and chance.random() < crowd.write_share
+        visits.append(client.process.start(client.visit("POST" if is_write else "GET", path)))
     await asyncio.gather(*visits)
 
 
@@ -150,8 +155,10 @@ class _Client:
         self._cache = cache
         self._idle: list[_Connection] = []
         self._cookies: dict[str, str] = {}
+        if crowd.has_logins:
+            self._cookies[LOGIN_COOKIE] = f"{LOGIN_COOKIE}={crowd.home}"
 
-    async def visit(self, path: str) -> None:
+    async def visit(self, method: str, path: str) -> None:
         crowd = self._crowd
         at_s = clock.elapsed_s
         by_dns = served_by = ""
@@ -160,12 +167,12 @@ class _Client:
             async with asyncio.timeout(PATIENCE_S):
                 if addresses := await self._cache.resolve():
                     by_dns = _region_at(self._cluster, addresses[0])
-                    head, body = await self._request(addresses, path)
+                    head, body = await self._request(addresses, method, path)
                     result = head.split(maxsplit=2)[1]
                     if body in network.hosts:
                         served_by = network.hosts[body].site
-                    if crowd.keeps_cookies:
-                        self._cookies |= {c.partition("=")[0]: c for c in SET_COOKIE.findall(head)}
+                    if result == "302":
+                        await self._request(addresses, "POST", LOGIN_PATH)
         except TimeoutError:
             result = "timeout"
         except ConnectionRefusedError:
@@ -173,24 +180,26 @@ class _Client:
         except ConnectionResetError:
             result = "reset"
         fields = self.process.host.address, crowd.home, by_dns, served_by, result
-        request = Request(at_s, *fields, clock.elapsed_s - at_s, crowd.is_measured)
+        request = Request(at_s, *fields, clock.elapsed_s - at_s, crowd.is_measured, method)
         self._cluster.trace.requests.append(request)
 
-    async def _request(self, addresses: tuple[str, ...], path: str) -> tuple[str, str]:
-        lines = [f"{self._crowd.method} {path} HTTP/1.1", f"Host: {self._crowd.service}"]
-        if self._crowd.method != "GET":
+    async def _request(self, addresses: tuple[str, ...], method: str, path: str) -> tuple[str, str]:
+        lines = [f"{method} {path} HTTP/1.1", f"Host: {self._crowd.service}"]
+        if method != "GET":
             lines.append("Content-Length: 0")
         if self._cookies:
             lines.append(f"Cookie: {'; '.join(self._cookies.values())}")
         request = "\r\n".join([*lines, "", ""]).encode()
         connection = self._take_idle(addresses) or await self._connect(addresses)
         try:
-            response = await connection.exchange(request)
+            head, body = await connection.exchange(request)
         except BaseException:
             connection.transport.close()  # which tells the other side that the client has given up
             raise
         self._idle.append(connection)
-        return response
+        if self._crowd.keeps_cookies or self._crowd.has_logins:
+            self._cookies |= {c.partition("=")[0]: c for c in SET_COOKIE.findall(head)}
+        return head, body
 
     def _take_idle(self, addresses: tuple[str, ...]) -> _Connection | None:
         while self._idle:

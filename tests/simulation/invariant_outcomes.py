@@ -4,11 +4,21 @@ from __future__ import annotations
 
 import itertools
 import math
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
+from gslb.health.outage import OUTAGE_SHARE
+from tests.simulation.crowds import PATIENCE_S
 from tests.simulation.invariants import Violation, check, no_exceptions
-from tests.simulation.load_scenarios import CAPACITY_PER_S, LoadScenario, Phase
-from tests.simulation.outcomes import between, failed_share, has_moved, measured, unavoidable_share
+from tests.simulation.load_scenarios import CAPACITY_PER_S, Condition, LoadScenario, Phase
+from tests.simulation.outcomes import (
+    between,
+    failed_share,
+    failed_writes,
+    has_moved,
+    lost_logins,
+    measured,
+    unavoidable_share,
+)
 from tests.simulation.programs import BROKEN_PATH, POLL_PATH
 from tests.simulation.trace import Trace
 
@@ -36,6 +46,8 @@ def failures_stay_near_the_unavoidable(scenario: LoadScenario, trace: Trace) -> 
             yield f"{phase.name}: there were no requests"
             continue
         allowed = phase.aim
+        if allowed is None and not _is_helped(scenario, phase):
+            continue
         if allowed is None:
             unavoidable = unavoidable_share(scenario, phase, requests)
             allowed = unavoidable + AVOIDABLE_MAX + _chance(unavoidable, len(requests))
@@ -43,8 +55,23 @@ def failures_stay_near_the_unavoidable(scenario: LoadScenario, trace: Trace) -> 
             yield f"{phase.name}: {failed:.1%} failed, and {allowed:.1%} may"
 
 
+def _is_helped(scenario: LoadScenario, phase: Phase) -> bool:
+    """Whether the service's `spillover` lets clients leave the faults of a phase."""
+    if scenario.spillover == "outage":
+        return all(map(_is_outage, phase.conditions.values()))
+    return scenario.spillover == "always"
+
+
+def _is_outage(condition: Condition) -> bool:
+    is_down = condition.is_dead or condition.has_no_servers or condition.fails_checks
+    return is_down or condition.error_share >= OUTAGE_SHARE or condition.delay_s >= PATIENCE_S
+
+
 def healthy_cluster_moves_nobody(scenario: LoadScenario, trace: Trace) -> Iterator[str]:
-    """Until one region is worse than another or is overloaded, every request stays at home."""
+    """Until one region is worse than another or is overloaded, every request stays at home.
+
+    By default, errors and slowness below the threshold of an outage move nobody (rule 24).
+    """
     reasons_s = (phase.from_s for phase in scenario.phases if _may_move(scenario, phase))
     until_s = min(reasons_s, default=math.inf)
     for request in trace.requests:
@@ -54,10 +81,16 @@ def healthy_cluster_moves_nobody(scenario: LoadScenario, trace: Trace) -> Iterat
 
 def _may_move(scenario: LoadScenario, phase: Phase) -> bool:
     regions = scenario.topology.regions
+    if scenario.is_healthy or scenario.spillover == "off":
+        return False
     if phase.change and not phase.change.is_harmless:
         return True
     conditions = set(map(phase.condition_of, regions))
-    if len(conditions) > 1 or any(condition.fails_checks for condition in conditions):
+    if any(condition.fails_checks for condition in conditions):
+        return True
+    if scenario.spillover == "always" and conditions != {Condition()}:
+        return True  # a retry in another region may succeed even if that has the same fault
+    if len(conditions) > 1 and any(map(_is_outage, conditions)):
         return True
     loads_per_s = dict.fromkeys(regions, 0.0)
     for crowd in scenario.crowds:
@@ -65,6 +98,13 @@ def _may_move(scenario: LoadScenario, phase: Phase) -> bool:
         if needs_workers and crowd.from_s < phase.until_s and phase.from_s < crowd.until_s:
             loads_per_s[crowd.home] += crowd.requests_per_s
     return max(loads_per_s.values()) > HEALTHY_LOAD_MAX * CAPACITY_PER_S
+
+
+def healthy_cluster_stays_quiet(scenario: LoadScenario, trace: Trace) -> Iterator[str]:
+    """Everyday errors start no trial, and page nobody."""
+    if scenario.is_healthy:
+        yield from (line for line in trace.log if "tries whether" in line)
+        yield from (str(one) for one in trace.notifications if one.level == "page")
 
 
 def shares_settle(scenario: LoadScenario, trace: Trace) -> Iterator[str]:
@@ -118,6 +158,7 @@ LOAD_INVARIANTS = (
     no_exceptions,
     failures_stay_near_the_unavoidable,
     healthy_cluster_moves_nobody,
+    healthy_cluster_stays_quiet,
     shares_settle,
     bad_change_stays_at_its_canary,
 )
@@ -125,3 +166,35 @@ LOAD_INVARIANTS = (
 
 def load_violations(scenario: LoadScenario, trace: Trace) -> list[Violation]:
     return check(LOAD_INVARIANTS, scenario, trace)
+
+
+def more_spillover_does_no_harm(
+    scenario: LoadScenario, traces: Mapping[str, Trace]
+) -> Iterator[str]:
+    """Compare the runs of one incident, by `spillover`, with the run in which nothing moves."""
+    (phase,) = scenario.phases
+    (fault,) = phase.conditions.values()
+    requests = {name: between(trace.requests, phase.from_s) for name, trace in traces.items()}
+    without = failed_share(requests["off"])
+    is_stateless = not scenario.read_only and not any(one.has_logins for one in scenario.crowds)
+
+    # `always` promises nothing for an application that can't serve everybody everywhere.
+    for name in ("outage", "always") if is_stateless else ("outage",):
+        failed = failed_share(requests[name])
+        if failed > without + _chance(without, len(requests[name]) / 2):
+            yield f"{name}: {failed:.1%} failed, and {without:.1%} without spillover"
+    if is_stateless and failed_share(requests["always"]) > failed_share(requests["outage"]):
+        yield "more requests failed with `always` than with `outage`"
+
+    harmless = ("off",) if _is_outage(fault) else ("off", "outage")
+    for name in harmless:
+        if lost := lost_logins(requests[name]):
+            yield f"{name}: {lost} logins were lost"
+    if not failed_writes(requests["off"]) and (failed := failed_writes(requests["outage"])):
+        yield f"outage: {failed} writes failed, and none without spillover"
+
+
+def incident_violations(scenario: LoadScenario, traces: Mapping[str, Trace]) -> list[Violation]:
+    examples = list(more_spillover_does_no_harm(scenario, traces))
+    name = more_spillover_does_no_harm.__name__
+    return [Violation(name, examples[0], len(examples))] if examples else []

@@ -78,7 +78,7 @@ def use_finite_servers(cluster: Cluster) -> None:
 
 def _configure(scenario: LoadScenario, cluster: Cluster) -> None:
     regions = cluster.topology.regions
-    service = {"regions": regions, "steering": [scenario.steering]}
+    service = {"regions": regions, "steering": [scenario.steering], "spillover": scenario.spillover}
     cluster.file("gslb.yaml").set("services", {NEAREST: service})
     use_finite_servers(cluster)
     locate_crowds(cluster)
@@ -98,6 +98,8 @@ def _set_condition(
         server.statuses["/health"] = 503 if condition.fails_checks else 200
         server.error_share = condition.error_share
         server.delay_s = condition.delay_s
+        server.slow_share = condition.slow_share
+        server.is_read_only = region in scenario.read_only
         server.is_cold = condition.is_cold
     balancers = servers if scenario.is_external else cluster.topology.nodes_of(region)
     is_killed = dict.fromkeys(servers, condition.has_no_servers)

@@ -13,12 +13,13 @@ from tests.simulation.topology import LOCATIONS, Topology
 WORKERS_PER_REGION = 8
 CAPACITY_PER_S = WORKERS_PER_REGION / COST_S  # of each region: 50
 FAULT_S = WARM_UP_S + 15.0
+SPILLOVERS = ("off", "outage", "always")
 REACTION_S = 20.0  # the aims leave out this much after a fault
 
 
 @dataclass(frozen=True, slots=True)
 class Condition:
-    """What is wrong with a region. See FiniteServer for the last three.
+    """What is wrong with a region. See FiniteServer for the last four.
 
     Attributes:
         is_dead: Its load balancer is killed.
@@ -31,6 +32,7 @@ class Condition:
     fails_checks: bool = False
     error_share: float = 0.0
     delay_s: float = 0.0
+    slow_share: float = 0.0
     is_cold: bool = False
 
     def __str__(self) -> str:
@@ -90,12 +92,17 @@ class LoadScenario:
         phases: One follows the other. Before the first, the cluster is healthy.
         is_external: Whether each region's only server plays a load balancer other than gslb.
             Such a region declares its `capacity`.
+        read_only: The regions that fail all writes.
+        is_healthy: Whether nothing happens that is worth a trial, a move or a page.
     """
 
     topology: Topology
     crowds: tuple[Crowd, ...]
     phases: tuple[Phase, ...]
     steering: str = "nearest"
+    spillover: str = "always"
+    read_only: tuple[str, ...] = ()
+    is_healthy: bool = False
     has_redis: bool = False
     is_external: bool = False
     seed: int = 1
@@ -104,7 +111,10 @@ class LoadScenario:
         topology = self.topology
         nodes = "external" if self.is_external else f"of {topology.nodes_per_region}"
         parts = [
+            f"spillover: {self.spillover}",
             f"{topology.region_count} regions {nodes}",
+            "logins" if any(crowd.has_logins for crowd in self.crowds) else "",
+            "a read-only standby" if self.read_only else "",
             "Redis" if self.has_redis else "no Redis",
             f"{topology.round_trip_s * 1000:g} ms" if topology.round_trip_s else "",
             f"{topology.loss:.0%} loss" if topology.loss else "",
@@ -131,15 +141,46 @@ NAMED = {
     "slow": LoadScenario(
         TWO,
         (Crowd(A, 25), Crowd(B, 5, is_measured=False)),
-        (Phase("responses take 8 s", 30, 120, {A: Condition(delay_s=8)}, aim=0.03),),
+        (Phase("responses take 8 s", 30, 120, {A: Condition(delay_s=8)}, aim=0.01, reaction_s=0),),
+    ),
+    "slow-by-default": LoadScenario(
+        TWO,
+        (Crowd(A, 25), Crowd(B, 5, is_measured=False)),
+        (Phase("responses take 8 s", 30, 120, {A: Condition(delay_s=8)}, aim=0.04),),
+        spillover="outage",
     ),
     "errors": LoadScenario(
         TWO,
         (Crowd(A, 25), Crowd(B, 5, is_measured=False)),
         (
-            Phase("30 % errors", 30, 90, {A: Condition(error_share=0.3)}, aim=0.03),
-            Phase("100 % errors", 90, 170, {A: Condition(error_share=1)}, aim=0.03),
+            Phase("30 % errors", 30, 90, {A: Condition(error_share=0.3)}, aim=0.01, reaction_s=0),
+            Phase("100 % errors", 90, 170, {A: Condition(error_share=1)}, aim=0.01, reaction_s=0),
         ),
+    ),
+    "quiet": LoadScenario(
+        TWO,
+        (Crowd(A, 1),),
+        (Phase("responses take 8 s", 30, 150, {A: Condition(delay_s=8)}, aim=0.03, reaction_s=0),),
+    ),
+    "few-networks": LoadScenario(
+        TWO,
+        (Crowd(A, 25, networks=3),),
+        (Phase("responses take 8 s", 30, 80, {A: Condition(delay_s=8)}, aim=0.01, reaction_s=0),),
+    ),
+    "slow-standby": LoadScenario(
+        TWO,
+        (Crowd(A, 25),),
+        (
+            Phase(
+                "errors, or 3 s",
+                30,
+                110,
+                {A: Condition(error_share=1), B: Condition(delay_s=3)},
+                aim=0.04,
+                reaction_s=45,
+            ),
+        ),
+        spillover="outage",
     ),
     "shared-dependency": LoadScenario(
         TWO,
@@ -198,6 +239,7 @@ NAMED = {
             Phase("bad URL, 1 network", 125, 155, {}),
             Phase("bad URL, 20 networks", 155, 225, {}),
         ),
+        spillover="outage",
     ),
 }
 
@@ -205,17 +247,21 @@ NAMED = {
 # Random scenarios
 
 
-def generate_load(seed: int) -> LoadScenario:
-    """Return the load scenario of a seed: one fault or none, in one region or in all."""
-    chance = random.Random(seed)
-    region_count = chance.randint(2, 4)
-    topology = Topology(
+def _random_topology(chance: random.Random, region_count: int) -> Topology:
+    return Topology(
         region_count=region_count,
         region_sites=tuple(chance.sample(list(LOCATIONS), region_count)),
         nodes_per_region=chance.choice((1, 1, 2)),
         round_trip_s=chance.choice(ROUND_TRIPS_S),
         loss=chance.choice(LOSSES),
     )
+
+
+def generate_load(seed: int) -> LoadScenario:
+    """Return the load scenario of a seed: one fault or none, in one region or in all."""
+    chance = random.Random(seed)
+    region_count = chance.randint(2, 4)
+    topology = _random_topology(chance, region_count)
     regions = topology.regions
     resolvers = chance.choice((0, 0, 3))
     crowds = [Crowd(region, chance.randint(10, 35), resolvers=resolvers) for region in regions]
@@ -241,3 +287,80 @@ def generate_load(seed: int) -> LoadScenario:
         changed = tuple(chance.sample(regions, chance.randint(2, region_count)))
         phase = replace(phase, name=f"{name}, {edit} change", change=Change(edit, changed))
     return LoadScenario(topology, tuple(crowds), (phase,), has_redis=has_redis, seed=seed)
+
+
+PAGES = ("/", "/account", "/search", "/orders", "/cart", "/inbox")
+
+
+def generate_untidy(seed: int) -> LoadScenario:
+    """Return a healthy cluster with the default settings, an idle standby, and everyday errors."""
+    chance = random.Random(seed)
+    topology = _random_topology(chance, 2)
+    primary, standby = topology.regions
+    users = Crowd(
+        primary,
+        chance.randint(5, 35),
+        networks=chance.choice((20, 60, 200)),
+        has_logins=True,
+        write_share=0.1,
+        paths=PAGES,
+    )
+    scanned = tuple(f"{BROKEN_PATH}/{name}" for name in ("env", "git", "admin"))
+    scanners = Crowd(primary, chance.choice((1, 5, 20)), networks=chance.randint(1, 3))
+    crowds = [users, replace(scanners, paths=scanned, is_measured=False)]
+    if chance.random() < 0.5:
+        polls = replace(users, paths=(POLL_PATH,), write_share=0, is_measured=False)
+        crowds.append(replace(polls, requests_per_s=users.requests_per_s / 4))
+
+    usual = Condition(slow_share=chance.choice((0.02, 0.08, 0.3)))
+    conditions = {primary: usual, standby: usual}
+    deploying = conditions | {primary: Condition(error_share=1.0)}
+    phases: list[Phase] = []
+    at_s = 0.0
+    for _ in range(2):
+        deployed_s = max(at_s, WARM_UP_S) + chance.uniform(20, 60)
+        ended_s = deployed_s + chance.uniform(2, 7)
+        phases.append(Phase("slow pages", at_s, deployed_s, conditions, aim=1, reaction_s=0))
+        phases.append(Phase("a deployment", deployed_s, ended_s, deploying, aim=1, reaction_s=0))
+        at_s = ended_s
+    phases.append(Phase("slow pages", at_s, at_s + 40, conditions, aim=1, reaction_s=0))
+    return LoadScenario(
+        topology,
+        tuple(crowds),
+        tuple(phases),
+        steering="failover",
+        spillover="outage",
+        read_only=(standby,),
+        is_healthy=True,
+        seed=seed,
+    )
+
+
+def generate_incident(seed: int) -> list[LoadScenario]:
+    """Return the same fault of a primary region with each value of `spillover`."""
+    chance = random.Random(seed)
+    topology = _random_topology(chance, 2)
+    primary, standby = topology.regions
+    users = Crowd(
+        primary,
+        chance.randint(15, 35),
+        networks=chance.choice((20, 60, 200)),
+        has_logins=chance.random() < 0.4,
+        write_share=0.1,
+        paths=PAGES,
+    )
+    fault = chance.choice(
+        (
+            Condition(error_share=0.1),
+            Condition(error_share=0.5),
+            Condition(error_share=1.0),
+            Condition(slow_share=0.3),
+            Condition(delay_s=8.0),
+        )
+    )
+    phase = Phase(f"{primary} {fault}", FAULT_S, FAULT_S + 70, {primary: fault}, reaction_s=30)
+    read_only = (standby,) if chance.random() < 0.4 else ()
+    scenario = LoadScenario(
+        topology, (users,), (phase,), "failover", read_only=read_only, seed=seed
+    )
+    return [replace(scenario, spillover=spillover) for spillover in SPILLOVERS]

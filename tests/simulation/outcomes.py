@@ -31,6 +31,14 @@ def failed_share(requests: Iterable[Request]) -> float:
     return _share([request.has_failed for request in requests if request.is_measured])
 
 
+def failed_writes(requests: Iterable[Request]) -> int:
+    return sum(request.has_failed for request in requests if request.method == "POST")
+
+
+def lost_logins(requests: Iterable[Request]) -> int:
+    return sum(request.has_lost_login for request in requests)
+
+
 def moved_share(requests: Iterable[Request]) -> float:
     """Return the share that DNS or a region has sent away from home; NaN without requests."""
     return _share([has_moved(request) for request in requests])
@@ -52,9 +60,11 @@ def unavoidable_share(scenario: LoadScenario, phase: Phase, requests: Iterable[R
     """
     demand = len(measured(requests, phase))
     capacity = CAPACITY_PER_S * (phase.until_s - phase.from_s - phase.reaction_s)
+    write_share = max(crowd.write_share for crowd in scenario.crowds)
+    conditions = {region: phase.condition_of(region) for region in scenario.topology.regions}
     error_shares = sorted(
-        condition.error_share
-        for condition in map(phase.condition_of, scenario.topology.regions)
+        max(condition.error_share, write_share * (region in scenario.read_only))
+        for region, condition in conditions.items()
         if not (condition.is_dead or condition.has_no_servers or condition.delay_s >= PATIENCE_S)
     )
     left = demand
@@ -70,11 +80,13 @@ def summary(scenario: LoadScenario, phase: Phase, requests: Sequence[Request]) -
     first = between(requests, phase.from_s, phase.from_s + REACTION_S)
     later = "afterwards" if phase.reaction_s else "in all"
     aim = "" if phase.aim is None else f", aim {phase.aim:.0%}"
+    all_requests = between(requests, phase.from_s, phase.until_s)
     return (
         f"{phase.name:22} failed {failed_share(first):6.1%} in the first {REACTION_S:g} s, "
         f"{failed_share(measured(requests, phase)):6.1%} {later:10} "
         f"(unavoidable {unavoidable_share(scenario, phase, requests):5.1%}{aim}), "
-        f"moved {moved_share(between(requests, phase.from_s, phase.until_s)):.1%}"
+        f"moved {moved_share(all_requests):.1%}, {failed_writes(all_requests)} failed writes, "
+        f"{lost_logins(all_requests)} lost logins"
     )
 
 

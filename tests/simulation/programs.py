@@ -44,6 +44,9 @@ QUEUE_S = 2.0  # the queue holds this much work
 POLL_PATH = "/poll"
 POLL_S = 20.0
 BROKEN_PATH = "/broken"
+SLOW_PAGE_S = 3.0
+LOGIN_PATH = "/login"
+LOGIN_COOKIE = "login"  # its value is the region that knows the login
 
 
 class Program(ABC):
@@ -177,9 +180,12 @@ class Server(Program):
         self.requests.append(head)
         self._respond(transport, self.statuses.get(head.split()[1], self.status), self.delay_s)
 
-    def _respond(self, transport: asyncio.Transport, status: int, after_s: float = 0.0) -> None:
+    def _respond(
+        self, transport: asyncio.Transport, status: int, after_s: float = 0.0, fields: str = ""
+    ) -> None:
         body = self.host.name
-        response = f"HTTP/1.1 {status} -\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode()
+        head = f"HTTP/1.1 {status} -\r\n{fields}Content-Length: {len(body)}\r\n\r\n"
+        response = (head + body).encode()
 
         def send() -> None:
             if not transport.is_closing():
@@ -194,14 +200,20 @@ class FiniteServer(Server):
     Health checks cost nothing, but wait in the same queue. Long polls and the broken path need
     no worker. `delay_s` follows after the work, as if the server waited for a dependency.
 
+    Each region keeps its own logins: a request with that of another one is redirected.
+
     Attributes:
         error_share: The share of the requests that get 500, other than health checks.
+        slow_share: The share of them that take SLOW_PAGE_S longer.
+        is_read_only: Whether every POST but the login gets 500.
         is_cold: Whether it starts with an empty cache, which fills with the requests it serves.
     """
 
     def __init__(self, host: Host, workers: int) -> None:
         super().__init__(host)
         self.error_share = 0.0
+        self.slow_share = 0.0
+        self.is_read_only = False
         self.is_cold = False
         self._workers = workers
         self._queue_max = round(workers * QUEUE_S / COST_S)
@@ -213,10 +225,15 @@ class FiniteServer(Server):
         await super().main()
 
     def receive(self, head: str, transport: asyncio.Transport) -> None:
-        path = head.split(maxsplit=2)[1]
-        if path == POLL_PATH:
+        method, path, _ = head.split(maxsplit=2)
+        login = f"{LOGIN_COOKIE}={self.host.site}"
+        if path == LOGIN_PATH:
+            self._respond(transport, 200, fields=f"Set-Cookie: {login}\r\n")
+        elif f"{LOGIN_COOKIE}=" in head and login not in head:
+            self._respond(transport, 302)
+        elif path == POLL_PATH:
             self._respond(transport, 200, POLL_S)
-        elif path == BROKEN_PATH:
+        elif path.startswith(BROKEN_PATH) or (self.is_read_only and method == "POST"):
             self._respond(transport, 500)
         elif len(self._queue) >= self._queue_max:
             self._respond(transport, 503)
@@ -241,7 +258,8 @@ class FiniteServer(Server):
         self._idle_workers += 1
         self._served += 1
         status = 500 if random.random() < self.error_share else self.status
-        self._respond(transport, status, self.delay_s)
+        is_slow = self.slow_share and random.random() < self.slow_share
+        self._respond(transport, status, self.delay_s + is_slow * SLOW_PAGE_S)
         self._work()
 
 

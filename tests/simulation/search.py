@@ -8,20 +8,32 @@ import json
 import os
 import time
 from collections.abc import Iterator
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from functools import partial
 
-from tests.simulation.invariant_outcomes import load_violations
+from tests.simulation.invariant_outcomes import incident_violations, load_violations
 from tests.simulation.invariants import Violation, violations
 from tests.simulation.launcher import SimulationCrashed, run_forked
 from tests.simulation.load import simulate_load
-from tests.simulation.load_scenarios import NAMED, LoadScenario, generate_load
+from tests.simulation.load_scenarios import (
+    NAMED,
+    SPILLOVERS,
+    LoadScenario,
+    generate_incident,
+    generate_load,
+    generate_untidy,
+)
 from tests.simulation.outcomes import summary, table
 from tests.simulation.scenario import FAULTS, LARGE, Action, Scenario, generate
 from tests.simulation.simulation import simulate
 from tests.simulation.trace import Trace
 
-LOAD_EVERY = 5  # in a search, seeds that are multiples of this also play their load scenario
+LOAD_EVERY = 5  # in a search, seeds that are multiples of this also play a load scenario
+GENERATORS = {
+    "": lambda seed: [generate_load(seed)],
+    "untidy": lambda seed: [generate_untidy(seed)],
+    "incident": generate_incident,
+}
 
 real_clock = time.perf_counter  # the simulation doesn't replace this one
 
@@ -75,24 +87,43 @@ def print_violations(violated: list[Violation]) -> None:
         print(f"    {violation.invariant}, {violation.count} times: {violation.example}")
 
 
+def load_scenarios(name: str, spillover: str | None) -> list[LoadScenario]:
+    """Return the runs for an argument of `--load`. Only an incident has several."""
+    kind, _, seed = name.rpartition(":")
+    if name in NAMED:
+        runs = [NAMED[name]]
+    elif seed.isdigit() and kind in GENERATORS:
+        runs = GENERATORS[kind](int(seed))
+    else:
+        raise SystemExit(f"{name!r} is not SEED, untidy:SEED, incident:SEED or {', '.join(NAMED)}")
+    if spillover is None or spillover == runs[0].spillover or len(runs) > 1:
+        return runs
+    # The aims are those of the scenario's own setting.
+    phases = tuple(replace(phase, aim=1) for phase in runs[0].phases)
+    return [replace(runs[0], spillover=spillover, phases=phases, is_healthy=False)]
+
+
 def report_load(name: str, options: argparse.Namespace) -> bool:
-    """Play the load scenario with a name or a seed, print its figures, and return if it failed."""
-    if not name.isdigit() and name not in NAMED:
-        raise SystemExit(f"{name!r} is neither a seed nor one of {', '.join(NAMED)}")
-    scenario = NAMED.get(name) or generate_load(int(name))
-    started_s = real_clock()
-    trace = run(scenario)
-    violated = load_violations(scenario, trace)
-    if options.log:
-        print("\n".join(trace.log))
-    if options.table:
-        print("\n".join(table(trace.requests)))
-    verdict = "FAILED" if violated else "ok"
-    print(f"--load {name}: {scenario}, played in {real_clock() - started_s:.0f} s: {verdict}")
-    for phase in scenario.phases:
-        print(f"    {summary(scenario, phase, trace.requests)}")
-    print_violations(violated)
-    return bool(violated)
+    """Play the runs of a load scenario, print their figures, and return whether one has failed."""
+    traces = {}
+    has_failed = False
+    for scenario in load_scenarios(name, options.spillover):
+        started_s = real_clock()
+        trace = traces[scenario.spillover] = run(scenario)
+        violated = load_violations(scenario, trace)
+        if len(traces) == len(SPILLOVERS):
+            violated += incident_violations(scenario, traces)
+        if options.log:
+            print("\n".join(trace.log))
+        if options.table:
+            print("\n".join(table(trace.requests)))
+        verdict = "FAILED" if violated else "ok"
+        print(f"--load {name}: {scenario}, played in {real_clock() - started_s:.0f} s: {verdict}")
+        for phase in scenario.phases:
+            print(f"    {summary(scenario, phase, trace.requests)}")
+        print_violations(violated)
+        has_failed |= bool(violated)
+    return has_failed
 
 
 def search(options: argparse.Namespace) -> int:
@@ -124,7 +155,8 @@ def search(options: argparse.Namespace) -> int:
             print(f"    shrunk to: --scenario '{shortest.to_json()}'")
         if options.minutes and not options.scenario and scenario.seed % LOAD_EVERY == 0:
             count += 1
-            failed += report_load(str(scenario.seed), options)
+            kind = list(GENERATORS)[scenario.seed % len(GENERATORS)]
+            failed += report_load(f"{kind}:{scenario.seed}".removeprefix(":"), options)
     if not options.json:
         faults = sum(action in FAULTS for action in actions)
         cpu_s = sum(os.times()[:4])  # of this process and its children

@@ -22,7 +22,8 @@ TIMEOUT_FAILOVER_S = 5.0  # with probes that time out
 
 def dual_stack(new_cluster, **size):
     cluster = new_cluster(is_dual_stack=True, servers_per_region=1, **size)
-    cluster.file("gslb.yaml").update("probe", rise=2, spill="0%")
+    cluster.file("gslb.yaml").update("probe", rise=2)
+    cluster.file("gslb.yaml").set_spillover("off")
     return cluster
 
 

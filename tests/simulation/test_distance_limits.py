@@ -84,7 +84,7 @@ def test_a_silent_region_reaches_the_connect_timeout(new_cluster, round_trip_s, 
 
 def test_an_application_that_slows_down_gradually_does_not_raise_its_timeout(new_cluster):
     cluster = single_observer(new_cluster, round_trip_s=0.02)
-    cluster.file("gslb.yaml").update("probe", spill="0%")  # or it would count as overloaded
+    cluster.file("gslb.yaml").set_spillover("off")  # or it would count as overloaded
     start(cluster)
     for tenths in range(1, 11):
         cluster.servers["virginia-web-1"].delay_s = tenths / 10

@@ -15,7 +15,7 @@ def test_each_of_many_failed_pools_is_notified_once(new_cluster):
     use_node_keys(cluster)
     rules = {"servers_down": {"for": "1s"}, "capacity_short": {"enabled": False}}
     cluster.file("gslb.yaml").update("alerts", rules=rules)
-    cluster.file("gslb.yaml").update("probe", spill="0%")
+    cluster.file("gslb.yaml").set_spillover("off")
     # No program listens on this port. The pools share one health check, which saves CPU time.
     pool = {
         "servers": [{"id": "a", "host": address("dublin-web-1"), "port": 81}],
@@ -38,7 +38,8 @@ def test_a_ticket_among_many_pages_is_resolved_only_at_its_end(new_cluster):
     cluster = new_cluster(servers_per_region=3)
     rules = {"servers_down": {"for": "1s", "keep": "1s"}, "capacity_short": {"enabled": False}}
     cluster.file("gslb.yaml").update("alerts", rules=rules)
-    cluster.file("gslb.yaml").update("probe", spill="0%", rise=2)
+    cluster.file("gslb.yaml").update("probe", rise=2)
+    cluster.file("gslb.yaml").set_spillover("off")
     pool = {
         "servers": [{"id": "a", "host": address("dublin-web-2"), "port": 80}],
         "health": {"type": "tcp"},
@@ -71,7 +72,6 @@ def test_all_alerts_of_many_problems_are_resolved_after_their_node_was_replaced(
     cluster = new_cluster(nodes_per_region=2, region_count=1)
     rules = {"servers_down": {"for": "1s", "keep": "1s"}, "capacity_short": {"enabled": False}}
     cluster.file("gslb.yaml").update("alerts", rules=rules)
-    cluster.file("gslb.yaml").update("probe", spill="0%")
     cluster.file("gslb.yaml").set("services", {"www.example.com": {"regions": ["dublin"]}})
     pool = {
         "servers": [{"id": "a", "host": address("dublin-web-2"), "port": 80}],

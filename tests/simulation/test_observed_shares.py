@@ -20,11 +20,11 @@ from tests.simulation.helpers import (
 
 pytestmark = pytest.mark.slow
 
-GERMANY = [f"141.20.{number}.0/24" for number in range(20, 40)]
+GERMANY = [f"141.20.{number}.0/24" for number in range(20, 80)]
 
 
-def started(cluster, *external, failback=None, **probe):
-    configure(cluster)
+def started(cluster, *external, failback=None, spillover=None, **probe):
+    configure(cluster, **({"spillover": spillover} if spillover else {}))
     cluster.file("gslb.yaml").update("probe", **probe)
     for region in external:
         use_other_balancer(cluster, region)
@@ -104,8 +104,8 @@ def test_a_returning_region_gets_all_clients_when_no_other_is_left(new_cluster):
     cluster.until(lambda: dublin(cluster).weight == 1, FAILOVER_S)
 
 
-def test_with_a_spill_of_0_all_clients_return_at_once(new_cluster):
-    cluster = started(new_cluster(), spill="0%")
+def test_without_spillover_all_clients_return_at_once(new_cluster):
+    cluster = started(new_cluster(), spillover="off")
     outage(cluster)
     assert (shares(cluster, 3), events(cluster)) == ([1.0], [])
 
@@ -214,7 +214,7 @@ def test_a_region_that_dies_while_it_is_overloaded_is_left_at_once(external):
 
 
 @pytest.mark.parametrize(
-    "settings", [{"spill": "0%"}, {"failback": "manual"}], ids=["spill", "failback"]
+    "settings", [{"spillover": "off"}, {"failback": "manual"}], ids=["spillover", "failback"]
 )
 def test_no_timeout_is_excused_if_no_share_can_relieve_the_region(new_cluster, settings):
     cluster = started(new_cluster(), "dublin", "virginia", **settings)
@@ -233,11 +233,10 @@ def test_a_longer_path_with_packet_loss_moves_nobody(external):
 # Failed targets of an external region
 
 
-def with_one_of_three_targets(new_cluster, failback="immediate", **probe):
+def with_one_of_three_targets(new_cluster, failback="immediate", **service):
     cluster = new_cluster(servers_per_region=3)
-    configure(cluster)
+    configure(cluster, **service)
     remove_redis(cluster)
-    cluster.file("gslb.yaml").update("probe", **probe)
     targets = map(address, cluster.topology.servers_of("dublin"))
     use_other_balancer(cluster, "dublin", *targets, failback=failback)
     use_other_balancer(cluster, "virginia")
@@ -270,6 +269,8 @@ def test_failed_targets_lower_the_share_until_they_return(new_cluster):
     assert shares(cluster, 10) == [0.5, 0.75, 1.0]
 
 
-@pytest.mark.parametrize("settings", [{"spill": "0%"}, {"failback": "manual"}], ids=str)
-def test_failed_targets_move_nobody_without_spill_or_with_a_manual_failback(new_cluster, settings):
+@pytest.mark.parametrize("settings", [{"spillover": "off"}, {"failback": "manual"}], ids=str)
+def test_failed_targets_move_nobody_without_spillover_or_with_a_manual_failback(
+    new_cluster, settings
+):
     assert clients_of_dublin(with_one_of_three_targets(new_cluster, **settings)) == 1

@@ -6,7 +6,7 @@ import pytest
 
 from tests.simulation.config_edits import remove_redis
 from tests.simulation.crowds import Crowd, locate_crowds, start_crowds
-from tests.simulation.invariant_outcomes import load_violations
+from tests.simulation.invariant_outcomes import incident_violations, load_violations
 from tests.simulation.load import play_load, use_finite_servers
 from tests.simulation.load_scenarios import (
     CAPACITY_PER_S,
@@ -18,10 +18,13 @@ from tests.simulation.load_scenarios import (
     Condition,
     LoadScenario,
     Phase,
+    generate_incident,
     generate_load,
+    generate_untidy,
 )
-from tests.simulation.outcomes import between, summary, unavoidable_share
-from tests.simulation.trace import Request, Trace
+from tests.simulation.outcomes import between, lost_logins, summary, unavoidable_share
+from tests.simulation.search import run
+from tests.simulation.trace import Notification, Request, Trace
 
 ERRORS = Condition(error_share=0.3)
 
@@ -30,12 +33,23 @@ def play(new_cluster, scenario):
     trace = play_load(scenario, new_cluster(scenario.seed, **asdict(scenario.topology)))
     figures = [summary(scenario, phase, trace.requests) for phase in scenario.phases]
     assert load_violations(scenario, trace) == [], "\n".join(figures)
+    return trace
 
 
 # CI has no time for all of them: `python -m tests.simulation --load` plays the others.
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "name", ["slow", "neighbour", "neighbour-external", "flood", "bad-change", "no-harm"]
+    "name",
+    [
+        "slow",
+        "few-networks",
+        "slow-standby",
+        "neighbour",
+        "neighbour-external",
+        "flood",
+        "bad-change",
+        "no-harm",
+    ],
 )
 def test_a_named_scenario_reaches_its_aim(new_cluster, name):
     play(new_cluster, NAMED[name])
@@ -45,6 +59,21 @@ def test_a_named_scenario_reaches_its_aim(new_cluster, name):
 @pytest.mark.parametrize("seed", [1, 3])  # a dead region, and errors in all regions
 def test_a_random_scenario_keeps_the_invariants(new_cluster, seed):
     play(new_cluster, generate_load(seed))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [6, 18])  # scanners at night, and two nodes with long polls
+def test_a_healthy_but_untidy_cluster_moves_and_pages_nobody(new_cluster, seed):
+    play(new_cluster, generate_untidy(seed))
+
+
+@pytest.mark.slow
+def test_mild_errors_cost_logins_only_if_the_service_allows_it(new_cluster):
+    off, outage, always = generate_incident(7)
+    # A process has only one cluster, so the first two run in child processes.
+    traces = {"off": run(off), "always": run(always), "outage": play(new_cluster, outage)}
+    assert incident_violations(off, traces) == []
+    assert lost_logins(traces["always"].requests) > 0
 
 
 # The crowds and the servers
@@ -88,7 +117,7 @@ def test_a_client_that_keeps_cookies_stays_at_its_server(new_cluster, keeps_cook
     locate_crowds(cluster)
     pool = {"algorithm": "round_robin", "sticky": {"by": "cookie"}}
     cluster.file("dublin.yaml").update("balancer/pools/web", **pool)
-    crowd = Crowd("dublin", 5, from_s=5, networks=1, keeps_cookies=keeps_cookies, method="POST")
+    crowd = Crowd("dublin", 5, from_s=5, networks=1, keeps_cookies=keeps_cookies, write_share=1)
     start_crowds(cluster, crowd)
     cluster.start()
     cluster.wait(8)
@@ -156,8 +185,10 @@ def test_a_move_is_a_violation_unless_a_region_is_worse_or_overloaded():
     trace = trace_with(moved=lambda at_s: 0.05 if at_s == 50 else 0)
     expected = ["healthy_cluster_moves_nobody"]
     assert violated(scenario_with({}), trace) == expected
-    assert violated(scenario_with({A: ERRORS, B: ERRORS}), trace) == expected
     assert violated(scenario_with({A: ERRORS}), trace) == []
+    for conditions in ({A: ERRORS, B: ERRORS}, {A: Condition(error_share=0.1, delay_s=3)}):
+        assert violated(replace(scenario_with(conditions), spillover="outage"), trace) == expected
+    assert violated(replace(scenario_with({A: ERRORS}), spillover="off"), trace) == expected
     assert violated(scenario_with({}, requests_per_s=60), trace) == []
 
 
@@ -168,3 +199,18 @@ def test_shares_may_drift_and_swing_early_but_must_not_swing_late():
     assert violated(scenario, trace_with(moved=lambda at_s: 0.4 * (70 <= at_s < 80))) == [
         "shares_settle"
     ]
+
+
+def test_an_untidy_cluster_must_not_try_or_page():
+    scenario = replace(scenario_with({}), is_healthy=True)
+    page = Notification(1.0, "madrid/a", "firing", "error_rate", "madrid/web", "")
+    for noise in ({"log": ["madrid tries whether"]}, {"notifications": [page]}):
+        assert violated(scenario, replace(trace_with(), **noise)) == ["healthy_cluster_stays_quiet"]
+
+
+@pytest.mark.parametrize(
+    ("outage", "always", "harms"), [(0.3, 0.0, 0), (0.5, 0.0, 1), (0.1, 0.2, 1)]
+)
+def test_more_spillover_must_not_fail_more_requests(outage, always, harms):
+    traces = {"off": trace_with(0.3), "outage": trace_with(outage), "always": trace_with(always)}
+    assert len(incident_violations(scenario_with({A: ERRORS}), traces)) == harms

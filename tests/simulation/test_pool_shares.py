@@ -3,7 +3,6 @@
 test_outcomes.py has the figures under load.
 """
 
-import re
 from functools import partial
 
 import pytest
@@ -21,7 +20,8 @@ from tests.simulation.trace import FENCED, NEAREST
 pytestmark = pytest.mark.slow
 
 API = "api.example.com"
-MOVE_S = 15  # nearly all clients of a region that fails every request have left after this time
+ALWAYS = {"spillover": "always"}
+MOVE_S = 22  # nearly all clients of a region that fails every request have left after this time
 
 
 def prepare(new_cluster, *, redis=False, service=None, **topology):
@@ -62,7 +62,7 @@ def served_by(requests):
 
 
 def test_a_slow_region_is_left_and_says_so_and_its_clients_return(new_cluster):
-    cluster = prepare(new_cluster, redis=True)
+    cluster = prepare(new_cluster, redis=True, service=ALWAYS)
     cluster.start()
     cluster.wait_ready()
     cluster.wait(12)
@@ -71,7 +71,7 @@ def test_a_slow_region_is_left_and_says_so_and_its_clients_return(new_cluster):
     cluster.until(lambda: cluster.status().impact.text == "No client impact", 25, poll_s=1)
 
     set_servers(cluster, "dublin", delay_s=8)
-    assert failed_share(after(cluster, 25)) < 0.06
+    assert failed_share(after(cluster, 25)) == 0
     headline = cluster.status().impact.text
     assert headline.startswith("dublin is slow. 9")
     assert " % of its clients are served by virginia, and " in headline
@@ -80,14 +80,13 @@ def test_a_slow_region_is_left_and_says_so_and_its_clients_return(new_cluster):
     assert "were slow, against 0% in virginia" in node_report(cluster, "dublin")
     assert cluster.metric('gslb_pool_kept_ratio{pool="web"}', on="dublin") < 0.1
     explained = cluster.output("explain", NEAREST, "--client", "11.0.1.7")
-    assert "it is slow, and its pool web keeps" in " ".join(explained.split())
+    assert "it is slow in its pool web" in " ".join(explained.split())
 
     requests = after(cluster, 60)
     assert 0.1 < sum(each.by_dns == "dublin" for each in requests) / len(requests) < 0.45
     assert cluster.notified("region_degraded") == [("firing", "dublin/web")]
 
-    history = re.match(r".* in dublin: (\d+) % of the requests failed", cluster.output("history"))
-    assert int(history[1]) < 25  # of what clients got, and not of what dublin's servers delivered
+    assert "of the requests failed" not in cluster.output("history")  # only its servers have
 
     set_servers(cluster, "dublin", delay_s=0)
     cluster.wait(70)
@@ -138,11 +137,11 @@ def test_a_split_moves_only_the_requests_for_its_failing_pool(new_cluster):
 @pytest.mark.parametrize(
     ("file", "section", "settings"),
     [
-        ("gslb.yaml", "probe", {"spill": "0%"}),
+        ("gslb.yaml", f"services/{NEAREST}", {"spillover": "off"}),
         ("gslb.yaml", f"services/{NEAREST}", {"failback": "manual"}),
         ("virginia.yaml", "", {"failback": "manual"}),
     ],
-    ids=["spill", "service", "region"],
+    ids=["spillover", "service", "region"],
 )
 def test_these_settings_keep_all_clients_and_page_instead(new_cluster, file, section, settings):
     cluster = prepare(new_cluster, servers_per_region=4)
@@ -155,12 +154,47 @@ def test_these_settings_keep_all_clients_and_page_instead(new_cluster, file, sec
     assert ("error_rate", "page") in {(one.rule, one.level) for one in cluster.trace.notifications}
 
 
-def test_spill_limits_how_many_clients_leave(new_cluster):
+@pytest.mark.parametrize(
+    ("policy", "in_an_outage"),
+    [
+        ({"geo": {"countries": {"IE": ["dublin"]}}}, {"virginia"}),
+        ({"weighted": {"weights": {"virginia": 0}}}, set()),
+    ],
+    ids=["geo", "weight 0"],
+)
+def test_a_rule_yields_only_to_an_outage_and_a_weight_of_0_to_nothing(
+    new_cluster, policy, in_an_outage
+):
+    cluster = prepare(new_cluster, service=ALWAYS | {"steering": [policy]})
+    visit(cluster)
+    set_servers(cluster, "dublin", slow_share=0.5, error_share=0.1)
+    cluster.wait(35)
+    assert moved_share(cluster.trace.requests) == 0
+    set_servers(cluster, "dublin", slow_share=0, status=500)
+    assert served_by(after(cluster, MOVE_S)) == in_an_outage
+
+
+def test_dns_and_forwarding_take_the_same_networks_first(new_cluster):
     cluster = prepare(new_cluster)
-    cluster.file("gslb.yaml").update("probe", spill="30%")
+    share_cookie_key(cluster)
     visit(cluster)
     set_servers(cluster, "dublin", status=500)
-    assert 0.15 < moved_share(after(cluster, 75, for_s=20)) < 0.45
+    cluster.until(lambda: cluster.logged("dublin", "move to other regions"), MOVE_S)
+    first = {each.network for each in cluster.trace.requests if each.served_by == "virginia"}
+    assert 3 <= len(first) <= 12
+    assert {each.by_dns for each in after(cluster, 75) if each.network in first} == {"virginia"}
+
+
+def test_requests_that_are_retried_count_as_served_but_the_fault_is_reported(new_cluster):
+    cluster = prepare(new_cluster, redis=True, service=ALWAYS)
+    visit(cluster, Crowd("dublin", 10, from_s=0, networks=3))
+    set_servers(cluster, "dublin", status=500)
+    assert failed_share(after(cluster, 0, for_s=35)) == 0
+    assert cluster.status().impact.text == (
+        "dublin fails requests. 100 % of its clients are served by virginia, and no request fails"
+    )
+    assert cluster.notified("region_degraded") == [("firing", "dublin/web")]
+    assert cluster.notified("error_rate") == []
 
 
 def test_fences_and_drains_hold(new_cluster):
@@ -205,8 +239,8 @@ def test_the_usual_4xx_responses_do_not_fail_a_trial(new_cluster):
 
 
 def test_a_request_is_served_here_if_the_other_region_cannot_take_it(new_cluster):
-    cluster = prepare(new_cluster)
-    visit(cluster, Crowd("dublin", 15, from_s=0, method="POST"))
+    cluster = prepare(new_cluster, service=ALWAYS)
+    visit(cluster, Crowd("dublin", 15, from_s=0, write_share=1))
     set_servers(cluster, "dublin", delay_s=3)
     assert moved_share(after(cluster, 25)) > 0.9
     cluster.kill("virginia")
@@ -311,18 +345,24 @@ def test_a_few_networks_move_nobody_in_a_quiet_region(new_cluster):
     assert moved_share(cluster.trace.requests) == 0
 
 
-def test_one_url_that_is_broken_in_one_region_moves_nobody(new_cluster):
+@pytest.mark.parametrize("has_worked", [True, False])
+def test_one_url_moves_clients_only_if_it_has_stopped_working(new_cluster, has_worked):
+    def break_url():
+        for name in cluster.topology.servers_of("dublin"):
+            cluster.servers[name].statuses["/graphql"] = 500
+
     cluster = prepare(new_cluster)
-    for name in cluster.topology.servers_of("dublin"):
-        cluster.servers[name].statuses["/export"] = 500
-    visit(cluster, Crowd("dublin", 20, from_s=0, paths=("/", "/", "/", "/export")))
-    cluster.wait(40)
-    assert moved_share(cluster.trace.requests) == 0
+    if not has_worked:
+        break_url()
+    visit(cluster, Crowd("dublin", 20, from_s=0, paths=("/a.js", "/b.js", "/graphql")))
+    break_url()
+    moved = moved_share(after(cluster, 35))
+    assert moved > 0.8 if has_worked else moved == 0
 
 
 @pytest.mark.parametrize("section", ["balancer", "balancer/pools/web"])
 def test_responses_within_the_configured_time_are_not_slow(new_cluster, section):
-    cluster = prepare(new_cluster)
+    cluster = prepare(new_cluster, service=ALWAYS)
     cluster.file("dublin.yaml").update(section, timeouts={"slow": "4s"})
     set_servers(cluster, "dublin", delay_s=3)
     visit(cluster)
@@ -346,7 +386,7 @@ def test_a_session_stays_until_its_own_requests_keep_failing(new_cluster):
 
     cluster.programs["dublin-web-2"].statuses[NEAREST] = 500
     start_crowds(cluster, Crowd("dublin", 30, from_s=0, paths=("/health",)))
-    cluster.wait(25)
+    cluster.wait(30)
     with client_at("11.0.1.7"):
         assert request(cluster, "dublin", path="/health").body.startswith(b"virginia")
         assert {lucky.send("dublin").body for _ in range(5)} == {b"dublin-web-1"}
@@ -367,7 +407,7 @@ def test_a_region_in_which_every_client_has_a_session_is_left_too(new_cluster):
 
 
 def test_a_request_with_a_forged_hop_field_has_no_vote(new_cluster):
-    cluster = prepare(new_cluster)
+    cluster = prepare(new_cluster, service=ALWAYS)
     start(cluster)
     set_servers(cluster, "dublin", status=500)
     for network in [*range(20)] * 4:
@@ -382,5 +422,7 @@ def test_only_the_probes_of_the_cluster_are_told_about_pools(new_cluster):
     visit(cluster)
     set_servers(cluster, "dublin", status=500)
     cluster.wait(MOVE_S)
-    assert "its pool web keeps" in str(explain(cluster, "11.0.1.7"))  # there is no Redis
+    assert "fails requests in its pool web" in str(
+        explain(cluster, "11.0.1.7")
+    )  # there is no Redis
     assert NEAREST.encode() not in cluster.get("dublin", "/.well-known/gslb").body

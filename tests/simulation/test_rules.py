@@ -26,10 +26,12 @@ VIRGINIA_SERVERS = ("virginia-web-1", "virginia-web-2")
 TWO_HOSTS = {"edge_count": 2, "store_count": 2, "shares_hosts": True}
 
 
-def started(cluster, *features, **probe):
+def started(cluster, *features, spillover=None, **probe):
     """Start a cluster with these features and these settings of its probes."""
     configure(cluster, features)
     cluster.file("gslb.yaml").update("probe", **probe)
+    if spillover is not None:
+        cluster.file("gslb.yaml").set_spillover(spillover)
     cluster.start()
     cluster.wait_ready()
     return cluster
@@ -187,7 +189,7 @@ def test_5_an_edge_that_alone_cannot_reach_a_region_keeps_answering_it(new_clust
 
 
 def test_5_a_region_without_servers_is_left_before_its_probes_decide(new_cluster):
-    cluster = started(new_cluster(), fall=100, spill="0%")
+    cluster = started(new_cluster(), fall=100, spillover="off")
     cluster.kill(*DUBLIN_SERVERS)
     until_answered(cluster, "virginia", within_s=8)
 

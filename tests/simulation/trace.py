@@ -59,10 +59,15 @@ class Request:
     result: str
     duration_s: float
     is_measured: bool = True
+    method: str = "GET"
 
     @property
     def has_failed(self) -> bool:
-        return self.result != "200"
+        return self.result != "200" and not self.has_lost_login
+
+    @property
+    def has_lost_login(self) -> bool:
+        return self.result == "302"
 
     @property
     def destination(self) -> str:

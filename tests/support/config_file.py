@@ -61,6 +61,11 @@ class ConfigFile:
         with self._changing(path) as mapping:
             mapping.update(settings)
 
+    def set_spillover(self, value: str) -> None:
+        """Set `spillover` of all services in gslb.yaml."""
+        for service in self.get("services"):
+            self.update(f"services/{service}", spillover=value)
+
     def prepend(self, path: str, item: Any) -> None:
         with self._changing(path) as items:
             items.insert(0, item)

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 VARIABLE = "GSLB_TEST_CONSTANTS"
 # they take a CPU second for each new configuration
 NO_PREFIX_TABLES = {"control.plans.prefix_table_builder.TIMEOUT_S": 0}
-# It takes a minute after each outage. `probe.spill: 0%` would also turn off all other shares.
+# It takes a minute after each outage. `spillover: off` would also turn off all other shares.
 NO_GRADUAL_RETURN = {"health.observed_share.AWAY_MIN_S": 1e9}
 
 

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from gslb.config.compile.region_failover import compile_region_failover
-from gslb.model import Location, Region, RegionStatus, Service, State
+from gslb.model import Location, Region, RegionStatus, Service, Spillover, State
 from gslb.steering.policy import POLICIES
 from tests.support.proxy_harness import plan_of, pool_of
 
@@ -17,7 +17,15 @@ def region(name, latitude, port, scheme="http"):
 
 
 def region_plan(
-    name, backends, ports, mode="proxy", pool=None, scheme="http", urls=None, **balancer
+    name,
+    backends,
+    ports,
+    mode="proxy",
+    pool=None,
+    scheme="http",
+    urls=None,
+    spillover=Spillover.OUTAGE,
+    **balancer,
 ):
     """The plan of one region of three; `ports`: those of the others, in the order of preference.
 
@@ -28,6 +36,7 @@ def region_plan(
     chain = (POLICIES.get("failover")(),)
     service = Service("www.example.com", (here, *others), chain, aliases=("*.apps.example.com",))
     service = Service("*.example.com", (here, *others), chain, urls=urls) if urls else service
+    service = replace(service, spillover=spillover)
     plan = plan_of(pool or pool_of(backends), session_secret=SECRET, **balancer)
     rule = compile_region_failover(mode, here, {service.name: service})
     built = replace(plan.balancer, region=name, region_failover=rule)

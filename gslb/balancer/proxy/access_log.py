@@ -22,8 +22,13 @@ def log_response(
 
     number_or_details: int | Details = request.number
     retries = request.retries
-    if retries is not None or exchange.assigned_id or log.lines.has_variables:
-        details = Details(exchange.request_id)
+    if (
+        retries is not None
+        or exchange.assigned_id
+        or exchange.retried_as
+        or log.lines.has_variables
+    ):
+        details = Details(exchange.request_id, region_retry=exchange.retried_as)
         if retries is not None:
             retry_s = retries.tried_at - request.started
             details = details._replace(tries=len(retries.tried), retry_seconds=retry_s)
@@ -91,7 +96,9 @@ def log_unserved(
     if sample and log.share < 1.0 and runtime.random() >= log.share:
         return
 
-    details = Details(exchange.request_id, reason, len(exchange.tried))
+    details = Details(
+        exchange.request_id, reason, len(exchange.tried), region_retry=exchange.retried_as
+    )
     if log.lines.has_variables:
         details = log.lines.with_variables(details, exchange.variables())
     pool_name = ""

@@ -163,6 +163,9 @@ class HttpExchange(Request):
     forwarded_to = ""  # the region that has the request
     is_moved = False  # it has left because its pool keeps only a share of its clients
     was_turned_back = False  # it was moved, but the other region couldn't take it
+    region_retry = ""  # "retry" or "hedge", once a copy of it has been sent to another region
+    awaits_region_retry = False  # that copy has yet to win or lose
+    retried_as = ""  # `region_retry`, if the copy has won
 
     is_slow = False  # the OutcomeMeter has counted it as slow
 
@@ -193,6 +196,10 @@ class HttpExchange(Request):
     def uses_tls(self) -> bool:
         """Whether the client's own connection has TLS. It may end at a proxy or another node."""
         return uses_tls(self.scheme or self.connection.peer.scheme)
+
+    @property
+    def wants_event_stream(self) -> bool:
+        return b"text/event-stream" in (self.header(b"accept") or b"")
 
     def reported_address(self) -> bytes:
         """Return `address`, or that of NOBODY if a trusted proxy's report is invalid."""
@@ -333,6 +340,19 @@ class HttpExchange(Request):
         self.is_moved = False
         self.was_turned_back = True
         self.came_back()
+
+    def region_retry_began(self, kind: str) -> None:
+        self.region_retry = kind
+        self.awaits_region_retry = True
+
+    def region_retry_ended(self) -> None:
+        self.awaits_region_retry = False
+
+    def region_retry_won(self, region: str) -> None:
+        """Let the response of the other region replace that of this one."""
+        self.retried_as = self.region_retry
+        self.forwarded_to = region
+        self.request.rerouted(b"")
 
     def failed_open(self) -> None:
         self.has_failed_open = True

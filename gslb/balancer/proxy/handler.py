@@ -30,9 +30,10 @@ from gslb.balancer.proxy.exchange import (
     Verdict,
 )
 from gslb.balancer.proxy.outcome_meter import OutcomeMeter
-from gslb.balancer.proxy.phases import COLLECTING, STREAMING
+from gslb.balancer.proxy.phases import BEFORE_RESPONSE, COLLECTING, HELD, STREAMING
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.region_failover import UNSENT, RegionFailover, may_be_sent_again
+from gslb.balancer.proxy.region_retry import RegionRetries
 from gslb.balancer.proxy.reports.outcome_reporter import ERROR_LABELS, FAILURES, failure_kind_of
 from gslb.balancer.proxy.resources import ResourceGuard
 from gslb.balancer.proxy.rules import Rules
@@ -77,6 +78,7 @@ class SharedComponents(NamedTuple):
     mirrors: Mirrors
     guard: ResourceGuard
     meter: OutcomeMeter
+    region_retries: RegionRetries
 
 
 class RequestHandler:
@@ -387,12 +389,20 @@ class RequestHandler:
 
     # Responses that are not plain
 
-    def response_head(self, data: bytes, head: ResponseHead, length: int) -> None:
-        """Write a final response head. `length` is that of the body, CHUNKED or UNTIL_CLOSE."""
+    def response_head(self, data: bytes, head: ResponseHead, length: int) -> bool:
+        """Write a final response head. `length` is that of the body, CHUNKED or UNTIL_CLOSE.
+
+        Returns:
+            False if it is an error that is held back, because another region may do better.
+        """
         request = self.request
         writer = self._writer
 
         if head.status > 400:
+            if failure_kind_of(data):
+                self._start_region_retry(is_hedge=False)
+                if self.exchange.awaits_region_retry:
+                    return False
             request.error_received(data, head)
 
         # Reserve the connection for this client before it can return to the shared pool.
@@ -410,6 +420,7 @@ class RequestHandler:
                 data[: head.end], head, length, takes_chunks=bool(writer.minor)
             )
         self.send_head(writer.frame(data, head, length, coder, to_head=request.method == b"HEAD"))
+        return True
 
     def protocol_switched(self, upstream: Upstream, data: bytes, head: ResponseHead) -> None:
         """Forward a 101 response, and turn the connection into a tunnel.
@@ -434,6 +445,42 @@ class RequestHandler:
         self._connection.switch_protocol(
             upstream, data[head.end :], unit, websocket=head.upgrade == b"websocket"
         )
+
+    # Retries in another region
+
+    def hedge(self) -> None:
+        """Send a slow request to another region, too, if that is allowed. The sweep calls it."""
+        if self.exchange.is_slow and self.request.phase in BEFORE_RESPONSE:
+            self._start_region_retry(is_hedge=True)
+
+    def _start_region_retry(self, *, is_hedge: bool) -> None:
+        self._shared.region_retries.start(
+            self.exchange, self._region_retry_ended, is_hedge=is_hedge
+        )
+
+    def _region_retry_ended(self, exchange: HttpExchange, copy: UpstreamRequest | None) -> bool:
+        """Forward the response to a copy that has won, or else ours. Return whether it is the copy's."""
+        exchange.region_retry_ended()
+        # Meanwhile, the request may have been answered, cancelled, or forwarded for another reason.
+        if exchange is not self.exchange or self.request.phase not in BEFORE_RESPONSE:
+            return False
+        request = self.request
+        local = request.upstream
+        has_failed = local is not None and local.phase == HELD
+        if copy is None or exchange.forwarded_to:
+            if local is not None and has_failed:
+                local.release(request)
+            return False
+
+        assert copy.server is not None
+        assert copy.upstream is not None
+        self._meter.retried(exchange, copy.server.id, has_failed=has_failed)
+        request.release_server("refused_status" if has_failed else "")
+        exchange.region_retry_won(copy.server.id)
+        request.take_over(copy)
+        request.body_moved()
+        copy.upstream.release(request)
+        return True
 
     # Failures and region failover
 
@@ -582,7 +629,7 @@ class RequestHandler:
             # paused.
             request.try_next(decision.pool, decision.server)
         else:
-            request.redirected()
+            request.tries_ended()
             response = OwnResponse(
                 decision.status,
                 "region_failover",

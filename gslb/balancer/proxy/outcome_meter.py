@@ -120,7 +120,7 @@ class OutcomeMeter:
             tally.add_good(network_of(exchange.address), exchange.target)
         elif failure_kind_of(head):
             self.failed(exchange)
-        elif not request.is_check:
+        elif _is_counted(exchange):
             self._count_response(exchange, head)
 
     def _count_response(self, exchange: HttpExchange, head: bytes) -> None:
@@ -138,7 +138,7 @@ class OutcomeMeter:
             if head[9] == _CLIENT_ERROR:
                 tally.add_refusal(network)
         elif refusals > REFUSALS_MAX:
-            tally.add_bad(network, exchange.target, is_slow=False)
+            tally.add_failure(network, exchange.target, is_seen=False)
 
     def _count_refusal(self, exchange: HttpExchange, head: bytes) -> int:
         """Return how many 4xx responses in a row a region has given in a trial, up to this one.
@@ -148,7 +148,7 @@ class OutcomeMeter:
         """
         destination = self.key_of(exchange), exchange.forwarded_to
         is_refusal = head[9] == _CLIENT_ERROR and head[9:12] != _UNAUTHORIZED  # it asks for a login
-        if is_refusal and self._share_of(exchange).is_trial:
+        if is_refusal and self.share_of(exchange).is_trial:
             self._refusals[destination] += 1
         else:
             del self._refusals[destination]
@@ -169,7 +169,7 @@ class OutcomeMeter:
         """Count a response that no pool is responsible for."""
         tally = self._tallies[_by_node(service)]
         if status >= HTTPStatus.INTERNAL_SERVER_ERROR:
-            tally.add_bad(network, b"", is_slow=False)
+            tally.add_failure(network, b"")
             return
         tally.add_good(network, b"")
         if status >= HTTPStatus.BAD_REQUEST:
@@ -179,23 +179,35 @@ class OutcomeMeter:
         """Count a request that gets a 5xx status, or whose client has given up."""
         if not _is_counted(exchange):
             return
+        self._count_failure(exchange, is_seen=True)
+        if self.share_of(exchange).destinations and not exchange.forwarded_to:
+            self._count_session_failure(self._session_of(exchange))
+
+    def _count_failure(self, exchange: HttpExchange, *, is_seen: bool) -> None:
         tally = self._tally_of(exchange)
         network = network_of(exchange.address)
-        if not exchange.is_slow:
-            tally.add_bad(network, exchange.target, is_slow=False)
-        tally.add_failure(network)
-        if self._share_of(exchange).destinations and not exchange.forwarded_to:
-            self._count_session_failure(self._session_of(exchange))
+        if exchange.is_slow:
+            tally.turn_failed(network, exchange.target, was_slow=True, is_seen=is_seen)
+        else:
+            tally.add_failure(network, exchange.target, is_seen=is_seen)
+
+    def retried(self, exchange: HttpExchange, region: str, *, has_failed: bool) -> None:
+        """Count a request that another region answers instead: see region_retry.py.
+
+        It votes against this region, but isn't counted as a failure, since its client sees none.
+        """
+        if has_failed:
+            self._count_failure(exchange, is_seen=False)
+        group = RequestGroup(*self.key_of(exchange), Served.RETRIED, region)
+        self._tallies[group].add_good(network_of(exchange.address), b"")
 
     def failed_after_head(self, exchange: HttpExchange) -> None:
         """Count the failure of a request that `responded` has already counted."""
-        if not _is_counted(exchange):
-            return
-        tally = self._tally_of(exchange)
-        network = network_of(exchange.address)
-        if not exchange.is_slow:
-            tally.turn_bad(network, exchange.target)
-        tally.add_failure(network)
+        if _is_counted(exchange):
+            network = network_of(exchange.address)
+            self._tally_of(exchange).turn_failed(
+                network, exchange.target, was_slow=exchange.is_slow
+            )
 
     def passed_on(self, exchange: HttpExchange) -> None:
         """Count a request against the region that couldn't serve it, although another one does."""
@@ -212,7 +224,7 @@ class OutcomeMeter:
         if not exchange.is_slow and _is_counted(exchange) and self._is_late(exchange):
             exchange.became_slow()
             network = network_of(exchange.address)
-            self._tally_of(exchange).add_bad(network, exchange.target, is_slow=True)
+            self._tally_of(exchange).add_slow(network, exchange.target)
         return exchange.is_slow
 
     def count_connection(self, pool: ProxyPool, address: bytes, *, has_server: bool) -> None:
@@ -222,8 +234,7 @@ class OutcomeMeter:
         if has_server:
             tally.add_good(network, b"")
         else:
-            tally.add_bad(network, b"", is_slow=False)
-            tally.add_failure(network)
+            tally.add_failure(network, b"")
 
     def _is_late(self, exchange: HttpExchange) -> bool:
         request = exchange.request
@@ -236,7 +247,7 @@ class OutcomeMeter:
             return False
 
         # Another region isn't blamed for its distance, or for the handshakes with which a trial begins.
-        destination = self._share_of(exchange).destinations.get(exchange.forwarded_to)
+        destination = self.share_of(exchange).destinations.get(exchange.forwarded_to)
         # If the connection fails, the request is served here, and `passed_on` counts that.
         is_unsent = exchange.is_moved and request.phase == CONNECTING
         sent_at = now if is_unsent else max(request.completed_at, request.connected_at)
@@ -244,7 +255,7 @@ class OutcomeMeter:
             return False
 
         # Many servers send the head of an event stream together with its first event.
-        return b"text/event-stream" not in (exchange.header(b"accept") or b"")
+        return not exchange.wants_event_stream
 
     # Groups
 
@@ -263,7 +274,7 @@ class OutcomeMeter:
                 self._keys[pool, host] = key
         return key
 
-    def _share_of(self, exchange: HttpExchange) -> PoolShare:
+    def share_of(self, exchange: HttpExchange) -> PoolShare:
         return self.shares.get(self.key_of(exchange)) or _ALL
 
     def _tally_of(self, exchange: HttpExchange) -> VoteTally:
@@ -310,5 +321,5 @@ def _by_node(service: str) -> RequestGroup:
 
 
 def _is_counted(exchange: HttpExchange) -> bool:
-    """Whether a request is a client's, and has been routed to a pool."""
-    return exchange.pool is not None and not exchange.request.is_check
+    """Whether a request is a client's, has been routed to a pool, and wasn't counted as `retried`."""
+    return exchange.pool is not None and not exchange.request.is_check and not exchange.retried_as

@@ -35,10 +35,12 @@ class PoolShares:
         self._sticky = sticky
         self._failover = failover
         self.is_moving = False
+        self._key = 0
         self._leaving: dict[ServicePool, int] = {}  # requests since the last one has stayed
 
-    def update(self) -> None:
-        """Apply a change of `OutcomeMeter.shares`."""
+    def update(self, spillover_key: int) -> None:
+        """Apply a change of `OutcomeMeter.shares`, or of `Status.spillover_key`."""
+        self._key = spillover_key
         self._leaving = {
             key: self._leaving.get(key, 0)
             for key, share in self._meter.shares.items()
@@ -57,7 +59,9 @@ class PoolShares:
         # DNS uses the same hash, so that it takes away the networks that are forwarded anyway.
         share = self._meter.shares[key]
         network = network_of(exchange.address)
-        if unit_share(network, self._runtime.balancer.region) < share.share:
+        if unit_share(network, self._runtime.balancer.region, self._key) < share.share:
+            return None
+        if share.trial_networks and network not in share.trial_networks:
             return None
 
         # A login that is tied to its connection would be lost, like a session.
@@ -72,9 +76,7 @@ class PoolShares:
             self._leaving[key] = 0
             return None
         keeps_session = bool(session) and share.is_trial
-        forward = self._failover.move(
-            exchange, key.service, network, share.destinations, keeps_session=keeps_session
-        )
+        forward = self._failover.move(exchange, key.service, share, keeps_session=keeps_session)
         if forward is not None:
             exchange.moved()
         return forward

@@ -29,6 +29,7 @@ from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.pool_shares import PoolShares
 from gslb.balancer.proxy.protocols import UpstreamProtocol, protocols_of
 from gslb.balancer.proxy.region_failover import RegionFailover
+from gslb.balancer.proxy.region_retry import RegionRetries
 from gslb.balancer.proxy.reports.channel import NO_CONTROL, ControlChannel
 from gslb.balancer.proxy.reports.outcome_reporter import OutcomeReporter
 from gslb.balancer.proxy.reports.sessions import SessionLookups, SessionSender, UsedSessionSender
@@ -163,6 +164,9 @@ class Proxy:
         self._send_client_outcomes = control.send_client_outcomes
         self._metered_at = clock()
         self.shares = PoolShares(runtime, self.meter, self.sticky, self.failover)
+        self._region_retries = RegionRetries(
+            runtime, self.meter, self.sticky, self.failover, self.connector
+        )
         self._rules = self._new_rules()
         self._shared = SharedComponents(
             runtime,
@@ -173,6 +177,7 @@ class Proxy:
             self._mirrors,
             self.guard,
             self.meter,
+            self._region_retries,
         )
 
         clear_loads(self._cells, self._counters(plan).slots)
@@ -216,7 +221,7 @@ class Proxy:
             self.reporter.update(status.breakers)
 
         self.meter.shares = status.pool_shares
-        self.shares.update()
+        self.shares.update(status.spillover_key)
         self.sticky.session_share = status.session_share
         self.failover.swap(world, self._region_pools, self._counters(world.plan))
         if self.failover.draining:
@@ -269,6 +274,7 @@ class Proxy:
         self.lookups.configure(counters)
         self.connector.configure(balancer)
         self.meter.configure(plan)
+        self._region_retries.configure(plan, counters)
 
         # Update the pools, and collect the server connections that they still use.
         in_use: dict[_ConnectionsKey, ServerConnections] = {}
@@ -491,6 +497,7 @@ class Proxy:
                 self.report_failures(failures)
             if samples := self.meter.take():
                 self._send_client_outcomes(samples, now - self._metered_at)
+                self._region_retries.observe(samples, now)
             self._metered_at = now
 
         self.connector.keep_warm(self.pools.values(), now)
@@ -538,7 +545,8 @@ class Proxy:
             if connection.phase == BUSY:
                 request = connection.request
                 deadline = request.deadline
-                self.meter.count_if_slow(connection.handler.exchange)
+                if self.meter.count_if_slow(connection.handler.exchange):
+                    expirations.append(connection.handler.hedge)
                 if request.server is not None and request.pool is not None:
                     requests += 1
                     request.pool.active += 1

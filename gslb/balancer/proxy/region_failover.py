@@ -35,6 +35,7 @@ from gslb.model import (
     Address,
     Decision,
     Destination,
+    PoolShare,
     Region,
     RegionFailoverRule,
     Server,
@@ -46,7 +47,7 @@ from gslb.model import (
 )
 from gslb.steering.decision_cache import DecisionCache
 from gslb.steering.geo.locate import Locator
-from gslb.steering.hashing import unit_share
+from gslb.steering.hashing import client_unit, unit_share
 from gslb.steering.policies.fence import Fence
 from gslb.steering.restrictions import Restriction, is_restricted, without_waiting
 
@@ -446,25 +447,19 @@ class RegionFailover:
         return Forward(pool, server, signed)
 
     def move(
-        self,
-        exchange: HttpExchange,
-        service: str,
-        network: int,
-        destinations: Mapping[str, Destination],
-        *,
-        keeps_session: bool,
+        self, exchange: HttpExchange, service: str, share: PoolShare, *, keeps_session: bool
     ) -> Forward | None:
-        """Forward a request to the best of `destinations` that takes its client, if there is one.
+        """Forward a request to the best region that takes its client as spillover, if there is one.
 
         Unlike with `decide`, this region could still serve the request.
 
         Args:
             exchange: The request.
-            service: The service for which the destinations were chosen; "" if it is unknown.
-            network: The `client_unit` of its client.
-            destinations: See `PoolShare.destinations`.
+            service: The service that `share` is for; "" if it is unknown.
+            share: That of its pool. If it has no destinations, all other regions are candidates.
             keeps_session: Only this request leaves; its sticky session stays here.
         """
+        assert self._world is not None
         hop = exchange.hop
         host = exchange.host
         if (hop is not None and not hop.from_edge) or exchange.route.config.stays_in_region:
@@ -479,12 +474,19 @@ class RegionFailover:
         steered_as = self._steered_as(found, host, named=named)
         settings = self._rule.services[found]
         regions = frozenset(region.name for region in settings.regions)
-        takers = {
+        address = _parse_client_address(client.address)
+        unit = client_unit(int(address), address.version)
+        key = self._world.status.spillover_key
+        destinations = share.destinations or dict.fromkeys(regions, Destination())
+        with_room = (
             name
             for name, destination in destinations.items()
-            if destination.share >= 1.0 or unit_share(network, name) < destination.share
-        }
-        overflow = takers.intersection(settings.overflow.get(self._runtime.balancer.region, ()))
+            if destination.share >= 1.0 or unit_share(unit, name, key) < destination.share
+        )
+        here = self._runtime.balancer.region
+        limits = self._decisions.spillover_limits(steered_as, address, here)
+        takers = limits.destinations(with_room, is_outage=share.is_outage)
+        overflow = takers.intersection(settings.overflow.get(here, ()))
         for candidates in filter(None, (overflow, takers)):
             choice = self._choose_region(
                 found, steered_as, client.address, host, regions - candidates
@@ -493,7 +495,9 @@ class RegionFailover:
                 self._count("proxied")
                 name = "" if named else self._public_name(found, host)
                 signed = self._sign(message, client._replace(keeps_session=keeps_session), name)
-                return Forward(choice.pool, choice.server, signed)
+                # If some regions are ruled out, a retry in the service's pool could reach them.
+                alone = self._rule.fenced_pools.get(frozenset({choice.region.name}), "")
+                return Forward(self.pools.get(alone, choice.pool), choice.server, signed)
         return None
 
     def decide_by_session(

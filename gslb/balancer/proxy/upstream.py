@@ -11,11 +11,19 @@ import asyncio
 import math
 import re
 from collections import OrderedDict, deque
-from collections.abc import Sequence
-from dataclasses import replace
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
 from typing import Protocol, cast
 
-from gslb.balancer.proxy.phases import DISCONNECTED, FREE, READING_BODY, READING_HEAD, REQUEST_SENT
+from gslb.balancer.proxy.phases import (
+    DISCONNECTED,
+    FREE,
+    HELD,
+    READING_BODY,
+    READING_HEAD,
+    REQUEST_SENT,
+)
 from gslb.balancer.proxy.protocols import UpstreamProtocol, needs_alternative
 from gslb.balancer.proxy.response_writer import ResponseWriter
 from gslb.balancer.proxy.runtime import Deadlines, Runtime
@@ -40,6 +48,7 @@ from gslb.model import Connections, ServerTls
 from gslb.model.server_address import network_host
 
 INTERIM_RESPONSES_MAX = 16
+RESPONSE_HELD = 1  # a reason to pause reading
 
 # Number of completed TLS handshakes to remember for each server. The connector uses them to tell a
 # server that is working through a burst of handshakes from one that has stopped responding.
@@ -125,8 +134,8 @@ class ResponseEvents(Protocol):
     def send_head(self, head: bytes, body: bytes | None = None) -> None:
         """Called to forward a plain head, with the whole body if that has arrived, too."""
 
-    def response_head(self, data: bytes, head: ResponseHead, length: int) -> None:
-        """Called to forward a final head, unless it is plain.
+    def response_head(self, data: bytes, head: ResponseHead, length: int) -> bool:
+        """Called to forward a final head, unless it is plain. Return False to hold it until `release`.
 
         `length` is the size of the body in bytes, CHUNKED, or UNTIL_CLOSE.
         """
@@ -396,6 +405,16 @@ class ServerConnections:
         return self.open
 
 
+@dataclass(slots=True)
+class _HeldResponse:
+    """The arguments of `response_head`, and what the loss of the connection leaves to be done."""
+
+    data: bytes
+    head: ResponseHead
+    length: int
+    after_body: Callable[[], None] | None = None
+
+
 class Upstream(SocketReader, asyncio.Protocol):
     """A connection to a server, which serves one request at a time.
 
@@ -417,6 +436,7 @@ class Upstream(SocketReader, asyncio.Protocol):
     """
 
     __slots__ = (
+        "_held",
         "_is_counted",
         "_write_batch",
         "body_left",
@@ -461,6 +481,7 @@ class Upstream(SocketReader, asyncio.Protocol):
         self.idle_timeout_s = connections.rule.idle_timeout_s
         self.idle_until = 0.0
         self.keep_until = math.inf
+        self._held: _HeldResponse  # only in the phase HELD
 
     # The connection
 
@@ -472,6 +493,12 @@ class Upstream(SocketReader, asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Handle a close by the server (`exc` is None), a reset, or our own `abort`."""
+        if self.phase == HELD:
+            self._held.after_body = partial(Upstream.connection_lost, self, exc)
+            self.reusable = False
+            self.stop_counting()
+            return
+
         # A server may answer and close the connection while the request is still being sent. The
         # write then fails before the response was read, so fetch the response from the socket.
         if (
@@ -623,6 +650,8 @@ class Upstream(SocketReader, asyncio.Protocol):
             except HttpError as error:
                 self.abort()
                 request.upstream_failed(error)
+        elif self.phase == HELD:
+            self._held.data += data  # it was already on its way when reading was paused
         else:
             # No request expects this data. It must not become the response to the next request.
             self.abort()
@@ -670,8 +699,24 @@ class Upstream(SocketReader, asyncio.Protocol):
         self.idle_timeout_s = min(self.idle_timeout_s, head.keep_alive_s - KEEP_ALIVE_MARGIN_S)
         self.status_line = data[:STATUS_END]
 
-        request.response_head(data, head, length)
-        self._start_body(request, length, data[head.end :])
+        if request.response_head(data, head, length):
+            self._start_body(request, length, data[head.end :])
+        else:
+            self.phase = HELD
+            self._held = _HeldResponse(data, head, length)
+            self.pause(RESPONSE_HELD)
+
+    def release(self, request: ResponseReceiver) -> None:
+        """Give the response that is HELD to a request, which need not be the one that was sent."""
+        held = self._held
+        del self._held
+        self.request = request
+        request.response_head(held.data, held.head, held.length)
+        self._start_body(request, held.length, held.data[held.head.end :])
+        if held.after_body is None:
+            self.resume(RESPONSE_HELD)
+        else:
+            held.after_body()
 
     def _start_body(self, request: ResponseReceiver, length: int, body: bytes) -> None:
         """Start to forward the body, after the head was written."""

@@ -59,7 +59,7 @@ class RequestOwner(Protocol):
     """What an UpstreamRequest reports to its RequestHandler, and what it needs to know for a retry."""
 
     def send_head(self, head: bytes, body: bytes | None = None) -> None: ...
-    def response_head(self, data: bytes, head: ResponseHead, length: int) -> None: ...
+    def response_head(self, data: bytes, head: ResponseHead, length: int) -> bool: ...
     def protocol_switched(self, upstream: Upstream, data: bytes, head: ResponseHead) -> None: ...
     def response_done(self, status_line: bytes, seconds: float, server: Server | None) -> None: ...
     def call_failed(self) -> None: ...
@@ -328,9 +328,12 @@ class UpstreamRequest:
         self.retries = None
         self.inspects_response = True
 
-    def redirected(self) -> None:
-        """Forget the tries, because the client will repeat the request elsewhere."""
-        self.retries = None
+    def take_over(self, copy: UpstreamRequest) -> None:
+        """Give up this try, whose server is released, for that of a copy: see region_retry.py."""
+        self.attempt += 1
+        self._drop_upstream()
+        self.pool, self.server, self.upstream = copy.pool, copy.server, copy.upstream
+        self.phase = WAITING
 
     def tries_ended(self) -> None:
         """Drop what only further tries need. An idle connection must not keep it."""
@@ -653,12 +656,9 @@ class UpstreamRequest:
             return False
 
         connections = pool.connections.get(server.id)
-        # A reload may have removed the server in the meantime.
-        if connections is None:
-            return False
-
-        self.connect(pool, connections)
-        return True
+        if connections is not None:  # a reload may have removed the server in the meantime
+            self.connect(pool, connections)
+        return connections is not None
 
     def upstream_failed(self, error: HttpError) -> None:
         """Fail the request, because the server's response is invalid."""

@@ -126,6 +126,7 @@ def compile_routes(
         timeouts=route.timeouts,
         body_bytes_max=route.body_bytes_max,
         requires_certificate=route.requires_certificate,
+        region_retry=route.region_retry,
     )
     return [
         replace(for_any_path, pattern=path.text)

@@ -42,6 +42,7 @@ from gslb.model import (
     Secondary,
     Service,
     SharedBytes,
+    Spillover,
     TsigKey,
     UpdateKey,
     Zone,
@@ -335,6 +336,7 @@ def _compile_region(region: RegionFile) -> Region:
 def compile_service(name: str, service: ServiceSection, regions: Mapping[str, Region]) -> Service:
     """Compile a service, keeping its regions in the configured order."""
     failbacks_s = service.failback, *(regions[region].failback_s for region in service.regions)
+    is_active_passive = math.inf in failbacks_s or follows_leader(service.steering)
     compiled = Service(
         name=name,
         regions=tuple(
@@ -347,7 +349,8 @@ def compile_service(name: str, service: ServiceSection, regions: Mapping[str, Re
         failback_s=service.failback,
         aliases=service.aliases,
         takes_claims=service.source is not None,
-        is_active_passive=math.inf in failbacks_s or follows_leader(service.steering),
+        is_active_passive=is_active_passive,
+        spillover=Spillover.OFF if is_active_passive else Spillover(service.spillover),
         chains_by_location=service.by_location.rule(),
         ttl_min_s=service.ttl.min,
         ttl_max_s=service.ttl.max,

@@ -21,6 +21,7 @@ from gslb.model import (
     Service,
 )
 from gslb.steering.restrictions import fenced_groups, follows_leader, with_fences_of
+from gslb.steering.spillover import has_spillover_limits
 
 # Names that no configured pool can have.
 POOL = "@failover"
@@ -137,6 +138,8 @@ def _shared_hosts(
 
 def _fenced_sets(service: Service) -> Iterator[frozenset[str]]:
     """Yield the sets of other regions for `RegionFailoverRule.fenced_pools`."""
+    if has_spillover_limits(service):
+        yield from (frozenset({region.name}) for region in service.regions)
     for group in fenced_groups(service):
         regions = group & _region_names(service)
         if regions:

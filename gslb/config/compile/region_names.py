@@ -16,7 +16,7 @@ from gslb.config.files.zone_names import zone_of
 from gslb.edge.dns.zone_builder import STEERED_TYPES, wire_name
 from gslb.edge.dns.zones import Zones
 from gslb.http.request import host_name
-from gslb.model import Region, Service, SharedBytes, Zone, closest
+from gslb.model import Region, Service, SharedBytes, Spillover, Zone, closest
 from gslb.steering.restrictions import follows_leader, with_fences_of
 
 
@@ -103,6 +103,7 @@ def _build_service(
         home=home.name,
         users=tuple(user.name for user in users),
         is_active_passive=any(user.is_active_passive for user in users),
+        spillover=Spillover.strictest(users),
     )
 
 

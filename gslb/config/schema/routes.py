@@ -53,6 +53,7 @@ _KEYS_FOR_POOL_ROUTES = (
     "request_headers",
     "response_headers",
     "mirror",
+    "region_retry",
     "breaker",
     "compression",
     "timeouts",
@@ -410,6 +411,13 @@ class RouteSection(Section):
     )
     mirror: Mirror | None = Field(
         None, description="copy requests to another pool, and ignore its responses"
+    )
+    region_retry: bool = Field(
+        default=True,
+        description=(
+            "whether a GET that fails or hangs is sent to another region, too, if its service has "
+            "`spillover: always`. Turn it off for one-time links, and for GETs with side effects"
+        ),
     )
     limits: Annotated[tuple[Name, ...], Strict(False), MaxLen(LIMITS_MAX)] = Field(
         (), description="names of limits for its requests"

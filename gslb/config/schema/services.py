@@ -243,6 +243,16 @@ class ServiceSection(Section):
         ServiceFrontDoorSection(),
         description="whether the front door redirects or forwards: see docs/reference/frontdoor.md",
     )
+    spillover: Literal["off", "outage", "always"] = Field(
+        "outage",
+        description=(
+            "whether clients are moved from a region that passes its checks, but fails requests or "
+            "is slow. `off`: never, which `leader` and `failback: manual` imply. `outage`: once "
+            "20 % of the requests have failed for 10 s; for regions with their own logins or data. "
+            "`always`: also for slowness and fewer errors, and a failed GET is retried in another "
+            "region; only if any region can serve any request. See docs/concepts/outcomes.md"
+        ),
+    )
     overflow: dict[Name, tuple[Name, ...]] = Field(
         {},
         description=(

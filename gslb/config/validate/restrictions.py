@@ -46,6 +46,8 @@ def check_restrictions(document: Document, config: Config) -> None:
                 config, service, "have to serve alone until a manual failback"
             ):
                 document.add_at((*path, "regions"), message, remedy)
+        for message, remedy in _spillover_errors(config, service):
+            document.add_at((*path, "spillover"), message, remedy)
         fence_policies = [
             (index, policy)
             for index, policy in enumerate(service.steering)
@@ -120,6 +122,22 @@ def _leader_errors(config: Config, service: ServiceSection) -> Iterator[tuple[st
     for key in (key for key, is_set in ignored.items() if is_set):
         yield f"`{key}` has no effect with `leader`: clients only get the leader", f"remove `{key}`"
     yield from _family_errors(config, service, "be the leader")
+
+
+def _spillover_errors(config: Config, service: ServiceSection) -> Iterator[tuple[str, str]]:
+    """Yield an error if a service with one active site asks for spillover."""
+    if "spillover" not in service.model_fields_set or service.spillover == "off":
+        return
+    if follows_leader(service.steering):
+        reason = "`leader`"
+    elif _has_manual_failback(config, service):
+        reason = "`failback: manual` of the service or one of its regions"
+    else:
+        return
+    yield (
+        f"`spillover: {service.spillover}` lets two regions serve at once, which {reason} rules out",
+        "write `spillover: off`, or leave it out",
+    )
 
 
 def _has_manual_failback(config: Config, service: ServiceSection) -> bool:

@@ -85,7 +85,8 @@ class _Alert:
         observers: The regions whose nodes reported the problem last; "" stands for the edges.
         is_own: Whether this process was among them.
         pending_unix_s: `since` of a pending alert, as Unix time.
-        paging_since: Since when the problem of a pending alert has the level of a page.
+        paging_since: Since when its problem has the level of a page.
+        was_ticket: Whether it has had a lower level.
         explained_at: When it was last a symptom of another problem.
         explained_by: That other problem.
     """
@@ -101,6 +102,7 @@ class _Alert:
     command: str = ""
     pending_unix_s: float = 0.0
     paging_since: float = math.inf
+    was_ticket: bool = False
     explained_at: float = -math.inf
     explained_by: Key = ("", "")
 
@@ -109,6 +111,15 @@ class _Alert:
         if rule.level != "page" and now - max(self.paging_since, not_before) >= PAGE_FOR_MAX_S:
             return True
         return now - max(self.since, not_before) >= rule.for_s
+
+    def due_level(self, problem: ClusterProblem, rule: AlertRule, now: float) -> AlertLevel:
+        """Return the level with which it may fire.
+
+        A rule that pages may report a harmless form of its problem as a ticket, such as the errors of
+        one client. That must not use up its `for`, or a short deployment would then page at once.
+        """
+        is_too_early = rule.level == "page" and now - self.paging_since < rule.for_s
+        return "ticket" if is_too_early and self.was_ticket else problem.level
 
 
 class Alerts:
@@ -165,12 +176,15 @@ class Alerts:
             # The name server of an edge that was stopped is silent on purpose.
             is_expected = root[0] == "node_missing" and problem.level != "page"
             if is_due and not problem.stale and not is_expected:
-                urgent[root] = worst_level(problem.level, urgent.get(root, "ticket"))
+                level = alert.due_level(problem, rules[key[0]], now)
+                urgent[root] = worst_level(level, urgent.get(root, "ticket"))
 
         events = []
         for key, problem in active.items():
             alert = self._alerts[key]
-            level = worst_level(problem.level, urgent.get(key, "ticket"))
+            level = worst_level(
+                alert.due_level(problem, rules[key[0]], now), urgent.get(key, "ticket")
+            )
             if alert.state is AlertState.PENDING:
                 is_due = alert.explained_at != now and alert.has_waited(
                     rules[key[0]], now, not_before=alert.explained_at
@@ -218,13 +232,13 @@ class Alerts:
             alert.seen_at = now
         if alert.state is AlertState.PENDING:
             alert.level = problem.level
-            is_page = problem.level == "page"
             if problem.since_unix_s > alert.pending_unix_s + START_TOLERANCE_S:
                 alert.since = alert.paging_since = now
                 alert.pending_unix_s = unix_s
-            alert.paging_since = min(alert.paging_since, now) if is_page else math.inf
         else:
             alert.state = AlertState.FIRING
+        alert.paging_since = min(alert.paging_since, now) if problem.level == "page" else math.inf
+        alert.was_ticket |= problem.level != "page"
         return alert
 
     def _resolve(

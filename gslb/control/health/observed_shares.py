@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Collection, Mapping
-from dataclasses import replace
 
 from gslb.common.events import emit
 from gslb.health.capacity_share import CapacityShare, TargetStates
 from gslb.health.observed_share import Cause, ObservedShare
 from gslb.health.probing.probes import ProbeResult
 from gslb.health.region_view import RegionHealth
-from gslb.model import Plan, RegionStatus, State
+from gslb.model import Plan, RegionStatus, Spillover, State
 
 log = logging.getLogger("gslb.control")
 
@@ -27,29 +26,30 @@ class ObservedShares:
         self._shares: dict[str, ObservedShare] = {}
         self._capacities: dict[str, CapacityShare] = {}
         self._external: Collection[str] = ()
-        # For each region, the others that have a service in common with it.
+        # The regions of services without spillover. A share can't relieve them of these clients, so
+        # their failed probes are never excused as overload.
+        self._unrelieved: set[str] = set()
+        # For each region, the others to which one of its services may spill over.
         self._alternatives: dict[str, set[str]] = {}
         self._logged: dict[str, Cause | None] = {}
 
     def configure(self, plan: Plan, external: Collection[str]) -> None:
         """Follow the regions of RegionHealth. Those in `external` have another balancer."""
         names = self._health.names
-        # A share can't relieve a region of a service that is never split, so nothing is excused there.
-        self._external = set(external) - {
-            region.name
-            for service in plan.services.values()
-            if service.is_active_passive
-            for region in service.regions
-        }
+        self._external = set(external)
+        groups = set[frozenset[str]]()
+        self._unrelieved = set()
+        for service in plan.services.values():
+            regions = frozenset(region.name for region in service.regions)
+            if service.spillover is Spillover.OFF:
+                self._unrelieved |= regions
+            else:
+                groups.add(regions)
         self._shares = {name: self._shares.get(name) or ObservedShare() for name in names}
         self._capacities = {
             name: self._capacities.get(name) or CapacityShare() for name in external
         }
         self._logged = {name: self._logged.get(name) for name in names}
-        groups = {
-            frozenset(region.name for region in service.regions)
-            for service in plan.services.values()
-        }
         self._alternatives = {
             name: {other for group in groups if name in group for other in group} - {name}
             for name in names
@@ -59,13 +59,14 @@ class ObservedShares:
         self, name: str, result: ProbeResult | None, took_s: float, now: float
     ) -> bool:
         """Record a probe of an address that is up. Return True for a failure that must not count."""
-        if result is None or name not in self._external or not self._health.options.spill:
+        if result is None or name not in self._external:
             return False
         if result.ok:
             self._shares[name].record_pass(took_s, result.round_trip_s, now)
             return False
+        may_be_overload = result.may_be_overload and name not in self._unrelieved
         return self._shares[name].record_failure(
-            now, may_be_overload=result.may_be_overload, has_replied=result.excerpt is not None
+            now, may_be_overload=may_be_overload, has_replied=result.excerpt is not None
         )
 
     def apply(
@@ -76,9 +77,8 @@ class ObservedShares:
         Of `targets`, only the regions with another balancer count.
         """
         health = self._health
-        spill = health.options.spill
         # An isolated observer knows nothing about other regions, whatever their last states were.
-        is_active = bool(spill) and not health.isolated
+        is_active = not health.isolated
         if is_active:
             statuses = dict(statuses)
             for name in sorted(self._capacities.keys() & targets.keys()):
@@ -98,7 +98,7 @@ class ObservedShares:
                 other_is_up=not up.isdisjoint(self._alternatives[name]),
                 other_is_fine=not fine.isdisjoint(self._alternatives[name]),
             )
-            lowered[name] = share.apply(status, spill)
+            lowered[name] = share.apply(status)
             if status.state is State.UP:
                 self._log_change(name, share.cause)
             elif status.state is State.DOWN:
@@ -110,9 +110,8 @@ class ObservedShares:
     ) -> RegionStatus:
         """Return the status with the share of its clients for which the region has targets."""
         capacity = self._capacities[name]
-        share_min = 1.0 - self._health.options.spill
-        old_share = max(share_min, capacity.share)
-        share = max(share_min, capacity.update(healthy, now))
+        old_share = capacity.share
+        share = capacity.update(healthy, now)
         if status.forced or status.state is State.DOWN:
             return status
         cause = f"{healthy:.0%} of its targets are up"
@@ -121,8 +120,8 @@ class ObservedShares:
             emit(log, "share", name, f"{share:.2f}", text, reason=cause)
         if share >= status.share:
             return status
-        reason = f"{status.reason}; {cause}, so it can serve {share:.0%} of its clients"
-        return replace(status, share=share, reason=reason)
+        reason = f"{cause}, so it can serve {share:.0%} of its clients"
+        return status.limited_to(share, reason, is_outage=True)
 
     def _is_failing(self, name: str, status: RegionStatus) -> bool:
         """Return whether a region is down by health, and hasn't begun to recover."""

@@ -69,7 +69,7 @@ class OutcomeMonitor(Component):
         if plan.balancer is not None:
             config = self._plans.config
             pools = {region: balancer.pools.keys() for region, balancer in config.balancers.items()}
-            self.outcomes.configure(plan, config.probe.spill, pools)
+            self.outcomes.configure(plan, pools)
 
     def _receive(self, slot: int, message: ClientOutcomes) -> None:
         now = time.monotonic()
@@ -85,8 +85,7 @@ class OutcomeMonitor(Component):
     def evaluate(self, status: Status, now: float) -> Status:
         """Add the shares of other regions and of this node's pools to an almost complete Status."""
         reports = self._regions.health.pool_reports(now)
-        spill = self._plans.config.probe.spill
-        status = with_pool_shares(status, self._plans.plan, reports, spill)
+        status = with_pool_shares(status, self._plans.plan, reports)
 
         if self._region and now - self._updated_at >= INTERVAL_S:
             self._updated_at = now
@@ -143,15 +142,8 @@ class OutcomeMonitor(Component):
 
     def _rows(self) -> list[PoolShareRow]:
         return [
-            PoolShareRow(
-                service=key.service,
-                pool=key.pool,
-                share=self._shares[key].share,
-                dns_share=self._shares[key].dns_share,
-                cause=controller.cause,
-                reason=controller.reason,
-            )
-            for key, controller in self.outcomes.moving().items()
+            PoolShareRow(service=key.service, pool=key.pool, **spill._asdict())
+            for key, spill in self.outcomes.spills.items()
         ]
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:

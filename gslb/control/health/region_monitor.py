@@ -527,7 +527,7 @@ class RegionMonitor(Component):
         put("gslb_suspect_observers", len(health.suspects))
         for name, region_status in regions.items():
             put("gslb_region_up", region_status.state is State.UP, region=name)
-            put("gslb_region_capacity_ratio", region_status.share, region=name)
+            put("gslb_region_capacity_ratio", region_status.weighted_share, region=name)
             for state in State:
                 put(
                     "gslb_region_state",

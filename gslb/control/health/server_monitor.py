@@ -30,7 +30,7 @@ from gslb.health.probing.probes import ProbeTarget
 from gslb.health.region_reports import REGION, REGION_STATE, SHARE
 from gslb.health.tracker import Tracker, server_state
 from gslb.http.request import host_name
-from gslb.model import Balancer, HealthCheck, Plan, Pool, Server, State
+from gslb.model import Balancer, HealthCheck, Plan, Pool, Server, Spillover, State
 from gslb.model.identifiers import ServerKey
 from gslb.model.problems import Problem
 from gslb.model.server_address import network_host, unix_path
@@ -214,7 +214,7 @@ class ServerMonitor(Component):
 
     def _configure_busy_pools(self, plan: Plan, pools: Iterable[Pool]) -> None:
         # One client can make a pool seem busy. Shares then move the others, but not these.
-        unsplit = {name for name, service in plan.services.items() if service.is_active_passive}
+        unsplit = {name for name, one in plan.services.items() if one.spillover is Spillover.OFF}
         services = PoolServices(plan).by_pool if unsplit else {}
         previous = self._busy_pools
         self._busy_pools = {}

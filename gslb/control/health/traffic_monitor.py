@@ -14,7 +14,7 @@ from functools import partial
 from operator import sub
 
 from gslb.balancer.failed_requests import NEARLY_ALL, FailedRequest, common_path
-from gslb.balancer.region_outcomes import RegionOutcomes
+from gslb.balancer.region_outcomes import MEASURED_S, RegionOutcomes, summed_by
 from gslb.balancer.routing.pool_services import services_of_pools
 from gslb.balancer.server_stats import PoolCounters
 from gslb.control.health.problems.pools import (
@@ -67,7 +67,6 @@ COMPARE_S = 10.0  # the interval between two comparisons
 WINDOW_STEPS = (2, 1)
 KINDS_MAX = 10_000  # kinds of failed requests that are stored at a time
 COUNTRIES_MAX = 3
-MOVED_S = 10.0  # the figures of clients that are moved cover this time, because they change quickly
 
 # The result of `Traffic.recent`.
 RecentTraffic = tuple[TrafficSample, TrafficSample, Mapping[str, PoolCounters]]
@@ -194,13 +193,12 @@ class TrafficMonitor(Component):
         yield from self._problems
         if self._summarize is not None:
             region = self._context.region
-            count = partial(self._delivered_by_pool, snapshot.now)
+            outcomes = self._outcomes
             rules = snapshot.rules
-            yield from failing_pools(region, count, rules, self.common_source, self.shared_fault)
-            yield from slow_pools(region, self._summarize, rules)
-
-    def _delivered_by_pool(self, now: float, within_s: float) -> dict[str, OutcomeCounts]:
-        return _summed_by(lambda key: key.pool, self._outcomes.delivered(now - within_s))
+            yield from failing_pools(
+                region, outcomes, snapshot.now, rules, self.common_source, self.shared_fault
+            )
+            yield from slow_pools(region, self._summarize, outcomes, snapshot.now, rules)
 
     # Services
 
@@ -246,41 +244,43 @@ class TrafficMonitor(Component):
     ) -> tuple[ServiceRate, ...]:
         rows = [
             ServiceRate(name, round(total.requests / COMPARE_S, 2), round(total.failed_share, 4))
-            for name, total in _summed_by(self._label, recent).items()
+            for name, total in summed_by(self._label, recent).items()
             if total.requests
         ]
         return tuple(sorted(rows, key=lambda row: -row.requests_per_s)[:SERVICES_MAX])
 
     def _moved_services(self, now: float) -> tuple[MovedService, ...]:
         """Return what the clients get that pools send away, the busiest services first."""
-        shares = self._publisher.status.pool_shares
-        moving = [key for key in self._outcomes.moving() if key in shares]
         # If several pools of a service move clients, the one that keeps the fewest speaks for it.
-        moving.sort(key=lambda key: -shares[key].share)
-        by_service = {self._label(key): shares[key] for key in moving}
+        spills = sorted(self._outcomes.spills.items(), key=lambda item: -item[1].share)
+        by_service = {self._label(key): spill for key, spill in spills}
         if not by_service:
             return ()
 
         # The other pools of the service count, too, so that the move doesn't hide their failures.
         own: dict[str, dict[RequestGroup, OutcomeCounts]] = {name: {} for name in by_service}
-        for group, counts in self._outcomes.counts(now - MOVED_S).items():
+        for group, counts in self._outcomes.counts(now - MEASURED_S).items():
             if group.served is not Served.AS_GUEST and self._label(group.key) in own:
                 own[self._label(group.key)][group] = counts
 
         rows = []
-        for service, share in by_service.items():
+        for service, spill in by_service.items():
             forwarded = Counter[str]()
             for group, counts in own[service].items():
                 if group.region and counts.requests:
                     forwarded[group.region] += counts.requests
-            total = OutcomeCounts.sum(own[service].values())
+            total = OutcomeCounts.sum(
+                counts
+                for group, counts in own[service].items()
+                if group.served is not Served.RETRIED
+            )
             row = MovedService(
                 service,
-                share.cause,
-                share.dns_share,
-                total.requests / MOVED_S,
-                total.failed / MOVED_S,
-                {region: count / MOVED_S for region, count in forwarded.most_common(ROWS_MAX)},
+                spill.cause,
+                spill.dns_share,
+                total.requests / MEASURED_S,
+                total.failed / MEASURED_S,
+                {region: count / MEASURED_S for region, count in forwarded.most_common(ROWS_MAX)},
             )
             rows.append(row)
         return tuple(sorted(rows, key=lambda row: -row.requests_per_s)[:ROWS_MAX])
@@ -387,13 +387,3 @@ class TrafficMonitor(Component):
             CountryShare(country, round(count / total, 2))
             for country, count in countries.most_common(COUNTRIES_MAX)
         )
-
-
-def _summed_by(
-    name_of: Callable[[ServicePool], str], counts: Mapping[ServicePool, OutcomeCounts]
-) -> dict[str, OutcomeCounts]:
-    """Add up the counts whose keys have the same name."""
-    by_name: dict[str, list[OutcomeCounts]] = {}
-    for key, own in counts.items():
-        by_name.setdefault(name_of(key), []).append(own)
-    return {name: OutcomeCounts.sum(parts) for name, parts in by_name.items()}

@@ -99,7 +99,7 @@ def _apply_weight(status: RegionStatus, override: Override | None) -> RegionStat
     reason = f"an override gives it {override.weight:.0%} of its clients: {override.text}"
     if status.reason:
         reason = f"{status.reason}; {reason}"
-    return replace(status, share=status.share * override.weight, reason=reason)
+    return replace(status, weight=status.weight * override.weight, reason=reason)
 
 
 def apply_to_claims(
@@ -129,10 +129,8 @@ def apply_to_claims(
             claim = RegionClaim(claim.region, reason=reason, forced=state)
         override = for_name(weight_index, name, claim.region)
         if override is not None:
-            health = _apply_weight(
-                RegionStatus(State.UP, claim.reason, share=claim.share), override
-            )
-            claim = claim._replace(share=health.share, reason=health.reason)
+            health = _apply_weight(RegionStatus(State.UP, claim.reason), override)
+            claim = claim._replace(weight=health.weight, reason=health.reason)
         return claim
 
     return {name: tuple(overridden(name, claim) for claim in each) for name, each in claims.items()}

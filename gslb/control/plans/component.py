@@ -48,6 +48,7 @@ from gslb.runtime.publisher import Publisher
 from gslb.runtime.shared_memory import PLAN_GENERATION
 from gslb.runtime.sockets import expand_wildcards, split
 from gslb.steering.geo.locate import Locator
+from gslb.steering.spillover import spillover_key
 
 # The names under which the supervisor keeps values for the next control process.
 CONFIG = "config"
@@ -253,6 +254,7 @@ class Plans(Component):
             plan,
             asn=self.geo.asns.source,
             probe_tokens=probe_tokens(plan.cluster, config.secrets.cookie),
+            spillover_key=spillover_key((*config.secrets.cluster, *config.secrets.cookie)),
             session_secret=secret,
             old_session_secrets=tuple(old_secrets),
         )

@@ -18,8 +18,7 @@ from gslb.control.rollout import judgement
 from gslb.control.rollout.canary import Reports
 from gslb.control.rollout.models import RISES_MAX
 from gslb.health.client_errors import DeliveredVotes, ErrorLevel
-from gslb.health.outcomes import RECENT_VOTES
-from gslb.health.share_controller import NETWORKS_MIN
+from gslb.health.outcomes import NETWORKS_MIN, RECENT_VOTES
 from gslb.model import Plan
 from gslb.model.findings import ConfigFinding
 from gslb.model.identifiers import is_region_node

@@ -22,7 +22,7 @@ from gslb.health.client_errors import (
     rises_by_service,
     unexplained_rises,
 )
-from gslb.health.share_controller import NETWORKS_MIN
+from gslb.health.outcomes import NETWORKS_MIN
 from gslb.model import Client, ClientNetwork, Plan, Status
 from gslb.model.findings import ConfigFinding, is_accepted, unaccepted
 from gslb.steering.engine import decide, views

@@ -124,7 +124,7 @@ class AdminView:
                 key: ServiceStateSummary(service.state, service.reason)
                 for key, service in status.services.items()
                 # Other services have the state of their region.
-                if service.forced or service.share < 1.0 or service.state is State.DOWN
+                if service.forced or service.weighted_share < 1.0 or service.state is State.DOWN
             },
             admin_socket=context.sockets.admin_path or None,
             processes=self._processes(),

@@ -71,7 +71,7 @@ def _region_row(facts: ClusterFacts, name: str, region: RegionFacts) -> ClusterR
         state=status.state,
         reason=status.reason,
         forced=status.forced,
-        weight=status.share,
+        weight=status.weighted_share,
         latitude=location.latitude,
         longitude=location.longitude,
         capacity=region.region.capacity or None,

@@ -229,4 +229,4 @@ def _next_to_sign(names: _Names, signed: frozenset[bytes], new_max: int) -> froz
 
 
 def _without_shares(claims: Claims) -> Claims:
-    return tuple(claim._replace(share=1.0, reason="") for claim in claims)
+    return tuple(claim._replace(share=1.0, weight=1.0, reason="") for claim in claims)

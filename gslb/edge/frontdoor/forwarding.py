@@ -225,7 +225,7 @@ class ForwardedExchange(HttpExchange):
         self.tried_regions += (region,)
 
     def redirected_to(self, region: str) -> None:
-        self.request.redirected()
+        self.request.tries_ended()
         self.tried = (region,)
 
 

@@ -19,7 +19,7 @@ from annotated_types import MaxLen
 
 from gslb.model import Candidate, Client, ClientNetwork, PolicyResult, Region
 from gslb.steering.policy import POLICIES
-from gslb.steering.region_rules import Others, apply_rules
+from gslb.steering.region_rules import MatchingRules, Others, apply_rules
 
 NUMBERS_MAX = 10_000
 _NUMBER = re.compile(r"AS[1-9][0-9]{0,9}")
@@ -61,5 +61,7 @@ class Asn:
         self, candidates: tuple[Candidate, ...], view: Hashable, client: Client
     ) -> PolicyResult:
         """Apply the rule for the client's AS."""
-        rules = [(view, self.numbers[view])] if isinstance(view, str) else []
-        return apply_rules("asn", rules, candidates, self.others)
+        return apply_rules("asn", self.matching_rules(view), candidates, self.others)
+
+    def matching_rules(self, view: Hashable) -> MatchingRules:
+        return [(view, self.numbers[view])] if isinstance(view, str) else []

@@ -17,7 +17,7 @@ from annotated_types import MaxLen
 
 from gslb.model import Candidate, Client, ClientNetwork, PolicyResult, Region
 from gslb.steering.policy import POLICIES
-from gslb.steering.region_rules import Others, apply_rules
+from gslb.steering.region_rules import MatchingRules, Others, apply_rules
 
 NETWORKS_MAX = 10_000
 
@@ -59,5 +59,7 @@ class Cidr:
         self, candidates: tuple[Candidate, ...], view: Hashable, client: Client
     ) -> PolicyResult:
         """Apply the most specific rule that names a candidate."""
-        rules = ((f"network {cidr}", self.networks[cidr]) for cidr in cast("tuple[str, ...]", view))
-        return apply_rules("cidr", rules, candidates, self.others)
+        return apply_rules("cidr", self.matching_rules(view), candidates, self.others)
+
+    def matching_rules(self, view: Hashable) -> MatchingRules:
+        return ((f"network {cidr}", self.networks[cidr]) for cidr in cast("tuple[str, ...]", view))

@@ -21,7 +21,7 @@ from typing import ClassVar, cast
 
 from gslb.model import Candidate, Client, ClientNetwork, PolicyResult, Region
 from gslb.steering.policy import POLICIES
-from gslb.steering.region_rules import Rules, apply_rules, check_locations
+from gslb.steering.region_rules import MatchingRules, Rules, apply_rules, check_locations
 
 # The client's subdivision, country and continent. Each is "" if it has no rule.
 Levels = tuple[str, str, str]
@@ -73,11 +73,11 @@ class Geo:
         self, candidates: tuple[Candidate, ...], view: Hashable, client: Client
     ) -> PolicyResult:
         """Apply the most specific rule that names a candidate."""
-        return apply_rules("geo", self._rules(cast("Levels", view)), candidates, "removed")
+        return apply_rules("geo", self.matching_rules(view), candidates, "removed")
 
-    def _rules(self, levels: Levels) -> Iterable[tuple[str, tuple[str, ...]]]:
+    def matching_rules(self, view: Hashable) -> MatchingRules:
         """Yield the title and the regions of each matching rule, the most specific first."""
-        subdivision, country, continent = levels
+        subdivision, country, continent = cast("Levels", view)
         if subdivision:
             yield f"subdivision {subdivision}", self.subdivisions[subdivision]
         if country:

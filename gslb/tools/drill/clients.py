@@ -24,6 +24,7 @@ from urllib.parse import urlsplit
 from gslb.health.check import ProbeReply
 from gslb.tools.demo.clients import ClientLocation, HttpReply, NoAnswer, get, loopback_source
 from gslb.tools.demo.models import EchoResponse
+from gslb.tools.demo.server_faults import DELAY_S
 from gslb.tools.drill.environment import ClientEnvironment
 from gslb.tools.drill.report import CLIENTS, ROUND_S, SLOW_S, DrillAnswer, DrillRequest, failures
 
@@ -185,8 +186,12 @@ class ClientSimulator:
         It waits until the end of the round at most. If it kept waiting, a slow region would get
         fewer requests than a healthy one, and the share of failures would look smaller than it is.
         Like a browser, it doesn't repeat a request that is slow or gets an error.
+
+        If the clients are meant to stay, it accepts a slow response: giving up would be an outage.
         """
         environment = self.environment
+        is_patient = bool(environment.stays_because)
+        timeout_s = 2 * DELAY_S if is_patient else ROUND_S
         resolve = self._resolver(client, location)
         source = loopback_source(location.subnet)
         next_at = self.clock() + phase * ROUND_S
@@ -200,7 +205,7 @@ class ClientSimulator:
             region = ""
             try:
                 url = environment.region_urls[resolve()]
-                reply = get(url, environment.host, environment.tls, ROUND_S, source)
+                reply = get(url, environment.host, environment.tls, timeout_s, source)
                 result = environment.check.evaluate(ProbeReply(reply.status))
                 failure = "" if result.ok else result.reason
                 with contextlib.suppress(NoAnswer):  # the balancer's own errors name no region
@@ -208,7 +213,7 @@ class ClientSimulator:
             except NoAnswer as error:
                 failure = str(error)
             latency_s = self.clock() - at
-            if latency_s > SLOW_S:
+            if latency_s > SLOW_S and not is_patient:
                 failure = f"no response within {SLOW_S:g} s"
             if location in environment.locations:
                 self.requests.append(

@@ -152,7 +152,7 @@ def running(stand_in: StandIn, spec: DrillSpec, *, with_store: bool) -> Iterator
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="gslb-drill-")))
         directory = folder / "config"
         # A gradual return would make the drill wait for another minute after the fault.
-        stand_in.write(directory, with_spill=spec.kind not in {*FAILOVER_KINDS, "flap"})
+        stand_in.write(directory, with_spillover=spec.kind not in {*FAILOVER_KINDS, "flap"})
         config = load(directory, environment={})
         store = stack.enter_context(contextlib.ExitStack())
         urls = [store.enter_context(shared_store(folder)).url] if with_store else []

@@ -21,11 +21,14 @@ from gslb.control.plans.comparison.answers import even_sample
 from gslb.control.status.client_map import network_text
 from gslb.errors import NodeError, UnknownName
 from gslb.health.checks.http import HttpCheck
-from gslb.model import UNIX, Plan, Region, Service, host_of
+from gslb.model import UNIX, ClientNetwork, Plan, Region, Service, Spillover, host_of
 from gslb.model.units import host_port
 from gslb.runtime.sockets import split
+from gslb.steering.engine import views
 from gslb.steering.restrictions import fenced_groups, fences, follows_leader
+from gslb.steering.spillover import spillover_limits
 from gslb.tools.demo.clients import LOCATIONS, ClientLocation, HttpReply, NoAnswer, get, query_dns
+from gslb.tools.demo.server_faults import SERVER_FAULTS
 from gslb.tools.drill.admin import DrilledEdge
 from gslb.tools.drill.report import DrillSpec
 
@@ -59,6 +62,8 @@ class ClientEnvironment:
         notes: Describes the clients that don't fail over, by design.
         has_fence: Whether the service has a fence.
         is_host_fenced_in: Whether the fence keeps this host's requests in the failing region.
+        stays_because: Why the clients are meant to stay during a fault of the servers; "" if they
+            are meant to move.
     """
 
     dns: tuple[str, int]
@@ -75,6 +80,7 @@ class ClientEnvironment:
     notes: tuple[str, ...] = ()
     has_fence: bool = False
     is_host_fenced_in: bool = False
+    stays_because: str = ""
 
     def region_for(self, location: ClientLocation) -> tuple[str, int]:
         """Resolve the service for a client location, and return the region and the TTL.
@@ -260,7 +266,26 @@ def make_environment(
         tls=tls,
         notes=tuple(_without_failover([plan.services[key] for key in candidates], region)),
         has_fence=bool(fences(plan.services[name].chain)),
+        stays_because=_reason_to_stay(plan.services[name], spec)
+        if spec.kind in SERVER_FAULTS
+        else "",
     )
+
+
+def _reason_to_stay(service: Service, spec: DrillSpec) -> str:
+    """Return the setting that keeps the drill's clients in a region that is up, or ""."""
+    is_outage = spec.kind == "errors"
+    if service.spillover is Spillover.OFF or not (
+        is_outage or service.spillover is Spillover.ALWAYS
+    ):
+        return f"{service.name} has `spillover: {service.spillover}`"
+
+    # The requests come from loopback addresses, which have no location.
+    regions = {region.name for region in service.regions}
+    limits = spillover_limits(service, views(service, ClientNetwork()), regions)
+    if not limits.destinations(regions - {spec.region}, is_outage=is_outage):
+        return f"the rules or weights of {service.name} allow no other region"
+    return ""
 
 
 def _without_failover(services: Sequence[Service], region: str) -> Iterator[str]:

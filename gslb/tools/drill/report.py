@@ -117,6 +117,7 @@ class Drill:
         events: The events that this edge has for the time of the drill.
         notes: Describes the clients that don't fail over, by design.
         is_host_fenced_in: Whether a fence keeps this host's requests in the failed region.
+        stays_because: As in ClientEnvironment.
     """
 
     region: str
@@ -131,6 +132,7 @@ class Drill:
     events: Sequence[EventResponse] = ()
     notes: Sequence[str] = ()
     is_host_fenced_in: bool = False
+    stays_because: str = ""
 
 
 @dataclass(slots=True)
@@ -402,10 +404,15 @@ def _failover_violations(drill: Drill, measurements: DrillMeasurements) -> list[
 
 
 def _forwarding_violations(drill: Drill, measurements: DrillMeasurements) -> Iterator[str]:
-    """Generate a message if too many clients kept failing, and one if they didn't return."""
+    """Generate a message for each promise of the service's `spillover` that wasn't kept."""
+    if drill.stays_because and (others := measurements.served_by.keys() - {drill.region}):
+        yield f"{', '.join(sorted(others))} served clients, although {drill.stays_because}"
+    must_fail = drill.kind == "errors" and bool(drill.stays_because)
     if measurements.failed_later is None:
         yield f"there were no requests after the first {REACTION_S:g} s"
-    elif measurements.failed_later > FAILED_LATER_MAX and not drill.is_host_fenced_in:
+    elif measurements.failed_later > FAILED_LATER_MAX and not (
+        must_fail or drill.is_host_fenced_in
+    ):
         yield (
             f"{measurements.failed_later:.1%} of the requests failed after the first "
             f"{REACTION_S:g} s, the limit is {FAILED_LATER_MAX:.0%}"
@@ -455,7 +462,7 @@ def evaluate(drill: Drill) -> DrillReport:
         ok=not violations and not drill.aborted,
         violations=violations,
         aborted=drill.aborted,
-        notes=drill.notes,
+        notes=[*drill.notes, *filter(None, [drill.stays_because])],
     )
 
 

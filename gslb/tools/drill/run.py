@@ -441,6 +441,7 @@ def _collect_records(
         aborted=abort_reason,
         notes=clients.environment.notes,
         is_host_fenced_in=clients.environment.is_host_fenced_in,
+        stays_because=clients.environment.stays_because,
     )
 
 

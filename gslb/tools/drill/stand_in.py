@@ -23,9 +23,9 @@ from gslb.model import host_of
 from gslb.tools.demo.ports import free_port
 
 TIMING = ("interval", "timeout", "rise", "fall", "rise_max")
-PROBE = (*TIMING, "hold", "spill")
+PROBE = (*TIMING, "hold")
 # Policies are copied with their options: they are core, and so can't do any I/O.
-SERVICE = ("regions", "steering", "by_location", "overflow", "failback", "ttl")
+SERVICE = ("regions", "steering", "by_location", "spillover", "overflow", "failback", "ttl")
 REGION = ("region", "location", "capacity", "failback")
 BALANCER = ("region_failover",)
 POOL = ("panic_threshold", "panic")
@@ -63,10 +63,10 @@ class StandIn:
             name: RegionPorts(self._port(), self._port(), self._port()) for name in config.regions
         }
 
-    def write(self, directory: Path, *, with_spill: bool = True) -> None:
+    def write(self, directory: Path, *, with_spillover: bool = True) -> None:
         """Create a configuration directory, with a new certificate and a new secret.
 
-        Without `with_spill`, it has `probe.spill: 0%`.
+        Without `with_spillover`, all services have `spillover: off`.
         """
         directory.mkdir(mode=0o700)
         pair = new_admin_certificate(self._addresses.values())
@@ -77,8 +77,9 @@ class StandIn:
             if name.endswith(".yaml"):
                 real = read(name, self._texts.contents[name]).tree
                 content = self._cluster(real) if name == MAIN_FILE else self._region(real)
-                if name == MAIN_FILE and not with_spill:
-                    content["probe"]["spill"] = "0%"
+                if name == MAIN_FILE and not with_spillover:
+                    for service in content["services"].values():
+                        service["spillover"] = "off"
                 (directory / name).write_text(json.dumps(content, indent=2))
 
     def _port(self) -> int:

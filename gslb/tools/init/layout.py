@@ -19,7 +19,7 @@ from gslb.config.schema.cluster import NAMESERVERS_MAX
 from gslb.config.schema.plugins import validate
 from gslb.errors import GslbError
 from gslb.health.checks.http import HttpCheck
-from gslb.model import Location
+from gslb.model import Location, Spillover
 from gslb.model.types import PORT_MAX, Address, Domain, HookUrl, ServerHost, Target
 from gslb.model.units import host_port
 from gslb.steering.geo.cities import COORDINATES_HINT, find_city, slug
@@ -89,6 +89,7 @@ class ClusterLayout:
         regions: The regions, by name.
         access: The networks in `allow` and `deny` for new regions, by key.
         health_path: The path that health checks request.
+        spillover: That of the services.
         email: The contact for the certificate authority, or "".
         acme_directory: The URL of the certificate authority, or "" for the default.
         receiver: Where alerts go.
@@ -99,6 +100,7 @@ class ClusterLayout:
     regions: dict[str, NewRegion] = field(default_factory=dict)
     access: dict[str, tuple[str, ...]] = field(default_factory=dict)
     health_path: str = "/"
+    spillover: Spillover = Spillover.OUTAGE
     email: str = ""
     acme_directory: str = ""
     receiver: NewReceiver | None = None

@@ -7,11 +7,17 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 
 from gslb.config.schema.config import MAIN_FILE
+from gslb.model import Spillover
 from gslb.model.types import NAME_MAX
 from gslb.tools.init import redis_files
 from gslb.tools.init.layout import ClusterLayout, NewRegion
 
 COMMENT_COLUMN = 44
+SPILLOVER_MEANINGS = {
+    Spillover.OFF: "never; for one active site",
+    Spillover.OUTAGE: "once 20 % of the requests have failed for 10 s; a move may log users out",
+    Spillover.ALWAYS: "also if it is slow, and failed GETs are retried; any region can serve anyone",
+}
 ADMIN_PORT = 9470
 ALERTS_FILE = "alerts.key"
 _is_plain = re.compile(r"[a-z/][a-z0-9./@-]*|\d+\.\d+\.\d+\.\d+").fullmatch
@@ -80,7 +86,12 @@ def _cluster_file(
         *(f"      {name}: {flow_list(edge)}" for name, edge in layout.nameservers.items()),
         "",
         "services:\t# each client gets the nearest region that is up",
-        *(f"  {scalar(name)}: {{regions: {regions}}}" for name in layout.services),
+        "  # `spillover` says when clients leave a region that passes its checks, but fails them:",
+        *(f"  #   {value + ':':7} {meaning}" for value, meaning in SPILLOVER_MEANINGS.items()),
+        *(
+            f"  {scalar(name)}: {{regions: {regions}, spillover: {layout.spillover}}}"
+            for name in layout.services
+        ),
     ]
 
 

@@ -19,7 +19,7 @@ def hosts(tmp_path_factory) -> Iterator[Hosts]:
     # drills measure how fast clients move
     hosts = Hosts(tmp_path_factory.mktemp("chaos"), REGIONS, timeout="2s")
     # Otherwise, clients would take a minute to return after each test.
-    ConfigFile(hosts.folder / "regions/gslb.yaml").update("probe", spill="0%")
+    ConfigFile(hosts.folder / "regions/gslb.yaml").set_spillover("off")
     with hosts.network:
         hosts.start_all()
         until(lambda: hosts.answers() == BOTH_EU, 20, "the cluster is ready")

@@ -300,14 +300,14 @@ GUARDS = [
     Guard(
         20,
         "gslb/health/share_controller.py",
-        "if _is_worse(before, moved, CUT_ERRORS if is_overdue else TRIAL_ERRORS):",
-        "if True:",
+        "is_better = _exceeds(before, moved, errors) and not _fails_more(moved, before)",
+        "is_better = True",
         "tests/unit/health/test_share_controller.py",
     ),
     Guard(
         20,
         "gslb/steering/engine.py",
-        "if service.is_active_passive:",
+        "if service.is_active_passive and 0.0 < health.weight < 1.0:",
         "if False:",
         "tests/unit/steering/test_engine.py",
     ),
@@ -345,6 +345,13 @@ GUARDS = [
         "return is_large and self.worse_networks >= NETWORKS_MIN",
         "return is_large",
         "tests/unit/health/test_client_errors.py",
+    ),
+    Guard(
+        24,
+        "gslb/health/share_controller.py",
+        "if evidence.needs_outage and not self.is_outage:",
+        "if False:",
+        "tests/unit/health/test_share_controller.py",
     ),
 ]
 

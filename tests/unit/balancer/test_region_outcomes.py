@@ -18,7 +18,7 @@ UP = Status(regions={"east": RegionStatus(State.UP)})
 def outcomes(tmp_path):
     outcomes = RegionOutcomes()
     plan = compile_plan(loaded(tmp_path), generation=1, region="west", geo=None)
-    outcomes.configure(plan, spill=1.0, pools={"east": ["web", "polls"]})
+    outcomes.configure(plan, pools={"east": ["web", "polls"]})
     return outcomes
 
 
@@ -26,14 +26,13 @@ def sample(group, requests, *, fails):
     tally = VoteTally()
     for network in range(requests):
         if fails:
-            tally.add_bad(network, b"/", is_slow=False)
-            tally.add_failure(network)
+            tally.add_failure(network, b"/")
         else:
             tally.add_good(network, b"/")
     return tally.sample(group)
 
 
-def run(outcomes, cluster, seconds=10, other_requests=0):
+def run(outcomes, cluster, seconds=20, other_requests=0):
     """Let the pool fail every request, and the other region serve all that it gets."""
     shares = {}
     for second in range(1, seconds + 1):
@@ -49,7 +48,7 @@ def run(outcomes, cluster, seconds=10, other_requests=0):
 
 
 def reporting(pool, score=0.0, share=1.0):
-    report = PoolReport(WWW, pool, score, share, 1.0, ShareCause.SLOW)
+    report = PoolReport(WWW, pool, score, share, 1.0, ShareCause.ERRORS, score, False)
     return ClusterEvidence(UP, {"east": {WWW: [report]}}, round_trips_s={"east": 0.1})
 
 
@@ -66,7 +65,7 @@ def test_a_destination_gets_only_the_networks_that_it_has_room_for(outcomes):
     "status",
     [
         Status(regions={"east": RegionStatus(State.DRAINING)}),
-        Status(regions={"east": RegionStatus(State.UP, share=0.0)}),
+        Status(regions={"east": RegionStatus(State.UP, weight=0.0)}),
         Status(regions=UP.regions, services={f"{WWW}@east": RegionStatus(State.DOWN)}),
         Status(regions=UP.regions, draining=True),
     ],
@@ -82,8 +81,14 @@ def test_dns_does_not_follow_a_minor_pool(outcomes, other_requests, dns_share):
     assert run(outcomes, ClusterEvidence(UP), 90, other_requests).dns_share == dns_share
 
 
+def test_the_reported_share_is_measured(outcomes):
+    """A third of the requests are forwarded, whatever the controller wants."""
+    assert run(outcomes, ClusterEvidence(UP), 30).share < 0.05
+    assert outcomes.spills[KEY].share == 0.67
+
+
 def test_nothing_is_left_of_a_pool_without_requests(outcomes):
     run(outcomes, ClusterEvidence(UP))
-    for second in range(11, int(3 * VOTES_S)):
+    for second in range(21, int(3 * VOTES_S)):
         shares = outcomes.update(ClusterEvidence(UP), second)
-    assert (shares, outcomes.windows, outcomes.controllers) == ({}, {}, {})
+    assert (shares, outcomes.windows, outcomes.controllers, outcomes.spills) == ({}, {}, {}, {})

@@ -137,7 +137,7 @@ def test_questions_give_the_same_configuration_and_are_repeated_after_a_mistake(
         *("192.0.2.53", "192.0.2.53", "198.51.100.53", ""),
         *("Frankfort", "Frankfurt", "n", "192.0.2.80", "10.0.0.1", "10.0.0.1:8000 10.0.0.2:8000"),
         *("New York", "y", "198.51.100.80", ""),
-        *("", "ops", "", "y", ""),
+        *("", "", "ops", "", "y", ""),
     ]
     result = gslb("init", answers="\n".join(answers) + "\n")
     assert result.exit_code == 0, result.output
@@ -148,6 +148,14 @@ def test_questions_give_the_same_configuration_and_are_repeated_after_a_mistake(
         return re.sub(r'"(sha256:\w+|\S{43}=)"', "", str(sorted(files_in(directory).items())))
 
     assert without_keys(here / "config") == without_keys(cluster[0] / "config")
+
+
+def test_the_answer_about_spillover_is_written_with_its_meaning(here):
+    regions = ("Paris", "y", "192.0.2.80", "Oslo", "y", "192.0.2.81", "")
+    answers = ("app.example.com", "192.0.2.53", "", *regions, "", "always", "")
+    assert gslb("init", answers="\n".join(answers) + "\n").exit_code == 0
+    assert load(here / "config", environment=None).services["app.example.com"].spillover == "always"
+    assert "#   outage: once 20 % of the requests" in (here / "config/gslb.yaml").read_text()
 
 
 @pytest.mark.parametrize("consent", ["\n", "n\n", ""], ids=["Enter", "no", "end of input"])

@@ -228,6 +228,7 @@ class RegionNode:
             "shop", 1, REGION_PLANS, SERVICES, {}, balancer=Balancer(self.name, routes, pools)
         )
         self.traffic.configure(self.plans.plan)
+        self.outcomes.configure(self.plans.plan, {})
 
     def gone_since(self, server, number, at):
         """When a server stopped last: (how long ago, for how long)."""

@@ -31,7 +31,7 @@ class Observer:
             self.share.update(
                 UP, self.now, is_failing=False, other_is_up=True, other_is_fine=other_is_fine
             )
-            shares.append(self.share.apply(UP, spill=1.0).share)
+            shares.append(self.share.apply(UP).share)
         return shares
 
     def excuses(self, *, may_be_overload=True, has_replied=False):
@@ -47,13 +47,12 @@ def test_slow_probes_cut_the_share_every_5_s_and_it_rises_every_10_s():
     assert observer.probe(20) == [0.7] * 9 + [0.85] * 10 + [1.0]
 
 
-def test_spill_and_a_lower_share_of_the_region_take_precedence():
+def test_a_lower_share_of_the_region_takes_precedence_and_slow_probes_are_no_outage():
     observer = Observer()
     assert observer.probe(30, wait_s=0.8)[-1] == 0.1
-    assert observer.share.apply(UP, spill=0.25).share == 0.75
-    assert observer.share.apply(UP, spill=0.0) == UP
+    assert observer.share.apply(UP).outage_share == 1.0
     lower = RegionStatus(State.UP, "up", share=0.05)
-    assert observer.share.apply(lower, spill=1.0) == lower
+    assert observer.share.apply(lower) == lower
 
 
 def test_nobody_moves_unless_another_region_is_fine():
@@ -119,7 +118,7 @@ def test_slow_probes_in_quick_succession_move_nobody():
     for now in (5.3, 5.6, 5.9):
         observer.share.record_pass(0.7, 0.02, now)
     observer.share.update(UP, now, is_failing=False, other_is_up=True, other_is_fine=True)
-    assert observer.share.apply(UP, spill=1.0) == UP
+    assert observer.share.apply(UP) == UP
 
 
 @pytest.mark.parametrize(
@@ -146,4 +145,4 @@ def test_clients_return_gradually_after_an_outage(periods, other_is_up, share):
             other_is_up=other_is_up or status is DOWN,
             other_is_fine=True,
         )
-    assert observed.apply(statuses[-1], spill=1.0).share == share
+    assert observed.apply(statuses[-1]).share == share

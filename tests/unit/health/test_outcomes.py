@@ -5,14 +5,18 @@ from collections import defaultdict
 import pytest
 
 from gslb.health.outcomes import (
+    PATHS_MAX,
     PRECISE_VOTES,
     SAMPLED_MAX,
     VOTES_S,
+    WORKING_BALANCE,
     OutcomeCounts,
     OutcomeWindow,
+    PathHistory,
     RequestGroup,
     Score,
     VoteTally,
+    has_few_sources,
 )
 
 GROUP = RequestGroup("www.example.com", "web")
@@ -23,8 +27,7 @@ def sample(good=(), failed=(), path=b"/", bad_path=b"/", **options):
     for network in good:
         tally.add_good(network, path)
     for network in failed:
-        tally.add_bad(network, bad_path, is_slow=False)
-        tally.add_failure(network)
+        tally.add_failure(network, bad_path)
     return tally.sample(GROUP, **options)
 
 
@@ -38,19 +41,21 @@ def test_a_network_has_one_vote_however_many_requests_it_sends():
 def test_a_slow_request_that_fails_later_is_one_bad_outcome():
     window = OutcomeWindow()
     first, second = VoteTally(), VoteTally()
-    first.add_bad(1, b"/", is_slow=True)
-    second.add_failure(1)
+    first.add_slow(1, b"/")
+    second.turn_failed(1, b"/", was_slow=True)
     window.add(first.sample(GROUP), 1.0)
     window.add(second.sample(GROUP), 2.0)
     assert window.counts(0.0) == OutcomeCounts(requests=1, slow=1, failed=1)
     assert window.counts(1.0).failed_share == 1.0
-    assert window.score(2.0) == Score(bad=1.0, slow=1.0, failed=1.0, networks=1, bad_networks=1)
+    assert window.score(2.0) == Score(
+        bad=1.0, slow=1.0, failed=1.0, networks=1, bad_networks=1, failed_networks=1
+    )
 
 
 def test_a_response_that_breaks_in_a_later_second_votes_as_bad():
     first, second = VoteTally(), VoteTally()
     first.add_good(1, b"/")
-    second.turn_bad(1, b"/")
+    second.turn_failed(1, b"/", was_slow=False)
     earlier, later = (tally.sample(GROUP).votes for tally in (first, second))
     assert Score.of(earlier + later).bad == Score.of(later).bad == 1.0
 
@@ -58,14 +63,21 @@ def test_a_response_that_breaks_in_a_later_second_votes_as_bad():
 def test_a_score_is_the_mean_of_the_shares_of_the_networks():
     tally = VoteTally()
     for _ in range(2):
-        tally.add_bad(1, b"/", is_slow=True)
+        tally.add_slow(1, b"/")
         tally.add_good(1, b"/")
         tally.add_good(2, b"/")
         tally.add_refusal(2)
-    tally.add_failure(1)
+    tally.turn_failed(1, b"/", was_slow=True)
     votes = tally.sample(GROUP).votes
     assert Score.of(votes + tally.sample(GROUP).votes) == Score(
-        bad=0.25, slow=0.25, failed=0.125, spread=0.25, networks=2, bad_networks=1
+        bad=0.25,
+        slow=0.25,
+        failed=0.125,
+        spread=0.25,
+        networks=2,
+        bad_networks=1,
+        failed_networks=1,
+        failed_spread=0.125,
     )
     assert [vote.refused for vote in votes] == [0, 2]
 
@@ -82,7 +94,7 @@ def test_a_request_that_is_passed_on_votes_but_is_not_counted_twice():
     tally = VoteTally()
     tally.add_passed_on(1, b"/")
     taken = tally.sample(GROUP)
-    assert (taken.counts, Score.of(taken.votes).bad) == (OutcomeCounts(), 1.0)
+    assert (taken.counts, Score.of(taken.votes).failed) == (OutcomeCounts(), 1.0)
 
 
 def test_a_sample_of_many_networks_is_small_and_representative():
@@ -98,30 +110,98 @@ def test_one_network_adds_only_so_much_to_the_load():
     assert sample(good=range(1000), allowances=allowances).load == 999  # another service
 
 
+def hanging(good=(), slow=(), abandoned=(), path=b"/poll"):
+    tally = VoteTally()
+    for network in good:
+        tally.add_good(network, b"/")
+    for network in slow:
+        tally.add_slow(network, path)
+    for network in abandoned:
+        tally.turn_failed(network, path, was_slow=True)
+    return tally.sample(GROUP)
+
+
+def test_clients_that_give_up_count_although_their_networks_have_sent_nothing_since():
+    votes = hanging(good=range(35), slow=range(35, 50), abandoned=range(50, 65)).votes
+    assert Score.of(votes).failed == pytest.approx(0.3)
+
+
+def test_clients_that_give_up_after_the_end_of_a_fault_do_not_prolong_it():
+    assert Score.of(hanging(good=range(50), abandoned=range(50, 100)).votes).failed == 0
+
+
 @pytest.mark.parametrize(
-    ("bad_path", "failing", "is_one_url"),
-    [(b"/export?id=1", 30, True), (b"/?page=2", 30, False), (b"/export", 60, False)],
-    ids=["one of several", "the only one", "most requests"],
+    ("has_worked", "failing", "ignored"),
+    [(False, 30, {b"/export"}), (True, 30, set()), (False, 80, set())],
+    ids=["never", "until now", "nearly all requests"],
 )
-def test_a_broken_url_is_told_from_a_broken_pool(bad_path, failing, is_one_url):
-    taken = sample(good=range(failing, 100), failed=range(failing), bad_path=bad_path)
-    assert Score.of(taken.votes).is_one_url is is_one_url
+def test_a_path_is_ignored_only_if_it_has_never_worked(has_worked, failing, ignored):
+    history = PathHistory()
+    history.add(sample(good=range(WORKING_BALANCE * has_worked), path=b"/export").votes)
+    votes = sample(good=range(failing, 100), failed=range(failing), bad_path=b"/export?a=1").votes
+    history.add(votes)
+    assert history.always_bad(votes) == ignored
 
 
-def test_failures_of_two_urls_are_not_those_of_one():
+def test_the_only_path_is_never_ignored():
+    votes = sample(good=range(50), failed=range(50, 100)).votes
+    assert PathHistory().always_bad(votes) == set()
+
+
+def test_at_most_one_failing_and_one_slow_path_are_ignored():
     samples = (
-        sample(good=range(20, 100)),
-        sample(failed=range(10), bad_path=b"/export"),
-        sample(failed=range(10, 20), bad_path=b"/import"),
+        hanging(good=range(40, 100), slow=range(10)),
+        sample(failed=range(10, 30), bad_path=b"/export"),
+        sample(failed=range(30, 40), bad_path=b"/import"),
     )
-    assert not Score.of(vote for taken in samples for vote in taken.votes).is_one_url
+    votes = [vote for taken in samples for vote in taken.votes]
+    assert PathHistory().always_bad(votes) == {b"/poll", b"/export"}
 
 
-def test_a_broken_url_is_recognized_if_its_clients_also_ask_for_others():
-    good = sample(good=[*range(100)] * 3)
-    failed = sample(failed=[*range(100)] * 2, bad_path=b"/export")
-    for votes in (good.votes + failed.votes, failed.votes + good.votes):
-        assert Score.of(votes).is_one_url
+@pytest.mark.parametrize(("is_requested", "ignored"), [(True, set()), (False, {b"/api"})])
+def test_made_up_paths_displace_only_those_that_nobody_requests(is_requested, ignored):
+    history = PathHistory()
+    history.add(sample(good=range(WORKING_BALANCE), path=b"/api").votes)
+    for number in range(2 * PATHS_MAX):
+        history.add(sample(good=[1], path=b"/" + "/".join(f"{number:03}").encode()).votes)
+        history.add(sample(good=[2] * is_requested, path=b"/api").votes)
+    assert history.always_bad(sample(good=[1], failed=[2], bad_path=b"/api").votes) == ignored
+
+
+def test_abandoned_long_polls_neither_vote_nor_count_as_failures():
+    window = OutcomeWindow()
+    window.ignored_paths = frozenset({b"/poll"})
+    window.add(hanging(good=range(10), slow=range(5), abandoned=range(3, 8)), 1.0)
+    assert (window.score(1.0).bad, window.counts(0.0).failed) == (0, 0)
+    window.add(hanging(slow=range(10), abandoned=range(10), path=b"/cart"), 2.0)
+    assert (window.score(2.0).failed, window.counts(0.0).failed) == (0.5, 10)
+
+
+@pytest.mark.parametrize(
+    ("good", "failed", "share", "expected"),
+    [
+        (range(90), [0] * 30, 0.25, True),
+        (range(90), [0, 1, 2, 3] * 10 + [4], 0.3, True),
+        (range(90), [], 0.25, True),
+        (range(90), range(10), 0.1, False),
+        (range(90), [0] * 500 + [*range(10, 30)], 0.85, False),
+        ([], [0, 1, 2] * 30, 1.0, False),
+        ([0] * 70, [0] * 30, 0.3, False),
+        (range(90), [], 0.002, False),
+    ],
+    ids=[
+        "one client",
+        "scanners",
+        "the client is not in the selection",
+        "everybody",
+        "a scanner beside a real fault",
+        "three customers",
+        "behind a proxy",
+        "too few votes to tell",
+    ],
+)
+def test_the_failures_of_a_few_networks_are_recognized(good, failed, share, expected):
+    assert has_few_sources(sample(good, failed).votes, share, tolerated=0.05) is expected
 
 
 def test_a_busy_pool_is_scored_by_its_last_seconds_and_a_quiet_one_by_minutes():

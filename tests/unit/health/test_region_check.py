@@ -57,7 +57,8 @@ def test_a_reply_that_has_a_sentence_for_a_name_is_quoted():
 
 def test_a_long_list_of_pools_is_cut_so_that_the_report_still_arrives():
     pools = [
-        [f"{number}-{'ä' * 16}.example.com", "web", 1, 0, 0.25, "slow"] for number in range(40)
+        [f"{number}-{'ä' * 16}.example.com", "web", 1, 0, 0.25, "slow", 0, False]
+        for number in range(40)
     ]
     body = json.dumps({"state": "up", "pools": pools}, ensure_ascii=False).encode()
     excerpt = RegionCheck(region="west").evaluate(ProbeReply(200, body=body[:65_536])).excerpt

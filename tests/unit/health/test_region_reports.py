@@ -16,7 +16,9 @@ from gslb.model import PoolShare, ServicePool, ShareCause
 
 
 def test_the_worst_pools_come_first_and_fit_into_a_probe():
-    shares = {ServicePool(f"{n}.example.com", "web"): PoolShare(0.5, n / 300) for n in range(300)}
+    shares = {
+        ServicePool(f"{n}.example.com", "web"): PoolShare(0.5, share=n / 300) for n in range(300)
+    }
     reports = pool_reports(shares)
     assert POOLS.parse(json.loads(json.dumps(reports))) == tuple(reports)
     fitting = for_probes(reports)
@@ -27,13 +29,14 @@ def test_the_worst_pools_come_first_and_fit_into_a_probe():
 
 def test_a_trial_and_an_unknown_service_are_not_reported_as_moves():
     shares = {
-        ServicePool("www", "web"): PoolShare(0.5, 0.8, is_trial=True),
-        ServicePool("", "web"): PoolShare(0.5, 0.1),
+        ServicePool("www", "web"): PoolShare(0.5, share=0.8, is_trial=True),
+        ServicePool("", "web"): PoolShare(0.5, share=0.1),
     }
     assert [(report.service, report.share) for report in pool_reports(shares)] == [("www", 1.0)]
 
 
 def test_one_node_of_a_region_moves_only_its_part_of_the_clients():
-    sick = PoolReport("www", "web", 1.0, 0.0, 0.25, ShareCause.SLOW)
+    sick = PoolReport("www", "web", 1.0, 0.0, 0.25, ShareCause.SLOW, 0.6, True)
     [mean] = mean_of_nodes([[sick, sick], [], []])["www"]
-    assert mean[2:] == (pytest.approx(1 / 3), pytest.approx(2 / 3), 0.75, ShareCause.SLOW)
+    assert (mean.score, mean.failed, mean.share) == pytest.approx((1 / 3, 0.2, 2 / 3))
+    assert (mean.dns_share, mean.cause, mean.is_outage) == (0.75, ShareCause.SLOW, True)

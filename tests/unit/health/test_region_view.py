@@ -515,7 +515,7 @@ def test_the_share_in_a_probe_is_believed_only_while_it_is_fresh():
 
 def test_the_pools_that_a_node_reports_expire_if_a_newer_value_never_arrives():
     regions = healthy()
-    pool = PoolReport("www", "web", 1.0, 0.5, 0.75, ShareCause.SLOW)
+    pool = PoolReport("www", "web", 1.0, 0.5, 0.75, ShareCause.SLOW, 0.0, False)
     report = {"region": "eu", "state": "up", POOLS.name: json.loads(json.dumps([pool]))}
     hear_votes(regions, "eu/a", report, 10)
     assert regions.pool_reports(10) == {"eu": {"www": [pool]}}
@@ -530,12 +530,12 @@ def test_invalid_reported_share_defaults_to_full_share(share):
     assert shares(regions, 3)["eu"] == 1.0
 
 
-def test_spill_limits_what_a_region_may_send_elsewhere_and_an_override_takes_precedence():
+def test_an_override_takes_precedence_over_a_reported_share():
     regions = picture()
-    regions.configure(NAMES, ProbeOptions(rise=2, fall=3, spill=0.25))
+    regions.configure(NAMES, ProbeOptions(rise=2, fall=3))
     probe(regions, 0, eu=True, us=True, ap=True)
     hear_votes(regions, "eu/a", {"region": "eu", "state": "up", "share": 0.25}, 1)
-    assert shares(regions, 1)["eu"] == 0.75
+    assert shares(regions, 1)["eu"] == 0.25
     assert regions.evaluate(1, {"eu": (State.UP, "told")})["eu"].share == 1.0
 
 

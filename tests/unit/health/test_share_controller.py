@@ -11,6 +11,7 @@ from gslb.health.outcomes import (
     OutcomeSample,
     OutcomeWindow,
     RequestGroup,
+    Score,
     Vote,
     VoteTally,
 )
@@ -18,6 +19,7 @@ from gslb.health.share_controller import (
     DNS_LAG_S,
     PAUSE_MAX_S,
     RETURN_S,
+    SETTLE_S,
     TRIAL_S,
     Phase,
     PoolEvidence,
@@ -27,6 +29,14 @@ from gslb.model import ShareCause
 
 NETWORKS = 60
 HERE = ""
+
+
+def scores(reported):
+    """A number stands for that share of failures."""
+    return {
+        name: one if isinstance(one, Score) else Score(bad=one, failed=one)
+        for name, one in reported.items()
+    }
 
 
 class Pool:
@@ -51,15 +61,16 @@ class Pool:
             for network in self.chance.sample(range(NETWORKS), NETWORKS // 2):
                 region = self._region_of(network)
                 if self.chance.random() < self.errors[region] or network in self.attackers:
-                    tallies[region].add_bad(network, b"/", is_slow=False)
-                    tallies[region].add_failure(network)
+                    tallies[region].add_failure(network, b"/")
                 else:
                     tallies[region].add_good(network, b"/")
             for region, tally in tallies.items():
                 self.windows[region].add(tally.sample(RequestGroup("www", "web")), self.now)
                 self.windows[region].expire(self.now)
             moved = {region: window for region, window in self.windows.items() if region}
-            evidence = PoolEvidence(self.windows[HERE], moved, self.reported, **self.evidence)
+            evidence = PoolEvidence(
+                self.windows[HERE], moved, scores(self.reported), **self.evidence
+            )
             if not controller.rest(evidence.here, evidence.load, self.now):
                 controller.update(evidence, self.now)
             self.phases.append(controller.phase)
@@ -158,9 +169,26 @@ def test_all_clients_are_kept_when_no_other_region_is_left():
     assert (controller.share, controller.dns_share, controller.destinations) == (1.0, 1.0, {})
 
 
-@pytest.mark.parametrize("share_min", [0.6, 1.0])
-def test_the_operator_limits_the_share(share_min):
-    assert Pool({HERE: 1.0, "b": 0.0}, share_min=share_min).run(30).share == share_min
+@pytest.mark.parametrize(("errors", "moves"), [(0.1, False), (0.15, False), (0.25, True)])
+def test_by_default_only_an_outage_starts_a_trial(errors, moves):
+    pool = Pool({HERE: errors, "b": 0.0}, needs_outage=True)
+    pool.run(600)
+    assert (set(pool.phases) != {Phase.KEEPING}) is moves
+    assert pool.phases[:10] == [Phase.KEEPING] * 10
+
+
+def test_a_lower_error_rate_moves_clients_if_the_service_allows_it():
+    controller = Pool({HERE: 0.1, "b": 0.0}).run(120)
+    assert (controller.share < 0.7, controller.is_outage) == (True, False)
+
+
+@pytest.mark.parametrize("fault_s", range(3, 12))
+def test_no_cut_comes_more_than_a_second_after_the_end_of_a_fault(fault_s):
+    pool = Pool({HERE: 1.0, "b": 0.0})
+    pool.run(fault_s)
+    pool.errors[HERE] = 0.0
+    shares = [pool.run(1).share for _ in range(10)]
+    assert shares == sorted(shares)
 
 
 def test_a_moment_above_the_capacity_moves_nobody():
@@ -181,10 +209,10 @@ def test_without_forwarding_only_many_failures_move_clients(errors, dns_share):
 # Second by second, without chance
 
 
-def votes(bad, of=40, *, is_slow=False, bad_path=b"/"):
+def votes(bad, of=40, *, is_slow=False):
     """One request from each of the networks."""
     return tuple(
-        Vote(network, 1, 1, int(is_slow), int(not is_slow), bad_path=bad_path)
+        Vote(network, 1, 1, int(is_slow), int(not is_slow))
         if network < bad
         else Vote(network, 1, 0, 0, 0, good_path=b"/")
         for network in range(of)
@@ -208,7 +236,7 @@ class Script:
         for _ in range(seconds):
             self.now += 1
             windows = {region: self._window(own) for region, own in (moved or {}).items()}
-            known = PoolEvidence(self._window(here), windows, self.others, **evidence)
+            known = PoolEvidence(self._window(here), windows, scores(self.others), **evidence)
             if not self.controller.rest(known.here, known.load, self.now):
                 self.controller.update(known, self.now)
         return self.controller
@@ -244,7 +272,8 @@ def test_a_trial_begins_after_three_bad_seconds_in_a_row(between):
         (votes(16), {"b": 0.0}, ["b"]),
         (votes(5), {"b": 0.0}, []),  # it may be chance
         (votes(16), {"b": 0.1}, []),  # and so may the score of the other region
-        (votes(16, bad_path=b"/export"), {"b": 0.0}, []),
+        (FAILED, {"b": Score(bad=1.0)}, ["b"]),  # it is slow, but nothing fails there
+        (SLOW, {"b": 0.1}, []),
         (FAILED, {"b": 0.7, "c": 1.0}, ["b"]),
         (FAILED, {"b": 0.92}, []),
     ],
@@ -253,9 +282,55 @@ def test_only_regions_that_are_clearly_better_are_tried(here, others, tried):
     assert list(Script(**others).run(5, here).destinations) == tried
 
 
-@pytest.mark.parametrize(("networks", "share"), [(10, 0.5), (40, 0.7), (200, 0.9)])
-def test_a_trial_moves_a_dozen_networks_but_a_tenth_to_half_of_all(networks, share):
+@pytest.mark.parametrize(("networks", "share"), [(10, 0.5), (40, 0.7), (400, 0.97)])
+def test_a_trial_moves_a_dozen_networks_but_at_most_half_of_all(networks, share):
     assert Script().run(3, votes(networks, of=networks)).share == pytest.approx(share)
+
+
+def test_no_further_network_joins_a_trial_that_has_a_dozen():
+    script = Script()
+    script.run(3, FAILED)
+    assert not script.run(1, FAILED, {"b": votes(11, of=11, is_slow=True)}).trial_networks
+    controller = script.run(1, FAILED, {"b": votes(12, of=12, is_slow=True)})
+    assert controller.trial_networks == set(range(12))
+    assert not script.run(1, FAILED, {"b": GOOD}).trial_networks
+
+
+def test_by_default_slowness_starts_nothing_and_adds_nothing_to_a_move_for_capacity():
+    script = Script()
+    assert script.run(60, SLOW, needs_outage=True).phase is Phase.KEEPING
+    share = script.run(3, SLOW, needs_outage=True, load=2.0).share
+    assert script.run(10, SLOW, needs_outage=True).share > share == 0.5
+
+
+def test_a_slow_region_gets_failing_clients_once_its_responses_have_proved_to_arrive():
+    script = Script()
+    assert script.run(int(SETTLE_S), FAILED, {"b": SLOW}).phase is Phase.TRYING
+    controller = script.run(30, FAILED, {"b": SLOW})
+    assert (controller.share < 0.05, controller.destinations) == (True, {"b": 1.0})
+
+
+def test_slow_successes_are_not_traded_for_failures():
+    script = Script()
+    assert {script.run(1, SLOW, {"b": votes(4)}).phase for _ in range(60)} == {
+        Phase.KEEPING,
+        Phase.TRYING,
+    }
+
+
+def test_slow_clients_are_taken_back_from_a_region_that_begins_to_fail_some():
+    script = Script().move(SLOW)
+    share = script.controller.share
+    controller = script.run(20, SLOW, {"b": votes(5)})
+    assert controller.destinations["b"] < 0.2
+    assert controller.share > share
+
+
+@pytest.mark.parametrize(("left", "is_cut"), [(votes(3, of=3), True), (votes(1, of=1), False)])
+def test_the_last_few_networks_leave_too(left, is_cut):
+    script = Script().move(FAILED)
+    before = script.controller.share
+    assert (script.run(2, left, {"b": GOOD}).share < before) is is_cut
 
 
 def test_a_few_good_seconds_in_another_region_start_nothing():
@@ -268,7 +343,7 @@ def test_a_few_good_seconds_in_another_region_start_nothing():
 
 @pytest.mark.parametrize(("bad", "reported"), [(4, 0.0), (5, 0.5)])
 def test_a_few_networks_cannot_make_a_region_report_a_bad_score(bad, reported):
-    assert Script().run(1, votes(bad, of=10)).reported_score == reported
+    assert Script().run(1, votes(bad, of=10)).reported_score == Score(reported, reported)
 
 
 def test_the_pause_after_a_failed_trial_doubles_and_starts_anew_with_the_next_fault():
@@ -311,12 +386,11 @@ def test_a_trial_in_which_nothing_can_be_forwarded_leaves_the_fault_to_dns_until
     assert not script.run(1, GOOD).cannot_forward
 
 
-def test_a_trial_without_requests_ends_once_it_is_overdue_and_the_fault_is_over():
+def test_a_trial_ends_with_its_fault():
     script = Script()
-    script.run(3, FAILED)
-    assert script.run(5, GOOD).phase is Phase.TRYING
-    controller = script.run(int(TRIAL_S), GOOD)
-    assert (controller.share, controller.cannot_forward) == (1.0, False)
+    assert script.run(3, FAILED).phase is Phase.TRYING
+    controller = script.run(1, GOOD, {"b": GOOD})
+    assert (controller.phase, controller.share) == (Phase.KEEPING, 1.0)
 
 
 @pytest.mark.parametrize(
@@ -340,10 +414,6 @@ def test_cuts_for_slow_responses_start_small_again_after_the_share_has_risen():
     script.run(10, SLOW)
     before = script.run(2, GOOD).share
     assert script.run(1, SLOW).share == pytest.approx(0.9 * before)
-
-
-def test_a_share_min_of_1_starts_no_trial():
-    assert Script().run(5, FAILED, share_min=1.0).phase is Phase.KEEPING
 
 
 def test_dns_takes_no_more_clients_away_while_they_return():
@@ -396,8 +466,9 @@ def test_a_destination_that_fails_loses_clients_in_steps_and_regains_them_slowly
     [
         (FAILED, votes(24), True),
         (FAILED, votes(32), False),
-        (GOOD, votes(8), True),
-        (GOOD, votes(12), False),
+        (GOOD, votes(8, is_slow=True), True),
+        (GOOD, votes(12, is_slow=True), False),
+        (GOOD, votes(8), False),
         (GOOD, votes(4, of=4), True),
     ],
 )

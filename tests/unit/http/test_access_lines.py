@@ -59,6 +59,7 @@ def test_json_has_all_fields():
         "reason": "",
         "tries": 1,
         "retry_seconds": 0,
+        "region_retry": "",
     }
 
 

@@ -638,10 +638,11 @@ def test_reduced_share_keeps_clients_if_no_other_region_can_take_them() -> None:
     assert all(decide(unit=unit, cluster_status=everywhere).regions for unit in range(200))
 
 
-@pytest.mark.parametrize(("share", "region"), [(0.1, "eu"), (0.0, "us")])
-def test_an_active_passive_service_is_never_split(share: float, region: str) -> None:
+@pytest.mark.parametrize(("weight", "region"), [(0.1, "eu"), (0.0, "us")])
+def test_an_active_passive_service_is_never_split(weight: float, region: str) -> None:
     service = replace(SERVICE, is_active_passive=True)
-    decisions = [decide(service, unit=unit, cluster_status=sharing(share)) for unit in range(50)]
+    weighted = status(eu=RegionStatus(State.UP, weight=weight), us=State.UP, ap=State.UP)
+    decisions = [decide(service, unit=unit, cluster_status=weighted) for unit in range(50)]
     assert {names(decision)[0] for decision in decisions} == {region}
 
 

@@ -140,9 +140,12 @@ class ClaimingRegion:
 
     region: str
     readiness: Annotated[ClaimReadiness, doc("which of the name's backends have a ready endpoint")]
-    share: Annotated[float, doc("the share of the name's clients that it can serve")]
+    share: Annotated[float, doc("the share of the name's clients for which it has endpoints")]
     reason: Annotated[str, doc("empty if all is well")]
     forced: Annotated[State | None, doc("the state that an override for this name sets")]
+    weight: Annotated[
+        float, doc("the share of the clients that an override for this name gives it")
+    ]
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from gslb.common.text import some_names
+from gslb.control.health.problems.pools import SPILLOVER_HINTS
 from gslb.control.health.responses import PoolShareRow
-from gslb.model import ShareCause
+from gslb.model import ShareCause, Spillover
 from gslb.model.problems import Problem
 
 # A pool that keeps less is nearly as lost as a region that is down: the next failure hits clients.
@@ -27,5 +28,7 @@ def moving_pools(region: str, rows: Iterable[PoolShareRow]) -> Iterator[Problem]
             f"{region} {worst.cause.predicate}: pool {pool} keeps {worst.share:.0%} of {clients} "
             f"at {{nodes}}; {worst.reason}"
         )
+        if worst.cause is ShareCause.SLOW:
+            text += f"; {SPILLOVER_HINTS[Spillover.ALWAYS]}"
         pages = worst.share < PAGES_BELOW and worst.cause in {ShareCause.ERRORS, ShareCause.SLOW}
         yield Problem("region_degraded", f"{region}/{pool}", text, "page" if pages else "")

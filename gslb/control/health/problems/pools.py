@@ -7,11 +7,13 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 
 from gslb.balancer.failed_requests import NEARLY_ALL
+from gslb.balancer.region_outcomes import RegionOutcomes
 from gslb.config.schema.alerts import RulesSection
 from gslb.control.health.problems.servers import BAD_MIN
 from gslb.control.problems.traffic.models import RequestStatistics, TrafficSummary
 from gslb.control.problems.traffic.summary import PERCENTILES
-from gslb.health.outcomes import COUNTED_S, OutcomeCounts
+from gslb.health.outcomes import COUNTED_S, OutcomeCounts, has_few_sources
+from gslb.model import Spillover
 from gslb.model.problems import Problem
 
 # A service is reported as failing from this share and this number of failed requests in a minute.
@@ -28,10 +30,17 @@ UNEVEN = 2.0
 RECENT_S = 20.0
 LATENCY_RATE_MIN = 1.0  # requests a second; with fewer, a batch job decides the percentile
 
+SPILLOVER_HINTS = {
+    Spillover.OFF: "with `spillover: off`, no clients are moved",
+    Spillover.OUTAGE: "with `spillover: outage`, only failures move clients, and slowness doesn't",
+    Spillover.ALWAYS: "with `spillover: always`, clients move to a region that does better",
+}
+
 
 def failing_pools(
     region: str,
-    count: Callable[[float], Mapping[str, OutcomeCounts]],
+    outcomes: RegionOutcomes,
+    now: float,
     rules: RulesSection,
     common_source: Callable[[str], str],
     common_fault: Callable[[str], str],
@@ -40,14 +49,15 @@ def failing_pools(
 
     Args:
         region: The region of this node.
-        count: Returns the outcomes of each pool's servers in the last so many seconds.
+        outcomes: What its clients have got.
+        now: Monotonic seconds.
         rules: The thresholds.
         common_source: Describes what nearly all failed requests to a pool share, or returns "".
         common_fault: Describes how all servers of a pool fail alike, or returns "".
     """
     rule = rules.error_rate
     recent: Mapping[str, OutcomeCounts] = {}  # rarely needed, and costly with many pools
-    for pool, counts in count(COUNTED_S).items():
+    for pool, counts in outcomes.delivered_by_pool(now - COUNTED_S).items():
         if counts.failed_share <= rule.above:
             continue
         if not is_significant(counts.failed, counts.requests / COUNTED_S, rule.requests):
@@ -58,14 +68,24 @@ def failing_pools(
         if fault := common_fault(pool):
             text += f"; {fault}"
         elif counts.slow >= NEARLY_ALL * counts.failed:
-            text += "; requests wait longer than timeouts.slow"
-        recent = recent or count(RECENT_S)
-        is_current = recent[pool].failed_share > rule.above
-        yield _problem("error_rate", f"{region}/{pool}", text, is_current=is_current)
+            hint = SPILLOVER_HINTS[outcomes.spillover_of(pool)]
+            text += f"; requests wait longer than timeouts.slow; {hint}"
+        recent = recent or outcomes.delivered_by_pool(now - RECENT_S)
+        share = recent[pool].failed_share
+        votes = outcomes.votes_of_pool(pool, now - RECENT_S, now)
+        if share > rule.above and has_few_sources(votes, share, rule.above):
+            text += "; only a few client networks are affected"
+            yield Problem("error_rate", f"{region}/{pool}", text, "ticket")
+        else:
+            yield _problem("error_rate", f"{region}/{pool}", text, is_current=share > rule.above)
 
 
 def slow_pools(
-    region: str, summarize: Callable[[float], TrafficSummary], rules: RulesSection
+    region: str,
+    summarize: Callable[[float], TrafficSummary],
+    outcomes: RegionOutcomes,
+    now: float,
+    rules: RulesSection,
 ) -> Iterator[Problem]:
     """Report the pools that exceed the rule `latency`.
 
@@ -78,6 +98,11 @@ def slow_pools(
             percentile = rules.latency.percentile
             latency_s = getattr(traffic, percentile)
             text = f"pool {pool} is slow at {{nodes}}: {percentile} is {latency_s:.2f} s"
+            if outcomes.long_poll_share(pool, now) > 1.0 - dict(PERCENTILES)[percentile]:
+                text += ", because one URL is always slow, as with long polling"
+                yield Problem("latency", f"{region}/{pool}", text, "ticket")
+                continue
+            text += f"; {SPILLOVER_HINTS[outcomes.spillover_of(pool)]}"
             recent = recent or summarize(RECENT_S)
             is_current = (getattr(recent.pools[pool], percentile) or 0.0) > rules.latency.above
             yield _problem("latency", f"{region}/{pool}", text, is_current=is_current)

@@ -51,8 +51,8 @@ def after_override(
     def overridden(current: RegionStatus, region: str) -> RegionStatus:
         if action.startswith(WEIGHT):
             percent = action.removeprefix(WEIGHT)
-            share = 1.0 if percent == "auto" else min(1.0, float(percent) / 100)
-            return replace(current, share=share)
+            weight = 1.0 if percent == "auto" else min(1.0, float(percent) / 100)
+            return replace(current, weight=weight)
         if action == "auto":
             return replace(current, state=by_health(region), forced=False)
         return replace(current, state=STATES[action], forced=True)
@@ -90,4 +90,4 @@ def destinations(status: Status) -> tuple[object, ...]:
 
 
 def _states(statuses: Mapping[str, RegionStatus]) -> Mapping[str, Hashable]:
-    return {name: (status.state, status.share) for name, status in statuses.items()}
+    return {name: (status.state, status.weighted_share) for name, status in statuses.items()}

@@ -168,6 +168,15 @@ def test_a_manual_failback_needs_the_same_families_in_all_regions(tmp_path):
     assert messages(tmp_path, "failback: manual\n    families: together", east=EAST) == []
 
 
+@pytest.mark.parametrize("service", [LEADER, "failback: manual\n    families: together"])
+def test_one_active_site_implies_that_there_is_no_spillover(tmp_path, service):
+    (message,) = messages(tmp_path, f"{service}\n    spillover: always")
+    assert message.startswith("`spillover: always` lets two regions serve at once")
+    assert messages(tmp_path, f"{service}\n    spillover: off") == []
+    plan = compile_plan(loaded(tmp_path, files(service)), generation=1, region=None, geo=None)
+    assert plan.services["www.example.com"].spillover == "off"
+
+
 def test_leader_is_refused_with_secondaries(tmp_path):
     assert messages(tmp_path, LEADER) == []
     (message,) = messages(tmp_path, LEADER, zone=SECONDARIES)

@@ -166,7 +166,18 @@ async def test_a_region_with_an_override_never_pages(make):
     assert node.tick(0.0) == node.tick(99.0) == []
     assert node.problems.problems[0].level == "ticket"
     node.out_of_service = set()
-    assert node.tick(100.0) == [("duty", "firing", "error_rate", "eu web")]
+    assert node.tick(100.0) == []
+    assert node.tick(130.0) == [("duty", "firing", "error_rate", "eu web")]
+
+
+async def test_a_long_ticket_does_not_let_a_short_fault_page(make):
+    node = make({"duty": {"exec": ["/bin/true"], "level": "page"}})
+    scanner = Problem("error_rate", "eu web", "only a few client networks", "ticket")
+    deployment = Problem("error_rate", "eu web", "40 % fail")
+    for at_s, problem in ((0, scanner), (99, scanner), (100, deployment), (125, deployment)):
+        node.found = [problem]
+        assert node.tick(at_s) == []
+    assert node.tick(130.0) == [("duty", "firing", "error_rate", "eu web")]
 
 
 async def test_a_problem_stays_while_the_node_that_saw_it_restarts_or_is_lost(make):

@@ -20,8 +20,12 @@ def test_the_weights_of_a_region_and_of_a_service_in_it_multiply():
     overrides = overrides_of({"eu": "weight:50", "www@eu": "weight:50", "us/web": "weight:10"})
     up = dict.fromkeys(REGIONS, RegionStatus(State.UP))
     regions, services = apply_weights(overrides.weights(1), PLAN, up, {})
-    assert {name: status.share for name, status in regions.items()} == {"eu": 0.5, "us": 1, "ap": 1}
-    assert {key: status.share for key, status in services.items()} == {"www@eu": 0.25}
+    assert {name: status.weight for name, status in regions.items()} == {
+        "eu": 0.5,
+        "us": 1,
+        "ap": 1,
+    }
+    assert {key: status.weight for key, status in services.items()} == {"www@eu": 0.25}
 
 
 def test_only_an_override_of_a_service_forces_its_state():

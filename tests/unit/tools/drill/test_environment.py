@@ -64,6 +64,23 @@ def test_a_service_with_a_leader_is_not_drilled_and_the_report_says_why(tmp_path
         )
 
 
+@pytest.mark.parametrize(
+    ("setting", "staying"),
+    [
+        ("spillover: off", {"slow", "errors"}),
+        ("spillover: outage", {"slow"}),
+        ("spillover: always", set()),
+        ("spillover: always\n    steering: [{geo: {default: [west]}}]", {"slow"}),
+        ("steering: [{weighted: {weights: {east: 0}}}]", {"slow", "errors"}),
+    ],
+)
+def test_the_service_says_in_which_drills_its_clients_stay(tmp_path, setting, staying):
+    config, plan = configured(tmp_path, setting)
+    specs = (DrillSpec("west", kind, 5.0) for kind in ("slow", "errors", "kill"))
+    kinds = {one.kind for one in specs if make_environment(config, plan, one, {}).stays_because}
+    assert kinds == staying
+
+
 def test_only_clients_that_may_leave_the_region_are_measured(tmp_path, monkeypatch):
     environment = located(tmp_path, monkeypatch, "{countries: {DE: [west], FR: [west, east]}}")
     assert [location.country for location in environment.locations][:3] == [

@@ -254,6 +254,15 @@ def test_a_slow_region_that_keeps_too_many_clients_fails_the_drill():
     assert evaluate(replace(seen, is_host_fenced_in=True)).ok
 
 
+def test_a_drill_expects_clients_to_stay_if_the_service_says_so():
+    reason = "www has `spillover: off`"
+    stayed = evaluate(replace(slow_drill(lambda _: 0), kind="errors", stays_because=reason))
+    assert stayed.ok
+    assert ("no failover", reason) in measurement_rows(stayed)
+    moved = evaluate(replace(slow_drill(lambda _: 98), stays_because=reason))
+    assert moved.violations == [f"us served clients, although {reason}"]
+
+
 def test_clients_that_stay_away_after_the_fault_fail_the_drill():
     report = evaluate(slow_drill(lambda _: 98, returned=lambda _: 50))
     assert report.violations == ["the clients didn't return to eu"]

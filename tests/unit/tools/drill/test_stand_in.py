@@ -28,9 +28,10 @@ def test_no_peer_program_or_path_is_copied(texts, tmp_path):
         assert word not in text
 
 
-def test_spill_can_be_turned_off(texts, tmp_path):
-    StandIn(load_settings(texts), texts).write(tmp_path / "drill", with_spill=False)
-    assert load(tmp_path / "drill", environment={}).probe.spill == 0
+def test_spillover_can_be_turned_off(texts, tmp_path):
+    StandIn(load_settings(texts), texts).write(tmp_path / "drill", with_spillover=False)
+    services = load(tmp_path / "drill", environment={}).services.values()
+    assert {service.spillover for service in services} == {"off"}
 
 
 def test_steering_and_timing_are_copied(texts, tmp_path):

@@ -2,6 +2,7 @@
 
 import pytest
 
+from gslb.balancer.region_outcomes import RegionOutcomes
 from gslb.config.schema.alerts import RulesSection
 from gslb.control.health.problems.pools import (
     failing_pools,
@@ -10,7 +11,11 @@ from gslb.control.health.problems.pools import (
     slow_pools,
 )
 from gslb.control.problems.traffic.models import RequestStatistics, TrafficSummary
-from gslb.health.outcomes import OutcomeCounts
+from gslb.health.outcomes import OutcomeCounts, OutcomeSample, RequestGroup
+from gslb.model import Spillover
+from tests.support.region_failover_plans import region_plan
+
+WWW = "www.example.com"
 
 
 @pytest.mark.parametrize(
@@ -45,18 +50,28 @@ def summary(**figures):
     )
 
 
-def problems(minute, recent):
+def outcomes_of_west(spillover):
+    plan = region_plan("west", [], {"east": 1}, spillover=spillover)
+    outcomes = RegionOutcomes()
+    outcomes.configure(plan, {})
+    return outcomes
+
+
+def problems(minute, recent, spillover=Spillover.OUTAGE):
     def summarize(within_s):
         return minute if within_s >= 60 else recent
 
-    def count(within_s):
-        web = summarize(within_s).pools["web"]
-        requests = round(web.requests_per_second * within_s)
+    outcomes = outcomes_of_west(spillover)
+    for at_s, traffic, duration_s in ((30, minute, 40), (60, recent, 20)):
+        web = traffic.pools["web"]
+        requests = round(web.requests_per_second * duration_s)
         failed = 0 if web.success_rate is None else round(requests * (1 - web.success_rate))
-        return {"web": OutcomeCounts(requests, failed=failed)}
+        counts = OutcomeCounts(requests, failed=failed)
+        outcomes.add(1, [OutcomeSample(RequestGroup(WWW, "web"), counts, 0, ())], duration_s, at_s)
 
-    yield from failing_pools("eu", count, RulesSection(), lambda _: "for /cart", lambda _: "")
-    yield from slow_pools("eu", summarize, RulesSection())
+    rules = RulesSection()
+    yield from failing_pools("eu", outcomes, 60, rules, lambda _: "for /cart", lambda _: "")
+    yield from slow_pools("eu", summarize, outcomes, 60, rules)
 
 
 def texts(**figures):
@@ -69,7 +84,8 @@ def test_a_fault_that_is_over_does_not_page(fault, since):
     [current] = problems(summary(**fault), summary(**fault))
     [past] = problems(summary(**fault), summary(**since))
     assert (current.level, past.level) == ("", "ticket")
-    assert past.text == f"in the last minute, but not right now, {current.text}"
+    assert past.text.startswith("in the last minute, but not right now, ")
+    assert past.text.endswith(current.text.partition("%")[2] or current.text)
 
 
 def test_failures_and_latency_are_reported_with_their_figures():
@@ -79,7 +95,14 @@ def test_failures_and_latency_are_reported_with_their_figures():
         "20.0% of the requests to pool web fail at {nodes}, nearly all of them for /cart"
     ]
     [text] = texts(p95=30.0, p99=30.0)
-    assert text.startswith("pool web is slow at {nodes}: p9") and text.endswith(" is 30.00 s")
+    assert text.startswith("pool web is slow at {nodes}: p9") and " is 30.00 s; " in text
+
+
+@pytest.mark.parametrize("spillover", Spillover)
+def test_a_slow_pool_names_the_setting(spillover):
+    slow = summary(p95=30.0, p99=30.0)
+    [problem] = problems(slow, slow, spillover)
+    assert f"with `spillover: {spillover}`" in problem.text
 
 
 @pytest.mark.parametrize(

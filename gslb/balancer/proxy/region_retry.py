@@ -1,0 +1,227 @@
+"""Sends a GET that has failed, or that hangs, to another region, too. It needs `spillover: always`.
+
+A *retry* follows a server's 5xx response, which is held back meanwhile. A *hedge* runs beside a slow
+request (Dean, Barroso: The Tail at Scale, 2013). The local try is never given up for either: unless
+the other region answers well and in time, the client gets what it would have got anyway.
+
+This saves the requests that fail before their pool has moved its clients, and those of services
+with too few clients for a move. It can't replace the move: with 30 % errors in all regions, most
+retries succeed, too. docs/concepts/outcomes.md#retries-in-another-region has the rules.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable
+from http import HTTPStatus
+
+from gslb.balancer.proxy.connector import Connector
+from gslb.balancer.proxy.exchange import Forward, HttpExchange
+from gslb.balancer.proxy.outcome_meter import OutcomeMeter, network_of
+from gslb.balancer.proxy.region_failover import RegionFailover
+from gslb.balancer.proxy.response_writer import ResponseWriter
+from gslb.balancer.proxy.runtime import Runtime
+from gslb.balancer.proxy.sticky import StickySessions
+from gslb.balancer.proxy.upstream import Upstream
+from gslb.balancer.proxy.upstream_request import UpstreamRequest
+from gslb.balancer.region_retry_budget import RegionRetryBudget
+from gslb.balancer.routing.pool_services import PoolServices
+from gslb.common.metrics import REGION_RETRIES
+from gslb.common.telemetry import Counters
+from gslb.health.outcomes import OutcomeSample, Served
+from gslb.http.paths import path_prefix
+from gslb.http.response_head import ResponseHead, bad_response
+from gslb.model import BuiltinLimit, Plan, Server, ServicePool, Spillover
+
+SAFE_METHODS = frozenset({b"GET", b"HEAD", b"OPTIONS"})  # RFC 9110 §9.2.1
+_TIMER_ERROR_S = 0.01
+
+# Is called once, with the copy if its response may replace the local one. Returns whether it does.
+OnEnd = Callable[[HttpExchange, UpstreamRequest | None], bool]
+
+
+class RegionRetries:
+    """Decides which requests of one worker are sent to another region, too."""
+
+    def __init__(
+        self,
+        runtime: Runtime,
+        meter: OutcomeMeter,
+        sticky: StickySessions,
+        failover: RegionFailover,
+        connector: Connector,
+    ) -> None:
+        self._runtime = runtime
+        self._meter = meter
+        self._sticky = sticky
+        self._failover = failover
+        self._connector = connector
+        self._budgets = defaultdict[ServicePool, RegionRetryBudget](RegionRetryBudget)
+
+    def configure(self, plan: Plan, counters: Counters) -> None:
+        assert plan.balancer is not None
+        rule = plan.balancer.region_failover
+        services = rule.services if rule.mode == "proxy" else {}
+        self._services = {name for name in services if services[name].spillover is Spillover.ALWAYS}
+        # A request for the region's own name may be for any of its services.
+        if self._services and self._services == PoolServices(plan).local:
+            self._services.add("")
+        for key in list(self._budgets):
+            if key.service not in self._services or key.pool not in plan.balancer.pools:
+                del self._budgets[key]
+        self._cells = counters.cells
+        self._result_cells = {
+            result: counters.index("gslb_region_retries_total", result=result)
+            for result in (REGION_RETRIES if plan.balancer.region else ())
+        }
+
+    def observe(self, samples: Iterable[OutcomeSample], now: float) -> None:
+        """Let the budgets see the outcomes of the last second."""
+        for sample in samples:
+            key = sample.group.key
+            is_watched = sample.group.served is Served.HERE and key.service in self._services
+            if is_watched and key.pool in self._runtime.balancer.pools:
+                self._budgets[key].observe(sample, now)
+
+    def start(self, exchange: HttpExchange, on_end: OnEnd, *, is_hedge: bool) -> None:
+        """Send a copy of a request to another region, if it may have one."""
+        if not self._services or not self._is_safe(exchange):
+            return
+        key = self._meter.key_of(exchange)
+        if key.service not in self._services:
+            return
+
+        now = self._runtime.clock()
+        share = self._meter.share_of(exchange)
+        budget = self._budgets[key]
+        if is_hedge and not share.destinations and not budget.is_slow(now):
+            return
+        sources = network_of(exchange.address), path_prefix(exchange.target)
+        if not budget.allows(sources, now):
+            self._runtime.limit_log.reached(BuiltinLimit.REGION_RETRY_BUDGET, pool=key.pool)
+            return
+        forward = self._failover.move(exchange, key.service, share, keeps_session=True)
+        if forward is None:
+            return
+
+        def end(copy: UpstreamRequest | None) -> bool:
+            has_won = on_end(exchange, copy)
+            budget.settle(sources, self._runtime.clock(), has_won=has_won)
+            result = "won" if has_won else "lost"
+            self._cells[self._result_cells[f"{exchange.region_retry}_{result}"]] += 1
+            return has_won
+
+        budget.withdraw(sources, now)
+        exchange.region_retry_began("hedge" if is_hedge else "retry")
+        RegionRetry(exchange, self._connector, end).send(forward)
+
+    def _is_safe(self, exchange: HttpExchange) -> bool:
+        """Whether a request may be sent twice, and could be answered by any region."""
+        request = exchange.request
+        # A server has died with this request, which may have killed it.
+        is_suspect = request.retries is not None and bool(request.retries.lost_at)
+        has_left = bool(exchange.forwarded_to or exchange.reason or exchange.was_turned_back)
+        return (
+            not (exchange.region_retry or has_left or exchange.has_failed_open or is_suspect)
+            and exchange.method in SAFE_METHODS
+            and exchange.route.config.region_retry
+            and request.repeatable
+            and not (request.is_check or exchange.upgrade or exchange.wants_event_stream)
+            and request.private is None
+            and self._sticky.session_in(exchange.pool, exchange) == b""
+        )
+
+
+class RegionRetry:
+    """The copy of one request, until the head of its response has arrived.
+
+    The copy is an UpstreamRequest of its own, and this class is its RequestOwner. If it wins, the
+    client's UpstreamRequest takes over its connection, and forwards the response like any other.
+    Nothing cancels a copy that is no longer needed: its result is ignored.
+    """
+
+    wants_upgrade = False
+
+    def __init__(
+        self,
+        exchange: HttpExchange,
+        connector: Connector,
+        end: Callable[[UpstreamRequest | None], bool],
+    ) -> None:
+        connection = exchange.connection
+        self._runtime = exchange.request.runtime
+        self._end = end
+        self._has_cookie = exchange.header(b"cookie") is not None
+        self._timeout_s = exchange.route.deadlines.timeouts.slow_s
+        self._timer = self._runtime.loop.call_later(self._timeout_s, self._expire)
+
+        writer = _WithoutInterim(self._runtime, connection.writer.transport)
+        copy = UpstreamRequest(self, connection, writer, connector)
+        copy.begin(exchange.request.number, exchange.method, exchange.host)
+        copy.route_found(exchange.route.deadlines)
+        self._copy: UpstreamRequest | None = copy
+
+    def send(self, forward: Forward) -> None:
+        assert self._copy is not None
+        self._copy.rerouted(forward.request)
+        self._copy.try_next(forward.pool, forward.server)
+
+    def response_head(self, data: bytes, head: ResponseHead, length: int) -> bool:
+        """Judge the response, which is held back until `_finish`."""
+        # A redirect or a 4xx status may only mean that the other region doesn't know the client. And
+        # its cookie could replace the client's login.
+        is_success = head.status < HTTPStatus.MULTIPLE_CHOICES
+        is_good = is_success or head.status == HTTPStatus.NOT_MODIFIED
+        replaces_cookie = self._has_cookie and b"\nset-cookie:" in data[: head.end].lower()
+        self._runtime.loop.call_soon(self._finish, is_good and not replaces_cookie)
+        return False
+
+    def fail(self, reason: str) -> None:
+        self._runtime.loop.call_soon(self._finish, False)
+
+    def _expire(self) -> None:
+        """Give up, unless connecting has taken a part of the time. A slow region has no room."""
+        assert self._copy is not None
+        left_s = self._copy.connected_at + self._timeout_s - self._runtime.clock()
+        if left_s > _TIMER_ERROR_S:
+            self._timer = self._runtime.loop.call_later(left_s, self._expire)
+        else:
+            self._finish(False)
+
+    def _finish(self, is_good: bool) -> None:
+        copy, self._copy = self._copy, None
+        if copy is None:
+            return
+        self._timer.cancel()
+        if not self._end(copy if is_good else None):
+            copy.cancel()
+
+    # The rest of RequestOwner. A copy has no session, goes to no third place, and ends at its head.
+
+    def protocol_switched(self, upstream: Upstream, data: bytes, head: ResponseHead) -> None:
+        raise bad_response("101 without a request for an upgrade")
+
+    def send_head(self, head: bytes, body: bytes | None = None) -> None: ...
+    def response_done(self, status_line: bytes, seconds: float, server: Server | None) -> None: ...
+    def call_failed(self) -> None: ...
+    def cancelled(
+        self, reason: str, logged_as: str, server: Server | None, upstream: Upstream | None
+    ) -> None: ...
+
+    def successor(self, tried: Collection[str]) -> None:
+        return None
+
+    def can_leave_region(self) -> bool:
+        return False
+
+    def passes_on_region_error(self) -> bool:
+        return False
+
+
+class _WithoutInterim(ResponseWriter):
+    """The writer of a copy, whose interim responses the client must not get."""
+
+    __slots__ = ()
+
+    def interim(self, data: bytes, head: ResponseHead) -> None:
+        pass

@@ -1,0 +1,52 @@
+"""Tells an outage from the errors that a healthy application has now and then.
+
+With `spillover: outage`, only an outage moves clients. In every mode, only an outage takes them away
+from the regions of their `geo`, `cidr` or `asn` rule.
+"""
+
+from __future__ import annotations
+
+import math
+
+from gslb.health.outcomes import NETWORKS_MIN, PRECISE_VOTES, RECENT_VOTES, OutcomeWindow, Score
+
+# A move may log users out, or send their writes to a read-only copy. A deployment that answers 502 for
+# some seconds costs less than that, and so does an error rate below this one.
+OUTAGE_SHARE = 0.2
+OUTAGE_S = 10.0
+
+
+class OutageDetector:
+    """Watches the failures of one service and pool. Call `update` once a second.
+
+    A second with too many failures counts for an outage, and any other second against it. Starting
+    anew after each good second would miss a real error rate of 25 %, whose samples are often below 20 %.
+    """
+
+    def __init__(self) -> None:
+        self._failing_s = 0.0
+        self._began_at = math.inf
+        self._scanners: set[int] = set()
+
+    def update(self, window: OutcomeWindow, elapsed_s: float, now: float) -> bool:
+        """Return whether OUTAGE_SHARE of the requests have been failing for OUTAGE_S."""
+        # At night, a few scanners may be a fifth of the networks. If their failures counted, the time
+        # would have passed long before a short deployment adds the missing networks.
+        votes = window.votes(now, now - OUTAGE_S, PRECISE_VOTES)
+        failing = {vote.network for vote in votes if vote.failed}
+        if len(failing) < NETWORKS_MIN:
+            self._scanners = failing
+        recent = window.votes(now, -math.inf, RECENT_VOTES)
+        score = Score.of(vote for vote in recent if vote.network not in self._scanners)
+
+        is_failing = score.failed >= OUTAGE_SHARE
+        if not self._failing_s:
+            self._began_at = now
+        change_s = elapsed_s if is_failing else -elapsed_s
+        self._failing_s = min(OUTAGE_S, max(0.0, self._failing_s + change_s))
+        if not is_failing or self._failing_s < OUTAGE_S:
+            return False
+
+        # The score of a quiet pool covers a long time, and so outlasts a short fault.
+        since_start = window.score(now, self._began_at, PRECISE_VOTES)
+        return since_start.failed >= OUTAGE_SHARE and since_start.failed_networks >= NETWORKS_MIN

@@ -1,0 +1,247 @@
+"""With `spillover: always`, a GET that fails or hangs is sent to a second, real region."""
+
+import asyncio
+import json
+from dataclasses import replace
+from functools import partial
+from typing import NamedTuple
+
+import pytest
+
+from gslb.balancer.region_retry_budget import LOSSES_MAX
+from gslb.http.listeners.http2_connection import Http2Connection
+from gslb.model import (
+    Destination,
+    PoolShare,
+    RequestLogRule,
+    Route,
+    ServerTls,
+    ServicePool,
+    Spillover,
+    Status,
+    Timeouts,
+    World,
+)
+from tests.support.http2_client import Http2Client
+from tests.support.http2_server import serving
+from tests.support.proxy_harness import (
+    Backend,
+    RunningProxy,
+    one_response,
+    parsed,
+    pool_of,
+    read_head,
+    talk,
+    until,
+)
+from tests.support.region_failover_plans import BOTH_UP, GET, region_plan
+
+pytestmark = pytest.mark.quick_clock
+
+KEEP_ALIVE = GET.replace(b"Connection: close\r\n", b"")
+PATIENT = Timeouts(slow_s=600, first_byte_s=600)
+IMPATIENT = Timeouts(slow_s=0.5, first_byte_s=600)
+
+
+def response(status, body, fields=b""):
+    return b"HTTP/1.1 %d -\r\n%bContent-Length: %d\r\n\r\n%b" % (status, fields, len(body), body)
+
+
+ERROR = response(500, b"here")
+GOOD = response(200, b"there")
+
+
+def with_field(field):
+    return GET.replace(b"\r\n", b"\r\n%b\r\n" % field, 1)
+
+
+async def hang(server, reader, _writer):
+    server.heads.append(await read_head(reader))
+    await reader.read()
+
+
+class Regions(NamedTuple):
+    here: RunningProxy
+    own: Backend
+    there: Backend
+
+    def count(self, result):
+        return self.here.count("gslb_region_retries_total", result=result)
+
+    async def get(self, request=GET):
+        reply = parsed(await talk(self.here.port, request))
+        return reply.status, reply.whole
+
+
+@pytest.fixture
+def two(start, backend):
+    async def run(own=None, there=None, access_log=None, **options):
+        own = own or await backend(reply=ERROR)
+        there = there or await backend(reply=GOOD)
+        other = await start(region_plan("us-east", [there], {"eu-west": 1}))
+        options = {"spillover": Spillover.ALWAYS, "timeouts": PATIENT} | options
+        plan = region_plan("eu-west", [own], {"us-east": other.port}, **options)
+        here = await start(replace(plan, access_log=access_log), Status(regions=BOTH_UP))
+        return Regions(here, own, there)
+
+    return run
+
+
+# Retries
+
+
+async def test_the_client_gets_the_response_of_the_other_region(two, tmp_path):
+    log = tmp_path / "access.log"
+    regions = await two(access_log=RequestLogRule(str(log), "json", 1.0))
+    reader, writer = await asyncio.open_connection("127.0.0.1", regions.here.port)
+    writer.write(KEEP_ALIVE * 30)
+    for _ in range(30):
+        status, _, body = await one_response(reader)
+        assert (status, body) == (200, b"there")
+    writer.close()
+
+    assert (len(regions.own.heads), regions.count("retry_won")) == (30, 30)
+    await until(lambda: log.exists() and log.read_text().count("\n") == 30)
+    line = json.loads(log.read_text().splitlines()[0])
+    assert (line["status"], line["server"], line["region_retry"]) == (200, "us-east", "retry")
+
+
+async def test_a_large_response_is_streamed(two, backend):
+    body = bytes(range(256)) * 20_000
+    regions = await two(there=await backend(reply=response(200, body)))
+    assert await regions.get() == (200, body)
+
+
+@pytest.mark.parametrize(
+    ("reply", "request_"),
+    [
+        (response(500, b"there"), GET),
+        (response(302, b"log in"), GET),
+        (response(404, b"unknown"), GET),
+        (b"HTTP/1.1 103 Early\r\nLink: </a>\r\n\r\n" + response(404, b"unknown"), GET),
+        (response(200, b"a stranger", b"Set-Cookie: id=2\r\n"), with_field(b"Cookie: id=1")),
+        (b"nonsense\r\n\r\n", GET),
+    ],
+    ids=["error", "redirect", "refusal", "interim", "new login", "invalid"],
+)
+async def test_otherwise_it_gets_the_local_error(two, backend, reply, request_):
+    regions = await two(there=await backend(reply=reply))
+    raw = await talk(regions.here.port, request_)
+    assert raw.startswith(b"HTTP/1.1 500 ")
+    assert raw.endswith(b"\r\n\r\nhere")
+    assert regions.count("retry_lost") == 1
+
+
+async def test_it_does_not_wait_for_a_region_that_hangs(two, backend):
+    regions = await two(there=await backend(hang), timeouts=IMPATIENT)
+    assert await regions.get() == (500, b"here")
+
+
+@pytest.mark.parametrize("has_tls", [False, True], ids=["plain", "TLS"])
+@pytest.mark.parametrize("size", [4, 1_000_000])
+async def test_an_error_stays_whole_if_its_server_closes_meanwhile(
+    two, backend, context, has_tls, size
+):
+    async def answer_and_close(_server, reader, writer):
+        await read_head(reader)
+        writer.write(response(503, b"x" * size, b"Connection: close\r\n"))
+
+    own = await backend(answer_and_close, tls=context if has_tls else None)
+    pool = pool_of([own], protocol="https" if has_tls else "http")
+    pool = replace(pool, tls=ServerTls(verify=False)) if has_tls else pool
+    regions = await two(own, await backend(hang), pool=pool, timeouts=IMPATIENT)
+    assert await regions.get() == (503, b"x" * size)
+    connections = regions.here.proxy.pools["web"].connections["web-1"]
+    await until(lambda: connections.open == 0)
+    assert not connections.idle
+
+
+@pytest.mark.parametrize(("reply", "expected"), [(GOOD, (200, b"there")), (ERROR, (502, b"oops"))])
+async def test_client_and_server_may_speak_http2(two, backend, reply, expected):
+    async def fail(call):
+        call.head(502)
+        await call.send(b"oops")
+
+    own = await backend(serving(fail))
+    regions = await two(own, await backend(reply=reply), pool=replace(pool_of([own]), http2=True))
+    serve = partial(regions.here.proxy.protocol, b"http", "")
+    loop = asyncio.get_running_loop()
+    listener = await loop.create_server(lambda: Http2Connection(serve), "127.0.0.1", 0)
+    async with Http2Client(listener.sockets[0].getsockname()[1]) as client:
+        replies = await asyncio.gather(*(client.get("/") for _ in range(3)))
+    listener.close()
+    assert {(reply.status, bytes(reply.body)) for reply in replies} == {expected}
+
+
+@pytest.mark.parametrize(
+    ("options", "request_"),
+    [
+        ({"spillover": Spillover.OUTAGE}, GET),
+        ({"spillover": Spillover.OFF}, GET),
+        ({"mode": "redirect"}, GET),
+        ({"routes": (Route("web", region_retry=False),)}, GET),
+        ({}, with_field(b"Content-Length: 0").replace(b"GET", b"POST")),
+        ({}, with_field(b"Content-Length: 0").replace(b"GET", b"DELETE")),
+        ({}, with_field(b"Accept: text/event-stream")),
+        ({}, with_field(b"X-Gslb-Hop: forged")),
+    ],
+    ids=["outage", "off", "redirect", "route", "POST", "DELETE", "events", "second hop"],
+)
+async def test_these_requests_are_never_sent_twice(two, options, request_):
+    regions = await two(**options)
+    assert await regions.get(request_) == (500, b"here")
+    assert not regions.there.heads
+
+
+async def test_a_url_that_is_broken_everywhere_gets_few_retries(two, backend, caplog):
+    regions = await two(there=await backend(reply=ERROR))
+    for _ in range(10):
+        assert await regions.get() == (500, b"here")
+    assert LOSSES_MAX <= len(regions.there.heads) < 10
+    assert "too many retries in other regions" in caplog.text
+
+
+async def test_a_client_that_leaves_meanwhile_leaves_nothing_behind(two, backend):
+    regions = await two(there=await backend(hang), timeouts=IMPATIENT)
+    _, writer = await asyncio.open_connection("127.0.0.1", regions.here.port)
+    writer.write(GET)
+    await until(lambda: regions.there.heads)
+    writer.transport.abort()
+    await until(lambda: regions.count("retry_lost") == 1 and not regions.own.writers)
+    await until(lambda: not regions.there.writers)
+
+
+# Hedges
+
+
+def begin_incident(regions):
+    share = PoolShare(share=1.0, destinations={"us-east": Destination()})
+    status = Status(regions=BOTH_UP, pool_shares={ServicePool("www.example.com", "web"): share})
+    regions.here.proxy.swap(World(regions.here.plan, status))
+
+
+async def test_requests_that_hang_together_are_hedged(two, backend):
+    regions = await two(await backend(hang), timeouts=replace(PATIENT, slow_s=2))
+    assert set(await asyncio.gather(regions.get(), regions.get())) == {(200, b"there")}
+    assert regions.count("hedge_won") == 2
+    await until(lambda: not regions.own.writers)
+
+
+async def test_a_single_slow_request_is_not(two, backend):
+    regions = await two(await backend(hang), timeouts=replace(IMPATIENT, first_byte_s=3))
+    assert (await regions.get())[0] == 504
+    assert not regions.there.heads
+
+
+async def test_the_local_response_wins_if_it_comes_first(two, backend):
+    async def answer_after_the_hedge(_server, reader, writer):
+        await read_head(reader)
+        await until(lambda: regions.there.heads)
+        writer.write(response(200, b"here"))
+
+    regions = await two(
+        await backend(answer_after_the_hedge), await backend(hang), timeouts=IMPATIENT
+    )
+    begin_incident(regions)
+    assert await regions.get() == (200, b"here")
+    await until(lambda: regions.count("hedge_lost") == 1)
