@@ -36,6 +36,7 @@ PARTS = (
     "power-off",
     "kill",
     "slow",
+    "errors",
     "neighbour",
     "sessions",
     "distant-redis",
@@ -53,6 +54,7 @@ def parse_options() -> argparse.Namespace:
     add("--runs", type=int, default=3, help="of each power-off and kill (default: 3)")
     add("--loss-minutes", type=float, default=30, help="a third is at 3 %% loss (default: 30)")
     add("--cut-seconds", type=float, default=60, help="of each cut (default: 60)")
+    add("--spillover", choices=("outage", "always"), help="of the service (default: that of init)")
     add("--upgrade-from", metavar="COMMIT", help="for the step upgrade (default: the last release)")
     add = parser.add_mutually_exclusive_group().add_argument
     add(
@@ -132,15 +134,23 @@ def checks(
         for site in sites:
             title = f"killed balancer in {site.city}"
             yield title, partial(scenario.check_killed_balancer, site, options.runs)
-    if "slow" in options.only:
-        yield f"slow servers in {sites[0].city}", scenario.check_slow_region
-    if "neighbour" in options.only and len(sites) > 2:
-        yield f"overloaded neighbour in {sites[1].city}", scenario.check_overloaded_neighbour
+    yield from load_checks(scenario, sites, options.only)
     if "sessions" in options.only:
         yield "sessions by cookie", scenario.check_sessions_by_cookie
         yield "sessions by key", scenario.check_sessions_by_key
     if "distant-redis" in options.only:
         yield "distant Redis", scenario.check_distant_redis
+
+
+def load_checks(
+    scenario: Scenario, sites: Sequence[Site], parts: Sequence[str]
+) -> Iterator[tuple[str, Callable[[], str]]]:
+    if "slow" in parts:
+        yield f"slow servers in {sites[0].city}", scenario.check_slow_region
+    if "errors" in parts:
+        yield f"30 % errors in {sites[0].city}", scenario.check_failing_region
+    if "neighbour" in parts and len(sites) > 2:
+        yield f"overloaded neighbour in {sites[1].city}", scenario.check_overloaded_neighbour
 
 
 def two_host_checks(
@@ -247,7 +257,7 @@ def main() -> int:
             with contextlib.closing(SmallHosts(deployment, monitor).steps()) as selected:
                 return 0 if run_checks(deployment, selected) else 1
         # On a busy machine, one late probe would fail the canary.
-        reader = Reader(deployment, canary=not options.short)
+        reader = Reader(deployment, canary=not options.short, spillover=options.spillover)
         if options.routine is not None:
             reader.set_up(monitor.webhook_url, deployment.sites[:2])
             selected = Routine(deployment, monitor).checks(options.routine or STEPS)

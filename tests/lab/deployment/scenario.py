@@ -28,6 +28,7 @@ FAULT_DELAY_MAX_S = 2.0  # a multiple of the interval of probes
 TIMED_REQUESTS = 30
 REQUESTS_DURING_CUT = 4
 SLOW_RESPONSE_S = 8.0
+ERROR_PERCENT = 30.0
 LOAD_BEFORE_S = 15.0
 FAULT_UNDER_LOAD_S = 120.0  # DNS follows after a minute, so this includes what happens then
 REACTION_S = 20.0
@@ -250,9 +251,15 @@ class Scenario:
     # Faults under load. The application of each region serves 50 requests a second.
 
     def check_slow_region(self) -> str:
+        return self._check_application_fault(delay_s=SLOW_RESPONSE_S)
+
+    def check_failing_region(self) -> str:
+        return self._check_application_fault(error_percent=ERROR_PERCENT)
+
+    def _check_application_fault(self, **fault: float) -> str:
         site, *others = self._sites
         with self._load({site: 25} | dict.fromkeys(others, 5)) as clients:
-            self._deployment.set_application_fault(site, delay_s=SLOW_RESPONSE_S)
+            self._deployment.set_application_fault(site, **fault)
             with afterwards(self._deployment.set_application_fault, site):
                 remark = self._measure_fault(clients, [site])
             return f"{remark}; {self._wait_for_return(clients)}"

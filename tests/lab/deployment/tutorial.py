@@ -54,9 +54,12 @@ def step_with(text: str) -> Step:
 class Reader:
     """Somebody who follows the page."""
 
-    def __init__(self, deployment: Deployment, *, canary: bool = True) -> None:
+    def __init__(
+        self, deployment: Deployment, *, canary: bool = True, spillover: str | None = None
+    ) -> None:
         self._deployment = deployment
         self._canary = canary
+        self._spillover = spillover
 
     def follow(self, steps: Iterable[Step]) -> None:
         for step in steps:
@@ -104,6 +107,8 @@ class Reader:
 
     def _init(self, step: Step) -> None:
         command = f"{step.command} --acme-directory {self._deployment.pebble.url}"
+        if self._spillover is not None:
+            command += f" --spillover {self._spillover}"
         output = self._deployment.run(command, step.shown)
         self._deployment.delegate("".join(RECORD.findall(output)))
         if not self._canary:
