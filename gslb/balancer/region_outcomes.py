@@ -39,7 +39,7 @@ from gslb.model import (
     State,
     Status,
 )
-from gslb.steering.spillover import unweighted_regions
+from gslb.steering.spillover import zero_weight_regions
 
 LOAD_SAMPLES = 2  # the load of a worker is that of its last messages, which come once a second
 LOAD_FRESH_S = 1.5
@@ -177,7 +177,7 @@ class RegionOutcomes:
             vote
             for group, window in self.windows.items()
             if group.pool == pool and group.served in _SERVED_HERE
-            for vote in window.all_votes(now, since, PRECISE_VOTES)
+            for vote in window.votes_on_failures(now, since)
         )
 
     def long_poll_share(self, pool: str, now: float) -> float:
@@ -382,7 +382,7 @@ class RegionOutcomes:
         regions.discard(self._balancer.region)
         for service in services:
             chains = service.chain, *service.chains_by_location.values()
-            regions -= frozenset.intersection(*map(unweighted_regions, chains))
+            regions -= frozenset.intersection(*map(zero_weight_regions, chains))
         ttl_s = max(1.0, *(self._plan.services[name].ttl_max_s for name in names))
         return _Scope(names, spillover, sorted(regions), can_forward, ttl_s, is_tcp)
 
@@ -417,6 +417,7 @@ def _measure_spill(
         return None
     score = controller.score
     cause = ShareCause.ERRORS if 2 * score.failed > score.bad else ShareCause.SLOW
+    kept = max(kept, 1.0 - score.bad)  # one busy client isn't most of the clients
     return Spill(round(kept, 2), dns_share, cause, "other regions answer retries of the others")
 
 

@@ -103,6 +103,7 @@ class Vote(NamedTuple):
         good_path: The path of its last request with a good outcome, if it had one.
         slow_path: The same for a slow request.
         failed_path: The same for a failure.
+        abandoned: The failures in which the client has given up waiting.
         refused: The good outcomes with a 4xx status. Only health/client_errors.py counts them.
     """
 
@@ -115,6 +116,7 @@ class Vote(NamedTuple):
     slow_path: bytes = b""
     failed_path: bytes = b""
     refused: int = 0
+    abandoned: int = 0
 
     @property
     def failed_at_once(self) -> int:
@@ -142,6 +144,7 @@ class _NetworkTally:
     """Becomes the Vote of a network. Targets are shortened only for the votes that are sent."""
 
     __slots__ = (
+        "abandoned",
         "bad",
         "failed",
         "failed_target",
@@ -158,6 +161,7 @@ class _NetworkTally:
         self.slow = 0
         self.failed = 0
         self.refused = 0
+        self.abandoned = 0
         self.good_target = b""
         self.slow_target = b""
         self.failed_target = b""
@@ -167,7 +171,7 @@ class _NetworkTally:
         good, slow, failed = map(
             path_prefix, (self.good_target, self.slow_target, self.failed_target)
         )
-        return Vote(network, *counts, good, slow, failed, self.refused)
+        return Vote(network, *counts, good, slow, failed, self.refused, self.abandoned)
 
 
 class VoteTally:
@@ -217,6 +221,10 @@ class VoteTally:
         """Let a request vote that couldn't be served here, but is served and counted elsewhere."""
         self.add_failure(network, target, is_seen=False)
         self._passed_on += 1
+
+    def add_abandoned(self, network: int) -> None:
+        """Note that a request has failed because its client has left. `turn_failed` has counted it."""
+        self._networks[network].abandoned += 1
 
     def add_refusal(self, network: int) -> None:
         """Note that a request has got a 4xx status. `add_good` has counted it."""
@@ -456,8 +464,6 @@ class OutcomeWindow:
         return bool(self._counts or self._votes)
 
     def add(self, sample: OutcomeSample, now: float) -> None:
-        if self.ignored_paths and sample.counts.failed:
-            sample = _without_late_failures(sample, self.ignored_paths)
         self.networks_per_vote = sample.networks_per_vote
         self._counts.append((now, sample.counts))
         self._votes.append((now, sample.votes))
@@ -494,6 +500,18 @@ class OutcomeWindow:
             return votes
         return [_without_paths(vote, self.ignored_paths) for vote in votes]
 
+    def votes_on_failures(self, now: float, since: float) -> list[Vote]:
+        """Return the latest votes, without the requests for `ignored_paths` that were abandoned.
+
+        A browser drops its long poll whenever its user goes to another page, and nobody sees an error.
+        """
+        return [
+            vote._replace(failed=vote.failed - vote.abandoned)
+            if vote.failed_path in self.ignored_paths
+            else vote
+            for vote in self.all_votes(now, since, PRECISE_VOTES)
+        ]
+
     def all_votes(self, now: float, since: float, enough: int) -> list[Vote]:
         """Return the votes of the last RECENT_S, and of older samples until there are `enough`.
 
@@ -515,17 +533,3 @@ def _without_paths(vote: Vote, paths: Collection[bytes]) -> Vote:
     failed, at_once = (0, 0) if vote.failed_path in paths else (vote.failed, vote.failed_at_once)
     good = max(0, vote.requests - vote.bad)
     return Vote(vote.network, good + slow + at_once, slow + at_once, slow, failed)
-
-
-def _without_late_failures(sample: OutcomeSample, paths: Collection[bytes]) -> OutcomeSample:
-    """Take back the failures of slow requests for paths that are always bad.
-
-    A browser drops its long poll whenever its user goes to another page, and nothing has failed.
-    """
-    votes = tuple(
-        vote._replace(failed=vote.failed_at_once) if vote.failed_path in paths else vote
-        for vote in sample.votes
-    )
-    late = sum(vote.failed for vote in sample.votes) - sum(vote.failed for vote in votes)
-    failed = max(0, sample.counts.failed - late * sample.networks_per_vote)
-    return sample._replace(counts=sample.counts._replace(failed=failed), votes=votes)

@@ -72,7 +72,8 @@ RISE_PER_S = 0.01
 RECOVERED_VOTES = 10
 OVER_BAD_VOTES = 5
 OVER_PART = 0.25
-PRESENT_BAD_VOTES = 2  # the same for `_is_present`
+# A cut can wait, so it is postponed on less evidence: votes among which so many should have been bad.
+FADING_BAD_VOTES = 2
 RETURN_S = 15.0  # a share that has risen for this long is shown as returning
 FAST_RISE_PER_S = 0.05  # while the pool does well, and all other regions badly
 RELAXED_LOAD = 0.95  # of the capacity; the share rises only below this
@@ -238,6 +239,10 @@ class ShareController:
 
         was_outage = self.is_outage and self.phase is not Phase.KEEPING
         self.is_outage = self._outage.update(evidence.here, elapsed_s, now) or was_outage
+        if self.is_outage and not was_outage and self.phase is Phase.TRYING and not evidence.moved:
+            self._began_at = (
+                now  # until now, the rules of its clients have kept them out of the trial
+            )
         if evidence.load <= 1.0 or self._has_room_at > now:
             self._has_room_at = now
 
@@ -384,15 +389,16 @@ class ShareController:
             name: window.votes(now, self._began_at, PRECISE_VOTES)
             for name, window in evidence.moved.items()
         }
-        networks = frozenset(vote.network for own in votes.values() for vote in own)
-        if not self.trial_networks and len(networks) >= _trial_size(self._before):
-            self.trial_networks = networks
-
         reached = {
             name for name, one in evidence.moved.items() if one.counts(self._began_at).requests
         }
         is_overdue = _has_passed(TRIAL_S, self._began_at, now)
-        if is_overdue and not reached and self.score.failed >= FAILED_MIN_FOR_DNS:
+        if (
+            is_overdue
+            and not reached
+            and self.is_outage
+            and self.score.failed >= FAILED_MIN_FOR_DNS
+        ):
             self.cannot_forward = True
             self._keep_all("no request could be forwarded")
             return
@@ -404,6 +410,13 @@ class ShareController:
                 self._judge_destination(name, moved, now, was_reached=name in reached)
         if not self.destinations:
             self._keep_all("they fare no better elsewhere")
+
+        # The networks of a trial may have gone since, so one without a result is open to others again.
+        networks = {vote.network for name in self.destinations for vote in votes.get(name, ())}
+        if is_overdue or len(networks) < _trial_size(self._before):
+            self.trial_networks = frozenset()
+        elif not self.trial_networks:
+            self.trial_networks = frozenset(networks)
 
     def _judge_destination(self, name: str, moved: Score, now: float, *, was_reached: bool) -> None:
         """Let a region win or lose the trial, if the score of our clients there is clear enough."""
@@ -445,7 +458,7 @@ class ShareController:
         expected = self._expected(evidence, now)
         best = min(score.bad for score in expected.values())
         worse = self._find_worse(evidence, CUT_ERRORS, now, since) if may_cut else None
-        if worse is not None and _is_present(worse, evidence):
+        if worse is not None and not _is_fading(worse, evidence):
             self._explain(worse, expected)
             gain = max(_gain(worse, other) for other in expected.values())
             growing = min(gain, CUT_MIN * CUT_GROWTH**self._cuts)
@@ -589,10 +602,10 @@ def _is_over(fault: Score, evidence: PoolEvidence) -> bool:
     return latest.bad < OVER_PART * fault.bad
 
 
-def _is_present(fault: Score, evidence: PoolEvidence) -> bool:
-    """Whether the very last votes still show half of a fault. A cut can wait for a second if not."""
-    latest = evidence.here.latest_score(math.ceil(PRESENT_BAD_VOTES / fault.bad))
-    return 2 * evidence.against_us(latest).bad > fault.bad
+def _is_fading(fault: Score, evidence: PoolEvidence) -> bool:
+    """Whether the very last votes show at most half of a fault, so that it may just have ended."""
+    latest = evidence.here.latest_score(math.ceil(FADING_BAD_VOTES / fault.bad))
+    return 2 * evidence.against_us(latest).bad <= fault.bad
 
 
 def _trial_size(fault: Score) -> float:

@@ -31,6 +31,8 @@ from gslb.steering.spillover import SpilloverLimits, spillover_limits
 DECISIONS_MAX = 65_536
 EXCLUDED_SETS_MAX = 32  # see `find_without`
 
+_USABLE = State.UP, State.UNKNOWN
+
 T = TypeVar("T")
 # The signature of geo.locate.Locator.find.
 Locate = Callable[[str, int, int, int], tuple[int, tuple[Hashable, ...], int]]
@@ -92,7 +94,7 @@ class DecisionCache(Generic[T]):
         configured = self._services[service]
         _, views, _ = self._locate(service, int(client), client.version, client.max_prefixlen)
         statuses = {one.name: self._status.of(service, one.name) for one in configured.regions}
-        usable = [name for name, one in statuses.items() if one is None or one.state is State.UP]
+        usable = [name for name, one in statuses.items() if one is None or one.state in _USABLE]
         return spillover_limits(configured, views, [here, *usable])
 
     def find(self, service: str, client: Address, now: float, claims: Claims = ()) -> T:

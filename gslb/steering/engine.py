@@ -627,11 +627,11 @@ def _shed_full_regions(
 
     removed = {name for name, destinations in leaving.items() if destinations} - substitutes.keys()
     # Otherwise a rule or a tier could prefer a region of weight 0 to the destinations.
-    if any(leaving[name].isdisjoint(limits.unweighted) for name in removed & limits.assigned):
+    if any(leaving[name].isdisjoint(limits.zero_weight) for name in removed & limits.assigned):
         reason = "weight 0: it gets no spillover"
-        unweighted = sorted(limits.unweighted - removed)
-        notes.extend(Note("share", name, kept=False, reason=reason) for name in unweighted)
-        removed.update(unweighted)
+        zero_weight = sorted(limits.zero_weight - removed)
+        notes.extend(Note("share", name, kept=False, reason=reason) for name in zero_weight)
+        removed.update(zero_weight)
     return tuple(candidates[name] for name in candidates if name not in removed), substitutes, True
 
 

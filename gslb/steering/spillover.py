@@ -31,19 +31,19 @@ class SpilloverLimits(NamedTuple):
 
     Attributes:
         assigned: The regions that its rules name, or all if it has no rule.
-        unweighted: Those that have the weight 0 in the policy `weighted`.
+        zero_weight: Those that have the weight 0 in the policy `weighted`.
     """
 
     assigned: frozenset[str]
-    unweighted: frozenset[str]
+    zero_weight: frozenset[str]
 
     def destinations(self, regions: Iterable[str], *, is_outage: bool) -> frozenset[str]:
         """Return those of `regions` to which the client may spill over."""
-        weighted = frozenset(regions) - self.unweighted
+        weighted = frozenset(regions) - self.zero_weight
         return weighted if is_outage else weighted & self.assigned
 
 
-def unweighted_regions(chain: Iterable[Policy]) -> frozenset[str]:
+def zero_weight_regions(chain: Iterable[Policy]) -> frozenset[str]:
     """Return the regions to which a chain gives the weight 0."""
     weights = (policy.weights for policy in chain if isinstance(policy, Weighted))
     return frozenset(name for each in weights for name, weight in each.items() if not weight)
@@ -53,7 +53,7 @@ def has_spillover_limits(service: Service) -> bool:
     """Whether some clients of a service may spill over to only some of its regions."""
     chains = service.chain, *service.chains_by_location.values()
     has_rules = any(isinstance(policy, RulePolicy) for chain in chains for policy in chain)
-    return has_rules or any(map(unweighted_regions, chains))
+    return has_rules or any(map(zero_weight_regions, chains))
 
 
 def spillover_limits(
@@ -74,7 +74,7 @@ def spillover_limits(
         if isinstance(policy, RulePolicy):
             named = (assigned.intersection(names) for _, names in policy.matching_rules(view))
             assigned = next(filter(None, named), assigned)
-    return SpilloverLimits(assigned, unweighted_regions(chain).intersection(usable))
+    return SpilloverLimits(assigned, zero_weight_regions(chain).intersection(usable))
 
 
 def destinations_by_region(

@@ -306,9 +306,10 @@ class RequestHandler:
     def expire(self) -> None:
         """Handle the request's deadline."""
         unfinished = self.exchange.unfinished
+        upstream = self.request.upstream
         if unfinished is not None and self.request.phase == COLLECTING:
             unfinished.expire()
-        else:
+        elif upstream is None or upstream.phase != HELD:  # a response that is held was in time
             self.request.expire()
 
     # What the steps have decided

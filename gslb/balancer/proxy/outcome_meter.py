@@ -218,6 +218,7 @@ class OutcomeMeter:
         """Count a failure if the client has left while its request was slow."""
         if self.count_if_slow(exchange) and exchange.request.phase in BEFORE_RESPONSE:
             self.failed(exchange)
+            self._tally_of(exchange).add_abandoned(network_of(exchange.address))
 
     def count_if_slow(self, exchange: HttpExchange) -> bool:
         """Count a request once if it has waited too long for its head. Return whether it has."""

@@ -56,7 +56,7 @@ _REFUSE = RegionFailoverRule("refuse")
 # A request isn't sent again after this many servers have received it without answering.
 LOSSES_MAX = 2
 
-_SAFE_METHODS = frozenset({b"GET", b"HEAD"})
+_METHODS_FOR_302 = frozenset({b"GET", b"HEAD"})
 
 # After these errors, it is certain that no server has received the request.
 UNSENT = frozenset(
@@ -456,7 +456,8 @@ class RegionFailover:
         Args:
             exchange: The request.
             service: The service that `share` is for; "" if it is unknown.
-            share: That of its pool. If it has no destinations, all other regions are candidates.
+            share: That of its pool. If it has no destinations, each other region takes the share
+                of the clients that DNS gives it.
             keeps_session: Only this request leaves; its sticky session stays here.
         """
         assert self._world is not None
@@ -477,7 +478,11 @@ class RegionFailover:
         address = _parse_client_address(client.address)
         unit = client_unit(int(address), address.version)
         key = self._world.status.spillover_key
-        destinations = share.destinations or dict.fromkeys(regions, Destination())
+        destinations = share.destinations or {
+            name: Destination(health.weighted_share)
+            for name in regions
+            if (health := self._world.status.of(found, name)) is not None
+        }
         with_room = (
             name
             for name, destination in destinations.items()
@@ -722,7 +727,7 @@ def _first_region(decision: Decision) -> Region | None:
 def _redirect(region: Region, url: str, request: bytes) -> RegionRedirect:
     """Redirect like the front door: 302 for GET and HEAD, otherwise 307 (RFC 9110 §15.4)."""
     method, target, _ = request.split(b" ", 2)
-    status = HTTPStatus.FOUND if method in _SAFE_METHODS else HTTPStatus.TEMPORARY_REDIRECT
+    status = HTTPStatus.FOUND if method in _METHODS_FOR_302 else HTTPStatus.TEMPORARY_REDIRECT
     target = target if target[:1] == b"/" else b"/"
     line = b"HTTP/1.1 %d %b\r\n" % (status, status.phrase.encode())
     fields = region.name.encode(), url.rstrip("/").encode(), target

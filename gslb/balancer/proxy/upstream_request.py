@@ -621,7 +621,7 @@ class UpstreamRequest:
                 self.pool.lost(self.server.id)
                 self.count_failure("upstream_closed")
             self.connect(self.pool, upstream.connections)
-        elif self._downstream.waits_for_client() and self.idle_s > LATE_BODY_S:
+        elif self.body_left and self._downstream.waits_for_client() and self.idle_s > LATE_BODY_S:
             # The server has given up waiting for the client's body, which isn't its fault.
             self.time_out_client(None)
         else:
@@ -648,17 +648,13 @@ class UpstreamRequest:
         """Reconnect if the server has just turned out to lack HTTP/2. Return whether it did."""
         pool = self.pool
         server = self.server
-        if (
-            pool is None
-            or server is None
-            or self.runtime.now >= self._connecting.http2_missing_until
-        ):
+        if pool is None or server is None or server.id not in pool.connections:
+            return False  # a reload has removed the server in the meantime
+        if self.runtime.now >= self._connecting.http2_missing_until:
             return False
 
-        connections = pool.connections.get(server.id)
-        if connections is not None:  # a reload may have removed the server in the meantime
-            self.connect(pool, connections)
-        return connections is not None
+        self.connect(pool, pool.connections[server.id])
+        return True
 
     def upstream_failed(self, error: HttpError) -> None:
         """Fail the request, because the server's response is invalid."""

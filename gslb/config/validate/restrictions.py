@@ -125,8 +125,8 @@ def _leader_errors(config: Config, service: ServiceSection) -> Iterator[tuple[st
 
 
 def _spillover_errors(config: Config, service: ServiceSection) -> Iterator[tuple[str, str]]:
-    """Yield an error if a service with one active site asks for spillover."""
-    if "spillover" not in service.model_fields_set or service.spillover == "off":
+    """Yield an error if a service with one active site has `spillover: always`."""
+    if service.spillover != "always":
         return
     if follows_leader(service.steering):
         reason = "`leader`"
@@ -135,7 +135,7 @@ def _spillover_errors(config: Config, service: ServiceSection) -> Iterator[tuple
     else:
         return
     yield (
-        f"`spillover: {service.spillover}` lets two regions serve at once, which {reason} rules out",
+        f"`spillover: always` lets two regions serve at once, which {reason} rules out",
         "write `spillover: off`, or leave it out",
     )
 

@@ -87,6 +87,19 @@ def test_the_reported_share_is_measured(outcomes):
     assert outcomes.spills[KEY].share == 0.67
 
 
+def test_the_retries_of_one_busy_client_are_not_those_of_most_clients(outcomes):
+    here, retried = VoteTally(), VoteTally()
+    for _ in range(20):
+        here.add_failure(0, b"/", is_seen=False)
+        retried.add_good(0, b"")
+    for network in range(1, 10):
+        here.add_good(network, b"/")
+    group = RequestGroup(*KEY, Served.RETRIED, "east")
+    outcomes.add(1, [here.sample(RequestGroup(*KEY)), retried.sample(group)], 1.0, 1)
+    outcomes.update(ClusterEvidence(UP), 1)
+    assert outcomes.spills[KEY].share == 0.9
+
+
 def test_nothing_is_left_of_a_pool_without_requests(outcomes):
     run(outcomes, ClusterEvidence(UP))
     for second in range(21, int(3 * VOTES_S)):

@@ -118,6 +118,7 @@ def hanging(good=(), slow=(), abandoned=(), path=b"/poll"):
         tally.add_slow(network, path)
     for network in abandoned:
         tally.turn_failed(network, path, was_slow=True)
+        tally.add_abandoned(network)
     return tally.sample(GROUP)
 
 
@@ -168,13 +169,22 @@ def test_made_up_paths_displace_only_those_that_nobody_requests(is_requested, ig
     assert history.always_bad(sample(good=[1], failed=[2], bad_path=b"/api").votes) == ignored
 
 
-def test_abandoned_long_polls_neither_vote_nor_count_as_failures():
+def test_abandoned_long_polls_are_counted_but_neither_move_clients_nor_page():
     window = OutcomeWindow()
     window.ignored_paths = frozenset({b"/poll"})
     window.add(hanging(good=range(10), slow=range(5), abandoned=range(3, 8)), 1.0)
-    assert (window.score(1.0).bad, window.counts(0.0).failed) == (0, 0)
-    window.add(hanging(slow=range(10), abandoned=range(10), path=b"/cart"), 2.0)
-    assert (window.score(2.0).failed, window.counts(0.0).failed) == (0.5, 10)
+    assert (window.score(1.0).bad, window.counts(0.0).failed) == (0, 5)
+    assert sum(vote.failed for vote in window.votes_on_failures(1.0, 0.0)) == 0
+
+
+def test_the_timeouts_of_an_ignored_path_and_other_abandoned_requests_still_page():
+    window = OutcomeWindow()
+    window.ignored_paths = frozenset({b"/poll"})
+    timed_out = VoteTally()
+    timed_out.turn_failed(1, b"/poll", was_slow=True)
+    window.add(timed_out.sample(GROUP), 1.0)
+    window.add(hanging(abandoned=[2], path=b"/cart"), 1.0)
+    assert sum(vote.failed for vote in window.votes_on_failures(1.0, 0.0)) == 2
 
 
 @pytest.mark.parametrize(

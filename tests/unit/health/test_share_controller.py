@@ -6,6 +6,7 @@ from itertools import pairwise
 
 import pytest
 
+from gslb.health.outage import OUTAGE_S
 from gslb.health.outcomes import (
     OutcomeCounts,
     OutcomeSample,
@@ -296,6 +297,21 @@ def test_no_further_network_joins_a_trial_that_has_a_dozen():
     assert not script.run(1, FAILED, {"b": GOOD}).trial_networks
 
 
+def test_a_trial_is_open_to_other_networks_once_their_region_has_lost_it():
+    script = Script(b=0.0, c=0.0)
+    script.run(3, FAILED)
+    assert script.run(1, FAILED, {"b": SLOW}).trial_networks
+    controller = script.run(1, FAILED, {"b": FAILED})
+    assert (controller.destinations, controller.trial_networks) == ({"c": 1.0}, set())
+
+
+def test_a_trial_that_rules_have_kept_empty_gets_its_time_when_an_outage_begins():
+    script = Script()
+    script.run(60, SLOW)
+    controller = script.run(20, FAILED)
+    assert (controller.phase, controller.is_outage) == (Phase.TRYING, True)
+
+
 def test_by_default_slowness_starts_nothing_and_adds_nothing_to_a_move_for_capacity():
     script = Script()
     assert script.run(60, SLOW, needs_outage=True).phase is Phase.KEEPING
@@ -381,7 +397,7 @@ def test_a_trial_ends_early_only_if_its_result_is_clear(here, moved, early, late
 def test_a_trial_in_which_nothing_can_be_forwarded_leaves_the_fault_to_dns_until_it_ends():
     script = Script()
     assert not script.run(int(TRIAL_S), FAILED).cannot_forward
-    controller = script.run(3, FAILED)
+    controller = script.run(int(OUTAGE_S) + 1, FAILED)
     assert (controller.cannot_forward, controller.share) == (True, 1.0)
     assert not script.run(1, GOOD).cannot_forward
 

@@ -74,7 +74,7 @@ def failing_pools(
         share = recent[pool].failed_share
         votes = outcomes.votes_of_pool(pool, now - RECENT_S, now)
         if share > rule.above and has_few_sources(votes, share, rule.above):
-            text += "; only a few client networks are affected"
+            text += "; these are the errors of a few client networks, or abandoned long polls"
             yield Problem("error_rate", f"{region}/{pool}", text, "ticket")
         else:
             yield _problem("error_rate", f"{region}/{pool}", text, is_current=share > rule.above)

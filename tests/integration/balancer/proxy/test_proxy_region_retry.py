@@ -13,11 +13,13 @@ from gslb.http.listeners.http2_connection import Http2Connection
 from gslb.model import (
     Destination,
     PoolShare,
+    RegionStatus,
     RequestLogRule,
     Route,
     ServerTls,
     ServicePool,
     Spillover,
+    State,
     Status,
     Timeouts,
     World,
@@ -133,8 +135,32 @@ async def test_otherwise_it_gets_the_local_error(two, backend, reply, request_):
 
 
 async def test_it_does_not_wait_for_a_region_that_hangs(two, backend):
-    regions = await two(there=await backend(hang), timeouts=IMPATIENT)
+    """The local server has answered in time, however long its response is held."""
+    regions = await two(there=await backend(hang), timeouts=Timeouts(slow_s=3, first_byte_s=2))
     assert await regions.get() == (500, b"here")
+
+
+async def test_a_region_of_weight_0_gets_no_retries(two):
+    regions = await two()
+    status = Status(regions={"us-east": RegionStatus(State.UP, weight=0.0)})
+    regions.here.proxy.swap(World(regions.here.plan, status))
+    assert await regions.get() == (500, b"here")
+    assert not regions.there.heads
+
+
+async def test_a_copy_may_fail_after_its_client_has_left(start, backend, caplog):
+    other = await backend(hang)
+    options = {"spillover": Spillover.ALWAYS, "timeouts": PATIENT}
+    plan = region_plan("eu-west", [await backend(reply=ERROR)], {"us-east": other.port}, **options)
+    here = await start(plan, Status(regions=BOTH_UP))
+    _, writer = await asyncio.open_connection("127.0.0.1", here.port)
+    writer.write(GET)
+    await until(lambda: other.heads)
+    writer.transport.abort()
+    await until(lambda: not here.proxy.active)
+    await other.stop()
+    await until(lambda: here.count("gslb_region_retries_total", result="retry_lost") == 1)
+    assert "Exception" not in caplog.text
 
 
 @pytest.mark.parametrize("has_tls", [False, True], ids=["plain", "TLS"])
