@@ -784,7 +784,7 @@ _ALL = (
         "1 while this node can reach no region and uses the last good state.",
     ),
     _control(
-        "gslb_regions_held", "gauge", "Regions whose state is held, since too many failed at once."
+        "gslb_regions_held", "gauge", "Regions whose state is held, since all failed at once."
     ),
     _control(
         "gslb_alert_firing",

@@ -34,10 +34,7 @@ class ProbeOptions:
     rise_max: Annotated[int | None, Internal()] = None  # from a `check`
     hold_s: Annotated[
         LongTime,
-        doc(
-            "how long regions keep their state if too many fail together, "
-            "unless another node confirms that they are down"
-        ),
+        doc("how long regions keep their state if all of them fail together"),
     ] = 30.0
     ca: Annotated[
         FilePath,

@@ -132,7 +132,6 @@ class RegionHealth:
         observations: The results of this observer's probes, for those of them that it probes.
         last_good: The last known state of each region, which counts while there is no evidence.
         restored: The regions whose states were known before this node started.
-        capacities: The capacity of each region, in requests per second.
         shared_hosts: The other vantages on the hosts of each region, if there are any.
         agreed: The regions that two or more vantages see down.
         without_servers: The regions that report that they have no servers.
@@ -173,7 +172,6 @@ class RegionHealth:
     _reconnected_at: float = -math.inf  # when a region last responded after none did
     suspects: tuple[str, ...] = ()
     mass_failure: MassFailureGuard = field(default_factory=MassFailureGuard)
-    capacities: Mapping[str, float] = field(default_factory=dict)
     stale: bool = False
 
     def restore(self, states: Mapping[str, State]) -> None:
@@ -185,7 +183,6 @@ class RegionHealth:
         self,
         names: Sequence[str],
         options: ProbeOptions,
-        capacities: Mapping[str, float] | None = None,
         own: Mapping[str, ProbeOptions] | None = None,
         unprobed: Collection[str] = (),
     ) -> None:
@@ -194,13 +191,11 @@ class RegionHealth:
         Args:
             names: The regions.
             options: The default options of their probes.
-            capacities: By region, in requests a second.
             own: The options of the regions that have their own.
             unprobed: The regions that only other nodes probe.
         """
         self.names = names
         self.options = options
-        self.capacities = capacities or {}
         self.mass_failure.hold_s = options.hold_s
 
         # A region keeps its tracker unless the limits of its probes have changed.
@@ -437,18 +432,12 @@ class RegionHealth:
             and not status.forced
         ]
 
-        # Let the guard hold regions in service if too many of them have failed at once.
+        # Let the guard hold regions in service if all of them have failed at once.
         self.without_servers = {
             name for name in statuses if reported[name] is SelfReportState.NO_SERVERS
         }
-        statuses = self.mass_failure.hold(
-            statuses,
-            self.capacities,
-            self._last_probes(vantages, now),
-            now,
-            reported=self.without_servers,
-            agreed=self.agreed,
-        )
+        probes = self._last_probes(vantages, now)
+        statuses = self.mass_failure.hold(statuses, probes, now, reported=self.without_servers)
 
         # Remember the states for times without evidence. An override says nothing about health.
         for name, status in statuses.items():

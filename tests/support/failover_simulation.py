@@ -15,7 +15,7 @@ from gslb.health.region_view import RegionHealth
 from gslb.model import Location, Region, Service, State, Status, WhenAllDown
 from tests.support.votes import hear_votes
 
-LOST = "r1"  # the largest region, if they are unequal
+LOST = "r1"
 MOVED_S = 3.0  # in which a region that is lost leaves the answers
 TIMEOUT_S = connect_timeout_s(0.0)
 REPORT_S = 0.5
@@ -27,7 +27,6 @@ class Setup:
     """One cluster. `nodes`: how many regions have a node of gslb, which reports and observes; others don't."""
 
     regions: int = 3
-    unequal: bool = False
     edges: int = 1
     nodes: int = 3
     silent: bool = False  # what is lost swallows packets, instead of refusing connections
@@ -57,9 +56,6 @@ class Simulation:
         self.services = {
             mode: Service("www.test", regions, (), when_all_down=mode) for mode in WhenAllDown
         }
-        capacities = {
-            name: 800.0 if setup.unequal and name == LOST else 100.0 for name in self.regions
-        }
         self.lost = set() if setup.store else {"store"}
         self.observers = {f"edge-{number}": "" for number in range(1, setup.edges + 1)}
         if setup.nodes:
@@ -70,7 +66,7 @@ class Simulation:
         for node, vantage in self.observers.items():
             watched = [name for name in self.regions if name != vantage]
             health = self.health[node] = RegionHealth(node, ProbeOptions(), vantage)
-            health.configure(watched, ProbeOptions(), {name: capacities[name] for name in watched})
+            health.configure(watched, ProbeOptions())
             for name in watched:
                 self.at(self.rng.random(), lambda node=node, name=name: self.probe(node, name))
             self.at(self.rng.random() * REPORT_S, lambda node=node: self.exchange(node))

@@ -293,7 +293,7 @@ class RulesSection(Section):
     )
     mass_failure: AlertRule = Field(
         AlertRule(for_s=5.0, level="page"),
-        description="regions keep their state, because all or too many fail at once",
+        description="regions keep their state, because all fail at once",
     )
     target_unresolved: AlertRule = Field(
         AlertRule(for_s=60.0),

@@ -149,7 +149,6 @@ class RegionMonitor(Component):
         regions = {
             name: region for name, region in plan.regions.items() if name != self.health.vantage
         }
-        capacities = {name: region.capacity for name, region in regions.items()}
         sections = self._plans.config.regions
         # Regions with another balancer have their own check.
         rules = {
@@ -162,7 +161,7 @@ class RegionMonitor(Component):
         self.observers = region_observers(plan.regions.values(), self._plans.config.balancers)
         home = self._context.region
         unprobed = {name for name in regions if home and home not in self.observers[name]}
-        self.health.configure(tuple(regions), probe, capacities, region_options, unprobed)
+        self.health.configure(tuple(regions), probe, region_options, unprobed)
         self.health.shared_hosts = shared_hosts(self._plans.config)
         self._shares.configure(plan, external=rules.keys())
         self.addresses.reach.keep(regions)
@@ -350,7 +349,7 @@ class RegionMonitor(Component):
         }
         held = self.health.mass_failure.held
         for name in held.keys() - held_before.keys():
-            text = f"region {name} keeps its state: too many regions are failing at once"
+            text = f"region {name} keeps its state: all regions are failing at once"
             emit(log, "region", name, "held", text, level=logging.ERROR, reason=held[name])
         for name in held_before.keys() - held.keys():
             state = statuses[name].state.value

@@ -151,7 +151,7 @@ class Lossy(Simulation):
 
 def test_a_region_that_dies_leaves_the_answers_also_if_others_are_down_by_lost_probes():
     """If all regions were down by probes, the dead one was answered like the others, for as long as it was dead."""
-    simulation = Lossy(Setup(unequal=True))
+    simulation = Lossy(Setup())
     for _ in range(8):
         simulation.run(60.0)
         simulation.lost |= {LOST}

@@ -548,61 +548,25 @@ def two_of_three_fail(regions):
     return [name for name, status in regions.evaluate(3.4).items() if status.state is State.DOWN]
 
 
-def test_two_of_three_that_fail_together_are_suspect_until_another_observer_agrees():
-    regions = healthy()
-    assert two_of_three_fail(regions) == ["eu"]
-    assert "held" in regions.evaluate(3.4)["us"].reason
-    assert regions.last_good["us"] is State.UP, "what is kept on disk is what was let through"
-    hear_votes(regions, "edge-2", {"regions": {"eu": "down", "us": "down", "ap": "up"}}, 3.5)
-    assert regions.evaluate(3.5)["us"].state is State.DOWN
-
-
-def test_the_configured_capacities_and_hold_decide_which_region_is_held_for_how_long():
-    regions = healthy()
-    options = ProbeOptions(rise=2, fall=3, hold_s=5.0)
-    regions.configure(NAMES, options, {"eu": 600.0, "us": 100.0, "ap": 300.0})
-    assert two_of_three_fail(regions) == ["us"]
-    assert states(regions, 3.4 + 5.0)["eu"] == "down"
+def test_two_of_three_that_fail_together_are_down_if_the_third_answers():
+    assert two_of_three_fail(healthy()) == ["eu", "us"]
 
 
 @pytest.mark.parametrize(
-    ("own", "took_s", "is_held"),
+    ("own", "took_s", "round_s"),
     [
-        ({}, 0.0, False),
-        ({}, 4.0, True),
-        ({"interval_s": 5.0}, 0.0, True),
-        ({"timeout_s": 5.0}, 0.0, True),
+        ({}, 0.0, 1.9),
+        ({}, 4.0, 5.9),
+        ({"interval_s": 5.0}, 0.0, 6.3),
+        ({"timeout_s": 5.0}, 0.0, 6.1),
     ],
 )
-def test_failures_count_as_simultaneous_within_the_slowest_round_of_probes(own, took_s, is_held):
+def test_failures_count_as_simultaneous_within_the_slowest_round_of_probes(own, took_s, round_s):
     regions = picture()
-    regions.configure(NAMES, ProbeOptions(fall=1), own={"ap": ProbeOptions(**own)})
+    regions.configure(NAMES, ProbeOptions(), own={"ap": ProbeOptions(**own)})
     regions.record_probe("ap", True, "200", None, 4, took_s)
-    probe(regions, 4, eu=True, us=True)
     regions.evaluate(4)
-    for name, now in (("eu", 5), ("us", 9)):
-        probe(regions, now, **{name: False})
-        regions.record_probe("ap", True, "200", None, now + 0.5, took_s)
-        found = states(regions, now + 0.5)
-    assert found == {"eu": "down", "us": "up" if is_held else "down", "ap": "up"}
-
-
-def test_the_last_of_three_regions_confirms_that_the_others_are_down():
-    regions = healthy()
-    region_says(regions, "ap/a", "ap", 3.3, {"eu": "down", "us": "down"})
-    assert two_of_three_fail(regions) == ["eu", "us"]
-
-
-def test_missing_reports_do_not_confirm_a_mass_failure():
-    """A store that is lost silences all regions: that must not switch the guard off."""
-    regions = healthy()
-    for name in NAMES:
-        region_says(
-            regions, f"{name}/a", name, 0.1, {other: "up" for other in NAMES if other != name}
-        )
-    assert two_of_three_fail(regions) == ["eu"]
-    probe(regions, 3 + FRESH_S, ap=True)
-    assert regions.evaluate(3.4 + FRESH_S)["us"].state is State.UP
+    assert regions.mass_failure.together_s == pytest.approx(round_s)
 
 
 @pytest.mark.parametrize(("other", "state"), [("up", "down"), ("down", "up")])

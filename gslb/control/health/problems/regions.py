@@ -56,7 +56,7 @@ class RegionLosses:
 
 
 def held_regions(reasons: Mapping[str, str]) -> Iterator[Problem]:
-    """Report regions that keep their state because too many fail at once."""
+    """Report regions that keep their state because all fail at once."""
     for name, reason in reasons.items():
         yield Problem(
             "mass_failure",
