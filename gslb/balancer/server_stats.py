@@ -22,7 +22,6 @@ ACTIVE = 7  # active requests; written at least once a second
 # The load that the server reports, in millionths plus one; 0 if it reports none.
 CPU = 8
 MEMORY = 9
-TLS_CONNECTS = 10  # TLS connections that requests have begun
 # The remaining cells are a histogram of response times. Each covers four buckets of TIMES.
 TIMES_FIRST = SERVER_CELLS - len(SERVER_TIMES) - 1
 _LOAD_UNIT = 1_000_000
@@ -79,7 +78,6 @@ class ServerStats:
     # The share of the CPU in use, if the server reports it.
     cpu: float | None = None
     memory: float | None = None
-    tls_connects: int = 0
 
     @property
     def total(self) -> int:
@@ -116,7 +114,6 @@ def stats_of(rows: Sequence[Cells], first: int) -> ServerStats:
         seconds=took_s,
         cpu=cpu,
         memory=memory,
-        tls_connects=cells[TLS_CONNECTS],
     )
 
 

@@ -17,7 +17,6 @@ from gslb.balancer.proxy.response_writer import ResponseWriter
 from gslb.balancer.proxy.runtime import Deadlines
 from gslb.balancer.proxy.upstream import ServerConnections, Upstream
 from gslb.balancer.retry_policy import IDEMPOTENT, RetryState, Successor
-from gslb.balancer.server_stats import TLS_CONNECTS
 from gslb.errors import HttpError
 from gslb.http import grpc
 from gslb.http.forwarding import Peer
@@ -442,9 +441,6 @@ class UpstreamRequest:
         self._connecting = connections
 
         pool.cells[pool.connects] += 1
-        if connections.tls is not None and self.server is not None:
-            pool.cells[pool.servers[self.server.id] + TLS_CONNECTS] += 1
-
         self._connector.connect(connections, self)
 
     def pause(self, deadline: float) -> None:

@@ -23,7 +23,7 @@ from gslb.control.health.probes import Probes, SendProbe
 from gslb.control.health.problems.checks import region_capacity_short, servers_down
 from gslb.control.health.problems.state_changes import StateChanges, flapping_servers
 from gslb.control.health.responses import MonitoredServer, ServerHealthSection
-from gslb.health.busy_pool import BusyPool, CheckResult, RequestTotals
+from gslb.health.busy_pool import BusyPool
 from gslb.health.checks.http import HttpCheck
 from gslb.health.probing.prober import uses_tcp
 from gslb.health.probing.probes import ProbeTarget
@@ -255,15 +255,13 @@ class ServerMonitor(Component):
             return False
         stats = self._stats_of(server_key)
         answers = stats.answers - stats.errors
-        traffic = RequestTotals(answers, stats.errors, stats.seconds, stats.tls_connects)
-        timeout_s = watched.health.timeout_s
-        may_be_refusal = has_replied and not watched.is_strict
-        check = CheckResult(ok, self.probes.took_s / timeout_s, may_be_refusal)
-        if not busy.excuses(server, check, traffic, timeout_s, now):
+        timeout_share = self.probes.took_s / watched.health.timeout_s
+        busy.record(server, answers, timeout_share, now, passed=ok, has_replied=has_replied)
+        if ok or watched.is_strict or not busy.excuses(server):
             return False
         if not is_repeat("busy_pool", pool):
             text = f"pool {pool}: busy, so servers that answer requests stay up"
-            reason = "its requests and most of its checks have to wait"
+            reason = "most of its checks have to wait"
             emit(log, "pool", pool, "busy", text, reason=reason)
         return True
 

@@ -279,7 +279,7 @@ GUARDS = [
     Guard(
         19,
         "gslb/health/busy_pool.py",
-        "and (timed_out or was_refused)",
+        "and len(self._busy) > len(self._not_busy)",
         "and False",
         f"{LAST_CAPACITY_TESTS} -k busy_servers_stay_up",
     ),

@@ -26,7 +26,6 @@ from gslb.http.listeners.tls_handshake import READ_BYTES
 from gslb.http.scheduler import READS_PER_CHECK, RunQueue, get_scheduler
 from gslb.http.socket_reader import closed_by_peer
 from gslb.model import Connections, Limits, Route, ServerTls, Shedding, Timeouts
-from tests.support.counters import server_stats
 from tests.support.http2_client import Http2Client
 from tests.support.proxy_harness import (
     OK,
@@ -553,7 +552,6 @@ async def test_a_burst_to_a_tls_server_is_served(start, backend, context):
     replies = await asyncio.gather(*(talk(running.port, GET) for _ in range(count)))
     assert {parsed(reply).status for reply in replies} == {200}
     assert len(running.proxy.pools["web"].connections["web-1"].idle) == count
-    assert server_stats(running.counters, "web/web-1").tls_connects == count
 
 
 async def test_a_request_takes_a_connection_that_is_free_before_its_own_is_open(start, backend):

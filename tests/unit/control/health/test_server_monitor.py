@@ -12,7 +12,7 @@ from gslb.control.health.models import SavedServers
 from gslb.control.health.server_monitor import ServerMonitor
 from gslb.health.checks.http import HttpCheck
 from gslb.health.probing.probes import ProbeResult
-from gslb.model import HealthCheck, Server, ServerTls, State
+from gslb.model import HealthCheck, Server, State
 from gslb.runtime.component import NodeSnapshot
 from gslb.runtime.publisher import Publisher
 from tests.support.proxy_harness import plan_of, pool_of
@@ -142,13 +142,15 @@ def test_pools_that_ask_the_same_have_equal_targets_so_that_one_check_serves_bot
     assert shared.members.keys() == {"a/x", "b/x"}
 
 
-@pytest.mark.parametrize(("tls_connects", "states"), [(1000, {}), (0, {"web/web-1": State.DOWN})])
-def test_timeouts_behind_our_own_handshakes_take_no_server_down(tls_connects, states):
-    stats = (ServerStats(answers=count, tls_connects=count * tls_connects) for count in range(9))
+@pytest.mark.parametrize(
+    ("initial", "answers", "states"),
+    [("up", 1, {}), ("up", 0, {"web/web-1": State.DOWN}), ("down", 1, {"web/web-1": State.DOWN})],
+)
+def test_timeouts_of_a_server_that_answers_count_only_in_a_strict_pool(initial, answers, states):
+    stats = (ServerStats(answers=count * answers) for count in range(9))
     monitor = ServerMonitor(Publisher(), AgentMonitor(), stats_of=lambda _: next(stats))
-    monitor.configure(
-        plan_of(replace(pool_of([]), servers=(WEB_1,), health=HEALTH, tls=ServerTls()))
-    )
+    monitor.configure(plan(replace(HEALTH, initial=initial), WEB_1))
+    result(monitor, True, -1.0)
     result(monitor, True, 0.0)
     monitor.probes.took_s = HEALTH.timeout_s
     for now in (3.0, 6.0, 9.0):
