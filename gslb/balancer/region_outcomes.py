@@ -282,7 +282,7 @@ class RegionOutcomes:
         scores = {}
         for region in scope.regions:
             statuses = [cluster.status.of(service, region) for service in scope.services]
-            if all(one is not None and one.state is State.UP and one.weight for one in statuses):
+            if all(one and one.state is State.UP and one.share.weight.value for one in statuses):
                 reports = self._counterparts(key.pool, scope, region, cluster)
                 scores[region] = Score(
                     bad=max((report.score for report in reports), default=0.0),
@@ -308,17 +308,20 @@ class RegionOutcomes:
         dns_share = controller.dns_share
         if _forwards(scope, controller):
             for region, share in controller.destinations.items():
-                room = self._room_in(region, key.pool, scope, cluster)
+                # It has no room for the networks that it sends away itself.
+                reports = self._counterparts(key.pool, scope, region, cluster)
+                room = min((report.share for report in reports), default=1.0)
                 round_trip_s = cluster.round_trips_s.get(region, ROUND_TRIP_S)
                 destinations[region] = Destination(round(share * room, 2), round_trip_s)
         # A minor pool must not move its whole service, unless the region never forwards.
         if scope.can_forward and dns_share < 1.0 and not self._is_major(key, now):
             dns_share = 1.0
         is_trial = controller.phase is Phase.TRYING
+        kept = controller.share if _forwards(scope, controller) else dns_share
         return PoolShare(
             score=_in_steps(controller.reported_score.bad),
             failed=_in_steps(controller.reported_score.failed),
-            share=controller.share if is_trial else round(controller.share, 2),
+            share=kept if is_trial else round(kept, 2),
             dns_share=dns_share,
             cause=controller.cause,
             is_outage=controller.is_outage,
@@ -326,13 +329,6 @@ class RegionOutcomes:
             trial_networks=controller.trial_networks,
             destinations=destinations,
         )
-
-    def _room_in(self, region: str, pool: str, scope: _Scope, cluster: ClusterEvidence) -> float:
-        """Return the share of the networks that a region keeps. It has no room for others."""
-        statuses = (cluster.status.of(service, region) for service in scope.services)
-        reports = self._counterparts(pool, scope, region, cluster)
-        by_health = (status.weighted_share for status in statuses if status is not None)
-        return min([*by_health, *(report.share for report in reports)])
 
     def _is_major(self, key: ServicePool, now: float) -> bool:
         """Whether a pool has got at least MAJOR_SHARE of the requests for its service."""

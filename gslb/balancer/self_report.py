@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import replace
 
 from gslb.balancer.availability import eligible, is_in_use, of_pool
-from gslb.health.region_reports import POOLS, for_probes, pool_reports
+from gslb.health.region_reports import HEALTHY, POOLS, for_probes, pool_reports
 from gslb.model import Balancer, BreakerState, Pool, Server, Status
 
 
@@ -29,9 +29,8 @@ def self_report(
       usable server is enough, because nobody would serve its clients.
     - "up" otherwise.
 
-    `healthy_capacity` is the usable share of the servers' weights, and `share` is the share of its
-    clients that the region can take. Breakers and ejections lower the capacity, but don't change
-    the state: it takes new requests to end them, and a region that reports no servers gets none.
+    `healthy` is `Status.healthy`. Breakers and ejections don't change it or the state: it takes new
+    requests to end them, and a region that reports no servers gets none.
 
     `with_pools` adds `pools`, with an array for each `PoolReport`.
     """
@@ -41,8 +40,7 @@ def self_report(
         "region": balancer.region,
         "state": "draining" if draining else reported_state(balancer, status),
         "servers": {"up": sum(usable.values()), "total": sum(len(pool.servers) for pool in pools)},
-        "healthy_capacity": healthy_capacity(balancer, status),
-        "share": status.share,
+        HEALTHY.name: status.healthy,
         "generation": generation,
     }
     if with_pools:

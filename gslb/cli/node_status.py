@@ -27,7 +27,6 @@ from gslb.control.cluster.sync.models import StoreEndpointStatus, StoreStatus
 from gslb.control.dns.claims.models import ClaimsStatus
 from gslb.control.health.responses import (
     BreakersSection,
-    CapacityShareSection,
     LeadersSection,
     PoolSharesSection,
     RegionHealthSection,
@@ -36,6 +35,7 @@ from gslb.control.health.responses import (
 from gslb.control.overrides.models import DrainStatus, OverridesStatus
 from gslb.control.rollout.models import RolloutStatus
 from gslb.health.overrides import ActiveOverride
+from gslb.model import Share
 
 _Rows = Iterator[tuple[str, str, str]]  # a component, its state as markup, and the reason
 
@@ -54,7 +54,6 @@ class _Sections:
     regions: RegionHealthSection
     leaders: LeadersSection
     claims: ClaimsStatus
-    capacity: CapacityShareSection
     shares: PoolSharesSection
     servers: ServerHealthSection
     discovery: DiscoveryStatus
@@ -175,7 +174,7 @@ def _health_rows(status: _Sections) -> _Rows:
     for observer in health.suspect_observers:
         yield f"observer {observer}", "[yellow]suspect[/]", "sees no region up, while others do"
     for key, service in status.node.services.items():
-        yield f"service {key}", state(service.state), service.reason
+        yield f"service {key}", state(service.state), _with_share(service.reason, service.share)
     for name, leader in status.leaders.leaders.items():
         colour = "green" if list(leader.passing) == [leader.region] else "red"
         yield f"leader of {name}", f"[{colour}]{escape(leader.region or 'none')}[/]", leader.reason
@@ -183,14 +182,14 @@ def _health_rows(status: _Sections) -> _Rows:
         markup = state(region.state)
         if name in health.held:
             markup += " [red]held[/]"
-        yield f"region {name}", markup, region.reason
-    capacity = status.capacity.capacity_share
-    if capacity.reason:
-        reason = f"of its clients can be served: {capacity.reason}"
-        yield "share", f"[yellow]{capacity.share:.0%}[/]", reason
+        yield f"region {name}", markup, _with_share(region.reason, region.share)
     for row in status.shares.pool_shares:
         reason = f"of the clients of {row.service or 'its services'} stay: {row.reason}"
         yield f"pool {row.pool}", f"[yellow]{row.share:.0%}[/]", reason
+
+
+def _with_share(reason: str, share: Share) -> str:
+    return f"{reason}; its share is {share}" if share.total < 1.0 else reason
 
 
 def _discovery_rows(status: DiscoveryStatus) -> _Rows:

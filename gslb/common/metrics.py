@@ -564,11 +564,6 @@ _ALL = (
         ("region",),
     ),
     _control(
-        "gslb_own_capacity_ratio",
-        "gauge",
-        "Share of its clients for which this region has healthy servers, as it reports.",
-    ),
-    _control(
         "gslb_pool_kept_ratio",
         "gauge",
         "Measured share of its requests that the pool serves itself, for the service with the least.",

@@ -1,6 +1,7 @@
 """The share of its clients that an observer gives a region, apart from what the region reports.
 
-It is lowered for two reasons, and then rises one step at a time:
+It is lowered for two reasons, and then rises one step at a time. The first makes it the slow start
+factor of steering/share.py, and the second the outcome factor.
 
 - The region was down. Its caches are cold, so all its clients at once might take it down again.
 - The region has another balancer, which sends no self-report, and its probes have become slow.
@@ -64,8 +65,8 @@ class Cause(Enum):
 class ObservedShare:
     """One observer's share for one region.
 
-    Call `update` and then `apply` with each new status of the region. If it has another balancer,
-    also pass in the results of its probes.
+    Call `update` with each new status of the region, and then read `share`. If it has another
+    balancer, also pass in the results of its probes.
 
     Attributes:
         was_up: Whether the region has had clients. A new one gets them all at once.
@@ -166,10 +167,7 @@ class ObservedShare:
         if self.cause is not None:
             self._changed_at = now
 
-    def apply(self, status: RegionStatus) -> RegionStatus:
-        """Return the status with this share, if that is lower."""
-        share = SHARES[self._step]
-        if self.cause is None or status.state is not State.UP or share >= status.share:
-            return status
-        reason = f"{self.cause.value}: it gets {share:.0%} of them"
-        return status.limited_to(share, reason, is_outage=self.cause is Cause.RETURNING)
+    @property
+    def share(self) -> float:
+        """The share of its clients that the region gets."""
+        return SHARES[self._step]

@@ -68,7 +68,8 @@ def decide_status(
         or _by_one_view(votes, before, isolated=isolated, recovering=recovering)
         or _by_last_good(last_good, isolated=isolated)
     )
-    return RegionStatus(state, reason, changes_in_s=changes_in_s)
+    up = sum(vote is not State.DOWN for vote in votes.values())
+    return RegionStatus(state, reason, changes_in_s=changes_in_s, votes=(up, len(votes)))
 
 
 def is_up_only_on_its_host(views: Mapping[str, State], on_its_host: Collection[str]) -> bool:

@@ -9,7 +9,7 @@ from typing import ClassVar
 from gslb.common.text import quoted
 from gslb.health.check import ProbeReply, Result
 from gslb.health.checks.http import HttpCheck
-from gslb.health.region_reports import POOLS, SHARE, for_probes
+from gslb.health.region_reports import HEALTHY, POOLS, for_probes
 from gslb.health.region_view import parse_self_report
 
 
@@ -51,7 +51,7 @@ class RegionCheck(HttpCheck):
             return result
         excerpt = {
             "state": self_report.state,
-            SHARE.name: self_report.share,
+            HEALTHY.name: self_report.healthy,
             POOLS.name: for_probes(self_report.pools),
         }
         return replace(result, excerpt=json.dumps(excerpt).encode())

@@ -6,8 +6,8 @@ import json
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Annotated, NamedTuple, Protocol, TypeVar
 
-from annotated_types import Ge, Le
-from pydantic import AfterValidator, Strict
+from annotated_types import Le
+from pydantic import Strict
 
 from gslb.common.report_fields import (
     Displayed,
@@ -18,11 +18,12 @@ from gslb.common.report_fields import (
     Row,
     declare_field,
 )
-from gslb.health.capacity_share import SHARE_MIN, SHARE_STEP
 from gslb.health.quorum import SelfReportState
-from gslb.model import PoolShare, ServicePool, ShareCause, State
+from gslb.health.share_controller import DNS_ONLY_STEP
+from gslb.model import Factor, PoolShare, ServicePool, ShareCause, State
 from gslb.model.keys import FromText
 from gslb.model.regions import REGIONS_MAX
+from gslb.steering.share import Outcome
 
 REASON_MAX = 100  # characters of the reason why a probe failed
 FRESH_S = 3.0  # votes and self-reports that are older than this don't count
@@ -32,14 +33,6 @@ POOLS_BYTES_MAX = 3000
 
 T = TypeVar("T")
 
-# A share is rounded to the steps in which regions report it.
-CapacityShare = Annotated[
-    float,
-    Strict(),
-    Ge(SHARE_MIN),
-    Le(1),
-    AfterValidator(lambda share: round(share / SHARE_STEP) * SHARE_STEP),
-]
 # FromText, because pydantic would pass any value to the enum, whose error has the value's repr.
 ReportedState = Annotated[State, FromText(State)]
 ReportedSelfState = Annotated[SelfReportState, FromText(SelfReportState)]
@@ -67,7 +60,8 @@ REGION: ReportField[str | None] = declare_field("region", Name, default=None, fr
 REGION_STATE: ReportField[SelfReportState | None] = declare_field(
     "state", ReportedSelfState, default=None, from_any_region=True
 )
-SHARE: ReportField[float] = declare_field("share", CapacityShare, default=1.0, from_any_region=True)
+# The healthy fraction of the sender's servers: `Status.healthy`.
+HEALTHY: ReportField[float] = declare_field("healthy", Fraction, default=1.0, from_any_region=True)
 # The pools that aren't listed have no bad outcomes, and keep all their clients.
 POOLS: ReportField[tuple[PoolReport, ...]] = declare_field(
     "pools",
@@ -152,6 +146,16 @@ def mean_of_nodes(by_node: Sequence[Iterable[PoolReport]]) -> dict[str, list[Poo
         )
         by_service.setdefault(key.service, []).append(mean)
     return by_service
+
+
+def worst_outcome(reports: Iterable[PoolReport]) -> Outcome | None:
+    """Return the outcome factor of a service by the reports on its pools; None if it is 1."""
+    worst = min(reports, key=lambda row: (row.dns_share, row.share))
+    if worst.share >= 1.0:
+        return None
+    factor = Factor(round(worst.share, 2), f"pool {worst.pool} {worst.cause.predicate}")
+    # A self-report isn't signed, so it must not do what its region never would.
+    return Outcome(factor, max(worst.dns_share, DNS_ONLY_STEP), worst.is_outage)
 
 
 class Voter(Protocol):

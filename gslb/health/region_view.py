@@ -14,10 +14,10 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
+from statistics import fmean
 
 from gslb.common.distance import RoundTrip
 from gslb.common.text import quoted
-from gslb.health.capacity_share import SHARE_MIN
 from gslb.health.evidence import OWN_PROBE, Evidence
 from gslb.health.mass_failure import LastProbes, MassFailureGuard
 from gslb.health.observers import FULL_MESH_MAX
@@ -26,10 +26,10 @@ from gslb.health.quorum import SelfReportState, decide_status, is_up_only_on_its
 from gslb.health.region_reports import (
     FAILURES,
     FRESH_S,
+    HEALTHY,
     POOLS,
     REASON_MAX,
     REGION_STATE,
-    SHARE,
     VIEW,
     PoolReport,
     RegionReports,
@@ -108,7 +108,7 @@ class SelfReport:
 
     state: SelfReportState
     at: float
-    share: float = 1.0  # the share of its clients for which the region has healthy servers
+    healthy: float = 1.0  # the healthy fraction of its servers
     pools: tuple[PoolReport, ...] = ()
 
 
@@ -269,7 +269,7 @@ class RegionHealth:
                 # A Redis that passes heartbeats but withholds values must not keep clients away.
                 is_current = peer.heard_at - peer.current_at(POOLS) <= FRESH_S
                 pools = peer.get(POOLS) if is_current else ()
-                report = SelfReport(state, peer.heard_at, peer.get(SHARE), pools)
+                report = SelfReport(state, peer.heard_at, peer.get(HEALTHY), pools)
                 reports[peer.region][peer.node] = report
         return reports
 
@@ -338,13 +338,12 @@ class RegionHealth:
         ]
         return min(states, key=_BEST_REPORT_FIRST, default=None)
 
-    def _share(self, reports: Mapping[str, SelfReport], now: float) -> float:
-        """Return the share of its clients that a region can take, at least SHARE_MIN.
-
-        It is the mean of the reports of its nodes.
-        """
-        shares = [report.share for report in _of_nodes(reports, now)] or [1.0]
-        return max(SHARE_MIN, sum(shares) / len(shares))
+    def healthy(self, now: float) -> dict[str, float]:
+        """Return the healthy fraction of each region's servers, as the mean of its nodes."""
+        return {
+            name: fmean([report.healthy for report in _of_nodes(reports, now)] or [1.0])
+            for name, reports in self._self_reports(self._fresh_peers(now)).items()
+        }
 
     def pool_reports(self, now: float) -> RegionReports:
         """Return what each region reports about its pools, as the mean of its nodes."""
@@ -412,11 +411,6 @@ class RegionHealth:
 
             if not status.forced and report is not SelfReportState.NO_SERVERS:
                 status = self._with_failure(name, status)
-
-            share = 1.0 if status.forced else self._share(reports[name], now)
-            if share < 1.0 and status.state is not State.DOWN:
-                reason = f"it can serve {share:.0%} of its clients"
-                status = status.limited_to(share, reason, is_outage=True)
             statuses[name] = status
 
         self.evaluated = {name: status.state for name, status in statuses.items()}
@@ -728,6 +722,6 @@ def parse_self_report(body: bytes, now: float = 0.0) -> SelfReport | None:
     try:
         document = json.loads(body[:BODY_MAX_BYTES])
         state = SelfReportState(document["state"])
-        return SelfReport(state, now, SHARE.read(document), POOLS.read(document))
+        return SelfReport(state, now, HEALTHY.read(document), POOLS.read(document))
     except (ValueError, KeyError, TypeError, RecursionError):
         return None

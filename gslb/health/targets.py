@@ -389,3 +389,17 @@ class Targets:
             best = b""  # even an error proves that this node's network works
         started = min(result.sent_at for result in results.values())
         return RoundResult(bool(answering), reason, now - started, best)
+
+
+def healthy_fraction(addresses: RegionAddresses, down: Collection[str]) -> float:
+    """Return the fraction of the addresses that aren't down, in the family that has lost the most.
+
+    A family without any such address doesn't count. Its clients have left the region already, and
+    it says nothing about the room for those of the other family.
+    """
+    fractions = [
+        sum(address not in down for address in family) / len(family)
+        for family in (addresses.ipv4, addresses.ipv6)
+        if family
+    ]
+    return min(filter(None, fractions), default=1.0)

@@ -64,7 +64,15 @@ from gslb.model.routes import (
     RouteTimeouts,
     Split,
 )
-from gslb.model.shares import Destination, PoolShare, ServicePool, ShareCause
+from gslb.model.shares import (
+    FULL_SHARE,
+    Destination,
+    Factor,
+    PoolShare,
+    ServicePool,
+    Share,
+    ShareCause,
+)
 from gslb.model.steering import (
     Candidate,
     Decision,

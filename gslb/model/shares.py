@@ -1,11 +1,79 @@
-"""The share of its clients that a pool keeps. See docs/concepts/outcomes.md."""
+"""The share of its clients that a region gets, and that a pool keeps."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
-from typing import NamedTuple
+from typing import Annotated, NamedTuple
+
+from gslb.model.keys import doc
+
+
+@dataclass(frozen=True, slots=True)
+class Factor:
+    """One factor of a Share."""
+
+    value: Annotated[float, doc("from 0 to 1")] = 1.0
+    reason: Annotated[str, doc("why it is below 1, or why it doesn't count")] = ""
+
+    def __str__(self) -> str:
+        percent = f"{100 * self.value:.0f} %"
+        return f"{percent} ({self.reason})" if self.reason else percent
+
+
+@dataclass(frozen=True, slots=True)
+class Share:
+    """The share of its clients that a region serves. It is the product of the four factors."""
+
+    weight: Annotated[Factor, doc("by overrides")] = Factor()
+    health: Annotated[Factor, doc("by the healthy servers or targets")] = Factor()
+    slow_start: Annotated[Factor, doc("after an outage")] = Factor()
+    outcome: Annotated[Factor, doc("by errors, slowness and load")] = Factor()
+    dns_outcome: Annotated[
+        float, doc("the outcome factor in DNS, which lags behind; the region forwards the rest")
+    ] = 1.0
+    is_outage: Annotated[
+        bool, doc("whether the outcome lets clients leave the regions of their rules")
+    ] = False
+
+    @property
+    def total(self) -> float:
+        return self.weight.value * self.health.value * self.slow_start.value * self.outcome.value
+
+    @property
+    def in_dns(self) -> float:
+        """The share of its clients that DNS and the front door send to the region."""
+        return self.weight.value * self.health.value * self.slow_start.value * self.dns_outcome
+
+    @property
+    def factors(self) -> dict[str, Factor]:
+        """The factors by their names for people."""
+        return {
+            "weight": self.weight,
+            "health": self.health,
+            "slow start": self.slow_start,
+            "outcome": self.outcome,
+        }
+
+    def for_steering(self) -> Share:
+        """Return only what the answers of DNS and the front door depend on."""
+        if self is FULL_SHARE:
+            return self
+        return Share(
+            Factor(self.weight.value),
+            Factor(self.health.value),
+            Factor(self.slow_start.value),
+            dns_outcome=self.dns_outcome,
+            is_outage=self.is_outage and self.dns_outcome < 1.0,
+        )
+
+    def __str__(self) -> str:
+        lowered = (f"{name} {one}" for name, one in self.factors.items() if one.value < 1.0)
+        return str(Factor(self.total, ", ".join(lowered)))
+
+
+FULL_SHARE = Share()
 
 
 class ShareCause(StrEnum):

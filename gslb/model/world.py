@@ -13,7 +13,7 @@ from gslb.model.forwarding import Forwarding
 from gslb.model.listeners import Listener
 from gslb.model.regions import Location, Region, RegionAddresses
 from gslb.model.request_logs import RequestLogRule
-from gslb.model.shares import PoolShare, ServicePool
+from gslb.model.shares import FULL_SHARE, PoolShare, ServicePool, Share
 from gslb.model.steering import Claims, Service, State, below, closest
 from gslb.model.zones import Zone, ZoneUpdates
 
@@ -135,36 +135,19 @@ class RegionStatus:
         forced: Whether an override set the state.
         changes_in_s: The shortest time after which the state could change, or None while it is
             stable. TTLs depend on it.
-        weight: The share of its clients that an override gives it.
-        share: The share of the remaining clients that it can serve. The others spill over to the
-            region that they would get without it, as far as steering/spillover.py allows.
-        outage_share: Like `share`, if only outages count: lost servers, failing requests, and the
-            gradual return afterwards. Load and slowness don't lower it.
+        share: The share of its clients that it serves. Use `share_of` in steering/share.py for
+            those of one service.
         session_share: The share of its sessions that a draining region still serves.
+        votes: How many observers see it up, and how many vote.
     """
 
     state: State
     reason: str = ""
     forced: bool = False
     changes_in_s: float | None = None
-    weight: float = 1.0
-    share: float = 1.0
-    outage_share: float = 1.0
+    share: Share = FULL_SHARE
     session_share: float = 1.0
-
-    @property
-    def weighted_share(self) -> float:
-        """The share of all its clients that it gets, if their service allows spillover."""
-        return self.weight * self.share
-
-    def limited_to(self, share: float, reason: str, *, is_outage: bool) -> RegionStatus:
-        """Return the status with at most this `share`, and with the reason for that appended."""
-        return replace(
-            self,
-            reason=f"{self.reason}; {reason}",
-            share=min(self.share, share),
-            outage_share=min(self.outage_share, share if is_outage else 1.0),
-        )
+    votes: tuple[int, int] = (0, 0)
 
 
 @dataclass(frozen=True, slots=True)
@@ -214,8 +197,7 @@ class Status:
         breakers: The servers whose breaker has ever opened or that were ejected, by ``pool/server
             id``. A closed breaker stays, since its epoch tells late results from new ones.
         services: States by ``service@region``, which take precedence over the region's own.
-        share: The share of its clients for which this node's region has healthy servers
-            (health/capacity_share.py).
+        healthy: The healthy fraction of this node's servers, by their weights.
         updates: The records set by dynamic updates, by zone.
         addresses: The addresses that differ from the Plan's, by `Region.owner`.
         session_share: The share of its sessions that this node's region serves while it drains.
@@ -242,7 +224,7 @@ class Status:
     stale: bool = False
     breakers: Mapping[str, BreakerState] = field(default_factory=dict)
     services: Mapping[str, RegionStatus] = field(default_factory=dict)
-    share: float = 1.0
+    healthy: float = 1.0
     updates: Mapping[str, ZoneUpdates] = field(default_factory=dict)
     addresses: Mapping[str, RegionAddresses] = field(default_factory=dict)
     session_share: float = 1.0

@@ -35,7 +35,7 @@ from gslb.control.dns.floods.component import FloodControl
 from gslb.control.dns.zones.component import UpdateControl
 from gslb.control.health.agents import AgentMonitor
 from gslb.control.health.breakers import BreakerControl
-from gslb.control.health.capacity_share import CapacityMonitor
+from gslb.control.health.capacity import CapacityMonitor
 from gslb.control.health.leader_monitor import LeaderMonitor
 from gslb.control.health.name_servers import NameServerMonitor
 from gslb.control.health.outcome_monitor import OutcomeMonitor
@@ -263,7 +263,7 @@ class Components:
         self.leaders = LeaderMonitor(context, self.services)
         self.agents = AgentMonitor(probe)
         self.servers = ServerMonitor(publisher, self.agents, probe, self._server_stats)
-        self.capacity = CapacityMonitor(context, plans)
+        self.capacity = CapacityMonitor(plans)
         self.outcomes = OutcomeMonitor(context, plans, publisher, self.regions, self.members)
         self.breakers = BreakerControl(restarts, publisher, self.evidence_changed.send)
         self._name_servers = NameServerMonitor(

@@ -17,7 +17,7 @@ from gslb.balancer.self_report import has_servers
 from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject, from_json, to_json
 from gslb.control.health.models import SavedRegions, SavedServers, SavedServices
-from gslb.model import RegionStatus, State, Status
+from gslb.model import FULL_SHARE, RegionStatus, Share, State, Status
 from gslb.model.steering import Claims
 from gslb.node.components import Components
 from gslb.runtime.context import NodeContext
@@ -25,6 +25,7 @@ from gslb.runtime.publisher import Publisher
 from gslb.runtime.shared_memory import READY, STATUS_GENERATION, STATUS_NUMBER, SUPERVISOR_BEATS
 from gslb.runtime.stall_timer import StallTimer
 from gslb.steering.engine import steering_key
+from gslb.steering.share import with_shares
 
 TICK_S = 0.25  # the interval between two regular evaluations
 # An edge waits this long for its first probes. A region node doesn't wait: it uses its servers
@@ -164,8 +165,10 @@ class StatusEvaluator:
         )
 
         # Each of the following steps needs the results of those before it.
+        evidence = components.regions.share_evidence(regions, now)
+        status = with_shares(status, plan, evidence, overrides.region_weights())
         status = components.failback.evaluate(status, now)
-        status = replace(status, share=components.capacity.measure(plan, status, now))
+        status = replace(status, healthy=components.capacity.measure(plan, status, now))
         status = components.outcomes.evaluate(status, now)
         status = replace(
             status,
@@ -210,7 +213,7 @@ class StatusEvaluator:
         if is_edge:
             overrides.delay_failback(components.services.recovered(regions))
         services = components.automatic_certificates.with_missing_certificates(regions, services)
-        return overrides.with_weights(regions, services | overrides.services())
+        return regions, services | overrides.services()
 
     def _drain_reason(self) -> str:
         """Return why this node is draining; "" if it isn't.
@@ -239,6 +242,8 @@ class StatusEvaluator:
             if region.state is not (previous.state if previous else State.UNKNOWN):
                 level = logging.INFO if region.state is State.UP else logging.WARNING
                 emit(log, "region", name, region.state.value, level=level, reason=region.reason)
+            if region.state is State.UP:
+                _log_share(name, previous.share if previous else FULL_SHARE, region.share)
         self._components.servers.log_changes(old.servers, new.servers)
 
     # Statuses that must reach the workers before a new Plan
@@ -324,3 +329,24 @@ class StatusEvaluator:
             self._saved_states = states
             self._saved_at = now
             self._context.directory.save("last-good", to_json(regions) | to_json(services))
+
+
+def _log_share(region: str, old: Share, new: Share) -> None:
+    """Log that a region begins or ceases to lose clients. Overrides have their own events."""
+    cause = _lowered_by(new)
+    if (cause, new.health.value) == (_lowered_by(old), old.health.value):
+        return
+    if not cause:
+        text = f"region {region} gets all its clients again"
+        if new.weight.value < 1.0:
+            text = f"only its weight lowers the share of region {region}"
+        emit(log, "traffic", region, "restored", text, level=logging.INFO)
+        return
+    text = f"region {region} gets only a share of its clients"
+    level = logging.INFO if cause == "returning" else logging.WARNING
+    emit(log, "traffic", region, cause, text, level=level, reason=str(new))
+
+
+def _lowered_by(share: Share) -> str:
+    causes = {"returning": share.slow_start, "overloaded": share.outcome, "degraded": share.health}
+    return next((cause for cause, factor in causes.items() if factor.value < 1.0), "")

@@ -102,7 +102,7 @@ class StatusChange(Message):
     stale: bool = False
     breakers: Mapping[str, BreakerState | None] = field(default_factory=dict)
     services: Mapping[str, RegionStatus | None] = field(default_factory=dict)
-    share: float = 1.0
+    healthy: float = 1.0
     updates: Mapping[str, ZoneUpdates | None] = field(default_factory=dict)
     addresses: Mapping[str, RegionAddresses | None] = field(default_factory=dict)
     session_share: float = 1.0

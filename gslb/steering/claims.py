@@ -46,19 +46,13 @@ def status_for_claims(service: Service, status: Status) -> Status:
 
 
 def _health(claim: RegionClaim, health: RegionStatus) -> RegionStatus:
-    """Combine a claim with the health of the service in its region."""
+    """Combine a claim with the service's state in its region. `share_of` applies its shares."""
     if claim.forced is not None:
-        return RegionStatus(claim.forced, claim.reason, forced=True, weight=claim.weight)
+        return RegionStatus(claim.forced, claim.reason, forced=True)
     if claim.readiness is ClaimReadiness.NONE and health.state is not State.DOWN:
         return RegionStatus(State.DOWN, claim.reason)
     reason = "; ".join(filter(None, (health.reason, claim.reason)))
-    return replace(
-        health,
-        reason=reason,
-        weight=health.weight * claim.weight,
-        share=health.share * claim.share,
-        outage_share=health.outage_share * claim.share,
-    )
+    return replace(health, reason=reason)
 
 
 def most_ready(

@@ -10,7 +10,7 @@ Three outcomes have no address:
 - "restricted" is an error: the client may get none of the regions that have an address.
 
 A region that can take only a share of its clients is a candidate for that share, which is chosen by
-a hash of the client. steering/spillover.py decides where the others may go.
+a hash of the client (steering/share.py). steering/spillover.py decides where the others may go.
 
 A client's network has an effect only through `views`. Equal views, hash units and statuses give
 equal decisions, apart from the texts of the trace.
@@ -38,7 +38,6 @@ from gslb.model import (
     Region,
     RegionStatus,
     Service,
-    Spillover,
     State,
     Status,
     WhenAllDown,
@@ -54,6 +53,7 @@ from gslb.steering.restrictions import (
     restriction,
     without_waiting,
 )
+from gslb.steering.share import share_of
 from gslb.steering.spillover import destinations_by_region, spillover_limits
 
 # An answer contains at most this many addresses, unless a `limit` policy sets a lower number.
@@ -62,7 +62,6 @@ ADDRESSES_MAX = 8
 ALTERNATIVES_MAX = 64
 FALLBACKS_CACHED = 1024
 _NO_EVIDENCE = RegionStatus(State.UNKNOWN, "no evidence yet")
-_NEVER_SPLIT = "its share of {:.0%} doesn't apply: a service with a manual failback is never split"
 # The states in which a region can be answered, the preferred ones first. Each group has the outcome
 # that a decision gets if it uses the group.
 _STATES_BY_OUTCOME = (("steered", (State.UP, State.UNKNOWN)), ("draining", (State.DRAINING,)))
@@ -455,7 +454,7 @@ def steering_key(status: Status) -> tuple[Hashable | Mapping[str, object], ...]:
 
 
 def _state_and_shares(health: RegionStatus) -> tuple[Hashable, ...]:
-    return health.state, health.changes_in_s, health.weight, health.share, health.outage_share
+    return health.state, health.changes_in_s, health.share.for_steering()
 
 
 def _run_chain(
@@ -594,22 +593,20 @@ def _shed_full_regions(
         depends on the client's hash.
     """
     candidates = {candidate.region.name: candidate for candidate in pool}
-    statuses = {name: status.of(service.name, name) or _NO_EVIDENCE for name in candidates}
-    limited = {name: health for name, health in statuses.items() if health.weighted_share < 1.0}
-    for name, health in limited.items():
-        statuses[name] = _with_applicable_shares(service, name, health, notes)
+    shares = {name: share_of(service, name, status) for name in candidates}
+    limited = [name for name, share in shares.items() if share.in_dns < 1.0]
 
     # There is nothing to shed if no region is full, or if there is no other region to go to.
-    if len(pool) < 2 or all(statuses[name].weighted_share >= 1.0 for name in limited):
+    if len(pool) < 2 or not limited:
         return pool, {}, False
 
     limits = spillover_limits(service, views, candidates)
-    leaving = destinations_by_region(statuses, limits, client.unit, status.spillover_key)
+    leaving = destinations_by_region(shares, limits, client.unit, status.spillover_key)
 
     # Add a note for each full region. If the client has to leave it, look for a substitute among
     # its overflow regions.
     substitutes: dict[str, Candidate] = {}
-    for name in (name for name in limited if statuses[name].weighted_share < 1.0):
+    for name in limited:
         destinations = leaving.get(name)
         if destinations is None:
             result = "this client stays"
@@ -622,8 +619,7 @@ def _shed_full_regions(
                     substitutes[name] = candidates[other]
                     result = f"this client goes to {other}"
                     break
-        reason = f"can have {statuses[name].weighted_share:.0%} of its clients: {result}"
-        notes.append(Note("share", name, not destinations, reason))
+        notes.append(Note("share", name, not destinations, result))
 
     removed = {name for name, destinations in leaving.items() if destinations} - substitutes.keys()
     # Otherwise a rule or a tier could prefer a region of weight 0 to the destinations.
@@ -633,22 +629,6 @@ def _shed_full_regions(
         notes.extend(Note("share", name, kept=False, reason=reason) for name in zero_weight)
         removed.update(zero_weight)
     return tuple(candidates[name] for name in candidates if name not in removed), substitutes, True
-
-
-def _with_applicable_shares(
-    service: Service, region: str, health: RegionStatus, notes: list[Note]
-) -> RegionStatus:
-    """Return a region's status without the shares that the service rules out, and note these."""
-    if service.spillover is Spillover.OFF and health.share < 1.0:
-        reason = f"its share of {health.share:.0%} doesn't apply: the service has `spillover: off`"
-        notes.append(Note("share", region, kept=True, reason=reason))
-        health = replace(health, share=1.0, outage_share=1.0)
-
-    # An active-passive service is never split. A weight of 0 moves all its clients together.
-    if service.is_active_passive and 0.0 < health.weight < 1.0:
-        notes.append(Note("share", region, kept=True, reason=_NEVER_SPLIT.format(health.weight)))
-        health = replace(health, weight=1.0)
-    return health
 
 
 def _apply_overflow(

@@ -14,10 +14,10 @@ import hmac
 from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from gslb.model import Policy, RegionStatus, Service
-from gslb.steering.hashing import unit_share
+from gslb.model import Policy, Service, Share
 from gslb.steering.policies.weighted import Weighted
 from gslb.steering.region_rules import RulePolicy
+from gslb.steering.share import Excess, excess
 
 
 def spillover_key(secrets: Sequence[str]) -> int:
@@ -78,29 +78,24 @@ def spillover_limits(
 
 
 def destinations_by_region(
-    statuses: Mapping[str, RegionStatus], limits: SpilloverLimits, unit: int, key: int
+    shares: Mapping[str, Share], limits: SpilloverLimits, unit: int, key: int
 ) -> dict[str, frozenset[str]]:
     """Return the regions that have no room for a client, each with those to which it may go.
 
     Args:
-        statuses: Those of all usable regions.
+        shares: Those of all usable regions.
         limits: The limits for this client.
         unit: Its `client_unit`.
         key: `Status.spillover_key`.
     """
-    # A weight has a hash of its own. So the share applies to the clients that the weight leaves, and
-    # a new secret moves none of them.
-    within_weight = frozenset(
-        name for name, health in statuses.items() if unit_share(unit, name) < health.weight
-    )
-    hashes = {name: unit_share(unit, name, key) for name in within_weight}
-    with_room = frozenset(name for name in within_weight if hashes[name] < statuses[name].share)
+    causes = {name: excess(share, name, unit, key) for name, share in shares.items()}
+    with_room = frozenset(name for name, cause in causes.items() if cause is None)
+    within_weight = frozenset(name for name, cause in causes.items() if cause is not Excess.WEIGHT)
 
     leaving = {}
-    for name in statuses.keys() - with_room:
-        if name not in within_weight:
+    for name, cause in causes.items():
+        if cause is Excess.WEIGHT:
             leaving[name] = with_room or within_weight
-        else:
-            is_outage = hashes[name] >= statuses[name].outage_share
-            leaving[name] = limits.destinations(with_room, is_outage=is_outage)
+        elif cause is not None:
+            leaving[name] = limits.destinations(with_room, is_outage=cause is Excess.OUTAGE)
     return leaving

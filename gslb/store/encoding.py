@@ -37,7 +37,9 @@ _HEADER = struct.Struct("!BQqqB")  # schema, incarnation, now_ms, unix_ms, the n
 _VERSION = struct.Struct("!HI")  # the result of `value_id`, and the version
 _RAW_DEFLATE = -12  # no header, and a window of 4 KiB
 # A heartbeat is too short to compress without this dictionary. A change needs a new SCHEMA.
-_COMMON_TEXT = b'":"down","share":[{"regions":{"":"up","":"up"},"region":"","state":"up"},"",[],[]]'
+_COMMON_TEXT = (
+    b'":"down","healthy":[{"regions":{"":"up","":"up"},"region":"","state":"up"},"",[],[]]'
+)
 
 
 class Rejected(StateError):

@@ -509,7 +509,7 @@ READERS = {
     "probe": Reader(
         read_probe,
         BODY_MAX_BYTES,
-        (b'{"state": "up", "share": 0.5, "a": [[1]]}', b"\0\0\0\4\0\0\0\0\0" * 2),
+        (b'{"state": "up", "healthy": 0.5, "a": [[1]]}', b"\0\0\0\4\0\0\0\0\0" * 2),
     ),
     # and its signature
     "report": Reader(read_report, 65_536, tuple(json.dumps(each).encode() for each in REPORTS)),

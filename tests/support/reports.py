@@ -73,7 +73,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
     return {
         "region": region,
         "state": "up",
-        "share": 1.0,
+        "healthy": 1.0,
         "pools": [[service, "web", 0.3, 0.9, 1.0, "errors", 0.3, True]],
         "regions": {name: "up" for name in regions if name != region},
         "region_failures": {regions[0]: "no connection"},

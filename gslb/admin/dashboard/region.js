@@ -244,7 +244,7 @@ function unlistedNotice(details) {
 function heading(region, allRegions) {
   const names = allRegions.map(({ name }) => name);
   const menu = dropdown("Region", names, region.name, (name) => navigate(`region/${name}`));
-  const weightText = region.weight < 1 && `it gets ${wholePercent(region.weight)} of its clients`;
+  const weightText = region.weight < 1 && `its share is ${region.share_text}`;
   const button = region.override
     ? link(overrideUrl("auto", region.name), "End the override…", ".button")
     : link(overrideUrl("drain", region.name), "Drain…", ".button");

@@ -8,7 +8,7 @@ from gslb.balancer.proxy.region_failover import RegionFailover
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.sticky import StickySessions
 from gslb.model import ServicePool
-from gslb.steering.hashing import unit_share
+from gslb.steering.share import is_beyond_outcome
 
 # One in so many requests stays although its network has left. They show when the pool has
 # recovered. If some networks stayed instead, all their requests would fail, and they might be too
@@ -56,10 +56,9 @@ class PoolShares:
         if key not in self._leaving:
             return None
 
-        # DNS uses the same hash, so that it takes away the networks that are forwarded anyway.
         share = self._meter.shares[key]
         network = network_of(exchange.address)
-        if unit_share(network, self._runtime.balancer.region, self._key) < share.share:
+        if not is_beyond_outcome(share.share, self._runtime.balancer.region, network, self._key):
             return None
         if share.trial_networks and network not in share.trial_networks:
             return None

@@ -47,9 +47,10 @@ from gslb.model import (
 )
 from gslb.steering.decision_cache import DecisionCache
 from gslb.steering.geo.locate import Locator
-from gslb.steering.hashing import client_unit, unit_share
+from gslb.steering.hashing import client_unit
 from gslb.steering.policies.fence import Fence
 from gslb.steering.restrictions import Restriction, is_restricted, without_waiting
+from gslb.steering.share import excess, is_beyond_outcome, share_of
 
 _REFUSE = RegionFailoverRule("refuse")
 
@@ -477,16 +478,14 @@ class RegionFailover:
         regions = frozenset(region.name for region in settings.regions)
         address = _parse_client_address(client.address)
         unit = client_unit(int(address), address.version)
-        key = self._world.status.spillover_key
-        destinations = share.destinations or {
-            name: Destination(health.weighted_share)
-            for name in regions
-            if (health := self._world.status.of(found, name)) is not None
-        }
+        status = self._world.status
+        key = status.spillover_key
+        destinations = share.destinations or dict.fromkeys(regions, Destination())
         with_room = (
             name
             for name, destination in destinations.items()
-            if destination.share >= 1.0 or unit_share(unit, name, key) < destination.share
+            if not is_beyond_outcome(destination.share, name, unit, key)
+            and excess(share_of(settings, name, status), name, unit, key) is None
         )
         here = self._runtime.balancer.region
         limits = self._decisions.spillover_limits(steered_as, address, here)

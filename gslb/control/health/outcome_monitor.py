@@ -21,7 +21,6 @@ from gslb.control.health.responses import PoolShareRow, PoolSharesSection
 from gslb.control.plans.component import Plans
 from gslb.health.client_errors import DeliveredVotes
 from gslb.health.region_reports import POOLS, pool_reports
-from gslb.health.service_shares import with_pool_shares
 from gslb.health.share_controller import Phase
 from gslb.model import Plan, PoolShare, ServicePool, Status
 from gslb.model.problems import Problem
@@ -83,14 +82,12 @@ class OutcomeMonitor(Component):
             self.delivered.expire(time.monotonic())
 
     def evaluate(self, status: Status, now: float) -> Status:
-        """Add the shares of other regions and of this node's pools to an almost complete Status."""
-        reports = self._regions.health.pool_reports(now)
-        status = with_pool_shares(status, self._plans.plan, reports)
-
+        """Add the shares of this node's pools to an almost complete Status."""
         if self._region and now - self._updated_at >= INTERVAL_S:
             self._updated_at = now
             nodes = self._members.of_region(self._region, now)
             serving = 1 + sum(not node.has_left for node in nodes)
+            reports = self._regions.health.pool_reports(now)
             cluster = ClusterEvidence(status, reports, self._regions.round_trips_s, serving)
             old = self.report()
             self._shares = self.outcomes.update(cluster, now)

@@ -40,7 +40,6 @@ from gslb.control.health.responses import MonitoredRegion, RegionHealthSection
 from gslb.control.health.target_names import TargetNames
 from gslb.control.plans.component import Plans
 from gslb.health.address_view import REGION_ADDRESSES
-from gslb.health.capacity_share import TargetStates
 from gslb.health.check import CheckRule
 from gslb.health.evidence import OWN_PROBE, Evidence
 from gslb.health.last_resort import Fences, last_resort
@@ -51,7 +50,7 @@ from gslb.health.quorum import SelfReportState
 from gslb.health.region_check import RegionCheck
 from gslb.health.region_reports import FAILURES, REGION_STATE, ROUND_TRIPS, VIEW
 from gslb.health.region_view import RegionHealth
-from gslb.health.targets import AddressSet, Reach, RoundResult, options_of
+from gslb.health.targets import AddressSet, Reach, RoundResult, healthy_fraction, options_of
 from gslb.health.uptimes import LostRegions
 from gslb.http.client_address import parse_address
 from gslb.model import (
@@ -69,6 +68,7 @@ from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
 from gslb.steering.restrictions import follows_leader, groups_by_key
+from gslb.steering.share import ShareEvidence
 
 # How long a region counts as new at most. The limit is for a node that has lost its disk, and can't
 # tell an outage from an installation.
@@ -354,16 +354,20 @@ class RegionMonitor(Component):
         for name in held_before.keys() - held.keys():
             state = statuses[name].state.value
             emit(log, "region", name, state, f"region {name} is no longer held: it is {state}")
+        return statuses
+
+    def share_evidence(
+        self, regions: Mapping[str, RegionStatus], now: float
+    ) -> dict[str, ShareEvidence]:
+        """Return what decides the share of each region, given the result of `evaluate`."""
         down = self.addresses.down()
         targets = {
-            name: TargetStates(
-                addresses.published.ipv4,
-                addresses.published.ipv6,
-                {key.address for key in down if key.owner == name},
+            name: healthy_fraction(
+                one.published, {key.address for key in down if key.owner == name}
             )
-            for name, addresses in self.addresses.health.sets.items()
+            for name, one in self.addresses.health.sets.items()
         }
-        return self._shares.apply(statuses, targets, now)
+        return self._shares.evidence(regions, targets, now)
 
     def usable_addresses(self, regions: Mapping[str, RegionStatus]) -> dict[str, RegionAddresses]:
         """Return the part of `Status.addresses` for regions.
@@ -505,6 +509,7 @@ class RegionMonitor(Component):
             name: MonitoredRegion(
                 state=status.state,
                 reason=status.reason + self.addresses.omitted_text(name),
+                share=status.share,
                 evidence=evidence.get(name, {}),
                 targets=self.addresses.states(name),
             )
@@ -526,7 +531,7 @@ class RegionMonitor(Component):
         put("gslb_suspect_observers", len(health.suspects))
         for name, region_status in regions.items():
             put("gslb_region_up", region_status.state is State.UP, region=name)
-            put("gslb_region_capacity_ratio", region_status.weighted_share, region=name)
+            put("gslb_region_capacity_ratio", region_status.share.total, region=name)
             for state in State:
                 put(
                     "gslb_region_state",

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Annotated
 
 from gslb.health.evidence import RegionEvidence
-from gslb.model import BreakerPhase, ShareCause, State
+from gslb.model import BreakerPhase, Share, ShareCause, State
 from gslb.model.keys import doc
 
 # Regions
@@ -19,6 +19,7 @@ class MonitoredRegion:
 
     state: State
     reason: str
+    share: Share
     evidence: RegionEvidence
     targets: Annotated[
         Mapping[str, State], doc("the state of each address; unknown if no observer can check it")
@@ -58,21 +59,6 @@ class TargetNamesSection:
     targets: Annotated[
         Mapping[str, ResolvedTarget], doc("the host names in regions' targets and ALIAS records")
     ] = field(default_factory=dict)
-
-
-@dataclass(frozen=True, slots=True)
-class OwnCapacityShare:
-    """The share of its clients for which this node's region has healthy servers."""
-
-    share: Annotated[float, doc("from 0.25 to 1; always 1 at an edge")] = 1.0
-    reason: Annotated[str, doc("why the share is below 1")] = ""
-
-
-@dataclass(frozen=True, slots=True)
-class CapacityShareSection:
-    """The capacity share of a region node."""
-
-    capacity_share: OwnCapacityShare = field(default_factory=OwnCapacityShare)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -27,7 +27,7 @@ from gslb.health.busy_pool import BusyPool
 from gslb.health.checks.http import HttpCheck
 from gslb.health.probing.prober import uses_tcp
 from gslb.health.probing.probes import ProbeTarget
-from gslb.health.region_reports import REGION, REGION_STATE, SHARE
+from gslb.health.region_reports import HEALTHY, REGION, REGION_STATE
 from gslb.health.tracker import Tracker, server_state
 from gslb.http.request import host_name
 from gslb.model import Balancer, HealthCheck, Plan, Pool, Server, Spillover, State
@@ -317,7 +317,7 @@ class ServerMonitor(Component):
         return {
             REGION.name: self._balancer.region,
             REGION_STATE.name: reported_state(self._balancer, status),
-            SHARE.name: status.share,
+            HEALTHY.name: status.healthy,
         }
 
     def log_changes(self, old: Mapping[str, State], new: Mapping[str, State]) -> None:

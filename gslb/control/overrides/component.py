@@ -17,10 +17,10 @@ from gslb.control.cluster.members import Member, Members
 from gslb.control.overrides.effects import (
     apply_session_shares,
     apply_to_claims,
-    apply_weights,
     forced_services,
     overrides_by_region,
     overrides_by_server,
+    weight_factors,
 )
 from gslb.control.overrides.failback import failback_drains
 from gslb.control.overrides.models import DRAINED, OVERRIDES, OverrideChange, OverridesStatus
@@ -28,7 +28,7 @@ from gslb.control.overrides.problems import forced_up, forgotten_overrides
 from gslb.control.plans.component import Plans
 from gslb.errors import ChangeRefused
 from gslb.health.overrides import FAILBACK, STATES, WAITS, WAITS_HERE, Override, Overrides, matches
-from gslb.model import OverrideTarget, RegionStatus, ServerKey, State
+from gslb.model import Factor, OverrideTarget, RegionStatus, ServerKey, State
 from gslb.model.problems import Problem
 from gslb.model.steering import Claims
 from gslb.runtime.component import Component, NodeSnapshot
@@ -352,12 +352,9 @@ class OverrideControl(Component):
             self._server_cache[kind] = (inputs, by_server)
         return by_server
 
-    def with_weights(
-        self, regions: Mapping[str, RegionStatus], services: Mapping[str, RegionStatus]
-    ) -> tuple[dict[str, RegionStatus], dict[str, RegionStatus]]:
-        """Return `regions` and `services` with the shares of clients that overrides give them."""
-        weights = self.overrides.weights(self._context.now_ms())
-        return apply_weights(weights, self._plans.plan, regions, services)
+    def region_weights(self) -> dict[str, Factor]:
+        """Return the weights that overrides set, by region and by `service@region`."""
+        return weight_factors(self.overrides.weights(self._context.now_ms()), self._plans.plan)
 
     def with_session_shares(
         self, regions: Mapping[str, RegionStatus]

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 
 from gslb.health.overrides import STATES, Override, OverrideIndex, Overrides
-from gslb.model import Plan, RegionStatus, ServerKey, State, service_key
+from gslb.model import Factor, Plan, RegionStatus, ServerKey, service_key
 from gslb.model.steering import ClaimReadiness, Claims, RegionClaim
 
 
@@ -68,38 +68,22 @@ def forced_services(overrides: Overrides, plan: Plan, now_ms: int) -> dict[str, 
     return statuses
 
 
-def apply_weights(
-    weights: Iterable[Override],
-    plan: Plan,
-    regions: Mapping[str, RegionStatus],
-    services: Mapping[str, RegionStatus],
-) -> tuple[dict[str, RegionStatus], dict[str, RegionStatus]]:
-    """Return `regions` and `services` with their shares of clients scaled by `weights`."""
+def weight_factors(weights: Iterable[Override], plan: Plan) -> dict[str, Factor]:
+    """Return the weights that overrides set, by region and by `service@region`."""
     weights = [override for override in weights if not override.parsed_target.pool]
-    new_regions = dict(regions)
-    new_services = dict(services)
     if not weights:
-        return new_regions, new_services
+        return {}
     index = OverrideIndex(weights)
-    for name, status in regions.items():
-        new_regions[name] = _apply_weight(status, index.latest(name))
-    for service in plan.services.values():
-        for region in service.regions:
-            key = service_key(service.name, region.name)
-            override = index.latest(key)
-            base = services.get(key) or new_regions.get(region.name)
-            if override is not None and base is not None:
-                new_services[key] = _apply_weight(base, override)
-    return new_regions, new_services
-
-
-def _apply_weight(status: RegionStatus, override: Override | None) -> RegionStatus:
-    if override is None or override.weight is None:
-        return status
-    reason = f"an override gives it {override.weight:.0%} of its clients: {override.text}"
-    if status.reason:
-        reason = f"{status.reason}; {reason}"
-    return replace(status, weight=status.weight * override.weight, reason=reason)
+    pairs = (
+        service_key(service.name, region.name)
+        for service in plan.services.values()
+        for region in service.regions
+    )
+    return {
+        key: Factor(override.weight, override.text)
+        for key in (*plan.regions, *pairs)
+        if (override := index.latest(key)) is not None and override.weight is not None
+    }
 
 
 def apply_to_claims(
@@ -128,9 +112,9 @@ def apply_to_claims(
             reason = f"an override sets it to {state.value} for this name: {override.text}"
             claim = RegionClaim(claim.region, reason=reason, forced=state)
         override = for_name(weight_index, name, claim.region)
-        if override is not None:
-            health = _apply_weight(RegionStatus(State.UP, claim.reason), override)
-            claim = claim._replace(weight=health.weight, reason=health.reason)
+        if override is not None and override.weight is not None:
+            reason = f"an override gives it {override.weight:.0%} of its clients: {override.text}"
+            claim = claim._replace(weight=override.weight, reason=claim.reason or reason)
         return claim
 
     return {name: tuple(overridden(name, claim) for claim in each) for name, each in claims.items()}

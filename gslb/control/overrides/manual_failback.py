@@ -254,7 +254,7 @@ def _takers(service: Service, regions: Iterable[Region], status: Status) -> dict
         if each is not None and each.state is not State.DOWN and not is_lost(each)
     }
     pool = [region for region, each in usable.items() if each.state is not State.DRAINING]
-    pool = [region for region in pool if usable[region].weight] or pool or [*usable]
+    pool = [region for region in pool if usable[region].share.weight.value] or pool or [*usable]
     takers: dict[Region, State] = {}
     groups = {frozenset(region.name for region in pool), *fenced_groups(service)}
     for chain, group in product((service.chain, *service.chains_by_location.values()), groups):

@@ -121,10 +121,10 @@ class AdminView:
             stale=status.stale,
             draining=status.draining,
             services={
-                key: ServiceStateSummary(service.state, service.reason)
+                key: ServiceStateSummary(service.state, service.reason, service.share)
                 for key, service in status.services.items()
                 # Other services have the state of their region.
-                if service.forced or service.weighted_share < 1.0 or service.state is State.DOWN
+                if service.forced or service.share.total < 1.0 or service.state is State.DOWN
             },
             admin_socket=context.sockets.admin_path or None,
             processes=self._processes(),

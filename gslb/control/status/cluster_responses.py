@@ -68,6 +68,7 @@ class ClusterRegion(RequestStats):
     reason: Annotated[str, doc("the reason for its state")] = ""
     forced: Annotated[bool, doc("an override sets its state")] = False
     weight: Annotated[float, doc("the share of its clients that it gets")] = 1.0
+    share_text: Annotated[str, doc("that share with the factors that lower it")] = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -304,7 +304,7 @@ def _describe_failover(facts: ClusterFacts, down: AbstractSet[str]) -> str:
             continue
         for region in regions - down:
             status = facts.status.of(service.name, region)
-            if status is not None and status.state is State.UP and status.weight:
+            if status is not None and status.state is State.UP and status.share.weight.value:
                 remaining.add(region)
     if not remaining:
         return text

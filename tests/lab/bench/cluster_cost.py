@@ -172,7 +172,7 @@ class Cluster:
         probed = [name for name in self.regions if not region or region in self.observers[name]]
         values = {"regions": dict.fromkeys(probed, "up")}
         if region:
-            values |= {"region": region, "state": "up", "share": 1.0}
+            values |= {"region": region, "state": "up", "healthy": 1.0}
         if self.checkers:
             results = [
                 ((service, name), State.UP, "")
@@ -264,7 +264,7 @@ def count_packets() -> None:
 
 
 async def answer_probe(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    body = b'{"state": "up", "share": 1.0}'.ljust(200)  # as long as a region's response
+    body = b'{"state": "up", "healthy": 1.0}'.ljust(200)  # as long as a region's response
     with contextlib.closing(writer), contextlib.suppress(OSError, EOFError):
         await reader.readuntil(b"\r\n\r\n")
         writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%b" % (len(body), body))

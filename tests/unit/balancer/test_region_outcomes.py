@@ -8,6 +8,7 @@ from gslb.health.outcomes import VOTES_S, RequestGroup, Served, VoteTally
 from gslb.health.region_reports import PoolReport
 from gslb.model import RegionStatus, ServicePool, ShareCause, State, Status
 from tests.support.config_files import loaded
+from tests.support.shares import share_with
 
 WWW = "www.example.com"
 KEY = ServicePool(WWW, "web")
@@ -65,7 +66,7 @@ def test_a_destination_gets_only_the_networks_that_it_has_room_for(outcomes):
     "status",
     [
         Status(regions={"east": RegionStatus(State.DRAINING)}),
-        Status(regions={"east": RegionStatus(State.UP, weight=0.0)}),
+        Status(regions={"east": RegionStatus(State.UP, share=share_with(weight=0.0))}),
         Status(regions=UP.regions, services={f"{WWW}@east": RegionStatus(State.DOWN)}),
         Status(regions=UP.regions, draining=True),
     ],

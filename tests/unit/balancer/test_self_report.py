@@ -7,7 +7,7 @@ import pytest
 
 from gslb.balancer.algorithms.round_robin import RoundRobin
 from gslb.balancer.pool import PoolState
-from gslb.balancer.self_report import self_report
+from gslb.balancer.self_report import healthy_capacity, self_report
 from gslb.model import Balancer, Pool, RegionFailoverRule, Route, Server, Service, State, Status
 
 
@@ -32,14 +32,14 @@ WEB = Route("web")
 
 def test_up_with_its_capacity():
     down = Status(
-        servers={"web/web-1": State.DOWN, "web/web-2": State.UNKNOWN, "other/web-3": State.DOWN}
+        servers={"web/web-1": State.DOWN, "web/web-2": State.UNKNOWN, "other/web-3": State.DOWN},
+        healthy=0.5,
     )
     assert report_of([API, WEB], [pool("api", 1), pool("web", 2, 1)], down) == {
         "region": "eu",
         "state": "up",
         "servers": {"up": 2, "total": 3},
-        "healthy_capacity": 0.5,
-        "share": 1.0,
+        "healthy": 0.5,
         "generation": 7,
     }
 
@@ -77,7 +77,7 @@ def test_draining_comes_first_and_a_weight_of_0_is_no_server():
     assert report_of([WEB], [pool("web", 1)], web_down, draining=True)["state"] == "draining"
     assert report_of([WEB], [pool("web", 1)], Status(draining=True))["state"] == "draining"
     assert report_of([WEB], [pool("web", 0)], Status())["state"] == "no_servers"
-    assert report_of([WEB], [pool("web")], Status())["healthy_capacity"] == 0.0
+    assert healthy_capacity(Balancer("eu", (WEB,), {"web": pool("web")}), Status()) == 0.0
 
 
 @pytest.mark.parametrize(
@@ -88,6 +88,7 @@ def test_a_region_that_can_answer_only_503_has_no_servers(panic, state, capacity
     web = replace(pool("web", 1, 1, 1, 1), panic_threshold=0.6, panic=panic)
     down = {"web/web-1": State.DOWN, "web/web-2": State.DOWN}
     report = report_of([WEB], [web], Status(servers=down))
-    assert (report["state"], report["healthy_capacity"]) == (state, capacity)
+    assert report["state"] == state
+    assert healthy_capacity(Balancer("eu", (WEB,), {"web": web}), Status(servers=down)) == capacity
     pool_state = PoolState(replace(web, algorithm=RoundRobin()), down)
     assert bool(pool_state.usable) is (state == "up"), "the same rule"

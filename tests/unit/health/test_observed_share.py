@@ -31,7 +31,7 @@ class Observer:
             self.share.update(
                 UP, self.now, is_failing=False, other_is_up=True, other_is_fine=other_is_fine
             )
-            shares.append(self.share.apply(UP).share)
+            shares.append(self.share.share)
         return shares
 
     def excuses(self, *, may_be_overload=True, has_replied=False):
@@ -47,12 +47,8 @@ def test_slow_probes_cut_the_share_every_5_s_and_it_rises_every_10_s():
     assert observer.probe(20) == [0.7] * 9 + [0.85] * 10 + [1.0]
 
 
-def test_a_lower_share_of_the_region_takes_precedence_and_slow_probes_are_no_outage():
-    observer = Observer()
-    assert observer.probe(30, wait_s=0.8)[-1] == 0.1
-    assert observer.share.apply(UP).outage_share == 1.0
-    lower = RegionStatus(State.UP, "up", share=0.05)
-    assert observer.share.apply(lower) == lower
+def test_a_tenth_of_the_clients_stays():
+    assert Observer().probe(40, wait_s=0.8)[-1] == 0.1
 
 
 def test_nobody_moves_unless_another_region_is_fine():

@@ -41,7 +41,8 @@ def test_a_reply_that_is_nested_too_deeply_is_a_failure():
 def test_control_gets_only_what_was_checked_and_only_of_our_nodes():
     reply = ProbeReply(
         200,
-        body=b'{"region": "west", "state": "draining", "share": 0.5, "more": "%b"}' % (b"x" * 999),
+        body=b'{"region": "west", "state": "draining", "healthy": 0.5, "more": "%b"}'
+        % (b"x" * 999),
     )
     report = parse_self_report(RegionCheck(region="west").evaluate(reply).excerpt)
     assert (report.state, report.share) == (SelfReportState.DRAINING, 0.5)

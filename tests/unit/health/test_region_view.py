@@ -483,34 +483,23 @@ def test_an_unprobed_region_follows_its_self_report_but_not_its_saved_state():
     assert states(regions, 1)["eu"] == "draining"
 
 
-# The share of its clients
+# The healthy fraction of its servers
 
 
-def shares(regions, now):
-    return {name: status.share for name, status in regions.evaluate(now).items()}
-
-
-def test_a_region_that_can_have_half_of_its_clients_says_so_and_is_believed_while_that_is_fresh():
+def test_a_reported_healthy_fraction_counts_while_it_is_fresh():
     regions = healthy()
-    hear_votes(regions, "eu/a", {"region": "eu", "state": "up", "share": 0.5}, 3)
-    assert shares(regions, 3) == {"eu": 0.5, "us": 1.0, "ap": 1.0}
-    assert "can serve 50% of its clients" in regions.evaluate(3)["eu"].reason
-    assert shares(regions, 3 + FRESH_S + 0.1)["eu"] == 1.0
+    hear_votes(regions, "eu/a", {"region": "eu", "state": "up", "healthy": 0.5}, 3)
+    regions.record_probe("us", True, "200", b'{"state": "up", "healthy": 0.25}', 3)
+    assert regions.healthy(3) == {"eu": 0.5, "us": 0.25}
+    assert regions.healthy(3 + FRESH_S + 0.1) == {"us": 1.0}
 
 
-def test_reported_node_shares_are_averaged_and_replace_the_probed_share():
+def test_the_mean_of_the_nodes_replaces_the_fraction_in_a_probe():
     regions = healthy()
-    regions.record_probe("eu", True, "200", json.dumps({"state": "up", "share": 0.25}).encode(), 3)
-    assert shares(regions, 3)["eu"] == 0.25
-    hear_votes(regions, "eu/a", {"region": "eu", "state": "up", "share": 0.5}, 3)
-    hear_votes(regions, "eu/b", {"region": "eu", "state": "up", "share": 1.0}, 3)
-    assert shares(regions, 3)["eu"] == 0.75
-
-
-def test_the_share_in_a_probe_is_believed_only_while_it_is_fresh():
-    regions = healthy()
-    regions.record_probe("eu", True, "200", b'{"state": "up", "share": 0.25}', 3)
-    assert shares(regions, 3 + FRESH_S + 0.1)["eu"] == 1.0
+    regions.record_probe("eu", True, "200", b'{"state": "up", "healthy": 0.25}', 3)
+    hear_votes(regions, "eu/a", {"region": "eu", "state": "up", "healthy": 0.5}, 3)
+    hear_votes(regions, "eu/b", {"region": "eu", "state": "up", "healthy": 1.0}, 3)
+    assert regions.healthy(3)["eu"] == 0.75
 
 
 def test_the_pools_that_a_node_reports_expire_if_a_newer_value_never_arrives():
@@ -523,20 +512,11 @@ def test_the_pools_that_a_node_reports_expire_if_a_newer_value_never_arrives():
     assert regions.pool_reports(10) == {"eu": {}}
 
 
-@pytest.mark.parametrize("share", [0, -1, 2, float("nan"), "0.5", None, True, [], 1e999])
-def test_invalid_reported_share_defaults_to_full_share(share):
+@pytest.mark.parametrize("fraction", [-1, 2, float("nan"), "0.5", None, True, [], 1e999])
+def test_an_invalid_healthy_fraction_counts_as_1(fraction):
     regions = healthy()
-    hear_votes(regions, "eu/a", {"region": "eu", "state": "up", "share": share}, 3)
-    assert shares(regions, 3)["eu"] == 1.0
-
-
-def test_an_override_takes_precedence_over_a_reported_share():
-    regions = picture()
-    regions.configure(NAMES, ProbeOptions(rise=2, fall=3))
-    probe(regions, 0, eu=True, us=True, ap=True)
-    hear_votes(regions, "eu/a", {"region": "eu", "state": "up", "share": 0.25}, 1)
-    assert shares(regions, 1)["eu"] == 0.25
-    assert regions.evaluate(1, {"eu": (State.UP, "told")})["eu"].share == 1.0
+    hear_votes(regions, "eu/a", {"region": "eu", "state": "up", "healthy": fraction}, 3)
+    assert regions.healthy(3)["eu"] == 1.0
 
 
 # Too much at once

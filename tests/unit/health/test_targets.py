@@ -5,7 +5,7 @@ import pytest
 from gslb.config.schema.region import by_family
 from gslb.health.check import CheckRule
 from gslb.health.probe_options import ProbeOptions
-from gslb.health.targets import AddressSet, Reach, Targets, options_of
+from gslb.health.targets import AddressSet, Reach, Targets, healthy_fraction, options_of
 from gslb.model import RegionAddresses, State
 
 A = "192.0.2.1"
@@ -215,3 +215,31 @@ def test_the_best_self_report_counts_for_the_region_and_each_one_for_its_address
     assert both.votes() == {A: ("draining", "its node is draining"), B: ("up", "")}
     both.record_probe(B, True, "status 200", 2.0, 0.1, leaving)
     assert both.record_probe(A, True, "status 200", 2.0, 0.1, leaving).body == leaving
+
+
+FOUR_IPV4 = tuple(f"192.0.2.{number}" for number in range(1, 5))
+FOUR_IPV6 = tuple(f"2001:db8::{number}" for number in range(1, 5))
+
+
+@pytest.mark.parametrize(
+    ("ipv4", "ipv6", "down", "healthy"),
+    [
+        pytest.param(FOUR_IPV4, (), FOUR_IPV4[1:], 0.25, id="one of four is left"),
+        pytest.param(
+            FOUR_IPV4, FOUR_IPV6, FOUR_IPV4[2:] + FOUR_IPV6[2:], 0.5, id="dual-stack targets"
+        ),
+        pytest.param(FOUR_IPV4, FOUR_IPV6, FOUR_IPV4[1:], 0.25, id="the weaker family counts"),
+        pytest.param(FOUR_IPV4, FOUR_IPV6, FOUR_IPV6, 1.0, id="IPv6 is broken"),
+        pytest.param(
+            FOUR_IPV4,
+            FOUR_IPV6,
+            FOUR_IPV6 + FOUR_IPV4[2:],
+            0.5,
+            id="IPv6 is broken, and two targets",
+        ),
+        pytest.param(FOUR_IPV4[:1], (), FOUR_IPV4[:1], 1.0, id="the region is down"),
+        pytest.param((), (), (), 1.0, id="its name has no address"),
+    ],
+)
+def test_the_healthy_fraction_of_an_external_region(ipv4, ipv6, down, healthy):
+    assert healthy_fraction(RegionAddresses(ipv4, ipv6), down) == healthy

@@ -35,6 +35,7 @@ from gslb.steering.policies.leader import Leader
 from gslb.steering.policies.limit import Limit
 from gslb.steering.policies.nearest import Nearest
 from gslb.steering.policies.weighted import Weighted
+from tests.support.shares import share_with
 
 EU = Region(
     "eu", Location(53, -6, "IE", "EU"), ("192.0.2.1", "192.0.2.2"), ("2001:db8::1",), "http://eu"
@@ -599,7 +600,11 @@ def test_steering_key_tracks_region_state_but_ignores_reason_text() -> None:
 
 
 def sharing(share: float) -> Status:
-    return status(eu=RegionStatus(State.UP, "told", share=share), us=State.UP, ap=State.UP)
+    return status(
+        eu=RegionStatus(State.UP, "told", share=share_with(slow_start=share)),
+        us=State.UP,
+        ap=State.UP,
+    )
 
 
 def test_a_region_with_a_share_keeps_that_share_of_its_clients_and_the_same_ones_as_it_moves() -> (
@@ -626,14 +631,21 @@ def test_partial_share_uses_the_client_hash_and_appears_in_the_trace() -> None:
     assert decide(cluster_status=sharing(0.5)).hashed
     assert not decide(cluster_status=sharing(1.0)).hashed
     notes = [note for note in decide(cluster_status=sharing(0.5)).trace if note.stage == "share"]
-    assert [(note.region, "50%" in note.reason) for note in notes] == [("eu", True)]
+    assert [(note.region, "this client" in note.reason) for note in notes] == [("eu", True)]
 
 
 def test_reduced_share_keeps_clients_if_no_other_region_can_take_them() -> None:
-    only = status(eu=RegionStatus(State.UP, "told", share=0.25), us=State.DOWN, ap=State.DOWN)
+    only = status(
+        eu=RegionStatus(State.UP, "told", share=share_with(slow_start=0.25)),
+        us=State.DOWN,
+        ap=State.DOWN,
+    )
     assert all(names(decide(unit=unit, cluster_status=only)) == ["eu"] for unit in range(50))
     everywhere = Status(
-        regions={name: RegionStatus(State.UP, "told", share=0.25) for name in ("eu", "us", "ap")}
+        regions={
+            name: RegionStatus(State.UP, "told", share=share_with(slow_start=0.25))
+            for name in ("eu", "us", "ap")
+        }
     )
     assert all(decide(unit=unit, cluster_status=everywhere).regions for unit in range(200))
 
@@ -641,7 +653,9 @@ def test_reduced_share_keeps_clients_if_no_other_region_can_take_them() -> None:
 @pytest.mark.parametrize(("weight", "region"), [(0.1, "eu"), (0.0, "us")])
 def test_an_active_passive_service_is_never_split(weight: float, region: str) -> None:
     service = replace(SERVICE, is_active_passive=True)
-    weighted = status(eu=RegionStatus(State.UP, weight=weight), us=State.UP, ap=State.UP)
+    weighted = status(
+        eu=RegionStatus(State.UP, share=share_with(weight=weight)), us=State.UP, ap=State.UP
+    )
     decisions = [decide(service, unit=unit, cluster_status=weighted) for unit in range(50)]
     assert {names(decision)[0] for decision in decisions} == {region}
 
@@ -694,12 +708,16 @@ def test_the_overflow_of_a_region_goes_where_the_service_says() -> None:
     assert notes[-2:] == [("eu", False), ("us", True)]
     for state, region in (
         (State.DOWN, "ap"),
-        (RegionStatus(State.UP, share=0.0), "ap"),
+        (RegionStatus(State.UP, share=share_with(slow_start=0.0)), "ap"),
         (State.UNKNOWN, "ap"),
     ):
-        cluster_status = status(eu=RegionStatus(State.UP, share=0.5), us=state, ap=State.UP)
+        cluster_status = status(
+            eu=RegionStatus(State.UP, share=share_with(slow_start=0.5)), us=state, ap=State.UP
+        )
         assert names(decide(service, unit=left, cluster_status=cluster_status)) == [region]
-    cluster_status = status(eu=RegionStatus(State.UP, share=0.5), us=State.DOWN, ap=State.DOWN)
+    cluster_status = status(
+        eu=RegionStatus(State.UP, share=share_with(slow_start=0.5)), us=State.DOWN, ap=State.DOWN
+    )
     assert names(decide(service, unit=left, cluster_status=cluster_status)) == ["eu"], (
         "it has nowhere else to go"
     )
@@ -721,7 +739,9 @@ def test_overflow_of_several_answers() -> None:
 
 def test_an_overflow_region_of_unknown_state_takes_no_clients():
     service = replace(SERVICE, chain=(Limit(),), overflow={"eu": ("us", "ap")})
-    cluster_status = status(eu=RegionStatus(State.UP, share=0.0), us=State.UNKNOWN, ap=State.UP)
+    cluster_status = status(
+        eu=RegionStatus(State.UP, share=share_with(slow_start=0.0)), us=State.UNKNOWN, ap=State.UP
+    )
     assert names(decide(service, cluster_status=cluster_status)) == ["ap"]
 
 
@@ -755,7 +775,7 @@ def test_internal_clients_get_internal_addresses_of_the_families_that_there_are(
     [
         (State.UP, "us"),
         (State.UNKNOWN, "us"),
-        (RegionStatus(State.UP, share=0.25), "us"),
+        (RegionStatus(State.UP, share=share_with(slow_start=0.25)), "us"),
         (State.DRAINING, "eu"),
         (State.DOWN, "eu"),
     ],

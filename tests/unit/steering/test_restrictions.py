@@ -26,6 +26,7 @@ from gslb.steering.engine import decide, views
 from gslb.steering.policies.failover import Failover
 from gslb.steering.policies.fence import Fence
 from gslb.steering.restrictions import groups_by_key, with_fences_of
+from tests.support.shares import share_with
 
 NAMES = ("us", "west", "north")
 REGIONS = tuple(
@@ -34,7 +35,7 @@ REGIONS = tuple(
 SERVICE = Service("www.test", REGIONS, (Fence(countries={"DE": ("north", "west")}), Failover()))
 GERMAN, AMERICAN = (ClientNetwork(Location(0, 0, country)) for country in ("DE", "US"))
 DOWN = RegionStatus(State.DOWN)
-FULL = RegionStatus(State.UP, share=0.0)
+FULL = RegionStatus(State.UP, share=share_with(slow_start=0.0))
 
 
 def status(**regions):

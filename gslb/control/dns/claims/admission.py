@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
@@ -16,12 +15,10 @@ from gslb.edge.dns.zones import EMPTY, Zones
 from gslb.model import Plan, Service
 from gslb.model.steering import ClaimReadiness, Claims, NamespacesByName, RegionClaim
 from gslb.model.types import host_name
+from gslb.steering.share import OUTAGE_BELOW, health_share
 
 # In a signed zone, each label below the wildcard costs two names with all their signatures.
 LABELS_MAX = 3
-# A region keeps all its clients while this share of a backend's endpoints is ready.
-FULL_SHARE_RATIO = 0.5
-SHARE_STEPS = 10  # shares are rounded up, so that names have few different answers to cache
 CLAIMS_CACHED = 4096
 
 
@@ -201,9 +198,7 @@ def _readiness(ready: int, backends_down: int) -> ClaimReadiness:
 
 
 def _share(ready: int, total: int) -> float:
-    if not ready or ready >= total * FULL_SHARE_RATIO:
-        return 1.0
-    return math.ceil(SHARE_STEPS * ready / (total * FULL_SHARE_RATIO)) / SHARE_STEPS
+    return health_share(ready / total) if 0 < ready < total * OUTAGE_BELOW else 1.0
 
 
 @lru_cache(maxsize=CLAIMS_CACHED)

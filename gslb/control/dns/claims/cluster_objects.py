@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from gslb.control.dns.claims.admission import FULL_SHARE_RATIO
 from gslb.control.dns.claims.models import Backend, Claim
 from gslb.kubernetes.objects import OPAQUE, EndpointSlice, HostSource
+from gslb.steering.share import OUTAGE_BELOW
 
 _READY = Backend(1, 1)
 _UNREADY = Backend(0, 0)
@@ -44,7 +44,7 @@ def _count(slices: Iterable[EndpointSlice]) -> Backend:
     total = len({endpoint.pod for endpoint in staying})
     if not ready:
         return _UNREADY
-    return _READY if ready >= total * FULL_SHARE_RATIO else Backend(ready, total)
+    return _READY if ready >= total * OUTAGE_BELOW else Backend(ready, total)
 
 
 def claims_of(sources: Iterable[HostSource], counts: Mapping[_Service, Backend]) -> Iterator[Claim]:

@@ -61,7 +61,7 @@ def health_for_combinations(
 
 def _without_details(states: Mapping[str, RegionStatus]) -> dict[str, RegionStatus]:
     return {
-        name: replace(health, reason="", changes_in_s=None, session_share=1.0)
+        name: RegionStatus(health.state, forced=health.forced, share=health.share.for_steering())
         for name, health in states.items()
     }
 

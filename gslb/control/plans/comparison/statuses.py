@@ -6,7 +6,7 @@ from collections.abc import Callable, Hashable, Iterable, Mapping
 from dataclasses import replace
 
 from gslb.health.overrides import STATES, WEIGHT, matches
-from gslb.model import OverrideTarget, Plan, RegionStatus, State, Status
+from gslb.model import Factor, OverrideTarget, Plan, RegionStatus, State, Status
 from gslb.model.identifiers import service_key
 
 
@@ -52,7 +52,7 @@ def after_override(
         if action.startswith(WEIGHT):
             percent = action.removeprefix(WEIGHT)
             weight = 1.0 if percent == "auto" else min(1.0, float(percent) / 100)
-            return replace(current, weight=weight)
+            return replace(current, share=replace(current.share, weight=Factor(weight)))
         if action == "auto":
             return replace(current, state=by_health(region), forced=False)
         return replace(current, state=STATES[action], forced=True)
@@ -90,4 +90,4 @@ def destinations(status: Status) -> tuple[object, ...]:
 
 
 def _states(statuses: Mapping[str, RegionStatus]) -> Mapping[str, Hashable]:
-    return {name: (status.state, status.weighted_share) for name, status in statuses.items()}
+    return {name: (status.state, status.share.in_dns) for name, status in statuses.items()}

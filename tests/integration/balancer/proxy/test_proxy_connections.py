@@ -312,8 +312,7 @@ async def test_the_self_report_follows_the_world(start, backend):
         "region": "eu-west",
         "state": "up",
         "servers": {"up": 3, "total": 3},
-        "healthy_capacity": 1.0,
-        "share": 1.0,
+        "healthy": 1.0,
         "generation": 1,
     }
     for servers, state, up in (

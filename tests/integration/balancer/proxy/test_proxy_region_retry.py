@@ -37,6 +37,7 @@ from tests.support.proxy_harness import (
     until,
 )
 from tests.support.region_failover_plans import BOTH_UP, GET, region_plan
+from tests.support.shares import share_with
 
 pytestmark = pytest.mark.quick_clock
 
@@ -142,7 +143,7 @@ async def test_it_does_not_wait_for_a_region_that_hangs(two, backend):
 
 async def test_a_region_of_weight_0_gets_no_retries(two):
     regions = await two()
-    status = Status(regions={"us-east": RegionStatus(State.UP, weight=0.0)})
+    status = Status(regions={"us-east": RegionStatus(State.UP, share=share_with(weight=0.0))})
     regions.here.proxy.swap(World(regions.here.plan, status))
     assert await regions.get() == (500, b"here")
     assert not regions.there.heads

@@ -271,5 +271,7 @@ class Installation:
                 ).answer  # so it has signed the zone
                 until(lambda edge=edge: all_are_up(edge), 60, "all regions are up")
         self_report = f"http://{BALANCER}/.well-known/gslb"
-        until(lambda: json.loads(fetch(self_report))["share"] == 1, 60, "us-east takes all clients")
+        until(
+            lambda: json.loads(fetch(self_report))["healthy"] == 1, 60, "us-east takes all clients"
+        )
         moves("shop", EU)

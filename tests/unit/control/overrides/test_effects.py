@@ -1,8 +1,8 @@
 """What overrides change in the Status."""
 
-from gslb.control.overrides.effects import apply_weights, forced_services
+from gslb.control.overrides.effects import forced_services, weight_factors
 from gslb.health.overrides import Overrides, matches
-from gslb.model import Location, Plan, Region, RegionStatus, Service, State
+from gslb.model import Location, Plan, Region, Service, State
 
 REGIONS = {name: Region(name, Location(0, 0), (), (), "") for name in ("eu", "us", "ap")}
 WWW = Service("www", tuple(REGIONS.values()), ())
@@ -16,16 +16,10 @@ def overrides_of(actions):
     return overrides
 
 
-def test_the_weights_of_a_region_and_of_a_service_in_it_multiply():
-    overrides = overrides_of({"eu": "weight:50", "www@eu": "weight:50", "us/web": "weight:10"})
-    up = dict.fromkeys(REGIONS, RegionStatus(State.UP))
-    regions, services = apply_weights(overrides.weights(1), PLAN, up, {})
-    assert {name: status.weight for name, status in regions.items()} == {
-        "eu": 0.5,
-        "us": 1,
-        "ap": 1,
-    }
-    assert {key: status.weight for key, status in services.items()} == {"www@eu": 0.25}
+def test_only_the_weights_of_regions_and_services_are_factors_of_a_share():
+    overrides = overrides_of({"eu": "weight:50", "www@eu": "weight:25", "us/web": "weight:10"})
+    factors = weight_factors(overrides.weights(1), PLAN)
+    assert {key: factor.value for key, factor in factors.items()} == {"eu": 0.5, "www@eu": 0.25}
 
 
 def test_only_an_override_of_a_service_forces_its_state():
@@ -58,8 +52,7 @@ def test_a_service_is_not_compared_with_the_overrides_of_all_others(monkeypatch)
     drains = {f"s{number}@eu": "drain" for number in range(50)}
     weights = {f"s{number}@us": "weight:50" for number in range(50)}
     overrides = overrides_of(drains | weights)
-    up = dict.fromkeys(REGIONS, RegionStatus(State.UP))
 
     assert forced_services(overrides, plan, 1).keys() == drains.keys()
-    assert apply_weights(overrides.weights(1), plan, up, {})[1].keys() == weights.keys()
+    assert weight_factors(overrides.weights(1), plan).keys() == weights.keys()
     assert len(compared) <= len(services) * len(REGIONS)

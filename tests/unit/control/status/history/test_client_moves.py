@@ -8,6 +8,7 @@ from gslb.steering.geo.locate import Locator
 from gslb.steering.hashing import client_unit
 from gslb.steering.policies.cidr import Cidr
 from gslb.steering.policies.failover import Failover
+from tests.support.shares import share_with
 
 REGIONS = {
     name: Region(
@@ -36,7 +37,9 @@ def moves(before, after, recent=None):
         known = {name: changed.get(name, 1.0) for name in REGIONS}
         return Status(
             regions={
-                name: RegionStatus(State.UP if share else State.DOWN, share=share or 1.0)
+                name: RegionStatus(
+                    State.UP if share else State.DOWN, share=share_with(slow_start=share or 1.0)
+                )
                 for name, share in known.items()
             }
         )

@@ -1,18 +1,18 @@
-"""For what share of its clients a region's node has servers."""
+"""The healthy fraction of a region node's servers."""
 
 from types import SimpleNamespace
 
 import pytest
 
 from gslb.config.compile.plan import compile_plan
-from gslb.control.health.capacity_share import CapacityMonitor
+from gslb.control.health.capacity import CapacityMonitor
 from gslb.model import BreakerPhase, BreakerState, State, Status
 from tests.support.config_files import FILES, changed, loaded
 
 
 def made(config):
     plan = compile_plan(config, generation=1, region="west", geo=None)
-    monitor = CapacityMonitor(SimpleNamespace(role="region"), SimpleNamespace(config=config))
+    monitor = CapacityMonitor(SimpleNamespace(config=config))
     monitor.configure(plan)
     return plan, monitor
 
@@ -26,17 +26,17 @@ def test_open_breakers_move_no_clients_because_one_client_can_open_them(tmp_path
 
 
 @pytest.mark.parametrize(
-    ("check", "match", "share"),
+    ("check", "match", "healthy"),
     [
         ("{type: http, path: /healthz}", "{host: api.example.com}", 1.0),
         # the region accepts it, whatever becomes of its requests
-        ("{type: tcp}", "{host: api.example.com}", 0.5),
+        ("{type: tcp}", "{host: api.example.com}", 1 / 3),
         # another pool answers the check
-        ("{type: http, path: /healthz}", "{host: api.example.com, path: /v1/*}", 0.5),
+        ("{type: http, path: /healthz}", "{host: api.example.com, path: /v1/*}", 1 / 3),
     ],
 )
 def test_a_dead_service_with_a_check_moves_no_clients_of_other_services(
-    tmp_path, check, match, share
+    tmp_path, check, match, healthy
 ):
     old = "  api.example.com:\n    regions: [east]\n"
     cluster = changed(
@@ -49,4 +49,4 @@ def test_a_dead_service_with_a_check_moves_no_clients_of_other_services(
     )
     assert monitor.measure(plan, Status(), 1.0) == 1.0
     dead = Status(servers={"web/web-1": State.DOWN, "web/web-2": State.DOWN})
-    assert monitor.measure(plan, dead, 2.0) == share
+    assert monitor.measure(plan, dead, 2.0) == healthy
