@@ -373,3 +373,17 @@ def test_at_the_first_installation_the_standby_may_be_first(new_cluster):
     cluster.start("dublin")
     cluster.until(lambda: dns_regions(cluster) == PRIMARY, within_s=10)
     assert waiting(cluster) == []
+
+
+def test_if_all_regions_wait_they_forward_to_the_one_that_dns_names(new_cluster):
+    cluster = prepare(new_cluster, shares_hosts=True)
+    configure(cluster, steering=["nearest"])
+    use_node_keys(cluster)
+    start(cluster)
+    cluster.wait(CALM_S + 2)
+    with cut(cluster, *SITES):
+        cluster.wait(6)
+    cluster.wait(30)
+    assert len(waiting(cluster)) == 2
+    [last] = set(dns_regions(cluster))
+    assert {serving_region(cluster, region) for region in cluster.topology.regions} == {last}

@@ -20,6 +20,7 @@ from gslb.balancer.proxy.exchange import Forward, HttpExchange, RegionRedirect, 
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.upstream_request import UpstreamRequest
+from gslb.balancer.self_report import has_servers
 from gslb.balancer.sessions.session import Session, lives_in, session_unit, states_for
 from gslb.balancer.sessions.stickiness import MOVES, STAYS
 from gslb.common.telemetry import Cells, Counters
@@ -81,6 +82,7 @@ class _Choice(NamedTuple):
     pool: ProxyPool
     server: Server
     region: Region
+    is_draining: bool
 
 
 class RegionFailover:
@@ -108,6 +110,7 @@ class RegionFailover:
         self._old_secrets: tuple[bytes, ...] = ()
         self._rule = _REFUSE
         self._world: World | None = None
+        self._has_servers: bool | None = None  # by this World, once it is needed
         # The metrics are looked up by `swap`.
         self._cells: Cells
         self._result_cells: dict[str, int] = {}
@@ -126,6 +129,7 @@ class RegionFailover:
         self.session_share = world.status.session_share
         self.waits = any(balancer.region in names for names in world.status.waiting.values())
         self._world = world
+        self._has_servers = None
 
         if previous is None or previous.plan is not world.plan:
             self._rule = balancer.region_failover
@@ -136,8 +140,8 @@ class RegionFailover:
         else:
             self._decisions.update(world.status)
 
-        # Stop failing over to unavailable regions. The pool for sessions is exempt, because a
-        # draining region still serves its sessions.
+        # Stop failing over to unavailable regions, except by `_may_go_to`. The pool for sessions is
+        # exempt, because a draining region still serves its sessions.
         states = self._unavailable_regions(world)
         now = self._runtime.clock()
         for name, pool in pools.items():
@@ -357,7 +361,7 @@ class RegionFailover:
         return request.pool is not None and request.pool.state.pool.name in self.pools
 
     def leave(
-        self, exchange: HttpExchange, *, keeps_session: bool = False
+        self, exchange: HttpExchange, *, keeps_session: bool = False, is_excluded: bool = False
     ) -> Forward | RegionRedirect | None:
         """Like `decide`, unless the request's route rules out region failover."""
         connection = exchange.connection
@@ -378,6 +382,7 @@ class RegionFailover:
             exchange.hop,
             keeps_session=keeps_session,
             is_unserved=bool(exchange.reason),
+            is_excluded=is_excluded,
             is_check=exchange.request.is_check,
         )
 
@@ -390,6 +395,7 @@ class RegionFailover:
         *,
         keeps_session: bool = False,
         is_unserved: bool = False,
+        is_excluded: bool = False,
         is_check: bool = False,
     ) -> Forward | RegionRedirect | None:
         """Decide where a request goes. Return None if no other region can take it.
@@ -401,6 +407,7 @@ class RegionFailover:
             hop: The client, if another node has forwarded the request (see `forwarded_client`).
             keeps_session: Only this request leaves; its sticky session stays here.
             is_unserved: The request leaves because no server here could take it.
+            is_excluded: It leaves because of `must_leave`.
             is_check: It is a health check. If that were counted, a drain would never be done.
         """
         # A request that came from another region is never forwarded again, which prevents loops.
@@ -414,10 +421,12 @@ class RegionFailover:
         if service:
             steered_as = self._steered_as(service, host, named=named)
             choice = self._choose_region(service, steered_as, client.address, host)
+        if choice is not None and not self._may_go_to(choice, service, is_excluded=is_excluded):
+            choice = None
         if choice is None:
             self._count("no_region", is_check=is_check)
             return None
-        pool, server, region = choice
+        pool, server, region, _ = choice
 
         # Don't redirect a request that came through an edge, because an edge forwards only the
         # requests that a redirect would break. A redirect would also break gRPC calls and presigned
@@ -495,7 +504,7 @@ class RegionFailover:
             choice = self._choose_region(
                 found, steered_as, client.address, host, regions - candidates
             )
-            if choice is not None:
+            if choice is not None and not choice.is_draining:
                 self._count("proxied")
                 name = "" if named else self._public_name(found, host)
                 signed = self._sign(message, client._replace(keeps_session=keeps_session), name)
@@ -666,7 +675,7 @@ class RegionFailover:
         host: str,
         excluded: frozenset[str] = frozenset(),
     ) -> _Choice | None:
-        """Choose another region for a client, except the `excluded`. Return None if none is up.
+        """Choose another region for a client, except the `excluded`. Return None if all are down.
 
         A retry may go to any server of the returned pool. That pool therefore contains only the
         regions to which this client may be sent.
@@ -675,8 +684,11 @@ class RegionFailover:
         rule = self._rule
         claims = self._world.status.claims_for(host_name(host), service) if self._world else ()
         now = self._runtime.clock()
-        region = self._decisions.find_without(excluded, steered_as, client, now, claims)
-        if region is None or (claims and all(claim.region != region.name for claim in claims)):
+        found = self._decisions.find_without(excluded, steered_as, client, now, claims)
+        if found is None:
+            return None
+        region, is_draining = found
+        if claims and all(claim.region != region.name for claim in claims):
             return None
 
         # If the client is restricted to some regions, use a pool with just those regions. If there
@@ -689,10 +701,23 @@ class RegionFailover:
             pool_name = rule.fenced_pools.get(others) or rule.fenced_pools[frozenset({region.name})]
         pool = self.pools[pool_name]
 
-        for server in pool.state.usable_servers:
+        for server in pool.state.pool.servers if is_draining else pool.state.usable_servers:
             if server.id == region.name:
-                return _Choice(pool, server, region)
+                return _Choice(pool, server, region, is_draining)
         return None
+
+    def _may_go_to(self, choice: _Choice, service: str, *, is_excluded: bool) -> bool:
+        """Whether a region is up, or else drains, but DNS names it as the last one left.
+
+        DNS does so only if this region is out, too: it waits for its failback, or has no servers.
+        """
+        if not choice.is_draining or is_excluded:
+            return True
+        assert self._world is not None
+        status = self._world.status
+        if self._has_servers is None:
+            self._has_servers = has_servers(self._runtime.balancer, status)
+        return not (self._has_servers or choice.region.name in status.waiting.get(service, ()))
 
 
 def may_be_sent_again(reason: str, request: UpstreamRequest) -> bool:
@@ -719,8 +744,11 @@ def _parse_client_address(address: bytes) -> Address:
     return parse_address(address.decode("ascii", "replace")) or NOBODY
 
 
-def _first_region(decision: Decision) -> Region | None:
-    return decision.regions[0] if decision.outcome == "steered" and decision.regions else None
+def _first_region(decision: Decision) -> tuple[Region, bool] | None:
+    """Return the best region, and whether it drains. None if all are down."""
+    if decision.outcome not in {"steered", "draining"} or not decision.regions:
+        return None
+    return decision.regions[0], decision.outcome == "draining"
 
 
 def _redirect(region: Region, url: str, request: bytes) -> RegionRedirect:

@@ -244,7 +244,7 @@ class Rules:
         """Keep a request from servers whose data may be stale, even if no other region takes it."""
         if not self._failover.must_leave(exchange):
             return None
-        return self._failover.leave(exchange) or Refusal.of("failback_pending")
+        return self._failover.leave(exchange, is_excluded=True) or Refusal.of("failback_pending")
 
     def _leave_in_drain(self, exchange: HttpExchange) -> Verdict | None:
         """Send a request to another region, if there is one and no session or login keeps it here."""

@@ -335,6 +335,28 @@ async def test_a_draining_region_serves_requests_if_no_other_is_up(start, backen
     assert here.count("gslb_region_failover_total", result="no_region") == 2
 
 
+US_DRAINS = {"us-east": RegionStatus(State.DRAINING), "ap-south": RegionStatus(State.DOWN)}
+SERVICE_DRAINS = {f"www.example.com@{name}": health for name, health in US_DRAINS.items()}
+
+
+@pytest.mark.parametrize(
+    "drain",
+    [{"regions": US_DRAINS}, {"regions": BOTH_UP, "services": SERVICE_DRAINS}],
+    ids=["region", "service"],
+)
+async def test_a_drained_region_gets_requests_only_if_this_one_is_out_too(two, drain):
+    here, _, own, there = await two(Status(draining=True, **drain))
+    assert parsed(await talk(here.port, GET)).status == 200
+    assert (len(own.heads), len(there.heads)) == (1, 0)
+
+    here.proxy.swap(World(here.plan, down("web/web-1", generation=1, **drain)))
+    assert parsed(await talk(here.port, GET)).whole == b"us-east!"
+
+    waiting = {"www.example.com": ("us-east", "ap-south")}
+    here.proxy.swap(World(here.plan, down("web/web-1", generation=2, waiting=waiting, **drain)))
+    assert parsed(await talk(here.port, GET)).status == 503
+
+
 # One hop
 
 
