@@ -35,11 +35,6 @@ TARGET_MAX = 800
 
 # This is the author of the overrides that gslb sets itself, because of `failback`.
 FAILBACK = "failback"
-# These are the reasons of its drains for `failback: manual`. The second is not shared with others.
-WAITS = "its clients were sent elsewhere, and it waits for a manual failback: run gslb undrain"
-WAITS_HERE = (
-    "this edge sent its clients elsewhere, and waits for a manual failback: run gslb undrain"
-)
 
 # These actions set the state of their target.
 STATES = {"drain": State.DRAINING, "up": State.UP, "down": State.DOWN}
@@ -150,6 +145,7 @@ class Override:
         sessions_until_ms: When the last session leaves a draining region; 0 for never.
         since_ms: When it was set.
         wait_stamp: If it has replaced a wait for a manual failback, the stamp of that.
+        is_unconfirmed: It is a wait that only this edge has, and doesn't share: see `is_confirmed`.
     """
 
     target: Annotated[str, Strict(), MaxLen(TARGET_MAX), AfterValidator(_canonical_target)]
@@ -162,6 +158,7 @@ class Override:
     sessions_until_ms: UnixMilliseconds = 0
     since_ms: UnixMilliseconds = 0
     wait_stamp: EntryStamp | None = None
+    is_unconfirmed: Annotated[bool, Strict()] = False
 
     def is_active(self, now_ms: int) -> bool:
         is_tombstone = self.action not in STATES and self.weight is None
@@ -172,11 +169,6 @@ class Override:
     def is_wait(self) -> bool:
         """Whether this is the drain that an edge sets because of `failback: manual`."""
         return self.author == FAILBACK and self.action == "drain" and not self.expires_ms
-
-    @property
-    def is_unconfirmed(self) -> bool:
-        """Whether it is such a drain that only this edge has: see `is_confirmed`."""
-        return self.is_wait and self.reason == WAITS_HERE
 
     def sessions_end_in_s(self, now_ms: int) -> float | None:
         """Return how long a region with this override still serves sessions; None for no limit."""
@@ -295,6 +287,7 @@ class Overrides(LwwMap[Override]):
         broke_glass: bool = False,
         sessions_until_ms: int = 0,
         wait_stamp: Stamp | None = None,
+        is_unconfirmed: bool = False,
     ) -> Override:
         """Set an override, or remove one with the action "auto" or "weight:auto".
 
@@ -312,6 +305,7 @@ class Overrides(LwwMap[Override]):
             sessions_until_ms=sessions_until_ms,
             since_ms=now_ms,
             wait_stamp=wait_stamp,
+            is_unconfirmed=is_unconfirmed,
         )
 
         # A wait protects data, and nobody is there to make room for it.

@@ -27,7 +27,7 @@ from gslb.control.overrides.models import DRAINED, OVERRIDES, OverrideChange, Ov
 from gslb.control.overrides.problems import forced_up, forgotten_overrides
 from gslb.control.plans.component import Plans
 from gslb.errors import ChangeRefused
-from gslb.health.overrides import FAILBACK, STATES, WAITS, WAITS_HERE, Override, Overrides, matches
+from gslb.health.overrides import FAILBACK, STATES, Override, Overrides, matches
 from gslb.model import Factor, OverrideTarget, RegionStatus, ServerKey, State
 from gslb.model.problems import Problem
 from gslb.model.steering import Claims
@@ -36,6 +36,8 @@ from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
 
 RECENT_CHANGES = 20  # see `_shared`
+
+_WAITS = "elsewhere, and it waits for a manual failback: run gslb undrain"
 
 log = logging.getLogger("gslb.overrides")
 
@@ -195,7 +197,9 @@ class OverrideControl(Component):
         """Drain what has just lost its clients, and has a manual failback, at this edge only."""
         for target in targets:
             text = f"the clients of {target} are sent elsewhere until `gslb undrain`"
-            self._set_failback_drain(target, WAITS_HERE, text)
+            self._set_failback_drain(
+                target, f"this edge sent its clients {_WAITS}", text, is_unconfirmed=True
+            )
         if targets:
             self._save()
 
@@ -203,7 +207,7 @@ class OverrideControl(Component):
         """Share a drain of `begin_waits` with all nodes, or withdraw it."""
         if is_confirmed:
             text = f"{wait.target} waits for its manual failback at all nodes"
-            self._set_failback_drain(wait.target, WAITS, text)
+            self._set_failback_drain(wait.target, f"its clients were sent {_WAITS}", text)
         else:
             text = f"{wait.target} gets its clients back, because only this edge had lost it"
             emit(log, "failback", wait.target, "withdrawn", text, author=FAILBACK)
@@ -213,7 +217,15 @@ class OverrideControl(Component):
                 self._merge_from(member)
         self._save()
 
-    def _set_failback_drain(self, target: str, reason: str, text: str, expires_ms: int = 0) -> bool:
+    def _set_failback_drain(
+        self,
+        target: str,
+        reason: str,
+        text: str,
+        expires_ms: int = 0,
+        *,
+        is_unconfirmed: bool = False,
+    ) -> bool:
         """Set a drain that delays a failback, and log `text`. Return False if it was refused."""
         try:
             self.overrides.set(
@@ -223,6 +235,7 @@ class OverrideControl(Component):
                 author=FAILBACK,
                 now_ms=self._context.now_ms(),
                 expires_ms=expires_ms,
+                is_unconfirmed=is_unconfirmed,
             )
         except ValueError as error:
             text = f"{target} gets its clients back at once, despite its failback: {error}"

@@ -12,8 +12,6 @@ from gslb.common.patterns import WILDCARDS_MAX
 from gslb.health.overrides import (
     OVERRIDES_MAX,
     STATES,
-    WAITS,
-    WAITS_HERE,
     Exclusions,
     OverrideIndex,
     Overrides,
@@ -479,12 +477,10 @@ def test_a_failback_of_a_wildcard_is_not_one_of_the_names_below_it():
 
 
 def test_only_a_drain_by_failback_without_an_end_is_a_wait_and_it_keeps_no_sessions():
-    wait = replace(with_override().active(NOW)[0], author="failback", reason=WAITS)
-    assert (wait.is_wait, wait.is_unconfirmed, wait.session_share(NOW)) == (True, False, 0.0)
-    here = replace(wait, reason=WAITS_HERE)
-    assert here.is_unconfirmed
+    wait = replace(with_override().active(NOW)[0], author="failback")
+    assert (wait.is_wait, wait.session_share(NOW)) == (True, 0.0)
     for change in ({"author": "ada"}, {"action": "auto"}, {"expires_ms": NOW + 1}):
-        assert not replace(here, **change).is_unconfirmed
+        assert not replace(wait, **change).is_wait
 
 
 def test_the_overrides_of_one_region_leave_room_for_the_wait_of_another():
