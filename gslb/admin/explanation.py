@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Annotated, Self
 
 from gslb.health.evidence import RegionEvidence
-from gslb.model import Location, State
+from gslb.model import Location, Share, State
 from gslb.model.keys import doc
 
 FRONT_DOOR = "front door"  # its key in `Explanation.answers`
@@ -54,7 +54,15 @@ class ExplainedRegion:
         int | None,
         doc("from the client, as `nearest` measures it; null if its location is unknown"),
     ]
+    rank: Annotated[
+        int | None, doc("its position by the policies and drains, from 1; null if it is excluded")
+    ]
+    excluded_by: Annotated[str, doc("such as `fence`, `leader`, `claim` or `failback`")]
     state: Annotated[State, doc("the state of the service in this region")]
+    votes_up: Annotated[int, doc("the observers that see it up")]
+    votes: Annotated[int, doc("the observers that vote; 0 if an override sets its state")]
+    share: Share
+    total_share: Annotated[float, doc("the product of the factors in `share`")]
     reason: str
     forced: Annotated[bool, doc("whether an override sets this state")]
     region_state: Annotated[State, doc("the state without the service's own check and overrides")]
@@ -104,7 +112,8 @@ class Explanation:
     plan_generation: int
     status_generation: int
     stale: Annotated[bool, doc("whether the last known state of a region is in use")]
-    regions: Sequence[ExplainedRegion]
+    regions: Annotated[Sequence[ExplainedRegion], doc("in the order of their `rank`")]
+    summary: Annotated[str, doc("where the client is sent, and who serves it, in one sentence")]
     answers: Annotated[
         Mapping[str, ExplainedAnswer], doc("for `A`, `AAAA` and, if there is one, `front door`")
     ]

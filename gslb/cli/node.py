@@ -108,7 +108,8 @@ def explain(
 ) -> int:
     """Explain which regions a client gets for NAME, and why.
 
-    Shows the answer, the client's location, and the main reason for or against each region.
+    Shows the answer and the client's location. Then, for each region: whether it is allowed and up,
+    and the share of its clients that it serves.
     """
     try:
         explanation = _explain(directory, name, client_text, node)

@@ -17,7 +17,7 @@ from gslb.cli.answers import Failure
 from gslb.cli.terminal import escape, new_console
 from gslb.control.overrides.models import DrainReport
 from gslb.control.rollout.models import ConfigurationState
-from gslb.model import State
+from gslb.model import Factor, State
 
 COLOURS = {
     "up": "green",
@@ -32,6 +32,8 @@ COLOURS = {
     "panic": "red",
 }
 EXPLAIN_WIDTH = 120  # two columns of sentences are hard to read if they are wider
+_MODEL_COLUMNS = "region", "allowed", "up", "weight", "health", "slow start", "outcome", "share"
+_ORDINALS = "first", "second", "third", "fourth", "fifth"
 _FRONT_DOOR_MODES = {
     "auto": "redirect for pages, else forward",
     "redirect": "redirect",
@@ -86,10 +88,11 @@ def print_explanation(explanation: Explanation, *, verbose: bool) -> None:
         for kind, answer in explanation.answers.items():
             _print_steered_answer(kind, answer)
         console.print(f"\nclient: {escape(_describe_client(explanation))}")
+        _print_regions(explanation.regions)
+        console.print(escape(explanation.summary))
         if verbose:
+            console.print()
             _print_evidence(explanation.regions)
-        else:
-            _print_regions(explanation.regions)
     _print_caveats(explanation)
 
 
@@ -128,30 +131,33 @@ def _describe_client(explanation: Explanation) -> str:
 
 
 def _print_regions(regions: Sequence[ExplainedRegion]) -> None:
-    """Print one line for each region. A table would wrap the reasons."""
-    name_width = max((len(region.name) for region in regions), default=0)
-    state_width = max((len(region.state) for region in regions), default=0)
-    is_answer_up = any(region.selected and region.state is State.UP for region in regions)
-    for region in regions:
-        name = escape(region.name.ljust(name_width))
-        verdict = "[green]in[/] " if region.selected else "out"
-        padding = " " * (state_width - len(region.state))
-        reason = escape(_main_reason(region, is_answer_up=is_answer_up))
-        console.print(f"{name}  {verdict}  {state(region.state)}{padding}  {reason}")
+    """Print the steps of the model. A row that ends early gives the rest of its line to the reason."""
+    rows = [_MODEL_COLUMNS, *map(_model_cells, regions)]
+    widths = [
+        max(len(row[index]) for row in rows if index < len(row) - 1)
+        for index in range(len(_MODEL_COLUMNS) - 1)
+    ]
+    styles = ["bold", *("green" if region.selected else "none" for region in regions)]
+    for row, style in zip(rows, styles, strict=True):
+        padded = (cell.ljust(width) for cell, width in zip(row[:-1], widths, strict=False))
+        console.print(escape("  ".join((*padded, row[-1]))), style=style)
 
 
-def _main_reason(region: ExplainedRegion, *, is_answer_up: bool) -> str:
-    """Return what removed a region from the answer, or else how the policies ranked it."""
+def _model_cells(region: ExplainedRegion) -> tuple[str, ...]:
+    if region.rank is None:
+        return region.name, f"no: {region.excluded_by}"
+    allowed = _ORDINALS[region.rank - 1] if region.rank <= len(_ORDINALS) else f"#{region.rank}"
     if region.state in {State.DOWN, State.DRAINING}:
-        return region.reason
-    # The stage `answer` only cuts off the ranking, so it doesn't say why a region is behind.
-    notes = [note for note in region.notes if note.stage != "answer"]
-    for note in notes:
-        if not note.kept:
-            return f"{note.stage}: {note.reason}"
-    if region.state is State.UNKNOWN and is_answer_up and not region.selected:
-        return "regions that are up are preferred"
-    return "; ".join(f"{note.stage}: {note.reason}" for note in notes if note.stage != "health")
+        return region.name, allowed, f"{region.state.value}: {region.reason}"
+    up = f"{region.votes_up}/{region.votes}" if region.votes else region.state.value
+    factors = map(str, region.share.factors.values())
+    return (
+        region.name,
+        allowed,
+        "forced" if region.forced else up,
+        *factors,
+        str(Factor(region.total_share)),
+    )
 
 
 def _print_evidence(regions: Iterable[ExplainedRegion]) -> None:

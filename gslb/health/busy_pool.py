@@ -5,8 +5,8 @@ them. Taking the server out would give its requests to the others, and they woul
 down. So a failed check doesn't count if both of these are true:
 
 - The server is busy: it answers requests, and its checks have to wait.
-- Most servers of its pool are busy. A server that fails its check at once isn't. Otherwise the last
-  server of a pool would take all the load, count as busy, and keep the pool from failing open.
+- Most servers of its pool are busy. Those that fail their checks without being busy count against
+  this. Otherwise the last server would take all the load, and keep the pool from failing open.
 """
 
 from __future__ import annotations

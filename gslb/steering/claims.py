@@ -69,7 +69,7 @@ def most_ready(
         if kept:
             reason = f"regions in which {level} backends are ready are preferred"
             notes.extend(
-                Note("claim", candidate.region.name, kept=False, reason=reason)
+                Note("readiness", candidate.region.name, kept=False, reason=reason)
                 for candidate in pool
                 if candidate not in kept
             )

@@ -205,9 +205,9 @@ def excess(share: Share, region: str, unit: int, key: int) -> Excess | None:
         return None
     if unit_share(unit, region) >= share.weight.value:
         return Excess.WEIGHT
-    if unit_share(unit, region, key ^ 1) >= share.health.value:
+    if unit_share(unit, f"{region} health", key) >= share.health.value:
         return Excess.OUTAGE
-    if unit_share(unit, region, key ^ 2) >= share.slow_start.value:
+    if unit_share(unit, f"{region} slow start", key) >= share.slow_start.value:
         return Excess.OUTAGE
     if is_beyond_outcome(share.dns_outcome, region, unit, key):
         return Excess.OUTAGE if share.is_outage else Excess.LOAD

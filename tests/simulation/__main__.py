@@ -20,7 +20,7 @@ def parse_arguments() -> argparse.Namespace:
         "--load",
         nargs="*",
         metavar="NAME",
-        help="play load scenarios by name, SEED, untidy:SEED or incident:SEED; or all named",
+        help="play load scenarios by name, SEED or KIND:SEED (see the README); or all named",
     )
     parser.add_argument(
         "--spillover", choices=("off", "outage", "always"), help="replace a load's own setting"

@@ -63,7 +63,7 @@ def _is_helped(scenario: LoadScenario, phase: Phase) -> bool:
 
 
 def _is_outage(condition: Condition) -> bool:
-    is_down = condition.is_dead or condition.has_no_servers or condition.fails_checks
+    is_down = condition.is_dead or condition.lost_servers > 0 or condition.failing_checks > 0
     return is_down or condition.error_share >= OUTAGE_SHARE or condition.delay_s >= PATIENCE_S
 
 
@@ -72,6 +72,8 @@ def healthy_cluster_moves_nobody(scenario: LoadScenario, trace: Trace) -> Iterat
 
     By default, errors and slowness below the threshold of an outage move nobody (rule 24).
     """
+    if scenario.weight < 1:
+        return
     reasons_s = (phase.from_s for phase in scenario.phases if _may_move(scenario, phase))
     until_s = min(reasons_s, default=math.inf)
     for request in trace.requests:
@@ -86,7 +88,7 @@ def _may_move(scenario: LoadScenario, phase: Phase) -> bool:
     if phase.change and not phase.change.is_harmless:
         return True
     conditions = set(map(phase.condition_of, regions))
-    if any(condition.fails_checks for condition in conditions):
+    if any(condition.failing_checks for condition in conditions):
         return True
     if scenario.spillover == "always" and conditions != {Condition()}:
         return True  # a retry in another region may succeed even if that has the same fault
@@ -129,6 +131,23 @@ def shares_settle(scenario: LoadScenario, trace: Trace) -> Iterator[str]:
                 yield f"{phase.name}: from {first_s:g} s, {region} got {series} of {home}'s clients"
 
 
+def a_region_serves_its_share(scenario: LoadScenario, trace: Trace) -> Iterator[str]:
+    """What `gslb explain` says about a region agrees with the requests that it gets."""
+    if not trace.shares:
+        return
+    end_s, _ = trace.shares[-1]
+    requests = between(trace.requests, end_s - WINDOW_S, end_s)
+    served = sum(one.destination == scenario.topology.regions[0] for one in requests) / len(
+        requests
+    )
+    # Resolvers keep their answers for a while, so any of the recent shares may apply.
+    shares = [share for _, share in trace.shares]
+    nearest = min(max(served, min(shares)), max(shares))
+    sample = 1 / (1 / scenario.crowds[0].networks + 1 / len(requests))
+    if abs(served - nearest) > AVOIDABLE_MAX + _chance(nearest, sample):
+        yield f"it has served {served:.0%}, and its shares were {shares}"
+
+
 def bad_change_stays_at_its_canary(scenario: LoadScenario, trace: Trace) -> Iterator[str]:
     """A revision that fails its canary's clients is undone, and reaches no second region (rule 23).
 
@@ -160,6 +179,7 @@ LOAD_INVARIANTS = (
     healthy_cluster_moves_nobody,
     healthy_cluster_stays_quiet,
     shares_settle,
+    a_region_serves_its_share,
     bad_change_stays_at_its_canary,
 )
 

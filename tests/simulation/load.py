@@ -8,10 +8,10 @@ from pathlib import Path
 
 from tests.simulation.bundle_operations import BundleOperator
 from tests.simulation.bundles import apply_command
-from tests.simulation.cluster import Cluster
+from tests.simulation.cluster import Cluster, address
 from tests.simulation.config_edits import remove_redis
 from tests.simulation.crowds import PATIENCE_S, locate_crowds, start_crowds
-from tests.simulation.helpers import share_cookie_key, use_other_balancer
+from tests.simulation.helpers import explain, share_cookie_key, use_other_balancer
 from tests.simulation.load_scenarios import (
     CAPACITY_PER_S,
     ROUTE_EDITS,
@@ -22,9 +22,11 @@ from tests.simulation.load_scenarios import (
 )
 from tests.simulation.processes import clock
 from tests.simulation.programs import FiniteServer
+from tests.simulation.scenario import WARM_UP_S
 from tests.simulation.trace import NEAREST, Command, Trace
 
 CANARY_S = 20
+SHARES_BEFORE_END_S = 20, 15, 10, 5, 0
 
 
 def simulate_load(scenario: LoadScenario, folder: Path) -> Trace:
@@ -43,6 +45,10 @@ def play_load(scenario: LoadScenario, cluster: Cluster) -> Trace:
         share_cookie_key(cluster)
         BundleOperator(cluster, cluster.wait)  # it records the bundles that nodes use
     cluster.start()
+    first = cluster.topology.regions[0]
+    if scenario.weight < 1:
+        cluster.wait(WARM_UP_S - clock.elapsed_s)
+        cluster.output("override", "weight", first, f"{scenario.weight:.0%}")
     for phase in scenario.phases:
         cluster.wait(phase.from_s - clock.elapsed_s)
         cluster.log(f"begins: {phase.name}")
@@ -50,6 +56,11 @@ def play_load(scenario: LoadScenario, cluster: Cluster) -> Trace:
             _set_condition(scenario, cluster, region, phase.condition_of(region))
         if phase.change:
             _apply(cluster, phase.change)
+    for before_s in SHARES_BEFORE_END_S if scenario.checks_share else ():
+        cluster.wait(end_s - before_s - clock.elapsed_s)
+        regions = explain(cluster, "11.0.0.7")["regions"]
+        share = next(region["total_share"] for region in regions if region["name"] == first)
+        cluster.trace.shares.append((clock.elapsed_s, share))
     cluster.wait(end_s + PATIENCE_S + 1 - clock.elapsed_s)
     cluster.raise_crashes()
     for task in tasks:
@@ -86,24 +97,25 @@ def _configure(scenario: LoadScenario, cluster: Cluster) -> None:
         remove_redis(cluster)
     if scenario.is_external:
         for region in regions:
-            use_other_balancer(cluster, region, capacity=CAPACITY_PER_S)
+            targets = map(address, cluster.topology.servers_of(region))
+            use_other_balancer(cluster, region, *targets, capacity=CAPACITY_PER_S)
 
 
 def _set_condition(
     scenario: LoadScenario, cluster: Cluster, region: str, condition: Condition
 ) -> None:
     servers = cluster.topology.servers_of(region)
-    for name in servers:
+    for number, name in enumerate(servers):
         server = cluster.servers[name]
-        server.statuses["/health"] = 503 if condition.fails_checks else 200
+        server.statuses["/health"] = 503 if number < condition.failing_checks else 200
         server.error_share = condition.error_share
         server.delay_s = condition.delay_s
         server.slow_share = condition.slow_share
         server.is_read_only = region in scenario.read_only
         server.is_cold = condition.is_cold
-    balancers = servers if scenario.is_external else cluster.topology.nodes_of(region)
-    is_killed = dict.fromkeys(servers, condition.has_no_servers)
-    is_killed |= dict.fromkeys(balancers, condition.is_dead)
+    is_killed = {name: number < condition.lost_servers for number, name in enumerate(servers)}
+    for name in servers if scenario.is_external else cluster.topology.nodes_of(region):
+        is_killed[name] = condition.is_dead or is_killed.get(name, False)
     for name, killed in is_killed.items():
         if killed and cluster.is_running(name):
             cluster.kill(name)

@@ -23,13 +23,13 @@ class Condition:
 
     Attributes:
         is_dead: Its load balancer is killed.
-        has_no_servers: Its servers are killed.
-        fails_checks: Its servers respond to health checks with 503.
+        lost_servers: So many of its servers are killed.
+        failing_checks: So many of its servers respond to health checks with 503.
     """
 
     is_dead: bool = False
-    has_no_servers: bool = False
-    fails_checks: bool = False
+    lost_servers: int = 0
+    failing_checks: int = 0
     error_share: float = 0.0
     delay_s: float = 0.0
     slow_share: float = 0.0
@@ -90,9 +90,11 @@ class LoadScenario:
 
     Attributes:
         phases: One follows the other. Before the first, the cluster is healthy.
-        is_external: Whether each region's only server plays a load balancer other than gslb.
+        is_external: Whether each region's servers play a load balancer other than gslb.
             Such a region declares its `capacity`.
         read_only: The regions that fail all writes.
+        weight: The weight of the first region, which an override sets before the first phase.
+        checks_share: Whether the first region's share is compared with what it serves at the end.
         is_healthy: Whether nothing happens that is worth a trial, a move or a page.
     """
 
@@ -102,6 +104,8 @@ class LoadScenario:
     steering: str = "nearest"
     spillover: str = "always"
     read_only: tuple[str, ...] = ()
+    weight: float = 1.0
+    checks_share: bool = False
     is_healthy: bool = False
     has_redis: bool = False
     is_external: bool = False
@@ -115,6 +119,8 @@ class LoadScenario:
             f"{topology.region_count} regions {nodes}",
             "logins" if any(crowd.has_logins for crowd in self.crowds) else "",
             "a read-only standby" if self.read_only else "",
+            f"weight {self.weight:.0%}" if self.weight < 1 else "",
+            f"{self.crowds[0].networks} networks" if self.checks_share else "",
             "Redis" if self.has_redis else "no Redis",
             f"{topology.round_trip_s * 1000:g} ms" if topology.round_trip_s else "",
             f"{topology.loss:.0%} loss" if topology.loss else "",
@@ -185,7 +191,41 @@ NAMED = {
     "shared-dependency": LoadScenario(
         TWO,
         (Crowd(A, 30), Crowd(B, 30)),
-        (Phase("all checks fail", 30, 80, _in_both(Condition(fails_checks=True)), aim=0.01),),
+        (Phase("all checks fail", 30, 80, _in_both(Condition(failing_checks=4)), aim=0.01),),
+    ),
+    "late-check": LoadScenario(
+        TWO,
+        (Crowd(A, 30), Crowd(B, 30)),
+        (
+            Phase(
+                "one check passes",
+                25,
+                31,
+                {A: Condition(failing_checks=3), B: Condition(failing_checks=4)},
+                aim=1,
+                reaction_s=0,
+            ),
+            Phase("all checks fail", 31, 65, _in_both(Condition(failing_checks=4)), aim=0.01),
+        ),
+    ),
+    "weight-and-errors": LoadScenario(
+        TWO,
+        (Crowd(A, 40, networks=120),),
+        (Phase("30 % errors", 35, 100, {A: Condition(error_share=0.3)}, aim=0.03, reaction_s=35),),
+        steering="failover",
+        spillover="outage",
+        weight=0.5,
+        checks_share=True,
+        has_redis=True,
+    ),
+    "one-target": LoadScenario(
+        TWO,
+        (Crowd(A, 32, networks=200),),
+        (Phase("one of four is left", 25, 85, {A: Condition(lost_servers=3)}, aim=0.03),),
+        steering="failover",
+        spillover="outage",
+        checks_share=True,
+        is_external=True,
     ),
     "neighbour": LoadScenario(
         THREE, _NEIGHBOURS, (Phase("a third has room", 35, 155, {A: DEAD}, aim=0.03),)
@@ -205,7 +245,7 @@ NAMED = {
         TWO,
         (Crowd(A, 38),),
         (
-            Phase("no servers", 25, 55, {A: Condition(has_no_servers=True)}),
+            Phase("no servers", 25, 55, {A: Condition(lost_servers=4)}),
             # gslb chooses when clients return, so it needs no time to react.
             Phase("cold caches", 55, 170, {A: Condition(is_cold=True)}, aim=0.01, reaction_s=0),
         ),
@@ -364,3 +404,38 @@ def generate_incident(seed: int) -> list[LoadScenario]:
         topology, (users,), (phase,), "failover", read_only=read_only, seed=seed
     )
     return [replace(scenario, spillover=spillover) for spillover in SPILLOVERS]
+
+
+def generate_factors(seed: int) -> LoadScenario:
+    """Return a scenario that lowers two factors of a primary's share. Its servers fail in turn."""
+    chance = random.Random(seed)
+    topology = replace(_random_topology(chance, 2), servers_per_region=4)
+    primary = topology.regions[0]
+    factors = sorted(chance.sample(("weight", "health", "slow start", "outcome"), 2))
+    users = Crowd(primary, chance.randint(15, 28), networks=chance.randint(20, 300), paths=PAGES)
+
+    lost_in_the_end = chance.choice((2, 3)) if "health" in factors else 0
+    phases = []
+    at_s = FAULT_S
+    for lost in range(1, 1 + (4 if "slow start" in factors else lost_in_the_end)):
+        until_s = at_s + (12 if lost == 4 else chance.uniform(1, 6))
+        conditions = {primary: Condition(lost_servers=lost)}
+        phases.append(Phase(f"{lost} lost", at_s, until_s, conditions, aim=1, reaction_s=0))
+        at_s = until_s
+    error_share = chance.choice((0.3, 1.0)) if "outcome" in factors else 0.0
+    conditions = {primary: Condition(lost_servers=lost_in_the_end, error_share=error_share)}
+    duration_s = 75 if "outcome" in factors else 55
+    last = Phase(
+        " and ".join(factors), at_s, at_s + duration_s, conditions, 0.05, duration_s - REACTION_S
+    )
+    return LoadScenario(
+        topology,
+        (users,),
+        (*phases, last),
+        steering="failover",
+        spillover=chance.choice(("outage", "always")),
+        weight=chance.choice((0.25, 0.5, 0.75)) if "weight" in factors else 1.0,
+        checks_share=True,
+        has_redis=True,
+        seed=seed,
+    )

@@ -65,7 +65,8 @@ def unavoidable_share(scenario: LoadScenario, phase: Phase, requests: Iterable[R
     error_shares = sorted(
         max(condition.error_share, write_share * (region in scenario.read_only))
         for region, condition in conditions.items()
-        if not (condition.is_dead or condition.has_no_servers or condition.delay_s >= PATIENCE_S)
+        if not (condition.is_dead or condition.delay_s >= PATIENCE_S)
+        and condition.lost_servers < scenario.topology.servers_per_region
     )
     left = demand
     served = 0.0

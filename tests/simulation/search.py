@@ -19,6 +19,7 @@ from tests.simulation.load_scenarios import (
     NAMED,
     SPILLOVERS,
     LoadScenario,
+    generate_factors,
     generate_incident,
     generate_load,
     generate_untidy,
@@ -33,6 +34,7 @@ GENERATORS = {
     "": lambda seed: [generate_load(seed)],
     "untidy": lambda seed: [generate_untidy(seed)],
     "incident": generate_incident,
+    "factors": lambda seed: [generate_factors(seed)],
 }
 
 real_clock = time.perf_counter  # the simulation doesn't replace this one
@@ -95,7 +97,8 @@ def load_scenarios(name: str, spillover: str | None) -> list[LoadScenario]:
     elif seed.isdigit() and kind in GENERATORS:
         runs = GENERATORS[kind](int(seed))
     else:
-        raise SystemExit(f"{name!r} is not SEED, untidy:SEED, incident:SEED or {', '.join(NAMED)}")
+        known = *(f"{kind}:SEED" for kind in GENERATORS if kind), *NAMED
+        raise SystemExit(f"{name!r} is not SEED, or one of {', '.join(known)}")
     if spillover is None or spillover == runs[0].spillover or len(runs) > 1:
         return runs
     # The aims are those of the scenario's own setting.

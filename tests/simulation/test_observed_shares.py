@@ -17,6 +17,7 @@ from tests.simulation.helpers import (
     start,
     use_other_balancer,
 )
+from tests.simulation.trace import NEAREST
 
 pytestmark = pytest.mark.slow
 
@@ -256,17 +257,15 @@ def clients_of_dublin(cluster):
 
 def test_failed_targets_lower_the_share_until_they_return(new_cluster):
     cluster = with_one_of_three_targets(new_cluster)
-    reason = "33% of its targets are up, so it can serve 50% of its clients"
-    assert reason in dublin(cluster).reason
-    assert reason in str(explain(cluster, BERLIN))
-    assert cluster.logged("edge-1", "the capacity share of region dublin is 50 %")
+    assert "45 % (33 % healthy)" in cluster.output("explain", NEAREST, "--client", BERLIN)
+    assert cluster.logged("edge-1", "region dublin gets only a share of its clients")
     assert 0.25 <= clients_of_dublin(cluster) <= 0.75
 
     cluster.output("override", "force", "up", "dublin")
     assert clients_of_dublin(cluster) == 1
     cluster.output("undrain", "dublin")
     cluster.start("dublin-web-2")
-    assert shares(cluster, 10) == [0.5, 0.75, 1.0]
+    assert shares(cluster, 10) == [0.45, 1.0]
 
 
 @pytest.mark.parametrize("settings", [{"spillover": "off"}, {"failback": "manual"}], ids=str)

@@ -18,6 +18,7 @@ from tests.simulation.load_scenarios import (
     Condition,
     LoadScenario,
     Phase,
+    generate_factors,
     generate_incident,
     generate_load,
     generate_untidy,
@@ -44,6 +45,8 @@ def play(new_cluster, scenario):
         "slow",
         "few-networks",
         "slow-standby",
+        "late-check",
+        "one-target",
         "neighbour",
         "neighbour-external",
         "flood",
@@ -65,6 +68,12 @@ def test_a_random_scenario_keeps_the_invariants(new_cluster, seed):
 @pytest.mark.parametrize("seed", [6, 18])  # scanners at night, and two nodes with long polls
 def test_a_healthy_but_untidy_cluster_moves_and_pages_nobody(new_cluster, seed):
     play(new_cluster, generate_untidy(seed))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [1])
+def test_a_region_serves_the_product_of_two_factors(new_cluster, seed):
+    play(new_cluster, generate_factors(seed))
 
 
 @pytest.mark.slow
@@ -199,6 +208,12 @@ def test_shares_may_drift_and_swing_early_but_must_not_swing_late():
     assert violated(scenario, trace_with(moved=lambda at_s: 0.4 * (70 <= at_s < 80))) == [
         "shares_settle"
     ]
+
+
+@pytest.mark.parametrize(("share", "violations"), [(0.5, []), (0.2, ["a_region_serves_its_share"])])
+def test_a_share_must_agree_with_the_requests(share, violations):
+    trace = replace(trace_with(moved=lambda _at_s: 0.5), shares=[(100.0, share)])
+    assert violated(scenario_with({A: ERRORS}), trace) == violations
 
 
 def test_an_untidy_cluster_must_not_try_or_page():

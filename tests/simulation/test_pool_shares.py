@@ -80,7 +80,8 @@ def test_a_slow_region_is_left_and_says_so_and_its_clients_return(new_cluster):
     assert "were slow, against 0% in virginia" in node_report(cluster, "dublin")
     assert cluster.metric('gslb_pool_kept_ratio{pool="web"}', on="dublin") < 0.1
     explained = cluster.output("explain", NEAREST, "--client", "11.0.1.7")
-    assert "it is slow in its pool web" in " ".join(explained.split())
+    assert "(pool web is slow)" in explained
+    assert "sent to dublin, which forwards its requests to virginia." in explained
 
     requests = after(cluster, 60)
     assert 0.1 < sum(each.by_dns == "dublin" for each in requests) / len(requests) < 0.45
@@ -422,7 +423,5 @@ def test_only_the_probes_of_the_cluster_are_told_about_pools(new_cluster):
     visit(cluster)
     set_servers(cluster, "dublin", status=500)
     cluster.wait(MOVE_S)
-    assert "fails requests in its pool web" in str(
-        explain(cluster, "11.0.1.7")
-    )  # there is no Redis
+    assert "pool web fails requests" in str(explain(cluster, "11.0.1.7"))  # there is no Redis
     assert NEAREST.encode() not in cluster.get("dublin", "/.well-known/gslb").body

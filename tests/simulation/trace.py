@@ -218,6 +218,7 @@ class Trace:
         steps: The steps of the scenario as they were really played, in the order of their ends.
         signed_bundles: The version of each bundle of the operator, and the one that it replaces.
         readiness: When IN_BOTH has become ready (True) or unready in Dublin.
+        shares: When edge-1 was asked, and the share that it explained for the first region.
         log: The log lines of all nodes, and the steps of the scenario.
         exceptions: The tracebacks that nodes have logged.
         unsettled: What was still wrong when the run ended.
@@ -233,6 +234,7 @@ class Trace:
     limits: list[ReachedLimit] = field(default_factory=list)
     visits: list[Visit] = field(default_factory=list)
     requests: list[Request] = field(default_factory=list)
+    shares: list[tuple[float, float]] = field(default_factory=list)
     verdicts: list[Verdict] = field(default_factory=list)
     notifications: list[Notification] = field(default_factory=list)
     diagnoses: list[Diagnosis] = field(default_factory=list)

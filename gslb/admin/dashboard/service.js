@@ -63,26 +63,47 @@ function distributionSection(service) {
   return section("distribution", "Clients by country and region", null, content);
 }
 
-// Why a region is in the answer, or why it isn't.
-function reasonText(region) {
-  const decisive = region.notes.filter((note) => {
-    if (note.stage === "answer") return false;
-    return region.selected ? note.stage !== "health" : !note.kept;
-  });
-  const notes = decisive.length ? decisive : region.notes.slice(-2);
-  return notes.map((note) => `${note.stage}: ${note.reason}`).join("; ") || region.reason;
+const ORDINALS = ["first", "second", "third", "fourth", "fifth"];
+
+function allowedCell({ rank, excluded_by }) {
+  return rank === null ? `no: ${excluded_by}` : (ORDINALS[rank - 1] ?? `#${rank}`);
 }
 
-const distanceCell = ({ distance_km }) => (distance_km === null ? "–" : `${count(distance_km)} km`);
+function upCell(region) {
+  if (region.rank === null) return "";
+  if (region.state !== "up") return region.state;
+  if (region.forced) return "forced";
+  return region.votes ? `${region.votes_up}/${region.votes}` : "up";
+}
 
+const hasShare = (region) => region.rank !== null && ["up", "unknown"].includes(region.state);
+
+const FACTORS = { weight: "Weight", health: "Health", slow_start: "Slow start", outcome: "Outcome" };
+
+// The columns of `gslb explain`.
 const TRACE_COLUMNS = [
   [
     "Region",
     (region) => [icon(region.state), region.selected ? h("b", {}, region.name) : region.name],
   ],
-  ["Distance", distanceCell, "number.desktop-only"],
-  ["Reason", reasonText, "text"],
+  ["Allowed", allowedCell],
+  ["Up", upCell],
+  ...Object.entries(FACTORS).map(([key, label]) => [
+    label,
+    (region) => (hasShare(region) ? wholePercent(region.share[key].value) : ""),
+    "number.desktop-only",
+  ]),
+  ["Share", (region) => (hasShare(region) ? wholePercent(region.total_share) : ""), "number"],
 ];
+
+// The reasons of a region's row, for which the table has no room.
+function reasons(region) {
+  if (region.rank === null) return [];
+  if (!hasShare(region)) return [`${region.name} is ${region.state}: ${region.reason}`];
+  return Object.entries(FACTORS)
+    .filter(([key]) => region.share[key].reason)
+    .map(([key, label]) => `${label} of ${region.name}: ${region.share[key].reason}`);
+}
 
 // Shows a response of /explain. `lead` is the start of the sentence that names the region.
 function trace(explanation, lead) {
@@ -92,9 +113,7 @@ function trace(explanation, lead) {
   const locationName = location
     ? [location.name, location.country].filter(Boolean).join(", ")
     : "an unknown location";
-  const rows = explanation.regions.toSorted(
-    (a, b) => b.selected - a.selected || a.distance_km - b.distance_km,
-  );
+  const notes = [explanation.summary, ...explanation.regions.slice(0, 5).flatMap(reasons)];
   return [
     h(
       "p.result",
@@ -104,7 +123,8 @@ function trace(explanation, lead) {
       h("small", {}, `${addresses} for ${answer.ttl_s} s. ${client} is in ${locationName}.`),
     ),
     explanation.family_notes.map((text) => h("p.sentence", {}, text)),
-    table("Regions and the reasons", TRACE_COLUMNS, rows, { limit: 5 }),
+    table("Regions and the reasons", TRACE_COLUMNS, explanation.regions, { limit: 5 }),
+    notes.map((text) => h("p.sentence", {}, text)),
   ];
 }
 

@@ -205,7 +205,7 @@ class ClusterMonitor(Component):
                 and health.evaluated.get(name) is State.DOWN
             ):
                 override = None  # the outage is what matters
-            # While too many regions fail at once, steering keeps states that the checks contradict.
+            # While all regions fail at once, steering keeps states that the checks contradict.
             is_kept = health.isolated or name in health.mass_failure.held
             if override is None and not is_kept:
                 state = health.evaluated.get(name, default)

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import ipaddress
 import math
-from collections.abc import Hashable, Mapping
+from collections.abc import Collection, Hashable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from typing import NamedTuple
 
 from gslb.admin.explanation import (
     FRONT_DOOR,
@@ -44,9 +45,13 @@ from gslb.steering.geo.locate import Locator
 from gslb.steering.hashing import UNIT_BITS, client_unit
 from gslb.steering.policies.nearest import Nearest
 from gslb.steering.restrictions import follows_leader
+from gslb.steering.share import excess, is_beyond_outcome, share_of
+from gslb.steering.spillover import spillover_limits
 
 # The answers to explain, with their address families.
 KINDS: tuple[tuple[str, int | None], ...] = (("A", 4), ("AAAA", 6), (FRONT_DOOR, None))
+# The stages of the trace that exclude a region for good: step 1 of the model.
+EXCLUDING_STAGES = frozenset({"address", "fence", "leader", "failback", "claim"})
 
 
 class ExplainError(GslbError):
@@ -121,12 +126,12 @@ def explain(inputs: ExplainInput, name: str, client_text: str, now: float) -> Ex
     client = Client(client_unit(address, family), location, family=family)
 
     answers: dict[str, ExplainedAnswer] = {}
-    decisions: list[Decision] = []
+    decisions: dict[int | None, Decision] = {}
     # The front door knows only the names of services and their `aliases`.
     has_front_door = plan.listeners and not is_followed
     for kind, answer_family in KINDS if has_front_door else KINDS[:-1]:
         decision = engine.decide(service, views, client, answer_family, status, now)
-        decisions.append(decision)
+        decisions[answer_family] = decision
         scope_used = max(scope, UNIT_BITS[family]) if decision.hashed else scope
         answers[kind] = _answer(
             service, decision, answer_family, scope_used, plan.below(query_name)
@@ -140,6 +145,10 @@ def explain(inputs: ExplainInput, name: str, client_text: str, now: float) -> Ex
         named_location = NamedLocation.from_location(
             location, inputs.locator.location_name(address, family)
         )
+    # The table explains the first answer that has an address.
+    shown = next((key for key, one in decisions.items() if one.outcome != "no_address"), 4)
+    steering = _Steering(service, views, client, shown, status_for_claims(service, status))
+    regions = _regions(steering, decisions[shown], inputs.evidence)
     by_leader = {}
     if inputs.offline and follows_leader(service.chain):
         by_leader = _by_leader(service, views, client)
@@ -156,9 +165,8 @@ def explain(inputs: ExplainInput, name: str, client_text: str, now: float) -> Ex
         plan_generation=plan.generation,
         status_generation=status.generation,
         stale=status.stale,
-        regions=_regions(
-            service, location, status_for_claims(service, status), inputs.evidence, decisions
-        ),
+        regions=regions,
+        summary=_summary(steering, decisions[shown], regions),
         answers=answers,
         family_notes=_zone_notes(service, plan) or _family_notes(service, status),
         addresses_by_leader=by_leader,
@@ -324,45 +332,134 @@ def _nearest_policy(service: Service, location: Location | None) -> Nearest:
     return Nearest()
 
 
+class _Steering(NamedTuple):
+    """The arguments of `engine.decide` for the answer that the table explains."""
+
+    service: Service
+    views: tuple[Hashable, ...]
+    client: Client
+    family: int | None
+    status: Status
+
+
 def _regions(
-    service: Service,
-    location: Location | None,
-    status: Status,
-    evidence: Mapping[str, RegionEvidence],
-    decisions: list[Decision],
+    steering: _Steering, decision: Decision, evidence: Mapping[str, RegionEvidence]
 ) -> list[ExplainedRegion]:
-    """Describe each region of the service, with the trace of the decision for A, or else AAAA."""
-    with_address = (candidate for candidate in decisions if candidate.outcome != "no_address")
-    decision = next(with_address, decisions[0])
+    """Describe each region of the service by the steps of the model in docs/reference/health.md."""
+    service, _, client, _, status = steering
     selected = {region.name for region in decision.regions}
+    excluded_by = {
+        note.region: note.stage
+        for note in decision.trace
+        if not note.kept and note.stage in EXCLUDING_STAGES
+    }
+    order = _allowed_order(steering, excluded_by.keys())
     unknown = RegionStatus(State.UNKNOWN, "no evidence yet")
-    nearest = _nearest_policy(service, location)
+    nearest = _nearest_policy(service, client.location)
     rows = []
     for region in service.regions:
-        service_status = status.of(service.name, region.name) or unknown
-        region_status = status.regions.get(region.name, service_status)
+        name = region.name
+        health = status.of(service.name, name) or unknown
+        region_status = status.regions.get(name, health)
         if service.name in status.leaders:  # only the leader check counts
-            service_status = status.leaders[service.name].checks.get(region.name, service_status)
-        notes = [
-            SteeringNote(note.stage, note.kept, note.reason)
-            for note in decision.trace
-            if note.region == region.name
-        ]
-        # A pool forwards clients long before DNS moves any, so the trace alone would show nothing.
-        _, _, of_pools = service_status.reason.partition(f"{region_status.reason}; ")
-        if of_pools and service_status.state is State.UP:
-            notes.append(SteeringNote("region", True, of_pools))
+            health = status.leaders[service.name].checks.get(name, health)
+        share = share_of(service, name, status)
+        distance_km = nearest.measure_km(client.location, region) if client.location else None
         rows.append(
             ExplainedRegion(
-                name=region.name,
-                distance_km=round(nearest.measure_km(location, region)) if location else None,
-                state=service_status.state,
-                reason=service_status.reason,
-                forced=service_status.forced,
+                name=name,
+                distance_km=None if distance_km is None else round(distance_km),
+                rank=order.index(name) + 1 if name in order else None,
+                excluded_by=excluded_by.get(name, ""),
+                state=health.state,
+                votes_up=health.votes[0],
+                votes=health.votes[1],
+                share=share,
+                total_share=round(share.total, 4),
+                reason=health.reason,
+                forced=health.forced,
                 region_state=region_status.state,
-                evidence=evidence.get(region.name, {}),
-                selected=region.name in selected,
-                notes=notes,
+                evidence=evidence.get(name, {}),
+                selected=name in selected,
+                notes=[
+                    SteeringNote(note.stage, note.kept, note.reason)
+                    for note in decision.trace
+                    if note.region == name
+                ],
             )
         )
-    return rows
+    return sorted(rows, key=lambda row: row.rank or math.inf)
+
+
+def _allowed_order(steering: _Steering, excluded: Collection[str]) -> list[str]:
+    """Return the regions in the order in which the client would get them if all were healthy.
+
+    A policy may keep only some regions, so this fails those that were chosen, and asks again.
+    """
+    service, views, client, family, status = steering
+    service = replace(service, claims=())  # their readiness is a matter of health
+    states = dict.fromkeys(excluded, RegionStatus(State.DOWN))
+    remaining = [region.name for region in service.regions if region.name not in excluded]
+    for name in remaining:
+        health = status.of(service.name, name)
+        is_draining = health is not None and health.state is State.DRAINING
+        states[name] = RegionStatus(State.DRAINING if is_draining else State.UP)
+
+    order: list[str] = []
+    while remaining:
+        assumed = Status(regions=states, addresses=status.addresses)
+        answer = engine.decide(service, views, client, family, assumed, 0.0).regions
+        chosen = [region.name for region in answer if region.name in remaining] or remaining
+        order += chosen
+        states |= dict.fromkeys(chosen, RegionStatus(State.DOWN))
+        remaining = [name for name in remaining if name not in chosen]
+    return order
+
+
+def _summary(steering: _Steering, decision: Decision, regions: Sequence[ExplainedRegion]) -> str:
+    """Say where the client is sent, who serves it, and why it doesn't get its first region."""
+    selected = [region for region in regions if region.selected]
+    if decision.addresses:
+        return "This client is sent to the fallback: all regions are down."
+    if not selected:
+        return "This client gets no region."
+    text = f"This client is sent to {' or '.join(region.name for region in selected)}"
+    if (other := _forwarded_to(steering, selected[0], regions)) is not None:
+        text += f", which forwards its requests to {other}"
+    elif selected[0].state is not State.DOWN:
+        text += ", and is served there"
+    first = regions[0]
+    return f"{text}." if first.selected else f"{text}: {first.name} {_why_not(first)}."
+
+
+def _why_not(region: ExplainedRegion) -> str:
+    if region.state is not State.UP:
+        return f"is {region.state.value}"
+    note = next((note for note in region.notes if not note.kept), None)
+    if note is None or note.stage in {"share", "overflow"}:
+        return "gets only a share of its clients"
+    return f"is passed over ({note.reason})"
+
+
+def _forwarded_to(
+    steering: _Steering, region: ExplainedRegion, regions: Sequence[ExplainedRegion]
+) -> str | None:
+    """Return the region to which `region` forwards the client because of its outcome, if any."""
+    unit = steering.client.unit
+    key = steering.status.spillover_key
+
+    def is_forwarded(row: ExplainedRegion) -> bool:
+        return is_beyond_outcome(row.share.outcome.value, row.name, unit, key)
+
+    if not is_forwarded(region):
+        return None
+    up = [row for row in regions if row.rank and row.state is State.UP]
+    with_room = [
+        row.name
+        for row in up
+        if not is_forwarded(row) and excess(row.share, row.name, unit, key) is None
+    ]
+    limits = spillover_limits(steering.service, steering.views, [row.name for row in up])
+    allowed = limits.destinations(with_room, is_outage=region.share.is_outage)
+    overflow = steering.service.overflow.get(region.name, ())
+    return next((name for name in (*overflow, *with_room) if name in allowed), None)

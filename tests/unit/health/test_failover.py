@@ -109,7 +109,6 @@ def test_if_all_is_lost_the_last_known_regions_are_answered_and_after_the_hold_a
 def setups() -> list[Setup]:
     combinations = itertools.product(
         (2, 3, 5),
-        (False, True),
         (1, 2, 3),
         (0, 1, 5),
         (False, True),

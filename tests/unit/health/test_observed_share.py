@@ -114,7 +114,7 @@ def test_slow_probes_in_quick_succession_move_nobody():
     for now in (5.3, 5.6, 5.9):
         observer.share.record_pass(0.7, 0.02, now)
     observer.share.update(UP, now, is_failing=False, other_is_up=True, other_is_fine=True)
-    assert observer.share.apply(UP) == UP
+    assert observer.share.share == 1.0
 
 
 @pytest.mark.parametrize(
@@ -141,4 +141,4 @@ def test_clients_return_gradually_after_an_outage(periods, other_is_up, share):
             other_is_up=other_is_up or status is DOWN,
             other_is_fine=True,
         )
-    assert observed.apply(statuses[-1]).share == share
+    assert observed.share == share

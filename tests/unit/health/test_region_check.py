@@ -45,7 +45,7 @@ def test_control_gets_only_what_was_checked_and_only_of_our_nodes():
         % (b"x" * 999),
     )
     report = parse_self_report(RegionCheck(region="west").evaluate(reply).excerpt)
-    assert (report.state, report.share) == (SelfReportState.DRAINING, 0.5)
+    assert (report.state, report.healthy) == (SelfReportState.DRAINING, 0.5)
     assert len(RegionCheck(region="west").evaluate(reply).excerpt) < 100
     assert HttpCheck().evaluate(reply).excerpt == b""
 

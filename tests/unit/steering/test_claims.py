@@ -9,6 +9,7 @@ from gslb.model.steering import ClaimReadiness, RegionClaim
 from gslb.steering.claims import status_for_claims
 from gslb.steering.engine import decide, views
 from gslb.steering.policies.fence import Fence
+from gslb.steering.share import share_of
 from tests.support.shares import share_with
 
 BERLIN = Location(52.5, 13.4, country="DE")
@@ -68,4 +69,4 @@ def test_an_override_and_the_share_of_a_claim_apply_to_its_name():
     regions = dict.fromkeys("ab", RegionStatus(State.UP, share=share_with(slow_start=0.5)))
     status = status_for_claims(service, Status(regions=regions))
     assert status.of("*.test", "a") == RegionStatus(State.DOWN, "", forced=True)
-    assert status.of("*.test", "b").share == 0.25
+    assert share_of(service, "b", status).total == 0.25

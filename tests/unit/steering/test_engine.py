@@ -474,7 +474,7 @@ statuses = st.dictionaries(
         st.text(max_size=3),
         st.booleans(),
         st.none() | st.floats(),
-        st.sampled_from([1.0, 0.25]),
+        st.sampled_from([share_with(), share_with(health=0.25), share_with(outcome=0.25)]),
     ),
 ).map(lambda regions: Status(regions=regions))
 services = st.builds(

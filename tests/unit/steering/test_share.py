@@ -96,7 +96,7 @@ def test_evidence_changes_nothing_for_an_override_or_a_region_that_is_down(healt
 def test_a_claimed_name_has_its_own_weight_and_the_lower_health():
     status = status_with(ShareEvidence(0.25), {"eu": HALF})
     for claimed, health in ((0.1, 0.1), (0.6, 0.35)):
-        service = OUTAGE.with_claims((RegionClaim("eu", share=claimed, weight=0.5),))
+        service = replace(OUTAGE, claims=(RegionClaim("eu", share=claimed, weight=0.5),))
         assert share_of(service, "eu", status).total == 0.25 * health
 
 

@@ -55,7 +55,9 @@ def test_without_spillover_only_a_weight_moves_clients(health):
     assert shares(weighted, spillover=Spillover.OFF) == {"a": 0.5, "b": 0.5}
 
 
-@pytest.mark.parametrize("factors", combinations(("weight", "health", "slow_start", "outcome"), 2))
+@pytest.mark.parametrize(
+    "factors", [*combinations(("weight", "health", "slow_start", "outcome"), 2)]
+)
 def test_each_factor_applies_to_the_clients_that_the_others_leave(factors):
     halved = RegionStatus(State.UP, share=share_with(**dict.fromkeys(factors, 0.5)))
     assert shares(halved) == {"a": 0.25, "b": 0.75}

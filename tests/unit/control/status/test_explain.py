@@ -1,15 +1,18 @@
 """The explanation is the engine's own decision: same answer, every region with its part."""
 
+from collections import Counter
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
 from gslb.admin.explanation import Explanation
-from gslb.cli.render import evidence
+from gslb.cli.render import evidence, print_explanation
 from gslb.common.json_documents import from_json, to_json
 from gslb.control.status.explain import CompiledZones, ExplainError, ExplainInput, explain
 from gslb.health.evidence import Evidence
 from gslb.model import (
+    Factor,
     Listener,
     Location,
     Plan,
@@ -17,6 +20,8 @@ from gslb.model import (
     Region,
     RegionStatus,
     Service,
+    Share,
+    Spillover,
     State,
     Status,
     World,
@@ -24,6 +29,7 @@ from gslb.model import (
 from gslb.steering.geo.locate import Locator
 from gslb.steering.policies.cidr import Cidr
 from gslb.steering.policies.failover import Failover
+from gslb.steering.policies.fence import Fence
 from gslb.steering.policies.limit import Limit
 from gslb.steering.policies.nearest import Nearest
 from gslb.steering.policies.weighted import Weighted
@@ -158,7 +164,7 @@ def test_a_rule_for_the_clients_network_is_shown_with_its_scope():
         "stage": "cidr",
         "kept": True,
         "reason": "network 203.0.113.0/28 lists it",
-    } in explanation["regions"][1]["notes"]
+    } in explanation["regions"][0]["notes"]
 
 
 def test_a_client_hash_makes_the_scope_its_unit():
@@ -270,3 +276,65 @@ def test_zones_are_compiled_once_for_each_plan():
     first = zones.of(plan)
     assert zones.of(plan) is first
     assert zones.of(replace(plan, generation=plan.generation + 1)) is not first
+
+
+# The table of the model
+
+MADRID = RegionStatus(
+    State.UP,
+    votes=(3, 3),
+    share=Share(
+        weight=Factor(0.5, "canary"),
+        health=Factor(0.7, "50 % healthy"),
+        outcome=Factor(0.75, "pool web fails requests"),
+    ),
+)
+
+
+def with_three_regions(madrid=MADRID):
+    """Madrid comes before Dublin, and a fence excludes Virginia."""
+    names = "virginia", "dublin", "madrid"
+    regions = {name: replace(US, name=name) for name in names}
+    chain = Fence(unknown=("madrid", "dublin")), Failover(("madrid", "dublin", "virginia"))
+    service = Service("www.example.com", (*regions.values(),), chain, spillover=Spillover.ALWAYS)
+    zones = {"example.com": make_zone("example.com", {"ns1.example.com": ("192.0.2.53",)})}
+    plan = Plan("c", 3, regions, {service.name: service}, zones)
+    states = dict.fromkeys(names, RegionStatus(State.UP, votes=(3, 3))) | {"madrid": madrid}
+    return ExplainInput(
+        World(plan, Status(7, states, spillover_key=1)), Locator(None, plan.services)
+    )
+
+
+def test_the_table_is_the_one_in_the_documentation(capsys):
+    documented = (Path(__file__).parents[4] / "docs/reference/health.md").read_text()
+    command, *lines = documented.partition("$ gslb explain ")[2].partition("```")[0].splitlines()
+    name, _, client = command.split()
+    print_explanation(explain(with_three_regions(), name, client, 0.0), verbose=False)
+    assert capsys.readouterr().out.splitlines()[-len(lines) :] == lines
+
+
+def test_the_summaries_of_all_clients_agree_with_the_share():
+    inputs = with_three_regions()
+    clients = (f"11.{number // 256}.{number % 256}.1" for number in range(500))
+    counts = Counter(explain(inputs, "www.example.com", client, 0.0).summary for client in clients)
+    assert {text: count / 500 for text, count in counts.items()} == pytest.approx(
+        {
+            "This client is sent to madrid, and is served there.": 0.26,
+            "This client is sent to madrid, which forwards its requests to dublin.": 0.09,
+            "This client is sent to dublin, and is served there: madrid gets only a share of its clients.": 0.65,
+        },
+        abs=0.05,
+    )
+
+
+@pytest.mark.parametrize(
+    ("state", "order", "end"),
+    [
+        (State.DOWN, ["madrid", "dublin"], ": madrid is down."),
+        (State.DRAINING, ["dublin", "madrid"], "dublin, and is served there."),
+    ],
+)
+def test_a_drain_changes_the_order_and_a_failure_does_not(state, order, end):
+    explanation = explain(with_three_regions(RegionStatus(state)), "www.example.com", "11.0.0.1", 0)
+    assert [region.name for region in explanation.regions if region.rank] == order
+    assert explanation.summary.endswith(end)

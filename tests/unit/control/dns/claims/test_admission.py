@@ -80,8 +80,8 @@ def test_the_name_for_which_a_claim_counts(admission, host, namespace, names):
     ("backends", "expected"),
     [
         ([(2, 2), (1, 2)], ("all", 1.0)),
-        ([(90, 90), (1, 4)], ("all", 0.5)),
-        ([(2, 2), (1, 1000)], ("all", 0.1)),
+        ([(90, 90), (1, 4)], ("all", 0.35)),
+        ([(2, 2), (1, 1000)], ("all", 0.05)),
         ([(2, 2), (0, 0)], ("some", 1.0)),
         ([(0, 2), (0, 0)], ("none", 1.0)),
     ],
