@@ -26,7 +26,7 @@ from gslb.steering.spillover import has_spillover_limits
 # Names that no configured pool can have.
 POOL = "@failover"
 SESSIONS = "@sessions"
-FENCED = "@fence"
+FENCED = "@failover-to"
 _UNSERVED = frozenset({MISDIRECTED})
 # One lost SYN to the other side of the Earth doesn't make a region slow.
 _CONNECTIONS = Connections(slow_s=1.6, between_sites=True)

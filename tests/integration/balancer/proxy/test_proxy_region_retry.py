@@ -109,6 +109,13 @@ async def test_the_client_gets_the_response_of_the_other_region(two, tmp_path):
     assert (line["status"], line["server"], line["region_retry"]) == (200, "us-east", "retry")
 
 
+async def test_the_other_region_may_renew_a_cookie(two, backend):
+    renewed = response(200, b"there", b"Set-Cookie: id=1; Max-Age=60\r\n")
+    regions = await two(there=await backend(reply=renewed))
+    raw = await talk(regions.here.port, with_field(b"Cookie: theme=dark; id=1"))
+    assert raw.endswith(b"\r\n\r\nthere")
+
+
 async def test_a_large_response_is_streamed(two, backend):
     body = bytes(range(256)) * 20_000
     regions = await two(there=await backend(reply=response(200, body)))
