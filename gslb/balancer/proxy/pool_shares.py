@@ -7,13 +7,16 @@ from gslb.balancer.proxy.outcome_meter import OutcomeMeter, network_of
 from gslb.balancer.proxy.region_failover import RegionFailover
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.sticky import StickySessions
-from gslb.model import ServicePool
+from gslb.model import ServicePool, ShareCause
 from gslb.steering.share import is_beyond_outcome
 
 # One in so many requests stays although its network has left. They show when the pool has
 # recovered. If some networks stayed instead, all their requests would fail, and they might be too
 # few to vote. Once DNS has taken clients away, more of the remaining requests stay.
 EVIDENCE_EVERY = 50
+# Without a fault, the networks that the pool keeps are evidence enough. A request that stays would
+# then only cost its user a login, if each region has its own.
+_FAULTS = frozenset({ShareCause.ERRORS, ShareCause.SLOW})
 
 
 class PoolShares:
@@ -71,7 +74,7 @@ class PoolShares:
             return None
 
         self._leaving[key] += 1
-        if self._leaving[key] >= EVIDENCE_EVERY * share.dns_share:
+        if share.cause in _FAULTS and self._leaving[key] >= EVIDENCE_EVERY * share.dns_share:
             self._leaving[key] = 0
             return None
         keeps_session = bool(session) and share.is_trial

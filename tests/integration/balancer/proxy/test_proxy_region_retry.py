@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 import pytest
 
+from gslb.balancer.proxy.pool_shares import EVIDENCE_EVERY
 from gslb.balancer.region_retry_budget import LOSSES_MAX
 from gslb.http.listeners.http2_connection import Http2Connection
 from gslb.model import (
@@ -18,6 +19,7 @@ from gslb.model import (
     Route,
     ServerTls,
     ServicePool,
+    ShareCause,
     Spillover,
     State,
     Status,
@@ -279,3 +281,17 @@ async def test_the_local_response_wins_if_it_comes_first(two, backend):
     begin_incident(regions)
     assert await regions.get() == (200, b"here")
     await until(lambda: regions.count("hedge_lost") == 1)
+
+
+@pytest.mark.parametrize(
+    ("cause", "staying"),
+    [(ShareCause.ERRORS, 1), (ShareCause.RETURNING, 0), (ShareCause.CAPACITY, 0)],
+)
+async def test_requests_of_moved_clients_stay_as_evidence_only_during_a_fault(two, cause, staying):
+    regions = await two()
+    share = PoolShare(share=0.0, cause=cause, destinations={"us-east": Destination()})
+    status = Status(regions=BOTH_UP, pool_shares={ServicePool("www.example.com", "web"): share})
+    regions.here.proxy.swap(World(regions.here.plan, status))
+    for _ in range(EVIDENCE_EVERY):
+        await regions.get()
+    assert len(regions.own.heads) == staying
