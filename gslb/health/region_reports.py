@@ -23,7 +23,7 @@ from gslb.health.share_controller import DNS_ONLY_STEP
 from gslb.model import Factor, PoolShare, ServicePool, ShareCause, State
 from gslb.model.keys import FromText
 from gslb.model.regions import REGIONS_MAX
-from gslb.steering.share import Outcome
+from gslb.steering.share import OutcomeFactor
 
 REASON_MAX = 100  # characters of the reason why a probe failed
 FRESH_S = 3.0  # votes and self-reports that are older than this don't count
@@ -148,14 +148,14 @@ def mean_of_nodes(by_node: Sequence[Iterable[PoolReport]]) -> dict[str, list[Poo
     return by_service
 
 
-def worst_outcome(reports: Iterable[PoolReport]) -> Outcome | None:
+def worst_outcome(reports: Iterable[PoolReport]) -> OutcomeFactor | None:
     """Return the outcome factor of a service by the reports on its pools; None if it is 1."""
     worst = min(reports, key=lambda row: (row.dns_share, row.share))
     if worst.share >= 1.0:
         return None
     factor = Factor(round(worst.share, 2), f"pool {worst.pool} {worst.cause.predicate}")
     # A self-report isn't signed, so it must not do what its region never would.
-    return Outcome(factor, max(worst.dns_share, DNS_ONLY_STEP), worst.is_outage)
+    return OutcomeFactor(factor, max(worst.dns_share, DNS_ONLY_STEP), worst.is_outage)
 
 
 class Voter(Protocol):

@@ -40,7 +40,7 @@ _NO_OUTAGE = "at most half are down"
 _NEVER_SPLIT = "a service with a manual failback is never split"
 
 
-class Outcome(NamedTuple):
+class OutcomeFactor(NamedTuple):
     """The outcome factor with its details. The fields are those of Share."""
 
     factor: Factor
@@ -60,8 +60,8 @@ class ShareEvidence(NamedTuple):
 
     healthy: float = 1.0
     slow_start: float = 1.0
-    outcome: Outcome | None = None
-    outcomes: Mapping[str, Outcome] = {}
+    outcome: OutcomeFactor | None = None
+    outcomes: Mapping[str, OutcomeFactor] = {}
 
 
 _NOTHING_WRONG = ShareEvidence()

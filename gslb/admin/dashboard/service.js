@@ -78,7 +78,12 @@ function upCell(region) {
 
 const hasShare = (region) => region.rank !== null && ["up", "unknown"].includes(region.state);
 
-const FACTORS = { weight: "Weight", health: "Health", slow_start: "Slow start", outcome: "Outcome" };
+const FACTORS = {
+  weight: "Weight",
+  health: "Health",
+  slow_start: "Slow start",
+  outcome: "Outcome",
+};
 
 // The columns of `gslb explain`.
 const TRACE_COLUMNS = [

@@ -9,7 +9,7 @@ from gslb.health.probing.probes import ProbeResult
 from gslb.health.region_reports import worst_outcome
 from gslb.health.region_view import RegionHealth
 from gslb.model import Factor, Plan, RegionStatus, Spillover, State
-from gslb.steering.share import OUTAGE_BELOW, Outcome, ShareEvidence
+from gslb.steering.share import OUTAGE_BELOW, OutcomeFactor, ShareEvidence
 
 
 class ObservedShares:
@@ -89,7 +89,7 @@ class ObservedShares:
                 other_is_up=not up.isdisjoint(self._alternatives[name]),
                 other_is_fine=not fine.isdisjoint(self._alternatives[name]),
             )
-            by_probes = Outcome(Factor(observed.share, "slow checks"), observed.share, False)
+            by_probes = OutcomeFactor(Factor(observed.share, "slow checks"), observed.share, False)
             by_pools = {one: worst_outcome(rows) for one, rows in reports.get(name, {}).items()}
             evidence[name] = ShareEvidence(
                 healthy[name],

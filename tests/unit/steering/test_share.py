@@ -18,14 +18,14 @@ from gslb.model import (
 )
 from gslb.model.steering import RegionClaim
 from gslb.steering.engine import steering_key
-from gslb.steering.share import Outcome, ShareEvidence, health_share, share_of, with_shares
+from gslb.steering.share import OutcomeFactor, ShareEvidence, health_share, share_of, with_shares
 
 EU = Region("eu", Location(0, 0), (), (), "")
 ALWAYS, OUTAGE, OFF = (
     Service(name, (EU,), (), spillover=Spillover(name)) for name in ("always", "outage", "off")
 )
 UP = RegionStatus(State.UP)
-FAILING = Outcome(Factor(0.5, "pool web fails requests"), 0.75, is_outage=True)
+FAILING = OutcomeFactor(Factor(0.5, "pool web fails requests"), 0.75, is_outage=True)
 HALF = Factor(0.5, "canary")
 
 
