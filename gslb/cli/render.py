@@ -114,6 +114,10 @@ def _print_caveats(explanation: Explanation) -> None:
         )
     if explanation.claim_note:
         console.print(escape(explanation.claim_note))
+    for region in explanation.regions:
+        for step in region.notes:
+            if region.selected and step.stage == "address":
+                console.print(escape(f"{region.name}: {step.reason}"))
     for note in explanation.family_notes:
         console.print(escape(note))
 

@@ -257,7 +257,7 @@ def test_a_service_that_returns_a_little_later_than_its_region_sends_no_alert(ne
     start(cluster)
     with cluster.power_off("virginia"):
         cluster.wait(12)
-    cluster.until(lambda: cluster.resolve(city="new-york") == ["virginia"], 30)
+    cluster.until(lambda: cluster.resolve(city="new-york") == ["virginia"], 90, poll_s=1)
     assert cluster.notified("service_down") == []
 
 

@@ -377,12 +377,14 @@ def test_at_the_first_installation_the_standby_may_be_first(new_cluster):
 
 def test_if_all_regions_wait_they_forward_to_the_one_that_dns_names(new_cluster):
     cluster = prepare(new_cluster, shares_hosts=True)
-    configure(cluster, steering=["nearest"])
+    cluster.file("gslb.yaml").update(f"services/{NEAREST}", steering=["nearest"])
     use_node_keys(cluster)
     start(cluster)
     cluster.wait(CALM_S + 2)
     with cut(cluster, *SITES):
-        cluster.wait(6)
+        for _ in range(24):
+            dns_regions(cluster)
+            cluster.wait(0.25)
     cluster.wait(30)
     assert len(waiting(cluster)) == 2
     [last] = set(dns_regions(cluster))

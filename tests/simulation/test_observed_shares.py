@@ -75,8 +75,8 @@ def test_clients_return_over_a_minute_and_the_edges_agree(new_cluster, host):
     cluster = started(new_cluster(edge_count=2), *["dublin"] * (host != "dublin"))
     outage(cluster, host)
     cluster.wait(2)
-    assert "its clients return gradually" in dublin(cluster).reason
-    assert "its clients return gradually" in str(explain(cluster, BERLIN))
+    assert "slow start 10 %" in dublin(cluster).share_text
+    assert "after an outage" in str(explain(cluster, BERLIN))
     first, second = (
         [dns_region(cluster, subnet, edge=edge) for subnet in GERMANY]
         for edge in cluster.topology.edges
@@ -177,8 +177,8 @@ def test_an_overloaded_region_loses_clients_in_steps_and_stays_up(external):
     balancer.statuses["/health"] = 503
     assert shares(external, 3)[-1] == 0.55
     balancer.delay_s = 0.0
-    assert "its checks are slow" in dublin(external).reason
-    assert "its checks are slow" in str(explain(external, BERLIN))
+    assert "slow checks" in dublin(external).share_text
+    assert "slow checks" in str(explain(external, BERLIN))
     balancer.statuses["/health"] = 200
     external.wait(2)
     assert shares(external, 42)[-4:] == [0.55, 0.7, 0.85, 1.0]

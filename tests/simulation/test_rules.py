@@ -81,7 +81,7 @@ def test_1_a_region_whose_addresses_all_fail_keeps_them(new_cluster):
 def test_1_a_client_for_which_no_region_has_room_is_answered(new_cluster):
     cluster = started(new_cluster(servers_per_region=3))
     cluster.kill(*DUBLIN_SERVERS, *VIRGINIA_SERVERS)
-    cluster.until(lambda: all("50%" in region.reason for region in cluster.status().regions), 15)
+    cluster.until(lambda: all(region.weight == 0.45 for region in cluster.status().regions), 15)
     for number in range(32):
         subnet = f"141.20.{number}.0/24"
         addresses, _, _ = query_dns((address("edge-1"), DNS_PORT), NEAREST, "A", subnet)
@@ -211,7 +211,7 @@ def test_5_clients_leave_a_region_that_only_its_own_host_reaches(new_cluster):
         [page] = [one for one in cluster.status().problems if one.rule == "region_down"]
         assert 'last probe from edge-2: "no answer within' in page.text
     # The edge on its host never saw it fail, but must also return the clients gradually.
-    cluster.until(lambda: cluster.logged("edge-1", "its clients return gradually"), within_s=10)
+    cluster.until(lambda: cluster.logged("edge-1", "slow start 10 %"), within_s=10)
 
 
 def test_5_hosts_that_see_only_each_other_down_keep_their_clients_and_page(new_cluster):

@@ -158,10 +158,13 @@ def test_explain_prints_the_answer_first_and_one_line_for_each_region(three_regi
     assert answer[0] == f"{NEAREST} for 81.2.69.142: dublin"
     assert answer[1].startswith("A ") and "TTL" in answer[1]
     assert reasons[0].startswith("client: GB")
-    assert [line.split()[:4] for line in reasons[1:4]] == [
-        [region, "in" if region == "dublin" else "out", "up", "nearest:"]
-        for region in cluster.topology.regions
+    assert [line.split()[:2] for line in reasons[1:5]] == [
+        ["region", "allowed"],
+        ["dublin", "first"],
+        ["virginia", "second"],
+        ["mumbai", "third"],
     ]
+    assert reasons[5] == "This client is sent to dublin, and is served there."
     assert "evidence" in cluster.output("explain", NEAREST, "--client", "81.2.69.142", "--verbose")
     cluster.output("explain", "nope.example.com", "--client", "81.2.69.142", exit_code=1)
     assert "banana" in cluster.output("explain", NEAREST, "--client", "banana", exit_code=1)
