@@ -204,6 +204,7 @@ def test_a_real_cluster_is_drilled_with_an_override_that_is_removed_afterwards(
     box, tmp_path, monkeypatch
 ):
     serve_only_a_login_page_over_https(box)
+    box.file("gslb.yaml").update("services/www.example.com", spillover="off")
     box.file("eu-west.yaml").add("failback", "manual")  # a drill is no outage
     with running(box.cluster()) as members:
         box.wait_ready()
