@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
-RULES = range(1, 24)  # the numbers of that list
+RULES = range(1, 25)  # the numbers of that list
 FENCE_PROPERTY = "tests/integration/steering/test_fence_property.py"
 SIMULATED_TESTS = "tests/simulation/test_rules.py"
 LAST_CAPACITY_TESTS = "tests/simulation/test_last_capacity.py"
@@ -48,8 +48,8 @@ GUARDS = [
     Guard(
         1,
         "gslb/steering/engine.py",
-        "return remaining or pool,",
-        "return remaining,",
+        "in leaving.items() if destinations}",
+        "in leaving.items()}",
         "tests/unit/steering/test_engine.py",
         simulated="test_1_a_client_for_which",
     ),
@@ -306,8 +306,8 @@ GUARDS = [
     ),
     Guard(
         20,
-        "gslb/steering/engine.py",
-        "if service.is_active_passive and 0.0 < health.weight < 1.0:",
+        "gslb/steering/share.py",
+        "if service.is_active_passive and share.weight.value > 0.0:",
         "if False:",
         "tests/unit/steering/test_engine.py",
     ),

@@ -30,9 +30,9 @@ def test_open_breakers_move_no_clients_because_one_client_can_open_them(tmp_path
     [
         ("{type: http, path: /healthz}", "{host: api.example.com}", 1.0),
         # the region accepts it, whatever becomes of its requests
-        ("{type: tcp}", "{host: api.example.com}", 0.3333),
+        ("{type: tcp}", "{host: api.example.com}", 0.25),
         # another pool answers the check
-        ("{type: http, path: /healthz}", "{host: api.example.com, path: /v1/*}", 0.3333),
+        ("{type: http, path: /healthz}", "{host: api.example.com, path: /v1/*}", 0.25),
     ],
 )
 def test_a_dead_service_with_a_check_moves_no_clients_of_other_services(
