@@ -8,7 +8,9 @@ from gslb import model
 from gslb.model import State, Status
 from gslb.model.regions import Location, Region
 
-NOUNS = [cls for _, cls in inspect.getmembers(model, dataclasses.is_dataclass)]
+NOUNS = [
+    cls for _, cls in inspect.getmembers(model, inspect.isclass) if dataclasses.is_dataclass(cls)
+]
 REGION = Region(
     "eu-west",
     Location(53.34, -6.26),
