@@ -46,7 +46,6 @@ def play(new_cluster, scenario):
         "few-networks",
         "slow-standby",
         "late-check",
-        "one-target",
         "neighbour",
         "neighbour-external",
         "flood",
