@@ -412,7 +412,7 @@ def _measure_spill(
     if retried < max(RETRIED_MIN, MARGIN * total):
         return None
     score = controller.score
-    cause = ShareCause.ERRORS if 2 * score.failed > score.bad else ShareCause.SLOW
+    cause = ShareCause.ERRORS if score.is_mostly_failures else ShareCause.SLOW
     kept = max(kept, 1.0 - score.bad)  # one busy client isn't most of the clients
     return Spill(round(kept, 2), dns_share, cause, "other regions answer retries of the others")
 

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass
-from enum import Enum
+from enum import Enum, auto
 
 from gslb.model import RegionStatus, State
 
@@ -55,10 +55,10 @@ _FULL = len(SHARES) - 1
 
 
 class Cause(Enum):
-    """Why a share is lowered. The values are for display."""
+    """Why a share is lowered."""
 
-    RETURNING = "its clients return gradually after an outage"
-    OVERLOADED = "its checks are slow, so it seems to have too many clients"
+    RETURNING = auto()
+    OVERLOADED = auto()
 
 
 @dataclass(slots=True)

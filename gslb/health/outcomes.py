@@ -332,6 +332,11 @@ class Score:
         )
 
     @property
+    def is_mostly_failures(self) -> bool:
+        """Whether most bad outcomes are failures, and not slow successes."""
+        return 2 * self.failed > self.bad
+
+    @property
     def failures(self) -> Score:
         """The score in which a slow success is a good outcome."""
         return replace(

@@ -240,9 +240,8 @@ class ShareController:
         was_outage = self.is_outage and self.phase is not Phase.KEEPING
         self.is_outage = self._outage.update(evidence.here, elapsed_s, now) or was_outage
         if self.is_outage and not was_outage and self.phase is Phase.TRYING and not evidence.moved:
-            self._began_at = (
-                now  # until now, the rules of its clients have kept them out of the trial
-            )
+            # Until now, the rules of its clients have kept them out of the trial.
+            self._began_at = now
         if evidence.load <= 1.0 or self._has_room_at > now:
             self._has_room_at = now
 
@@ -331,7 +330,7 @@ class ShareController:
 
     def _explain(self, score: Score, expected: Mapping[str, Score]) -> None:
         best = max(expected, key=lambda name: _gain(score, expected[name]))
-        if 2 * score.failed > score.bad:
+        if score.is_mostly_failures:
             self.cause = ShareCause.ERRORS
             outcome, here, there = "failed", score.failed, expected[best].failed
         else:
