@@ -26,7 +26,13 @@ from gslb.common.report_fields import (
     declare_field,
 )
 from gslb.common.text import quoted
-from gslb.health.quorum import decide_status
+from gslb.health.quorum import (
+    OutsideFailures,
+    collect_votes,
+    decide_status,
+    fails_from_outside,
+    votes_on,
+)
 from gslb.health.region_reports import FRESH_S, REASON_MAX
 from gslb.health.region_view import RegionHealth
 from gslb.health.targets import AddressSet, AddressState, AddressVote, Targets
@@ -94,8 +100,7 @@ class AddressHealth:
     restored: set[OwnedAddress] = field(default_factory=set)
     votes: dict[OwnedAddress, dict[str, AddressVote]] = field(default_factory=dict)
     faults: dict[OwnedAddress, RegionStatus] = field(default_factory=dict)
-    # Since when only other hosts' evidence supports the failure of an address.
-    _supported_since: dict[OwnedAddress, float] = field(default_factory=dict)
+    _outside_failures: OutsideFailures[OwnedAddress] = field(default_factory=OutsideFailures)
     _keys: set[OwnedAddress] = field(default_factory=set)
     _has_choices: bool = False  # whether any owner has a second address
 
@@ -132,8 +137,8 @@ class AddressHealth:
         ]
 
         witnesses = self._witnesses() if doubted else set()
-        supported = [key for key in doubted if self._is_supported(key, witnesses)]
-        self._supported_since = {key: self._supported_since.get(key, now) for key in supported}
+        failing = (key for key in doubted if self._fails_from_outside(key, witnesses))
+        self._outside_failures.update(failing, now)
         statuses = {key: self._decide(key, now) for key in doubted}
         self.faults = {
             **dict.fromkeys(self.restored, RegionStatus(State.DOWN, "its last known state")),
@@ -147,7 +152,7 @@ class AddressHealth:
     def _collect(
         self, own_votes: Iterable[ReportedVote], now: float
     ) -> dict[OwnedAddress, dict[str, AddressVote]]:
-        """Return the fresh votes. As for regions, the best one at each vantage counts."""
+        """Return the fresh votes on each address, by vantage."""
         reports = [(self._vantage, own_votes)]
         for node in sorted(self.regions.peers):  # so that reasons are stable
             peer = self.regions.peers[node]
@@ -155,18 +160,25 @@ class AddressHealth:
             if now - peer.current_at(self.report_field) <= FRESH_S:
                 reports.append((peer.region or peer.node, peer.get(self.report_field)))
 
-        collected: dict[OwnedAddress, dict[str, AddressVote]] = {}
-        for vantage, rows in reports:
-            if vantage in self.regions.suspects:
-                continue
-            for owner, address, state, reason in rows:
-                key = OwnedAddress(owner, address)
-                if key not in self._keys or vantage == self.sets[owner].region:
-                    continue
-                votes = collected.setdefault(key, {})
-                if vantage not in votes or _BEST_FIRST(state) < _BEST_FIRST(votes[vantage].state):
-                    votes[vantage] = AddressVote(state, reason)
-        return collected
+        counted = (
+            (vantage, self._counted(vantage, rows))
+            for vantage, rows in reports
+            if vantage not in self.regions.suspects
+        )
+        vantages = collect_votes(counted, lambda vote: _BEST_FIRST(vote.state))
+        keys = dict.fromkeys(key for votes in vantages.values() for key in votes)
+        return {key: votes_on(key, vantages) for key in keys}
+
+    def _counted(
+        self, vantage: str, rows: Iterable[ReportedVote]
+    ) -> dict[OwnedAddress, AddressVote]:
+        """Return the votes on known addresses. A region has none on its own."""
+        return {
+            key: AddressVote(state, reason)
+            for owner, address, state, reason in rows
+            if (key := OwnedAddress(owner, address)) in self._keys
+            and vantage != self.sets[owner].region
+        }
 
     @property
     def _vantage(self) -> str:
@@ -185,12 +197,8 @@ class AddressHealth:
     def _decide(self, key: OwnedAddress, now: float) -> RegionStatus:
         votes = self.votes[key]
         was_down = key in self.faults and self.faults[key].state is State.DOWN
-
-        # When the link between two hosts fails or returns, one of them notices first. So as for
-        # regions, the evidence of other hosts must last for a round of probes.
-        is_supported = key in self._supported_since and (
-            was_down or now - self._supported_since[key] >= self.regions.mass_failure.together_s
-        )
+        round_s = self.regions.mass_failure.together_s
+        is_supported = self._outside_failures.decides(key, round_s, now, was_down=was_down)
         views = _states(votes, with_unconfirmed=False)
         if is_supported or {*views.values()} == {State.DOWN}:
             views = _states(votes, with_unconfirmed=True)
@@ -223,27 +231,16 @@ class AddressHealth:
             if vote.state is AddressState.UP and vantage not in self.on_its_host(key)
         }
 
-    def _is_supported(self, key: OwnedAddress, witnesses: Iterable[_Witness]) -> bool:
-        """Return whether other hosts show that a failure isn't the fault of those who see it.
-
-        This is for two regions, where an observer has no second address to confirm a failure with.
-        No other host may see the address up. In addition, either its own host sees it down, too, or
-        another region is confirmed for this family, by an observer that doesn't see this failure.
-        """
-        inside = self.on_its_host(key)
-        views = _states(self.votes[key], with_unconfirmed=True)
-        if {state for vantage, state in views.items() if vantage not in inside} != {State.DOWN}:
-            return False
-        if any(views.get(vantage) is State.DOWN for vantage in inside):
-            return True
-
-        region = self.sets[key.owner].region
-        return any(
-            witness.region != region
-            and witness.family == family_of(key.address)
-            and views.get(witness.vantage) is not State.DOWN
+    def _fails_from_outside(self, key: OwnedAddress, witnesses: Iterable[_Witness]) -> bool:
+        """With two regions, an observer has no second address to confirm a failure with."""
+        of_its_family = (
+            witness.vantage
             for witness in witnesses
+            if witness.region != self.sets[key.owner].region
+            and witness.family == family_of(key.address)
         )
+        views = _states(self.votes[key], with_unconfirmed=True)
+        return fails_from_outside(views, self.on_its_host(key), of_its_family)
 
     def on_its_host(self, key: OwnedAddress) -> Collection[str]:
         """Return the observers on the host of an address, as far as the configuration shows."""

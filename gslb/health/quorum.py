@@ -7,8 +7,9 @@ are down, the steering engine follows the service's `when_all_down`.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from enum import StrEnum
+from typing import Generic, TypeVar
 
 from gslb.common.text import some_names
 from gslb.model import RegionStatus, State
@@ -16,6 +17,9 @@ from gslb.model import RegionStatus, State
 THE_REGION = "the region itself"
 _VOTES = (State.UP, State.DOWN)
 _Verdict = tuple[State, str]  # the state, and the reason
+_Target = TypeVar("_Target")  # a region, an address, or a service in a region
+_Vote = TypeVar("_Vote")
+best_state_first = tuple(State).index  # a sort key: State declares its members from best to worst
 
 
 class SelfReportState(StrEnum):
@@ -24,6 +28,28 @@ class SelfReportState(StrEnum):
     UP = "up"
     DRAINING = "draining"
     NO_SERVERS = "no_servers"
+
+
+def collect_votes(
+    reports: Iterable[tuple[str, Mapping[_Target, _Vote]]], rank: Callable[[_Vote], int]
+) -> dict[str, dict[_Target, _Vote]]:
+    """Return the votes of each vantage, given the vantage and the votes of each observer.
+
+    The observers at one vantage share a network path, so they have one vote: that with the lowest
+    `rank`, which is the best.
+    """
+    vantages: dict[str, dict[_Target, _Vote]] = {}
+    for vantage, votes in reports:
+        best = vantages.setdefault(vantage, {})
+        for target, vote in votes.items():
+            if target not in best or rank(vote) < rank(best[target]):
+                best[target] = vote
+    return vantages
+
+
+def votes_on(target: _Target, vantages: Mapping[str, Mapping[_Target, _Vote]]) -> dict[str, _Vote]:
+    """Return each vantage's vote on one target, from the result of `collect_votes`."""
+    return {vantage: votes[target] for vantage, votes in vantages.items() if target in votes}
 
 
 def decide_status(
@@ -81,6 +107,39 @@ def is_up_only_on_its_host(views: Mapping[str, State], on_its_host: Collection[s
     inside = {state for observer, state in views.items() if observer in on_its_host}
     outside = {state for observer, state in views.items() if observer not in on_its_host}
     return State.UP in inside and State.DOWN in outside and State.UP not in outside
+
+
+def fails_from_outside(
+    views: Mapping[str, State], on_its_host: Collection[str], witnesses: Iterable[str]
+) -> bool:
+    """Return whether all other hosts see a target down, and this isn't their own fault.
+
+    Either its own host sees it down, too, or one of the `witnesses` doesn't see the failure. These
+    are the vantages that see another region up, from outside that region's host. Two hosts that have
+    lost the link between them have no witness.
+    """
+    if {state for vantage, state in views.items() if vantage not in on_its_host} != {State.DOWN}:
+        return False
+    is_down_inside = any(views.get(vantage) is State.DOWN for vantage in on_its_host)
+    return is_down_inside or any(views.get(vantage) is not State.DOWN for vantage in witnesses)
+
+
+class OutsideFailures(Generic[_Target]):
+    """Remembers since when `fails_from_outside` has been true of each target.
+
+    When the link between two hosts fails or returns, one of them notices first, and for a moment this
+    looks like a firewall in front of one host. So the failure must last for a round of probes.
+    """
+
+    def __init__(self) -> None:
+        self.since: dict[_Target, float] = {}
+
+    def update(self, targets: Iterable[_Target], now: float) -> None:
+        self.since = {target: self.since.get(target, now) for target in targets}
+
+    def decides(self, target: _Target, round_s: float, now: float, *, was_down: bool) -> bool:
+        """Whether the other hosts overrule the host of a target."""
+        return target in self.since and (was_down or now - self.since[target] >= round_s)
 
 
 def _by_self_report(report: SelfReportState | None) -> _Verdict | None:

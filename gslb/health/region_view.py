@@ -22,7 +22,16 @@ from gslb.health.evidence import OWN_PROBE, Evidence
 from gslb.health.mass_failure import LastProbes, MassFailureGuard
 from gslb.health.observers import FULL_MESH_MAX
 from gslb.health.probe_options import RESPONSE_TIMEOUT_S, ProbeOptions
-from gslb.health.quorum import SelfReportState, decide_status, is_up_only_on_its_host
+from gslb.health.quorum import (
+    OutsideFailures,
+    SelfReportState,
+    best_state_first,
+    collect_votes,
+    decide_status,
+    fails_from_outside,
+    is_up_only_on_its_host,
+    votes_on,
+)
 from gslb.health.region_reports import (
     FAILURES,
     FRESH_S,
@@ -54,9 +63,7 @@ ISOLATION_MIN_S = 4.5
 RISE_AFTER_ISOLATION = 5
 # The longest time between two probes, as a multiple of their interval.
 ROUND = 1.1
-# These are sort keys. They work because the enums declare their members from best to worst.
-_BEST_FIRST = tuple(State).index
-_BEST_REPORT_FIRST = tuple(SelfReportState).index
+_BEST_REPORT_FIRST = tuple(SelfReportState).index  # a sort key
 
 
 @dataclass(slots=True)
@@ -166,8 +173,7 @@ class RegionHealth:
     blocked: set[str] = field(default_factory=set)
     unconfirmed: list[str] = field(default_factory=list)
     unforced: dict[str, RegionStatus] = field(default_factory=dict)
-    # Since when each region is blocked, while another one is confirmed.
-    _blocked_since: dict[str, float] = field(default_factory=dict)
+    _outside_failures: OutsideFailures[str] = field(default_factory=OutsideFailures)
     _isolated_at: float = 0.0
     _reconnected_at: float = -math.inf  # when a region last responded after none did
     suspects: tuple[str, ...] = ()
@@ -386,7 +392,7 @@ class RegionHealth:
 
         for name in self.names:
             observation = self.observations.get(name)
-            views = _views_of(name, vantages)
+            views = votes_on(name, vantages)
             if {State.UP, State.DOWN} <= {*views.values()}:
                 self.split[name] = views
 
@@ -421,7 +427,7 @@ class RegionHealth:
             name
             for name, status in statuses.items()
             if name in self.blocked
-            and name not in self._blocked_since
+            and name not in self._outside_failures.since
             and status.state is State.UP
             and not status.forced
         ]
@@ -457,36 +463,24 @@ class RegionHealth:
         self.blocked = {
             name
             for name, on_its_host in self.shared_hosts.items()
-            if is_up_only_on_its_host(_views_of(name, vantages), on_its_host)
+            if is_up_only_on_its_host(votes_on(name, vantages), on_its_host)
         }
-        confirmed = (
-            name
+        # A region that drains or has no servers also passes its probes.
+        witnesses = {
+            vantage
             for vantage, states in vantages.items()
             for name, state in states.items()
-            if state is State.UP and vantage not in self.shared_hosts.get(name, ())
+            if state is State.UP
+            and vantage not in self.shared_hosts.get(name, ())
+            and self.evaluated.get(name, State.UP) is State.UP
+        }
+        failing = (
+            name
+            for name in self.blocked
+            if fails_from_outside(votes_on(name, vantages), self.shared_hosts[name], witnesses)
         )
-        # If several hosts accuse each other, the links between them may be at fault. And a region
-        # that drains or has no servers also passes its probes.
-        if len(self.blocked) == 1 and any(
-            self.evaluated.get(name, State.UP) is State.UP for name in confirmed
-        ):
-            self._blocked_since = {
-                name: self._blocked_since.get(name, now) for name in self.blocked
-            }
-        else:
-            self._blocked_since = {}
-
-    def _may_leave(self, name: str, now: float) -> bool:
-        """Whether the other hosts decide about a blocked region.
-
-        When the link between two hosts fails or returns, one of them notices first, and for a
-        moment this looks like a firewall in front of one region. So another region must have been
-        confirmed for a round of probes, unless the clients have already left.
-        """
-        if name not in self._blocked_since:
-            return False
-        has_lasted = now - self._blocked_since[name] >= self.mass_failure.together_s
-        return has_lasted or self.evaluated.get(name) is State.DOWN
+        # If several hosts accuse each other, the links between them may be at fault.
+        self._outside_failures.update(failing if len(self.blocked) == 1 else (), now)
 
     def _decide(
         self,
@@ -500,13 +494,16 @@ class RegionHealth:
         # the other's region down if it didn't hear that host for a while, so the tie can't keep the
         # previous state: they would never agree.
         is_mutual = name in self.blocked and len(self.blocked) > 1
+        was_down = self.evaluated.get(name) is State.DOWN
+        round_s = self.mass_failure.together_s
+        is_overruled = self._outside_failures.decides(name, round_s, now, was_down=was_down)
         decide = partial(
             decide_status,
             override=override,
             self_report=report,
             views=views,
             before=None if is_mutual else self.evaluated.get(name),
-            on_its_host=self.shared_hosts[name] if self._may_leave(name, now) else (),
+            on_its_host=self.shared_hosts[name] if is_overruled else (),
         )
         observation = self.observations.get(name)
         if observation is None or observation.abstains:
@@ -564,22 +561,13 @@ class RegionHealth:
         return ended
 
     def _views_by_vantage(self, now: float) -> dict[str, dict[str, State]]:
-        """Return the fresh views by vantage, including this observer's but not those of suspects.
-
-        Among the observers at one vantage the best state counts, because they share a network path.
-        """
-        vantages: dict[str, dict[str, State]] = {}
+        """Return the fresh views by vantage, including this observer's but not those of suspects."""
         regions = {*self.names, self.vantage} - {""}
         views = [(self.vantage or self.node, self.own_view())]
         voters = (peer for peer in self._fresh_peers(now) if peer.get(VIEW))
         views += [(peer.region or peer.node, _view_of(peer)) for peer in voters]
-
-        for vantage, view in views:
-            merged = vantages.setdefault(vantage, {})
-            for name, state in view.items():
-                if state is merged.get(name) or state is State.UNKNOWN or name not in regions:
-                    continue
-                merged[name] = min(merged.get(name, state), state, key=_BEST_FIRST)
+        known = ((vantage, _known(view, regions)) for vantage, view in views)
+        vantages = collect_votes(known, best_state_first)
 
         self.suspects = _find_suspects(vantages)
         if self.suspects and len(regions) > FULL_MESH_MAX:
@@ -640,9 +628,12 @@ def _view_of(peer: Voter) -> dict[str, State]:
     return view
 
 
-def _views_of(name: str, views: Mapping[str, Mapping[str, State]]) -> dict[str, State]:
-    """Return the state in which each vantage sees one region."""
-    return {vantage: states[name] for vantage, states in views.items() if name in states}
+def _known(view: Mapping[str, State], regions: Collection[str]) -> dict[str, State]:
+    return {
+        name: state
+        for name, state in view.items()
+        if name in regions and state is not State.UNKNOWN
+    }
 
 
 def _seen_up(views: Mapping[str, Mapping[str, State]]) -> set[str]:

@@ -19,7 +19,7 @@ from hashlib import blake2b
 from gslb.common.json_documents import JsonObject
 from gslb.common.text import quoted
 from gslb.health.probe_options import ProbeOptions
-from gslb.health.quorum import decide_status
+from gslb.health.quorum import best_state_first, collect_votes, decide_status, votes_on
 from gslb.health.region_reports import FRESH_S, Voter
 from gslb.health.services.probes import Pair
 from gslb.health.services.reports import (
@@ -38,8 +38,6 @@ OBSERVERS = 5
 # After a check without a response, this many checks with one show that the network works again. By
 # then, the checks of the other regions have had a response, too, if they can.
 RESPONSES_AFTER_SILENCE = 6
-# This is a sort key. It works because State declares its members from best to worst.
-_BEST_FIRST = tuple(State).index
 _NO_VIEW = ServiceView("", ServiceReport())
 
 
@@ -350,16 +348,18 @@ class ServiceHealth:
         self, pair: Pair, views: Mapping[str, ServiceView], *, own: bool
     ) -> tuple[dict[str, State], str]:
         """Return the state that each vantage sees, and a check's result to append to the reason."""
-        # As for regions, the best state among the observers at one vantage counts.
-        states: dict[str, State] = {}
-        reason = ""
-        for node, view in views.items():
-            if pair not in view.down and pair not in view.up:
-                continue
-            state = State.DOWN if pair in view.down else State.UP
-            states[view.vantage] = min(states.get(view.vantage, state), state, key=_BEST_FIRST)
-            if not reason and view.down.get(pair):
-                reason = f"; last probe from {node}: {quoted(view.down[pair])}"
+        reports = (
+            (view.vantage, {pair: State.DOWN if pair in view.down else State.UP})
+            for view in views.values()
+            if pair in view.down or pair in view.up
+        )
+        states = votes_on(pair, collect_votes(reports, best_state_first))
+        failures = (
+            f"; last probe from {node}: {quoted(view.down[pair])}"
+            for node, view in views.items()
+            if view.down.get(pair)
+        )
+        reason = next(failures, "")
 
         # This node's own result takes precedence, both at its vantage and as the reason.
         observation = self.observations.get(pair)
