@@ -48,7 +48,7 @@ from gslb.admin.operators import (
     identify,
 )
 from gslb.admin.reload_responses import ReloadPreview, ReloadResult, RestartAccepted
-from gslb.admin.request_schema import ExplainQuery, NodeCommandQuery, ReloadQuery
+from gslb.admin.request_schema import AcceptQuery, ExplainQuery, NodeCommandQuery, ReloadQuery
 from gslb.admin.responses import (
     ApiIndex,
     ConfigProblemDetail,
@@ -64,7 +64,7 @@ from gslb.config.files.revisions import AUTHOR_MAX
 from gslb.errors import ChangeRefused, ConfigError, DatabaseUnavailable, GslbError
 from gslb.model import AdminAccess
 from gslb.model.answer_sample import AnswersResponse
-from gslb.model.findings import RESTORE, parse_names
+from gslb.model.findings import parse_names
 
 # One identity may have this many concurrent requests. Further requests get 503.
 REQUESTS_MAX = 64
@@ -72,6 +72,9 @@ REQUESTS_MAX = 64
 UNLIMITED = OPEN_PATHS | {METRICS, STREAM}
 # The handler of this route reads the body itself, with `read_large_body`.
 BUNDLE_PATH = "/bundle"
+# `gslb apply` uses these. Only a signature changes anything there, so they stay open at an outdated
+# edge, which an apply must be able to repair.
+APPLY_PATHS = frozenset({"/rollout", BUNDLE_PATH})
 # Like dry runs, these routes may take a second, so each identity runs one at a time.
 EXPENSIVE = frozenset({"/drain-cost", "/clients", CONFIG})
 # Only this many of them may wait for a reload, so that a long one doesn't block the others.
@@ -83,6 +86,8 @@ OPENAPI = "/openapi.json"
 # An error message quotes at most this much of the request's path.
 PATH_MAX_CHARACTERS = 256
 METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
+
+_Caller = tuple[Identity, str | None]  # perhaps with its address
 
 
 class NodeView(Protocol):
@@ -124,15 +129,15 @@ class NodeView(Protocol):
 
         Args:
             accepted: The findings that the operator accepts.
-            skip_canary: Don't wait for a canary on another node.
+            skip_canary: Confirm it without a trial.
             author: Who requested the reload.
 
         Raises:
             ConfigError: If the configuration is rejected. Nothing has changed in that case.
         """
 
-    async def roll_back(self, author: str) -> ReloadResult:
-        """Restore the previous configuration. Raises ConfigError if there is none."""
+    async def roll_back(self, *, accepted: frozenset[str], author: str) -> ReloadResult:
+        """Restore this node's previous configuration. Raises ConfigError if there is none."""
 
     def restart(self, author: str) -> RestartAccepted:
         """Start a restart in place. Raises GslbError if the node can't do that."""
@@ -140,7 +145,7 @@ class NodeView(Protocol):
     async def preview_reload(self, *, accepted: frozenset[str]) -> ReloadPreview:
         """Preview `reload`."""
 
-    async def preview_rollback(self) -> ReloadPreview:
+    async def preview_rollback(self, *, accepted: frozenset[str]) -> ReloadPreview:
         """Preview `roll_back`."""
 
     async def preview_restart(self) -> ReloadPreview:
@@ -158,6 +163,7 @@ class AdminApi:
         access: Returns the current access settings.
         socket_path: The path of the node's Unix socket; "" if it has none.
         trusted: Whether these handlers serve the Unix socket.
+        outdated: Given whether a request is a change, returns why its token can't be trusted, or "".
     """
 
     def __init__(
@@ -168,7 +174,9 @@ class AdminApi:
         socket_path: str,
         *,
         trusted: bool,
+        outdated: Callable[[bool], str],
     ) -> None:
+        self._outdated = outdated
         self._node = node
         self._token = token
         self._access = access
@@ -184,8 +192,8 @@ class AdminApi:
         self._pending_reloads = 0
 
         # Requests are limited by identity. All clients without a token share one.
-        self._active_requests = Counter[Identity]()
-        self._expensive_request_locks: defaultdict[Identity, asyncio.Lock] = defaultdict(
+        self._active_requests = Counter[_Caller]()
+        self._expensive_request_locks: defaultdict[_Caller, asyncio.Lock] = defaultdict(
             asyncio.Lock
         )
 
@@ -231,19 +239,25 @@ class AdminApi:
         if route in UNLIMITED:
             return await handler(request)
 
-        if self._active_requests[identity] >= REQUESTS_MAX:
+        # The thief of a token must not be able to block the apply that revokes it.
+        is_apply = route in APPLY_PATHS and identity.scope == "operate"
+        caller = identity, request.remote if is_apply else None
+        if self._active_requests[caller] >= REQUESTS_MAX:
             message = f"too many concurrent requests: the limit is {REQUESTS_MAX}"
             return _error(503, message, headers={hdrs.RETRY_AFTER: "1"})
 
-        self._active_requests[identity] += 1
+        self._active_requests[caller] += 1
         try:
             if route in EXPENSIVE or is_dry_run(request) or _is_upload(request):
                 # Each identity runs one at a time, so the others wait for at most one of them.
-                async with self._expensive_request_locks[identity]:
+                async with self._expensive_request_locks[caller]:
                     return await handler(request)
             return await handler(request)
         finally:
-            self._active_requests[identity] -= 1
+            self._active_requests[caller] -= 1
+            if not self._active_requests[caller]:
+                del self._active_requests[caller]
+                self._expensive_request_locks.pop(caller, None)
 
     def _is_local(self, request: web.Request) -> bool:
         return self._trusted or is_loopback(request.remote or "")
@@ -251,9 +265,12 @@ class AdminApi:
     def _check_access(self, request: web.Request) -> web.Response | None:
         """Store the request's identity, and return an error response unless it is allowed."""
         access = self._access()
-        token = _token(request)
+        token = token_of(request)
         identity = self._identify(token, request) if token else None
         request[IDENTITY] = identity or (SHARED if self._trusted else READER)
+        relies_on_token = identity and not self._trusted and _route(request) not in APPLY_PATHS
+        if relies_on_token and (reason := self._outdated(request.method != hdrs.METH_GET)):
+            return _error(503, reason)
 
         access_request = AccessRequest(
             request.method,
@@ -343,9 +360,9 @@ class AdminApi:
         api.change(
             "POST",
             "/rollback",
-            "Roll back to the previous configuration, on all nodes",
+            "Roll back this node to its previous configuration; only on its own host",
             self._roll_back,
-            node.preview_rollback,
+            self._preview_rollback,
         )
         api.change(
             "POST",
@@ -387,16 +404,12 @@ class AdminApi:
         # Shield the computation, so that a cancelled request doesn't cancel it for the others.
         return await asyncio.shield(self._answers_future)
 
-    async def _reload(self, request: web.Request, query: ReloadQuery) -> ReloadResult:
+    async def _reload(self, query: ReloadQuery) -> ReloadResult:
         """Reload the configuration, and respond with the result.
 
         The reload reads the files after this request has arrived.
         """
         accepted = parse_names(query.accept)
-        # A stolen token must not bring back other credentials, not even through a local proxy.
-        is_root = self._trusted or (not self._has_socket and self._is_local(request))
-        if any(name.startswith(RESTORE) for name in accepted) and not is_root:
-            raise ChangeRefused("only `gslb apply`, or root on this host, can restore", 403)
         if self._pending_reloads >= RELOADS_MAX:
             raise web.HTTPServiceUnavailable(
                 reason=f"{RELOADS_MAX} requests are waiting for a reload",
@@ -415,9 +428,17 @@ class AdminApi:
     async def _preview_reload(self, query: ReloadQuery) -> ReloadPreview:
         return await self._node.preview_reload(accepted=parse_names(query.accept))
 
-    async def _roll_back(self, query: NodeCommandQuery) -> ReloadResult:
+    async def _roll_back(self, request: web.Request, query: AcceptQuery) -> ReloadResult:
         """Respond once the node uses the previous configuration."""
-        return await self._node.roll_back(query.author[:AUTHOR_MAX])
+        # A stolen token must neither bring back other credentials, nor end the trial that revokes
+        # it, not even through a local proxy.
+        if not (self._trusted or (not self._has_socket and self._is_local(request))):
+            raise ChangeRefused("this needs the deploy key, or root on the node's host", 403)
+        accepted = parse_names(query.accept)
+        return await self._node.roll_back(accepted=accepted, author=query.author[:AUTHOR_MAX])
+
+    async def _preview_rollback(self, query: AcceptQuery) -> ReloadPreview:
+        return await self._node.preview_rollback(accepted=parse_names(query.accept))
 
     async def _restart(self, query: NodeCommandQuery) -> Reply[RestartAccepted]:
         """Respond before the restart, which then increases `incarnation` in `/status`."""
@@ -468,7 +489,7 @@ def _route(request: web.Request) -> str:
     return resource.canonical.removeprefix(V1) if resource is not None else ""
 
 
-def _token(request: web.Request) -> str:
+def token_of(request: web.Request) -> str:
     """Return a request's token; "" if there is none."""
     scheme, _, token = request.headers.get(hdrs.AUTHORIZATION, "").partition(" ")
     return token.strip() if scheme.lower() == "bearer" else ""
@@ -501,6 +522,7 @@ def make_app(
     access: Callable[[], AdminAccess] = AdminAccess,
     socket_path: str = "",
     trusted: bool = False,
+    outdated: Callable[[bool], str] = lambda _: "",
 ) -> web.Application:
     """Create the application for one listening socket of a node.
 
@@ -511,10 +533,11 @@ def make_app(
         access: Returns the current access settings.
         socket_path: The path of the node's Unix socket; "" if it has none.
         trusted: Whether this application serves the Unix socket.
+        outdated: Given whether a request is a change, returns why its token can't be trusted, or "".
     """
     # The socket file may have been deleted.
     socket_path = socket_path if Path(socket_path).is_socket() else ""
-    admin = AdminApi(node, token, access, socket_path, trusted=trusted)
+    admin = AdminApi(node, token, access, socket_path, trusted=trusted, outdated=outdated)
     admin_socket = unix_socket.describe(socket_path) if socket_path else None
 
     def version() -> NodeVersion:

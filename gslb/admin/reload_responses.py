@@ -11,23 +11,17 @@ from gslb.model.keys import doc
 
 @dataclass(frozen=True, slots=True)
 class ReloadResult:
-    """The result of a reload or a rollback."""
+    """The result of a reload or a rollback. `GET /status` shows whether a trial is running."""
 
     node: str
     plan_generation: int
-    pending: Annotated[str, doc("what the new configuration waits for; empty if it is applied")] = (
-        ""
-    )
-    canary: Annotated[
-        str, doc("if this node is the canary: until when, and for which nodes; otherwise empty")
-    ] = ""
 
 
 @dataclass(frozen=True, slots=True)
 class ReloadPreview:
     """The preview of a reload, a rollback or a restart."""
 
-    allowed: Annotated[bool, doc("whether the node would accept it, subject to the canary")]
+    allowed: Annotated[bool, doc("whether the node would accept it, subject to its trial")]
     problems: Annotated[Sequence[str], doc("the reasons if it isn't allowed")] = ()
     changes: Annotated[Sequence[str], doc("the changes for clients, as in `gslb plan`")] = ()
 

@@ -95,11 +95,16 @@ class NodeCommandQuery(ChangeQuery):
     author: Annotated[str, doc("the author of the change, if the token doesn't identify one")] = ""
 
 
-class ReloadQuery(NodeCommandQuery):
-    """The parameters of `POST /reload`."""
+class AcceptQuery(NodeCommandQuery):
+    """The parameters of `POST /rollback`."""
 
     accept: Annotated[str, doc("the names of the findings to accept, separated by commas")] = ""
-    skip_canary: Annotated[YesNo, doc("`yes`: don't wait for the canary on another node")] = "no"
+
+
+class ReloadQuery(AcceptQuery):
+    """The parameters of `POST /reload`."""
+
+    skip_canary: Annotated[YesNo, doc("`yes`: confirm it without a trial")] = "no"
 
 
 class ExplainQuery(QueryModel):

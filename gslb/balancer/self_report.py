@@ -14,7 +14,6 @@ from gslb.model import Balancer, BreakerState, Pool, Server, Status
 def self_report(
     balancer: Balancer,
     status: Status,
-    generation: int,
     draining: bool = False,
     *,
     with_pools: bool = False,
@@ -41,7 +40,6 @@ def self_report(
         "state": "draining" if draining else reported_state(balancer, status),
         "servers": {"up": sum(usable.values()), "total": sum(len(pool.servers) for pool in pools)},
         HEALTHY.name: status.healthy,
-        "generation": generation,
     }
     if with_pools:
         report[POOLS.name] = for_probes(pool_reports(status.pool_shares))

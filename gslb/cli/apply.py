@@ -2,81 +2,74 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import secrets
 import time
-from collections.abc import Callable, Sequence
-from dataclasses import replace
-from itertools import zip_longest
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
 import click
 
 from gslb.admin import client
-from gslb.admin.access_file import AdminUrl
+from gslb.admin.access_file import ACCESS_FILE
 from gslb.admin.reload_responses import ReloadPreview, ReloadResult
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK
-from gslb.cli.cluster import node_urls
+from gslb.cli.cluster import find_access, host_urls, node_urls
 from gslb.cli.options import (
     DIRECTORY,
     FILE,
     accept_findings_option,
-    duration,
     json_option,
     own_config_option,
     together,
 )
-from gslb.cli.rollout import NODE_ERRORS, Ended, RolloutSession, Undone
+from gslb.cli.reload import wait_for_trial
+from gslb.cli.rollout import Ended, RolloutSession, problems_of
 from gslb.config.compile.plan import compile_plan
 from gslb.config.files.bundle import (
-    MANIFEST_MAX,
+    OWN_FILES,
     Manifest,
     digest_of,
-    manifest_of,
     serial_at,
     serialized,
     sign,
+    verified_manifest,
 )
 from gslb.config.files.bundle_texts import packed_for_bundle
-from gslb.config.files.deploy_keys import PRIVATE_FILE, DeployKey
+from gslb.config.files.credentials import LOCKOUT
+from gslb.config.files.deploy_keys import PRIVATE_FILE, DeployKey, read_public_keys
 from gslb.config.files.revisions import AUTHOR_MAX
-from gslb.config.files.revocations import to_sign
 from gslb.config.files.source import KeyChecks
 from gslb.config.files.texts import ConfigTexts, Revision
 from gslb.config.load import load
 from gslb.config.schema.config import Config
-from gslb.control.rollout.bundle_versions import next_serial
 from gslb.control.rollout.bundles.models import BundlePreview
-from gslb.control.rollout.models import RolloutOverview
-from gslb.control.rollout.progress import (
-    Goal,
-    newest_manifest,
-    node_states,
-    replaced_version,
-)
-from gslb.errors import ConfigError, GslbError
+from gslb.control.rollout.commit import Commit, NodeProgress, next_serial
+from gslb.control.rollout.models import CandidateState
+from gslb.control.rollout.transitions import LEASE_S
+from gslb.errors import ConfigError, GslbError, InvalidBundle
 from gslb.model.findings import ConfigFinding, accept_option, parse_names
-from gslb.model.identifiers import is_region_node
+from gslb.model.identifiers import NodeId, is_region_node
 
-CONFLICT = 409
 KEY_VARIABLE = "GSLB_DEPLOY_KEY_FILE"
-AT_ONCE_MAX_S = 180.0  # without a canary, but with a restart in place
+ACCEPTED_MAX = 8000  # characters; a manifest also needs room for the names of the nodes
 NO_IMPACT = "no client moves, and every name keeps its answers"
-
+DRY_RUN = "Nothing was changed: this is a dry run."
 
 _cluster_options = together(
+    click.option(
+        "--key",
+        "key_file",
+        type=FILE,
+        envvar=KEY_VARIABLE,
+        help=f"The file with the private deploy key [default: {PRIVATE_FILE} beside the configuration].",
+    ),
+    accept_findings_option,
     click.option("--yes", "-y", is_flag=True, help="Don't ask for confirmation."),
     click.option("--dry-run", is_flag=True, help="Show the plan, and change nothing."),
-    click.option(
-        "--timeout",
-        "timeout_s",
-        default="10m",
-        show_default=True,
-        callback=duration,
-        metavar="DURATION",
-        help="How long to follow the nodes. They continue after that.",
-    ),
     click.option(
         "--author", help="The name for the history [default: the name of this user account]."
     ),
@@ -90,21 +83,29 @@ _cluster_options = together(
     click.option(
         "--without",
         multiple=True,
-        metavar="URL",
-        help="Don't talk to this edge, because it is broken; repeatable.",
+        metavar="NAME",
+        help="Leave out this edge, region or node, because it is broken; repeatable.",
     ),
     json_option,
 )
 
 
-def _chosen_urls(directory: Path, nodes: Sequence[str], without: Sequence[str]) -> list[AdminUrl]:
-    """Return the admin URLs for these values of --node and --without. Raises `GslbError`."""
-    urls: dict[str, AdminUrl] = {}
-    for node in nodes or [""]:
-        urls |= {str(url): url for url in node_urls(directory, node).values()}
-    if not set(without) < urls.keys():
-        raise GslbError(f"--without must name some, but not all, of {', '.join(urls)}")
-    return [url for text, url in urls.items() if text not in without]
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Options:
+    """The options that both commands have."""
+
+    directory: Path
+    key_file: Path | None = None
+    accept: Sequence[str] = ()
+    yes: bool = False
+    dry_run: bool = False
+    author: str | None = None
+    nodes: Sequence[str] = ()
+    without: Sequence[str] = ()
+
+    @property
+    def key_path(self) -> Path:
+        return self.key_file or self.directory.resolve().parent / PRIVATE_FILE
 
 
 def _version_name(version: str) -> str:
@@ -120,6 +121,8 @@ def _run(command: Callable[[RolloutSession], str], *, as_json: bool) -> int:
         return session.finish(ended.code, str(ended))
     except ConfigError as error:
         return session.finish(EXIT_ERROR, str(error))
+    except client.NodeRefused as error:
+        return session.finish(EXIT_ERROR, "\n  ".join([f"gslb: {error}", *problems_of(error)]))
     except GslbError as error:
         return session.finish(EXIT_ERROR, f"gslb: {error}")
 
@@ -127,196 +130,173 @@ def _run(command: Callable[[RolloutSession], str], *, as_json: bool) -> int:
 @click.command()
 @click.argument("directory", type=DIRECTORY, metavar="DIR")
 @click.option(
-    "--key",
-    "key_file",
-    type=FILE,
-    envvar=KEY_VARIABLE,
-    help=f"The file with the private deploy key [default: {PRIVATE_FILE} beside DIR].",
+    "--skip-canary", is_flag=True, help="Change all nodes at once, and end any other apply."
 )
-@accept_findings_option
-@click.option("--skip-canary", is_flag=True, help="Apply it on all nodes at once.")
 @_cluster_options
-def apply(directory: Path, key_file: Path | None, as_json: bool, **options: Any) -> int:
+def apply(skip_canary: bool, as_json: bool, **options: Any) -> int:
     """Apply the configuration in DIR to the whole cluster.
 
-    Shows the plan, asks for confirmation, signs the configuration with the deploy key, and follows
-    its canary rollout. Nodes that are unreachable catch up when they return. Secrets, certificates
-    and GeoIP databases stay on the hosts. The files deploy.key and access.json are expected beside
-    DIR; see docs/howto/apply.md.
+    Shows the plan, and asks for confirmation. Then all nodes check the configuration, try it in
+    waves, and confirm it. If a node fails or this command ends early, all return to the confirmed
+    one. Nodes that are unreachable catch up when they return. Secrets, certificates and GeoIP
+    databases stay on the hosts. The files deploy.key and access.json are expected beside DIR; see
+    docs/howto/apply.md.
 
-    Exits with 0 if all reachable nodes use the configuration. Exits with 1 if one of them doesn't,
-    no region is reachable, a node disappears, or another apply has won. Exits with 2 after an error
-    that has kept it from being sent.
+    Exits with 0 if all reachable nodes have confirmed the configuration, with 1 if they haven't,
+    and with 2 after an error that has kept it from being sent.
     """
-    return _run(lambda session: _apply(session, directory, key_file, **options), as_json=as_json)
+    chosen = _Options(**options)
+    return _run(lambda session: _apply(session, chosen, skip_canary=skip_canary), as_json=as_json)
 
 
-def apply_at_once(directory: Path, accept: Sequence[str], former_tokens: Sequence[str]) -> None:
-    """Do what ``gslb apply --skip-canary --yes`` does. Raises `GslbError`."""
-    session = RolloutSession(as_json=False, former_tokens=former_tokens)
+@click.command()
+@own_config_option
+@_cluster_options
+def rollback(as_json: bool, **options: Any) -> int:
+    """Return to the previous confirmed configuration.
+
+    In the cluster's folder, this applies it to all nodes at once. During an apply, it ends that
+    instead. On a node's host, without a deploy key, it returns only the nodes of that host, until a
+    newer version arrives. To go back further than one step, apply the older files.
+
+    The exit codes are those of `gslb apply`.
+    """
+    chosen = _Options(**options)
+    is_in_folder = (
+        chosen.key_file or os.access(chosen.key_path, os.F_OK) or find_access(chosen.directory)
+    )
+    command = _roll_back if is_in_folder else _roll_back_host
+    return _run(lambda session: command(session, chosen), as_json=as_json)
+
+
+# For the recovery from a compromise
+
+
+def _recovery_options(directory: Path, **options: Any) -> _Options:
     key_file = os.environ.get(KEY_VARIABLE)
-    summary = _apply(
-        session,
-        directory,
-        Path(key_file) if key_file else None,
-        accept=accept,
-        skip_canary=True,
-        yes=True,
-        dry_run=False,
-        timeout_s=AT_ONCE_MAX_S,
-        author=None,
-        nodes=(),
-        without=(),
-    )
-    session.say(summary)
+    return _Options(directory=directory, key_file=Path(key_file) if key_file else None, **options)
 
 
-def _apply(  # noqa: PLR0913 - the options of the command
-    session: RolloutSession,
-    directory: Path,
-    key_file: Path | None,
-    *,
-    accept: Sequence[str],
-    skip_canary: bool,
-    yes: bool,
-    dry_run: bool,
-    timeout_s: float,
-    author: str | None,
-    nodes: Sequence[str],
-    without: Sequence[str],
-) -> str:
-    """Carry out ``gslb apply``, and return the summary of a success."""
-    config, packed = _load(directory)
-    folder = directory.resolve().parent
-    key = DeployKey.read(key_file or folder / PRIVATE_FILE)
-    session.connect(_chosen_urls(directory, nodes, without))
-    # Nodes that this configuration removes, or leaves without a key, have no say.
-    keyless = {name for name, keys in config.node_keys.items() if not keys}
-    kept = Goal(only={*config.edges, *config.balancers} - keyless if config.edges else ())
-    views = {url: view for url, view in session.overviews.items() if kept.includes(view.node)}
-    session.overviews = views or session.overviews
-
-    if (active := _already_in_use(session.views, packed, key)) is not None:
-        session.result.version = active.version
-        others = _follow(session, config, active, kept, timeout_s)
-        return f"Nothing to change: all reachable nodes use version {active.version}.{others}"
-
-    highest = max(view.highest for view in session.views)
-    manifest = Manifest(
-        cluster=config.cluster,
-        version=_next_version(highest),
-        replaces=replaced_version(session.views),
-        author=(author or client.operator())[:AUTHOR_MAX],
-        accepted=tuple(sorted(parse_names(",".join(accept)))),
-        skip_canary=skip_canary,
-    )
-    preview = _checked(sign(manifest, packed, key, preview=True))
-    revoked = _show_plan(session, manifest, serialized(preview))
-    manifest = replace(manifest, revoked=to_sign(revoked, config))
-    if dry_run:
-        return "Nothing was changed: this is a dry run."
-    session.confirm(f"Apply this to the cluster {config.cluster}?", yes=yes)
-
-    session.roll_call()
-    bundle = _checked(sign(replace(manifest, version=_next_version(highest)), packed, key))
-    session.result.version = bundle.version
-    _send(session, serialized(bundle), bundle.version, highest)
-    session.say(f"Sent version {bundle.version}.")
-    others = _follow(session, config, manifest_of(bundle.manifest), kept, timeout_s)
-    return f"All reachable nodes use version {bundle.version}.{others}"
+def apply_at_once(directory: Path, accept: Sequence[str], tokens: Sequence[str]) -> None:
+    """Do what ``gslb apply --skip-canary --yes`` does, with no way back. Raises `GslbError`."""
+    session = RolloutSession(as_json=False, other_tokens=tokens)
+    options = _recovery_options(directory, accept=[*accept, f"{LOCKOUT}/own"], yes=True)
+    session.say(_apply(session, options, skip_canary=True, is_final=True))
 
 
-def _checked(bundle: Revision) -> Revision:
-    if len(bundle.manifest) > MANIFEST_MAX:
+def confirmed_texts(directory: Path, urls: Sequence[str]) -> dict[str, bytes] | None:
+    """Return the texts of the newest confirmed bundle; None unless one of these edges has them."""
+    session = RolloutSession(as_json=False)
+    options = _recovery_options(directory, nodes=urls)
+    with contextlib.suppress(GslbError):
+        key = DeployKey.read(options.key_path)
+        _connect(session, options)
+        confirmed = _confirmed(session, options, key)
+        if confirmed is not None and confirmed.digest != OWN_FILES:
+            step = replace(confirmed, action="preview")
+            return Revision(packed=_previews(session, step, key)[0].packed).unpack()
+    return None
+
+
+# Both commands
+
+
+def _connect(session: RolloutSession, options: _Options, ignored: Collection[str] = ()) -> None:
+    urls = [
+        url for node in options.nodes or [""] for url in node_urls(options.directory, node).values()
+    ]
+    session.connect(urls, [*options.without, *ignored])
+    known = {*session.heard, *(node for view in session.views for node in view.unreachable)}
+    known |= {NodeId.parse(node).name for node in known}
+    if unknown := sorted({*options.without} - known):
+        raise GslbError(
+            f"--without: the cluster has no {unknown[0]}, but {', '.join(sorted(known))}"
+        )
+
+
+def _confirmed(session: RolloutSession, options: _Options, key: DeployKey) -> Manifest | None:
+    """Return the newest confirmation; None unless a key that the operator knows has signed it."""
+    folder = options.key_path.parent
+    keys = (key.public, *read_public_keys(folder), *read_public_keys(options.directory))
+    newest = max(view.own.newest for view in session.views)
+    for view in session.views:
+        with contextlib.suppress(InvalidBundle):
+            manifest = verified_manifest(view.confirmation, keys, view.cluster)
+            if (manifest.version, manifest.action) == (newest, "confirm"):
+                return manifest
+    return None
+
+
+def _draft(session: RolloutSession, options: _Options, cluster: str, **fields: Any) -> Manifest:
+    """Return the manifest of a new attempt, for its preview."""
+    accepted = ",".join(options.accept)
+    if len(accepted) > ACCEPTED_MAX:
         raise GslbError("--accept is too long: name only the first parts of some findings")
-    return bundle
+    return Manifest(
+        cluster=cluster,
+        version=_next_version(session),
+        parent=max(view.own.newest for view in session.views),
+        author=(options.author or client.operator())[:AUTHOR_MAX],
+        accepted=tuple(sorted(parse_names(accepted))),
+        **fields,
+    )
 
 
-def _follow(
-    session: RolloutSession, config: Config, bundle: Manifest, kept: Goal, timeout_s: float
-) -> str:
-    goal = replace(kept, version=bundle.version, bundle=bundle)
-    try:
-        others = session.follow(goal, timeout_s)
-    except Undone as undone:
-        raise Ended(undone.code, f"{undone} {_undo_everywhere(session, goal, timeout_s)}") from None
-    done = [node for node, progress in session.result.nodes.items() if progress.state == "done"]
-    if any(map(kept.includes, config.balancers)) and not any(map(is_region_node, done)):
-        raise Ended(EXIT_FAILURE, f"No region uses version {bundle.version}.{others}")
-    return others
-
-
-def _undo_everywhere(session: RolloutSession, goal: Goal, timeout_s: float) -> str:
-    """Roll back a bundle that a node has undone, and return the result as a sentence.
-
-    Other nodes may still use it, perhaps with too few clients to notice. With per-node keys, the
-    report of a region can't make them go back, but the operator's token can.
-    """
-    assert goal.bundle is not None
-    nodes = session.result.nodes
-    session.say("Rolling back the other nodes.")
-    try:
-        _send_rollback(session, list(session.overviews), goal.bundle.author)
-        others = session.follow(replace(goal, is_rollback=True), timeout_s)
-    except GslbError as error:
-        return f"Run `gslb rollback`, because other nodes may still use it: {error}"
-    finally:
-        session.result.nodes = nodes  # what the revision has done
-    return f"All reachable nodes use {_version_name(goal.bundle.replaces)} again.{others}"
-
-
-def _send_rollback(session: RolloutSession, urls: Sequence[str], author: str) -> None:
-    """Raise the first error if no node accepts it."""
-    errors = []
-    for url in urls:
-        try:
-            session.post(url, "/rollback", ReloadResult, author=author)
-        except NODE_ERRORS as error:
-            errors.append(error)
-    if errors and len(errors) == len(urls):
-        raise errors[0]
-
-
-def _load(directory: Path) -> tuple[Config, str]:
-    """Check a configuration without the files of its hosts, and return it with its texts."""
-    texts = ConfigTexts(directory)
-    keys = KeyChecks(None, time.time(), files=False)
-    config = load(directory, environment=None, keys=keys, geo_files=False, texts=texts)
-    for region in (None, *config.balancers):
-        compile_plan(config, generation=1, region=region, geo=None)
-    return config, packed_for_bundle(texts)
-
-
-def _next_version(highest: str) -> str:
+def _next_version(session: RolloutSession) -> str:
+    highest = max(view.own.highest for view in session.views)
     return f"{next_serial(highest, serial_at(time.time()))}-{secrets.token_hex(3)}"
 
 
-def _already_in_use(
-    views: Sequence[RolloutOverview], packed: str, key: DeployKey
-) -> Manifest | None:
-    """Return the newest bundle if it has these texts and this key, and all nodes use it."""
-    newest = newest_manifest(views)
-    if newest is None or (newest.digest, newest.key) != (digest_of(packed), key.public):
-        return None
-    is_used = all(state.version == newest.version for state in node_states(views).values())
-    return newest if is_used else None
+def _load(texts: ConfigTexts) -> Config:
+    """Check a configuration without the files of its hosts."""
+    keys = KeyChecks(None, time.time(), files=False)
+    config = load(texts.directory, environment=None, keys=keys, geo_files=False, texts=texts)
+    for region in (None, *config.balancers):
+        compile_plan(config, generation=1, region=region, geo=None)
+    return config
 
 
-def _show_plan(session: RolloutSession, manifest: Manifest, preview_bundle: bytes) -> list[str]:
-    """Let the nodes check a bundle, and print the changes. Return what they would have revoked."""
-    previews = [
-        session.preview(url, "/bundle", BundlePreview, body=preview_bundle)
-        for url in session.overviews
+def _keyless(config: Config) -> set[str]:
+    return {name for name, keys in config.node_keys.items() if not keys}
+
+
+def _sites(session: RolloutSession, config: Config, options: _Options) -> list[str]:
+    """Return the edges and regions with a say: not those that are removed or left without a key."""
+    edges = [*config.edges] or sorted(node for node in session.heard if not is_region_node(node))
+    excluded = {*_keyless(config), *options.without}
+    return [name for name in (*edges, *config.balancers) if name not in excluded]
+
+
+def _previews(
+    session: RolloutSession, manifest: Manifest, key: DeployKey, packed: str = ""
+) -> list[BundlePreview]:
+    """Let the edges check a bundle. Without texts, only those that have them can."""
+    bundle = serialized(sign(manifest, key, packed))
+    urls = [
+        url for url, view in session.overviews.items() if packed or manifest.digest in view.digests
     ]
+    if not urls:
+        raise GslbError("no edge has the previous configuration any more: apply the older files")
+    previews = [session.preview(url, bundle) for url in urls]
+    is_signed = not packed and manifest.digest != OWN_FILES
+    if is_signed and any(digest_of(one.packed) != manifest.digest for one in previews):
+        raise GslbError("an edge has sent other texts than those that were signed")
+    return previews
+
+
+def _show_plan(
+    session: RolloutSession, manifest: Manifest, previews: Sequence[BundlePreview]
+) -> None:
+    """Print the changes, and end the command if they have findings."""
     result = session.result
-    result.replaces = manifest.replaces
+    result.replaces = manifest.parent
     result.settings = list(dict.fromkeys(key for preview in previews for key in preview.settings))
     result.changes = previews[0].changes  # each node has its own sample of clients
-    session.say(f"Compared with {_version_name(manifest.replaces)}:")
+    session.say(f"Compared with {_version_name(manifest.parent)}:")
     for line in [f"changed: {key}" for key in result.settings] or ["no setting has changed"]:
         session.say(f"  {line}")
-    for name in dict.fromkeys(name for preview in previews for name in preview.revokes):
-        session.say(f"  revokes: {name} (a rollback doesn't undo this)")
+    for name in _revoked(previews):
+        session.say(f"  revokes: {name}")
     for line in result.changes or [NO_IMPACT]:
         session.say(f"  {line}")
     result.notes = list(dict.fromkeys(note for preview in previews for note in preview.notes))
@@ -331,89 +311,261 @@ def _show_plan(session: RolloutSession, manifest: Manifest, preview_bundle: byte
     result.findings = findings
     if findings:
         lines = ["This needs a confirmation:", *(finding.text for finding in findings)]
-        option = accept_option(findings, manifest.accepted)
-        advice = f"Nothing was changed. If this is intended, repeat the command with\n  {option}"
-        raise Ended(EXIT_ERROR, "\n  ".join(lines) + f"\n{advice}")
-    # Only the last ones are signed. Taken in turns, those of one edge can't displace all others.
-    turns = zip_longest(*(reversed(preview.revoked) for preview in previews))
-    return list(dict.fromkeys(one for turn in turns for one in turn if one))[::-1]
+        advice = _advice(findings, manifest)
+        raise Ended(EXIT_ERROR, "\n  ".join(lines) + f"\nNothing was changed. {advice}")
 
 
-def _send(session: RolloutSession, data: bytes, version: str, highest: str) -> None:
-    """Send a bundle to all nodes that respond, so that they get it even without Redis.
-
-    The first node that answers decides between two commands that run at once.
-    """
-    errors = []
-    after = highest
-    for url in session.overviews:
-        try:
-            session.post(url, "/bundle", RolloutOverview, body=data, after=after)
-        except NODE_ERRORS as error:
-            is_conflict = isinstance(error, client.NodeRefused) and error.status == CONFLICT
-            if is_conflict and after != version:
-                raise Ended(EXIT_FAILURE, f"{error}. Nothing was changed.") from None
-            errors.append(error)
-        else:
-            after = version
-    # A node may have accepted the bundle although its response was lost.
-    if after != version and not any(getattr(error, "was_connected", False) for error in errors):
-        raise errors[0]
+def _revoked(previews: Sequence[BundlePreview]) -> list[str]:
+    return list(dict.fromkeys(name for preview in previews for name in preview.revokes))
 
 
-@click.command()
-@own_config_option
-@_cluster_options
-def rollback(directory: Path, as_json: bool, **options: Any) -> int:
-    """Undo the last `gslb apply` or `gslb reload`, on all nodes.
-
-    The nodes return to the configuration that it has replaced, without a canary. This needs no
-    deploy key. A second rollback changes nothing: to go back further, apply the older files.
-
-    It reads access.json in this directory. On a node's host, it needs no such file. The exit codes
-    are those of `gslb apply`.
-    """
-    return _run(lambda session: _roll_back(session, directory, **options), as_json=as_json)
+def _advice(findings: Sequence[ConfigFinding], manifest: Manifest) -> str:
+    option = accept_option(findings, manifest.accepted)
+    return f"If this is intended, repeat the command with\n  {option}"
 
 
-def _roll_back(
+def _commit(
     session: RolloutSession,
-    directory: Path,
+    options: _Options,
+    config: Config,
     *,
-    yes: bool,
-    dry_run: bool,
-    timeout_s: float,
-    author: str | None,
-    nodes: Sequence[str],
-    without: Sequence[str],
+    manifest: Manifest,
+    previews: Sequence[BundlePreview],
+    key: DeployKey,
+    packed: str = "",
+    is_emergency: bool,
 ) -> str:
-    """Carry out ``gslb rollback``, and return the summary of a success."""
-    session.connect(_chosen_urls(directory, nodes, without))
-    newest = newest_manifest(session.views)
-    version = newest.version if newest else session.views[0].own.latest
-    urls = [url for url, view in session.overviews.items() if view.own.latest == version]
-    # With per-node keys, the others don't follow a region's node.
-    contacted = [view.node for view in session.views]
-    only = contacted if all(map(is_region_node, contacted)) else ()
-    goal = Goal(version=version, is_rollback=True, bundle=newest, only=only)
-    session.result.version = version
-    session.result.replaces = newest.replaces if newest else ""
-    target = _version_name(newest.replaces) if newest else "the configuration before it"
+    """Show the plan, carry it out, and return the summary of a success."""
+    _show_plan(session, manifest, previews)
+    if options.dry_run:
+        return DRY_RUN
+    verb = "Roll back" if manifest.is_rollback else "Apply this to"
+    session.confirm(f"{verb} the cluster {config.cluster}?", yes=options.yes)
 
-    preview = session.preview(urls[0], "/rollback", ReloadPreview)
-    session.say(f"From version {version} back to {target}:")
-    session.result.changes = preview.changes
-    for line in [*preview.problems, *preview.changes] or [NO_IMPACT]:
-        session.say(f"  {line}")
-    if dry_run:
-        return "Nothing was changed: this is a dry run."
-    session.confirm("Roll back?", yes=yes)
+    session.refresh()  # the question may have taken long
+    if (running := _running_apply(session)) and not manifest.skip_canary:
+        raise Ended(
+            EXIT_FAILURE,
+            f"Nothing was changed: {running.author} is applying the version {running.version}. "
+            f"If that command has died, try again in {LEASE_S:g} s.",
+        )
+    step = replace(manifest, version=_next_version(session), key=key.public, action="stage")
+    session.result.version = step.version
+    session.say(f"Checking version {step.version} on all nodes.")
+    commit = Commit(
+        step=step,
+        step_at=time.monotonic(),
+        sites=_sites(session, config, options),
+        without=options.without,
+        affects_regions=any(preview.affects_regions for preview in previews),
+        is_emergency=is_emergency,
+        canary_s=config.reload.canary,
+    )
+    has_redis = any(view.has_redis for view in session.views)
+    absent = {node for view in session.views for node in view.unreachable}
+    commit = session.drive(commit, key, packed)
 
-    # A node undoes the newest bundle, which must still be the one that the operator has seen.
-    session.poll(list(session.overviews))
-    session.check_still_newest(goal)
-    _send_rollback(session, urls, author or client.operator())
-    others = session.follow(goal, timeout_s)
-    if not newest:
-        others += " Restore the previous files, too: the next reload reads them."
-    return f"All reachable nodes use {target}.{others}"
+    # One edge may miss a whole region, of which another knows the nodes.
+    absent -= {*commit.nodes, *(NodeId.parse(node).name for node in commit.nodes)}
+    unreachable = dict.fromkeys(
+        sorted(filter(commit.has_a_say, absent)), NodeProgress("unreachable")
+    )
+    commit = replace(commit, nodes={**commit.nodes, **unreachable})
+    session.result.nodes = commit.nodes
+    if not commit.has_succeeded:
+        raise Ended(EXIT_FAILURE, _failure(session, commit))
+    summary = f"All reachable nodes use version {step.version}."
+    if names := ", ".join(commit.nodes_in("unreachable")):
+        outlook = "will catch up on return" if has_redis else "can't catch up without Redis"
+        if "cluster-key" in _revoked(previews):
+            outlook = "can't catch up until their old key file has the new cluster key"
+        summary += f" Unreachable, and {outlook}: {names}."
+        if revoked := ", ".join(_revoked(previews)):
+            summary += f" Until then, they still trust {revoked}."
+    return summary
+
+
+def _failure(session: RolloutSession, commit: Commit) -> str:
+    """Return what has gone wrong, and which configuration the nodes use now."""
+    step = commit.step
+    failed = ", ".join(commit.nodes_in("failed"))
+    lost = ", ".join(commit.nodes_in("lost", "waiting"))
+    errors = "".join(f"\n  {error}" for error in session.last_errors)
+    if step.action == "confirm":
+        text = f"Version {step.version} is confirmed, but not known to be in use at "
+        text += f"{', '.join(filter(None, [failed, lost]))}."
+        if f"{LOCKOUT}/own" in step.accepted and errors:
+            return f"{text} Put a valid token into {ACCESS_FILE}, and run `gslb status`."
+        return f"{text} See `gslb status`, and apply again.{errors}"
+
+    sentences = [commit.failure, failed and f"Failed on {failed}."]
+    if lost:
+        sentences.append(f"Lost contact with {lost}.")
+    stuck = [
+        node
+        for node in commit.nodes
+        if commit.reports.get(node) and commit.reports[node].state.version == step.version
+    ]
+    if not step.nodes:
+        sentences.append("Nothing was changed.")
+    elif lost:
+        sentences.append(f"Nothing was confirmed: all nodes go back within {LEASE_S:g} s.")
+    elif stuck:
+        sentences.append(f"Nothing was confirmed, but {', '.join(stuck)} can't go back.")
+    else:
+        sentences.append(f"All nodes use {_version_name(step.parent)} again.")
+
+    candidates = filter(None, map(commit.candidate_at, commit.reports))
+    findings = [ConfigFinding(name, one.reason) for one in candidates for name in one.findings]
+    session.result.findings = findings
+    if findings:
+        sentences.append(_advice(findings, step))
+    return " ".join(filter(None, dict.fromkeys(sentences))) + errors
+
+
+# gslb apply
+
+
+def _apply(
+    session: RolloutSession, options: _Options, *, skip_canary: bool, is_final: bool = False
+) -> str:
+    """Carry out ``gslb apply``, and return the summary of a success."""
+    texts = ConfigTexts(options.directory)
+    config = _load(texts)
+    packed = packed_for_bundle(texts)
+    digest = digest_of(packed)
+    key = DeployKey.read(options.key_path)
+    _connect(session, options, _keyless(config))
+    if config.edges and any(view.node in config.edges for view in session.views):
+        session.leave_out([view.node for view in session.views if view.node not in config.edges])
+
+    confirmed = _confirmed(session, options, key)
+    if confirmed is None:
+        previous_digest = None if any(view.own.newest for view in session.views) else OWN_FILES
+    elif confirmed.digest != digest:
+        previous_digest = confirmed.digest
+    elif confirmed.key == key.public and _all_use(
+        session, confirmed, _sites(session, config, options)
+    ):
+        session.result.version = confirmed.version
+        summary = f"Nothing to change: all reachable nodes use version {confirmed.version}."
+        absent = set.intersection(*({*view.unreachable} for view in session.views))
+        return f"{summary} Unreachable: {', '.join(sorted(absent))}." if absent else summary
+    else:  # it only repairs the nodes that lack these texts
+        previous_digest = confirmed.previous_digest
+
+    manifest = _draft(
+        session,
+        options,
+        config.cluster,
+        digest=digest,
+        ancestors=confirmed.history if confirmed else (),
+        previous_digest=None if is_final else previous_digest,
+        skip_canary=skip_canary,
+    )
+    previews = _previews(session, manifest, key, packed)
+    return _commit(
+        session,
+        options,
+        config,
+        manifest=manifest,
+        previews=previews,
+        key=key,
+        packed=packed,
+        is_emergency=is_final,
+    )
+
+
+def _all_use(session: RolloutSession, confirmed: Manifest, sites: Collection[str]) -> bool:
+    states = [one.state for node, one in session.heard.items() if NodeId.parse(node).name in sites]
+    is_used = all(state.version == state.confirmed == confirmed.version for state in states)
+    return is_used and not _running_apply(session)
+
+
+def _running_apply(session: RolloutSession) -> CandidateState | None:
+    """Only the edges count, so that a compromised region can't change what a rollback does."""
+    candidates = filter(None, (view.own.candidate for view in session.views))
+    return next((one for one in candidates if one.is_leased and one.phase != "ended"), None)
+
+
+# gslb rollback
+
+
+def _roll_back(session: RolloutSession, options: _Options) -> str:
+    """Apply the previous confirmed revision, and return the summary of a success."""
+    _connect(session, options)
+    key = DeployKey.read(options.key_path)
+    confirmed = _confirmed(session, options, key)
+    if confirmed is None and any(view.own.newest for view in session.views):
+        raise GslbError(
+            "you don't have the key that has signed the last change: apply the older files"
+        )
+
+    if (running := _running_apply(session)) and not running.is_rollback:
+        session.say("An apply is running. This ends it, and keeps the confirmed configuration.")
+        digest = confirmed.digest if confirmed else OWN_FILES
+        previous_digest = confirmed.previous_digest if confirmed else None
+    elif confirmed is None:
+        raise GslbError(
+            "nothing was applied yet: after a reload, run `sudo gslb rollback` on each host"
+        )
+    elif confirmed.previous_digest is not None:
+        digest, previous_digest = confirmed.previous_digest, None
+    elif not confirmed.is_rollback:
+        raise GslbError(
+            f"the version {confirmed.version} can't be rolled back: apply the older files"
+        )
+    elif _all_use(session, confirmed, [NodeId.parse(node).name for node in session.heard]):
+        return (
+            "Nothing to change: the last change was a rollback. To go further, apply older files."
+        )
+    else:  # it only repairs the nodes that have missed that rollback
+        digest, previous_digest = confirmed.digest, None
+
+    manifest = _draft(
+        session,
+        options,
+        session.views[0].cluster,
+        digest=digest,
+        ancestors=confirmed.history if confirmed else (),
+        previous_digest=previous_digest,
+        skip_canary=True,
+        is_rollback=True,
+    )
+    previews = _previews(session, manifest, key)
+    config = _load(ConfigTexts(options.directory, Revision(packed=previews[0].packed).unpack()))
+    summary = _commit(
+        session, options, config, manifest=manifest, previews=previews, key=key, is_emergency=True
+    )
+    return summary if options.dry_run else f"{summary} Undo the change in your files, too."
+
+
+def _roll_back_host(session: RolloutSession, options: _Options) -> str:
+    """Roll back the nodes of this host, and return the summary of a success."""
+    query = {"accept": ",".join(options.accept), "author": options.author or client.operator()}
+    given = [host_urls(options.directory, node) for node in options.nodes or [""]]
+    session.connect([url for urls in given for url in urls.values()])
+    urls = {view.node: session.url(text) for text, view in session.overviews.items()}
+    session.say("Without a deploy key, this rolls back only the nodes of this host.")
+    for name, url in urls.items():
+        preview = client.request(
+            url, "/rollback", ReloadPreview, method="POST", dry_run="yes", **query
+        )
+        if not preview.allowed:
+            raise GslbError("\n  ".join([f"{name}: nothing was changed:", *preview.problems]))
+        session.result.changes = preview.changes
+        session.say("\n  ".join([f"{name}:", *(preview.changes or [NO_IMPACT])]))
+    if options.dry_run:
+        return DRY_RUN
+    session.confirm("Roll back?", yes=options.yes)
+
+    for name, url in urls.items():
+        before = session.heard[name].state
+        client.request(url, "/rollback", ReloadResult, method="POST", timeout_s=LEASE_S, **query)
+        state = wait_for_trial(name, url)
+        if state.version == before.version:
+            raise Ended(EXIT_FAILURE, f"{name}: {state.refused}")
+        session.result.version = state.version
+    return (
+        f"Rolled back {', '.join(urls)}, until a newer version arrives or the files are reloaded."
+    )

@@ -42,9 +42,15 @@ def hosts() -> None:
 
 @contextlib.contextmanager
 def _cluster_folder() -> Iterator[ClusterFolder]:
+    with _changing_files():
+        yield ClusterFolder(Path())
+
+
+@contextlib.contextmanager
+def _changing_files() -> Iterator[None]:
     try:
         with exit_on_signals():
-            yield ClusterFolder(Path())
+            yield
     except OSError as error:
         raise GslbError(f"{error.filename or Path.cwd()}: {error.strerror}") from None
 
@@ -158,8 +164,8 @@ def remove(
     it stops early, it exits with 1, and continues when you repeat it.
     """
     if compromised:
-        with _cluster_folder() as folder:
-            return recover(folder, names, yes=yes, user=user, accept=accept)
+        with _changing_files():
+            return recover(names, yes=yes, user=user, accept=accept)
     if len(names) > 1 or user or accept:
         raise click.UsageError("several names, --user and --accept are only for --compromised")
     _remove(names[0], yes=yes)

@@ -83,7 +83,8 @@ def _write_deploy_key(*, as_json: bool) -> None:
         return
     click.echo(
         f"1. Keep {PRIVATE_FILE} secret, and never copy it to a node. It can run programs on all.\n"
-        f"2. Run `gslb hosts install`, or copy {PUBLIC_FILE} beside gslb.yaml on all hosts and reload.\n"
+        f"2. Run `gslb hosts install --accept trust/deploy-key`, "
+        f"or copy {PUBLIC_FILE} beside gslb.yaml on all hosts and reload.\n"
         "3. From then on, change the configuration with `gslb apply`: see docs/howto/apply.md."
     )
 
@@ -128,7 +129,8 @@ def token(name: str, scope: str, as_json: bool) -> None:
         return
     click.echo(
         f"1. Give this token to {name}. It is shown only now:\n  {secret}\n"
-        "2. Add this to gslb.yaml, and run `gslb apply`, or else `gslb reload` on each host:\n"
+        f"2. Add this to gslb.yaml, and run `gslb apply config --accept trust/operator/{name}`, "
+        "or else `gslb reload` on each host:\n"
         f'  admin:\n    operators:\n      {name}: {{token: "{generated.token}", scope: {scope}}}'
     )
 

@@ -18,7 +18,7 @@ import click
 
 from gslb.admin import client
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, request_all
-from gslb.cli.apply import apply_at_once
+from gslb.cli.apply import apply_at_once, confirmed_texts
 from gslb.cli.certificates import CertificateList, post_to_edge, request_renewal
 from gslb.cli.cluster import edge_urls, node_urls
 from gslb.control.certificates.acme.models import DeactivationResponse
@@ -27,34 +27,29 @@ from gslb.tools.init import recovery as files
 from gslb.tools.init.host_folders import CONFIG, ClusterFolder
 from gslb.tools.init.recovery import RECOVERY_FILE, Recovery
 from gslb.tools.init.remote import install_hosts
-from gslb.tools.init.shared_secrets import accept_new, drop_old, use_new
 
 POLL_S = 2.0
 FAILING_MAX_S = 90.0  # an edge repeats a failed order after a minute
 STALLED_MAX_S = 600.0  # without an error or a revocation, in addition to the canaries
 CONFIG_DIRECTORY = Path(CONFIG)
+NEW_SECRETS = "trust/cluster-key,trust/cookie-key"
 
 # A step either changes files, and saves the record with them, or can be repeated without harm.
 Step = Callable[[ClusterFolder, Recovery], None]
 
 
-def recover(
-    folder: ClusterFolder,
-    names: Sequence[str],
-    *,
-    yes: bool,
-    user: str | None,
-    accept: Sequence[str],
-) -> int:
+def recover(names: Sequence[str], *, yes: bool, user: str | None, accept: Sequence[str]) -> int:
     """Begin or continue a recovery, and return the exit code. Raises `GslbError` and `OSError`."""
-    directory = folder.path
+    directory = Path()
     recovery = Recovery.read(directory)
-    if hosts := sorted({folder.host_of(name) for name in names if name not in recovery.nodes}):
+    if new_names := [name for name in names if name not in recovery.nodes]:
         if not yes:
-            nodes = ", ".join(node for host in hosts for node in folder.hosts[host].nodes)
-            question = f"Remove {nodes} for good, and apply {CONFIG}/ as it is, without a canary?"
+            question = f"Remove all nodes on the hosts of {', '.join(new_names)} for good?"
             click.confirm(question, abort=True, err=True)
-        files.revoke(folder, recovery, hosts)
+        if not recovery.nodes:
+            _set_edits_aside(directory, new_names)
+        folder = ClusterFolder(directory)
+        files.revoke(folder, recovery, sorted({folder.host_of(name) for name in new_names}))
 
     steps = _steps(user, accept)
     try:
@@ -78,22 +73,28 @@ def recover(
     return EXIT_OK
 
 
+def _set_edits_aside(directory: Path, compromised: Sequence[str]) -> None:
+    """Begin with what the cluster uses. Unapplied edits may be broken, or need a decision."""
+    urls = files.other_edges(directory, compromised)
+    texts = confirmed_texts(CONFIG_DIRECTORY, urls) if urls else None
+    if texts is None:
+        click.echo(
+            f"warning: no edge supplies a confirmed version, so {CONFIG}/ is applied as it is"
+        )
+    elif copy := files.set_edits_aside(directory, texts):
+        click.echo(f"{CONFIG}/ has the confirmed version again. Your edits are in {copy}/.")
+
+
 def _steps(user: str | None, accept: Sequence[str]) -> list[tuple[str, Step]]:
     """Return the steps after `files.revoke`. One without a title belongs to that before it."""
     apply = partial(_apply, accept)
-    install = partial(_install, user)
     return [
         ("Revoking the keys and tokens", apply),
+        ("", files.use_new_token),
         ("Moving the clients", _remove_nodes),
         ("", apply),
-        ("Making sure that a rollback doesn't bring them back", files.note_removal),
-        ("", apply),
-        ("Distributing new shared secrets", partial(files.rotate, accept_new)),
-        ("", install),
-        ("Switching to the new secrets", partial(files.rotate, use_new)),
-        ("", install),
-        ("Dropping the old secrets", partial(files.rotate, drop_old)),
-        ("", install),
+        ("Replacing the shared secrets", files.replace_shared_secrets),
+        ("", partial(_install, user, accept)),
         ("", _deactivate_accounts),
         ("", _pause_for_parent_zone),
         ("Replacing the automatic certificates, and revoking the old ones", _report_leaks),
@@ -102,7 +103,7 @@ def _steps(user: str | None, accept: Sequence[str]) -> list[tuple[str, Step]]:
 
 
 def _apply(accept: Sequence[str], _: ClusterFolder, recovery: Recovery) -> None:
-    apply_at_once(CONFIG_DIRECTORY, [*recovery.accepted, *accept], recovery.former_tokens)
+    apply_at_once(CONFIG_DIRECTORY, [*recovery.accepted, *accept], recovery.tokens)
 
 
 def _remove_nodes(folder: ClusterFolder, recovery: Recovery) -> None:
@@ -114,8 +115,11 @@ def _remove_nodes(folder: ClusterFolder, recovery: Recovery) -> None:
         ) from None
 
 
-def _install(user: str | None, folder: ClusterFolder, _: Recovery) -> None:
-    if failed := install_hosts(folder, folder.hosts, user, click.echo):
+def _install(
+    user: str | None, accept: Sequence[str], folder: ClusterFolder, recovery: Recovery
+) -> None:
+    accepted = [NEW_SECRETS, *recovery.accepted, *accept]
+    if failed := install_hosts(folder, folder.hosts, user, click.echo, accepted):
         raise GslbError(f"repair or remove {', '.join(failed)}: each host needs the new secrets")
 
 

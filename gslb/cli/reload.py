@@ -19,7 +19,7 @@ from gslb.cli import render
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, Responses
 from gslb.cli.cluster import find_access, host_urls
 from gslb.cli.options import accept_findings_option, node_options
-from gslb.cli.rollout import NODE_ERRORS, Ended, RolloutSession, problems_of
+from gslb.cli.rollout import NODE_ERRORS, Ended, problems_of
 from gslb.cli.terminal import escape
 from gslb.common.json_documents import JsonObject, json_fields
 from gslb.config.files.deploy_keys import PUBLIC_FILE, has_public_keys
@@ -27,8 +27,7 @@ from gslb.config.files.zone_cache import NoZones
 from gslb.config.load import load
 from gslb.control.cluster.nodes.models import NodeStatus
 from gslb.control.cluster.sync.models import StoreStatus
-from gslb.control.rollout.models import ConfigurationState, RolloutStatus
-from gslb.control.rollout.progress import Goal
+from gslb.control.rollout.models import ConfigurationState, RolloutOverview, RolloutStatus
 from gslb.errors import ConfigError, GslbError
 
 RESTART_MAX_S = 180.0  # an overloaded node allows its dry run more time
@@ -42,7 +41,7 @@ class RestartResult:
     """A node after a successful restart.
 
     Attributes:
-        uses_previous_configuration: Whether the configuration on disk is pending or was refused.
+        uses_previous_configuration: Whether the configuration on disk was refused.
     """
 
     node: str
@@ -58,7 +57,7 @@ class RestartResult:
 @click.option(
     "--skip-canary",
     is_flag=True,
-    help="Don't wait for the canary on another node. This is recorded in the history.",
+    help="Confirm the change without a trial. This is recorded in the history.",
 )
 @node_options
 def reload(
@@ -67,11 +66,11 @@ def reload(
     """Reload the configuration of the nodes on this host.
 
     If the new configuration is invalid or has too large an impact on clients, the nodes report this
-    and keep their current one. One edge applies a new configuration first, as a canary; the others
-    follow when the canary has passed.
+    and keep their current one. A node that has clients then tries it for the time in reload.canary,
+    and goes back if they fare worse. The command waits for the result, so reload one host at a time.
 
     A node that gets its configuration from `gslb apply` ignores its YAML files. It reads its
-    secrets and deploy.pub again, and retries a bundle that it has refused.
+    secrets and deploy.pub again, and retries a confirmed bundle that it couldn't use.
     """
     options = {"accept": ",".join(accept), "skip_canary": "yes" if skip_canary else "no"}
     return reload_nodes(directory, node=node, as_json=as_json, **options)
@@ -81,8 +80,8 @@ def reload_nodes(directory: Path, *, node: str | None, as_json: bool, **query: s
     """Reload the nodes on this host, or only ``node``.
 
     Returns:
-        The exit code: 0 if all nodes use the new configuration or wait for the canary, 1 if no node
-            is running, 2 if a node refused or didn't respond.
+        The exit code: 0 if all nodes use the new configuration, 1 if no node is running, 2 if a node
+            refused, went back, or didn't respond.
     """
     # In these cases, the nodes may not use the files, so errors in them don't matter.
     if not (node or has_public_keys(directory) or find_access(directory)):
@@ -105,7 +104,7 @@ def _reload_each(urls: Mapping[str, AdminUrl], *, as_json: bool, **query: str) -
     for name, url in urls.items():
         try:
             document = _reload(name, url, **query)
-            _follow(url, client.parse(ReloadResult, document, name), as_json=as_json)
+            _follow(client.parse(ReloadResult, document, name).node, url, as_json=as_json)
             responses.add(name, document, ReloadResult)
         except (Ended, *NODE_ERRORS) as error:
             responses.add_failure(name, error)
@@ -121,15 +120,37 @@ def _reload_each(urls: Mapping[str, AdminUrl], *, as_json: bool, **query: str) -
     return EXIT_OK if responses.received else EXIT_FAILURE
 
 
-def _follow(url: AdminUrl, result: ReloadResult, *, as_json: bool) -> None:
-    session = RolloutSession(as_json=as_json, urls=[url])
-    session.follow(Goal(only=[result.node]), RESTART_MAX_S)
-    if result.canary:
-        session.say(f"  {result.canary}")
-    if session.views[0].own.source == "bundles":
-        session.say(
-            f"  it ignores its YAML files, and has read its secrets and {PUBLIC_FILE} again"
-        )
+def wait_for_trial(name: str, url: AdminUrl) -> ConfigurationState:
+    """Return the state of a node once it has confirmed or left its own candidate.
+
+    Raises:
+        NodeUnreachable: It hasn't responded for longer than a restart takes.
+    """
+    responded_at = time.monotonic()
+    with _progress(name):
+        while True:
+            try:
+                state = client.request(url, "/rollout", RolloutOverview).own
+            except client.NodeUnreachable as error:
+                if time.monotonic() > responded_at + RESTART_MAX_S:
+                    raise client.NodeUnreachable(str(error), was_connected=True) from None
+            else:
+                responded_at = time.monotonic()
+                if not state.activating and (state.candidate is None or state.candidate.is_leased):
+                    return state
+            time.sleep(RESTART_POLL_S)
+
+
+def _follow(name: str, url: AdminUrl, *, as_json: bool) -> None:
+    """Wait for the trial of a reload, and print its result. Raises `Ended` if it has failed."""
+    state = wait_for_trial(name, url)
+    if state.refused:
+        raise Ended(EXIT_ERROR, state.refused)
+    keys = ", ".join(state.needs_restart)
+    click.echo(f"{name}: done{keys and f': stop and start it to change {keys}'}", err=as_json)
+    if state.source == "bundles":
+        text = f"  it ignores its YAML files, and has read its secrets and {PUBLIC_FILE} again"
+        click.echo(text, err=as_json)
 
 
 def _reload(name: str, url: AdminUrl, **query: str) -> JsonObject:
@@ -241,7 +262,7 @@ def _wait_for_restart(url: AdminUrl, before: RestartAccepted) -> RestartResult:
                 version=node.version,
                 previous_version=before.version,
                 configuration=configuration,
-                uses_previous_configuration=bool(configuration.pending or configuration.refused),
+                uses_previous_configuration=bool(configuration.refused),
             )
     raise GslbError(
         f"not done within {RESTART_MAX_S:g} s; the old workers serve until the new ones are ready"

@@ -66,11 +66,11 @@ def print_configuration_state(node: str, configuration: ConfigurationState) -> N
     if configuration.source == "bundles":
         version = escape(configuration.version)
         console.print(f"{node}: the configuration comes from `gslb apply`; version {version}")
-    if pending := escape(configuration.pending):
-        console.print(f"[yellow]{node}: the new configuration is pending: {pending}[/]")
+    if (candidate := configuration.candidate) and candidate.phase != "ended":
+        text = f"{node}: the version {escape(candidate.version)} isn't confirmed yet"
+        console.print(f"[yellow]{text}: {candidate.phase}[/]")
     if keys := escape(", ".join(configuration.needs_restart)):
-        when = " after that" if pending else ""
-        console.print(f"[yellow]{node}: needs a restart{when}: {keys}[/]")
+        console.print(f"[yellow]{node}: needs a restart: {keys}[/]")
     if refused := escape(configuration.refused):
         console.print(f"[red]{node}: the new configuration is not in use: {refused}[/]")
 

@@ -27,10 +27,7 @@ from gslb.health.outcomes import (
 
 ALL_SERVICES = "*"
 MARGIN = 0.1  # the least rise of the share of errors that counts against a revision
-# Every service is tested each second, so a rise needs many standard errors. That of another node
-# only excuses it, and needs fewer.
-CLEAR_ERRORS = 3.5
-LIKELY_ERRORS = 2.0
+CLEAR_ERRORS = 3.5  # every service is tested all the time, so a rise needs many standard errors
 
 Votes = Mapping[str, Sequence[Vote]]  # by service; "" has the requests for other names
 
@@ -80,11 +77,6 @@ class Rise:
         is_large = self.size >= max(MARGIN, CLEAR_ERRORS * self.error)
         return is_large and self.worse_networks >= NETWORKS_MIN
 
-    @property
-    def is_likely(self) -> bool:
-        is_visible = self.size >= max(MARGIN / 2, LIKELY_ERRORS * self.error)
-        return is_visible and self.worse_networks >= NETWORKS_MIN
-
 
 class DeliveredVotes:
     """The recent votes on what one node has delivered itself. Times are monotonic seconds."""
@@ -108,14 +100,10 @@ class DeliveredVotes:
         votes = {name: window.votes(now, since, enough) for name, window in self._windows.items()}
         return {service: own for service, own in votes.items() if own}
 
-    def levels(self, now: float, since: float = -math.inf) -> dict[str, ErrorLevel]:
-        """Return the level of each service, for a later comparison."""
-        return {service: _level(votes) for service, votes in self.votes(now, since).items()}
-
-    def highest_levels(self, now: float) -> dict[str, ErrorLevel]:
-        """Like `levels`, but an incident that has only just begun counts in full."""
-        levels = self.levels(now)
-        for service, votes in self.votes(now, -math.inf, RECENT_VOTES).items():
+    def highest_levels(self, now: float, since: float = -math.inf) -> dict[str, ErrorLevel]:
+        """Return the level of each service. An incident that has only just begun counts in full."""
+        levels = {service: _level(votes) for service, votes in self.votes(now, since).items()}
+        for service, votes in self.votes(now, since, RECENT_VOTES).items():
             latest = _level(votes)
             has_many = sum(share > 0 for share in _shares(votes).values()) >= NETWORKS_MIN
             if has_many and latest.share - levels[service].share >= MARGIN:
@@ -184,43 +172,20 @@ def rise_of(before: Mapping[str, ErrorLevel], after: Votes) -> Rise | None:
     return Rise(old_share, new_share, max(network_error, vote_error), len(excesses), worse_networks)
 
 
-def rises_by_service(before: Mapping[str, ErrorLevel], after: Votes) -> dict[str, Rise]:
-    """Compare each service on its own."""
-    rises = {name: rise_of(before, {name: votes}) for name, votes in after.items()}
-    return {name: rise for name, rise in rises.items() if rise is not None}
-
-
-def unexplained_rises(
-    before: Mapping[str, ErrorLevel], after: Votes, elsewhere: Mapping[str, float]
-) -> dict[str, Rise]:
-    """Return the services whose clients fare clearly worse, for a reason that only this node has.
+def clear_rises(before: Mapping[str, ErrorLevel], after: Votes) -> dict[str, Rise]:
+    """Return the services whose clients fare clearly worse.
 
     Services with too few clients of their own are also compared together, as ALL_SERVICES.
 
     Args:
         before: The levels before the revision. Other services aren't judged.
         after: The votes since then.
-        elsewhere: By service, the largest rise at a node whose configuration hasn't changed.
     """
-    rises = rises_by_service(before, after)
-    local = {
-        name: rise for name, rise in rises.items() if not is_shared(name, rise.size, elsewhere)
-    }
-    if clear := {name: rise for name, rise in local.items() if rise.is_clear}:
+    rises = {name: rise_of(before, {name: votes}) for name, votes in after.items()}
+    if clear := {name: rise for name, rise in rises.items() if rise and rise.is_clear}:
         return clear
-    total = rise_of(before, {name: after[name] for name in after if name not in elsewhere})
-    if total is None or not total.is_clear or is_shared(ALL_SERVICES, total.size, elsewhere):
-        return {}
-    return {ALL_SERVICES: total}
-
-
-def is_shared(service: str, size: float, elsewhere: Mapping[str, float]) -> bool:
-    """Whether the errors of a service have risen about as much at another node.
-
-    Half is enough, since nodes notice an incident at different times. A smaller rise may be the
-    effect of the clients that this node sends away.
-    """
-    return service in elsewhere and elsewhere[service] >= size / 2
+    total = rise_of(before, after)
+    return {ALL_SERVICES: total} if total and total.is_clear else {}
 
 
 def main_error(votes: Iterable[Vote]) -> str:

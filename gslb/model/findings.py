@@ -3,6 +3,7 @@
 A name consists of a kind and what it concerns, such as `no-servers/dublin/web`. It has no figures,
 so all nodes give an effect the same name, although each measures it with its own clients and probes.
 `--accept` takes a whole name, or its first parts: `no-servers/dublin` covers all pools of that region.
+Only a credential needs its whole name, so that no script accepts whichever returns.
 
 A confirmation never switches a check off. Each check runs, and returns all its findings. Only then
 are the accepted ones removed, so that they can't hide another.
@@ -23,7 +24,7 @@ from gslb.model.keys import doc
 
 LISTED_MAX = 10  # findings of one kind
 NEEDS_CONFIRMATION = "this needs a confirmation"
-RESTORE = "restore"  # the kind for a revoked credential: see config/files/revocations.py
+TRUST = "trust"  # the kind for a new credential: see config/files/credentials.py
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +47,8 @@ def parse_names(text: str) -> frozenset[str]:
 def is_accepted(name: str, accepted: Collection[str]) -> bool:
     """Return whether an operator has accepted this name, or its first parts."""
     parts = name.split("/")
+    if parts[0] == TRUST:
+        return name in accepted
     return any("/".join(parts[: end + 1]) in accepted for end in range(len(parts)))
 
 
@@ -57,9 +60,9 @@ def unaccepted(findings: Iterable[ConfigFinding], accepted: Collection[str]) -> 
             by_kind.setdefault(finding.name.partition("/")[0], {}).setdefault(finding.name, finding)
 
     listed: list[ConfigFinding] = []
-    for by_name in by_kind.values():
+    for kind, by_name in by_kind.items():
         same_kind = list(by_name.values())
-        if len(same_kind) <= LISTED_MAX:
+        if len(same_kind) <= LISTED_MAX or kind == TRUST:
             listed += same_kind
             continue
         common = posixpath.commonpath(list(by_name))
@@ -81,9 +84,6 @@ def refuse_unaccepted(
     listed = unaccepted(findings, accepted)
     if not listed:
         return
-    remedy = (
-        f"if it is intended, run `gslb reload {accept_option(listed, accepted)}`, "
-        "or `gslb apply` with that option"
-    )
+    remedy = f"if it is intended, run `gslb reload {accept_option(listed, accepted)}`"
     problems = [ConfigProblem(str(directory), 0, "", finding.text) for finding in listed]
     raise ConfigError([*problems, ConfigProblem(str(directory), 0, "", NEEDS_CONFIRMATION, remedy)])

@@ -51,9 +51,10 @@ class AdminAddresses:
             trusted = sock.family == socket.AF_UNIX
             app = make_app(
                 view,
-                self._reloads.admin_token,
+                lambda: self._reloads.plans.config.secrets.admin_token,
                 routes,
-                access=self._reloads.access,
+                access=lambda: self._reloads.plans.config.admin,
+                outdated=self._reloads.outdated,
                 socket_path=self._context.sockets.admin_path,
                 trusted=trusted,
             )

@@ -59,7 +59,6 @@ from gslb.control.rollout.client_watch import ClientWatch
 from gslb.control.rollout.component import Rollout
 from gslb.control.rollout.config_map import ConfigMapReloads
 from gslb.control.rollout.geo_updates import GeoUpdates
-from gslb.control.rollout.peers import Peers
 from gslb.control.rollout.previews import ReloadPreviews
 from gslb.control.rollout.server_precheck import ServerPreCheck
 from gslb.control.state_files import StateFiles
@@ -145,7 +144,7 @@ class Components:
             bundles,
             bundles.transfers,
             RolloutApi(context, self.reloads, bundles, self.members),
-            GeoUpdates(context, plans, self._peers),
+            GeoUpdates(plans),
             # This node, problems and alerts
             self.workers,
             self._host,
@@ -296,7 +295,6 @@ class Components:
             context, plans, members, self.overrides, self.regions.health
         )
         self.drain = DrainProgress(context, plans, publisher, members)
-        self._peers = Peers(context, self.store.sync)
         self._precheck = ServerPreCheck(context, plans, publisher, self.prober)
         self.signing = ZoneSigning(
             context,
@@ -315,7 +313,7 @@ class Components:
             ClientWatch(plans, publisher, self.outcomes.delivered),
             self.workers,
             self.regions,
-            self._peers,
+            members,
             self.signing.sign_config,
         )
         self.certificates = CertificateWatcher(
@@ -324,7 +322,9 @@ class Components:
         self.automatic_certificates = AutomaticCertificates(
             context, plans, members, self.certificates, self.regions
         )
-        self.updates = UpdateControl(context, plans, publisher, evaluate, members, self.signing)
+        self.updates = UpdateControl(
+            context, plans, publisher, evaluate, members, self.signing, self.reloads.outdated
+        )
 
         self._discovery: ServerDiscovery | None = None
         self._registry: ServerRegistry | None = None

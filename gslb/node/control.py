@@ -95,6 +95,7 @@ class Control:
             handover: A new control process takes over, and the old workers still serve.
         """
         self.components.store.farewell = not handover
+        self.components.reloads.is_leaving = not handover
         if not handover:
             self.components.presence.leave()
         self._stopping.set()

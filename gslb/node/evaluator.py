@@ -58,7 +58,6 @@ class StatusEvaluator:
 
     async def run(self) -> None:
         """Publish the first Status, and then evaluate at every tick."""
-        await self._components.reloads.wait_until_admitted()
         if self._context.role == "edge":
             await self._wait_for_first_round()
             await self._components.signing.wait_for_start()

@@ -32,7 +32,7 @@ from gslb.common.json_documents import JsonObject
 from gslb.errors import StateError, StateLocked
 
 INCARNATION_MAX = 2**53 - 1  # JSON has exact integers up to this
-FILE_MAX_BYTES = 16 << 20
+FILE_MAX_BYTES = 32 << 20
 FORMAT = 1
 SECRET_BYTES = 32
 # A busy host takes a while to end the processes of a node whose supervisor was killed.
@@ -51,8 +51,6 @@ StateFileName = Literal[
     "dns-updates",
     "targets",
     "configuration",
-    "bundle",
-    "credentials",
     "recent-networks",
     "known-resolvers",
     "leaders",

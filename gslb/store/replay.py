@@ -72,11 +72,6 @@ class ReplayGuard:
         self.hurry = False
         self._calm_at = -math.inf  # when the whole HURRY_BURST is available again
 
-    @property
-    def awaits_proof(self) -> bool:
-        """Whether a new sender has yet to answer the challenge."""
-        return bool(self._unproven_at.keys() - self._senders.keys())
-
     def _hurry(self, now: float) -> None:
         if not self.hurry and self._calm_at - now < HURRY_BURST * HURRY_INTERVAL_S:
             self.hurry = True

@@ -5,6 +5,7 @@ On a running host, it updates the secrets. The configuration is then left to ``g
 
 from __future__ import annotations
 
+import contextlib
 import grp
 import os
 import shutil
@@ -12,20 +13,19 @@ import stat
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from gslb.admin import client
 from gslb.admin.unix_socket import installed_sockets
-from gslb.config.files import revocations
+from gslb.config.files.credentials import added_credentials, credentials_of, trust_findings
 from gslb.config.files.deploy_keys import read_public_keys
-from gslb.config.files.ledger_file import revoked_in
 from gslb.config.files.source import KeyChecks
 from gslb.config.files.texts import ConfigTexts
 from gslb.config.load import load
 from gslb.config.schema.config import MAIN_FILE
-from gslb.control.rollout.models import KEY_PREFIX, RolloutStatus
+from gslb.control.rollout.models import KEY_PREFIX
 from gslb.errors import ConfigError, GslbError
 from gslb.model.findings import accept_option, unaccepted
 from gslb.tools.credentials import public_key_of
@@ -35,13 +35,11 @@ from gslb.tools.init.host_folders import ADMIN_CERTIFICATE, NODE_KEY
 # The units have these paths and this group.
 PROGRAM = Path("/opt/gslb/bin/gslb")
 CONFIG_DIRECTORY = Path("/etc/gslb")
-CACHE_DIRECTORY = Path("/var/cache")
 GROUP = "gslb"
 SYSTEMD_MARK = Path("/run/systemd/system")  # exists if systemd runs: sd_booted(3)
 REDIS_UNIT = "gslb-redis.service"
 REDIS_FILES = (*redis_files.SERVER_FILES, redis_files.CLIENT_FILE)
 
-REFUSED = 422  # the HTTP status of a configuration that a node doesn't accept
 START_S = 120.0
 POLL_S = 0.2
 LOG_LINES = 15
@@ -89,7 +87,7 @@ def install_host(
 ) -> None:
     """Install a host's folder, start its services, and wait for them. ``report`` gets each step.
 
-    ``accepted`` names the revoked credentials that the folder may restore.
+    ``accepted`` names the credentials that the folder may add or replace.
 
     Raises:
         GslbError: If a requirement is missing, in which case nothing has changed; or if a service
@@ -100,14 +98,14 @@ def install_host(
         files = read_folder(folder)
         _check_requirements(services)
         _refuse_other_host(files)
-        refuse_revoked(folder, services, accepted)
 
         nodes = [service for service in services if service.role]
         running = [node for node in nodes if _is_running(node)]
         if running == nodes:
             # Their reload would activate edits that nobody has applied.
             files = _without_configuration(folder, files)
-        else:
+        refuse_new_credentials(folder, files, accepted)
+        if running != nodes:
             _remove_old_regions(files)
         has_new_redis = any(_differs(name, files) for name in REDIS_FILES)
         # An older folder looks like the removal of a key that was added since.
@@ -119,11 +117,9 @@ def install_host(
         if has_new_redis and HostService(REDIS_UNIT) in services:
             _run("systemctl", "try-restart", REDIS_UNIT)
         for node in running:
-            _reload(node, accepted)
+            _reload(node)
         for service in services:
             _start(service)
-            if accepted and service.role and service not in running:
-                _reload(service, accepted)  # a start restores nothing
             report(f"{service.unit} is running, and starts at boot")
     except OSError as error:
         raise GslbError(f"{error.filename or folder}: {error.strerror}") from None
@@ -174,7 +170,7 @@ def _check_requirements(services: list[HostService]) -> None:
         raise GslbError("this host needs redis-server: run `sudo deploy/install --redis`")
 
 
-def _differs(name: str, files: dict[str, bytes]) -> bool:
+def _differs(name: str, files: Mapping[str, bytes]) -> bool:
     """Return whether a file is installed with another content."""
     path = CONFIG_DIRECTORY / name
     return path.exists() and path.read_bytes() != files.get(name)
@@ -193,15 +189,34 @@ def _refuse_other_host(files: dict[str, bytes]) -> None:
     )
 
 
-def refuse_revoked(folder: Path, services: Sequence[HostService], accepted: Sequence[str]) -> None:
-    """Raise `GslbError` if a folder has credentials that a node of this host knows as revoked."""
-    caches = [CACHE_DIRECTORY / f"gslb-{one.role}-{one.name}" for one in services if one.role]
-    revoked = [fingerprint for cache in caches for fingerprint in revoked_in(cache)]
-    names = revocations.owners(load(folder, environment={}), revoked, read_public_keys(folder))
-    if findings := unaccepted(revocations.restore_findings(names), accepted):
+def refuse_new_credentials(
+    folder: Path, files: Mapping[str, bytes], accepted: Sequence[str]
+) -> None:
+    """Raise `GslbError` if these files of a folder would make the nodes trust something else.
+
+    A file that the host doesn't have yet has no effect until an apply names it.
+    """
+    replaced = {
+        name: (CONFIG_DIRECTORY / name).read_bytes() for name in files if _differs(name, files)
+    }
+    offered = load(folder, environment={})
+    # The installed YAML files may be older than the last apply, and needn't name all secrets in use.
+    names = {
+        name
+        for name, value in credentials_of(offered)
+        for file, installed in replaced.items()
+        if value.encode() in files[file] and value.encode() not in installed
+    }
+    if MAIN_FILE in replaced:
+        with contextlib.suppress(ConfigError):
+            names.update(added_credentials(load(CONFIG_DIRECTORY, environment={}), offered))
+    is_installed = (CONFIG_DIRECTORY / NODE_KEY).exists()
+    if is_installed and {*read_public_keys(folder)} - _installed_deploy_keys():
+        names.add("deploy-key")
+    if findings := unaccepted(trust_findings(sorted(names)), accepted):
         raise GslbError(
-            f"this folder is outdated, so nothing was changed: {'; '.join(one.text for one in findings)}. "
-            f"Use the current folder, or repeat the command with {accept_option(findings, accepted)}"
+            f"nothing was changed: {'; '.join(one.text for one in findings)}. If this folder is "
+            f"the current one, repeat the command with {accept_option(findings, accepted)}"
         )
 
 
@@ -236,25 +251,14 @@ def _is_running(node: HostService) -> bool:
     return True
 
 
-def _reload(node: HostService, accepted: Sequence[str]) -> None:
+def _reload(node: HostService) -> None:
     """Make a node read its secrets again. Unlike a signal, this tells whether it has."""
     try:
-        reload_secrets(node.admin_url, accepted)
+        client.request_json(
+            node.admin_url, "/reload", method="POST", timeout_s=START_S, author=client.operator()
+        )
     except GslbError as error:
         raise GslbError(f"{node.unit} may still use the old secrets: {error}") from None
-
-
-def reload_secrets(admin_url: str, accepted: Sequence[str] = ()) -> None:
-    """Reload a node. It may refuse its newest revision, but not its secrets. Raises `GslbError`."""
-    query = {"author": client.operator(), "accept": ",".join(accepted)}
-    try:
-        client.request_json(admin_url, "/reload", method="POST", timeout_s=START_S, **query)
-    except client.NodeRefused as error:
-        if error.status != REFUSED:
-            raise
-        status = client.request(admin_url, "/status", RolloutStatus)
-        if status.configuration.secrets_unread:
-            raise GslbError(status.configuration.secrets_unread) from None
 
 
 def _group_id() -> int:

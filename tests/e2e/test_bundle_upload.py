@@ -3,7 +3,14 @@
 import pytest
 
 from gslb.admin import client
-from gslb.config.files.bundle import BUNDLE_BYTES_MAX, PACKED_BYTES_MAX, Manifest, serialized, sign
+from gslb.config.files.bundle import (
+    BUNDLE_BYTES_MAX,
+    PACKED_BYTES_MAX,
+    Manifest,
+    digest_of,
+    serialized,
+    sign,
+)
 from gslb.config.files.deploy_keys import PUBLIC_FILE, DeployKey
 from tests.support.sandbox import running, until
 
@@ -30,5 +37,6 @@ def test_the_size_limit_of_an_upload(small):
                 upload(bytes(size_bytes), path)
             assert refusal.value.status == 413
 
-        largest = sign(Manifest(cluster=cluster, version=VERSION), "A" * PACKED_BYTES_MAX, KEY)
-        assert upload(serialized(largest))["highest"] == VERSION
+        packed = "A" * PACKED_BYTES_MAX
+        step = Manifest(cluster=cluster, version=VERSION, digest=digest_of(packed), action="abort")
+        assert upload(serialized(sign(step, KEY, packed)))["digests"][-1] == step.digest

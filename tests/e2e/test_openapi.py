@@ -47,7 +47,7 @@ CHANGES = {
     "POST /v1/servers/{pool}/{server_id}/undrain": (f"{SERVER}/undrain", None),
     "POST /v1/servers/{pool}/{server_id}/reset": (f"{SERVER}/reset", None),
     "DELETE /v1/servers/{pool}/{server_id}": ("/v1/servers/web/new", None),
-    "POST /v1/reload": ("/v1/reload?accept=rolled-back", None),
+    "POST /v1/reload": ("/v1/reload?accept=clients-move", None),
     "POST /v1/rollback": ("/v1/rollback", None),
     "POST /v1/restart": None,
     "POST /v1/bundle": None,  # tests/simulation/test_apply.py has its dry run

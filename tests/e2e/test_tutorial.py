@@ -101,7 +101,8 @@ def test_tutorial_steps_work_as_documented(deployment, monkeypatch):
     process = "systemctl show -p MainPID gslb-edge@edge-1 gslb-redis; cat /etc/gslb/gslb.yaml"
     before = deployment.run(process, host="edge-1")
     deployment.run("echo '# a draft' >> config/gslb.yaml; printf '%064d' 7 >> secrets/cluster.key")
-    deployment.run("gslb hosts install edge-1")
+    deployment.run("gslb hosts install edge-1", ["trust/cluster-key"], exit_codes=[2])
+    deployment.run("gslb hosts install edge-1 --accept trust/cluster-key")
     assert deployment.run(process, host="edge-1") == before
     deployment.run("cat /etc/gslb/cluster.key", [f"{7:064}"], host="edge-1")
     assert "gslb-install" not in deployment.run("ls", host="edge-1")

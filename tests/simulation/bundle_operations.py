@@ -10,23 +10,23 @@ from types import SimpleNamespace
 from typing import Any
 
 from gslb.admin import client
-from gslb.cli import apply, rollout
-from gslb.config.files.bundle import Manifest, bundle_version, serialized, sign
-from gslb.config.files.revisions import Revisions
+from gslb.cli import rollout
+from gslb.config.files.bundle import OWN_FILES, Manifest, digest_of, serialized, sign
+from gslb.config.files.revisions import LoadedRevision
 from gslb.config.files.texts import Revision
 from gslb.config.schema.config import Config
 from gslb.control.plans.component import Plans
 from gslb.control.rollout.bundles.component import BundleSync
-from gslb.control.rollout.bundles.models import MANIFEST
+from gslb.control.rollout.bundles.models import CONFIRMATION, STEP
 from gslb.control.rollout.bundles.transfers import BundleTransfers
 from gslb.control.rollout.models import RolloutOverview
-from gslb.control.rollout.progress import bundle_in_use, newest_manifest
 from tests.simulation.bundles import (
     DEPLOY_KEY,
     FUTURE,
     OTHER_KEY,
     apply_command,
     packed_configuration,
+    rollback_command,
     supply,
     upload,
     use_bundles,
@@ -36,8 +36,6 @@ from tests.simulation.operations import Activity, Operator
 from tests.simulation.processes import clock, current_process
 from tests.simulation.scenario import SKIP_CANARY, Action, Step
 from tests.simulation.trace import UsedBundle
-
-TIMEOUT_S = 90.0  # three canaries in a row fit twice
 
 
 class BundleOperator(Operator):
@@ -51,7 +49,7 @@ class BundleOperator(Operator):
 
     def __init__(self, cluster: Cluster, play_others: Callable[[float], None]) -> None:
         super().__init__(cluster)
-        self._signed: list[Revision] = []
+        self._confirmations: dict[str, Revision] = {}  # by version
         self._announced: dict[str, bytes] = {}  # the false bundle in the reports of a host
         use_bundles(cluster)
         rollout.time = SimpleNamespace(time=time.time, monotonic=time.monotonic, sleep=play_others)
@@ -71,18 +69,16 @@ class BundleOperator(Operator):
 
     # Operators
 
-    def apply(self, step: Step, timeout_s: float = TIMEOUT_S) -> Activity[bool]:
-        """Apply a harmless change, and follow its rollout."""
+    def apply(self, step: Step) -> Activity[bool]:
+        """Apply a harmless change."""
         self._change_harmlessly()
-        options = ["--json", "--timeout", f"{timeout_s:g}s"]
-        if step.variant == SKIP_CANARY:
-            options.append("--skip-canary")
-        return self._run(step.on, *apply_command(self._cluster, *options))
+        options = ["--skip-canary"] if step.variant == SKIP_CANARY else []
+        return self._run(step.on, *apply_command(self._cluster, "--json", *options))
 
     def _undo_apply(self, step: Step) -> Activity[bool]:
-        yield from self.apply(step, timeout_s=step.for_s)
-        options = ["--yes", "--json", "--timeout", f"{TIMEOUT_S:g}s"]
-        return (yield from self._run(step.on, "rollback", *options))
+        yield from self.apply(step)
+        yield step.for_s
+        return (yield from self._run(step.on, *rollback_command(self._cluster, "--json")))
 
     def _overviews(self) -> dict[str, RolloutOverview]:
         views = {}
@@ -93,17 +89,12 @@ class BundleOperator(Operator):
         return views
 
     def disagreements(self) -> Iterator[str]:
-        """Describe each node that doesn't use the newest bundle, or the one before its rollback."""
-        views = self._overviews()
-        states = {node: view.own for node, view in views.items()}
-        newest = newest_manifest(list(views.values()))
-        if newest is None:
-            return
-        is_rolled_back = any(state.rolled_back == newest.version for state in states.values())
-        expected = newest.replaces if is_rolled_back else newest.version
+        """Describe each node that doesn't use the newest confirmed bundle."""
+        states = {node: view.own for node, view in self._overviews().items()}
+        newest = max((state.newest for state in states.values()), default="")
         for node, state in states.items():
-            if (bundle_in_use(state), state.latest) != (expected, newest.version):
-                yield f"{node} should use {expected or 'its files'}: {state}"
+            if state.version != (newest or state.confirmed):
+                yield f"{node} should use {newest or 'its files'}: {state}"
 
     # The attacker
 
@@ -111,7 +102,7 @@ class BundleOperator(Operator):
         """Offer a bundle with an operator's token, and in the reports of a node.
 
         Returns:
-            Whether the upload was accepted.
+            Whether the node has taken the upload for the newest bundle.
         """
         for _ in range(2):
             if step.variant == "replayed" and len(self._known_to(step.on)) < 2:
@@ -119,61 +110,70 @@ class BundleOperator(Operator):
         data = self._forgery(step)
         is_accepted = False
         with contextlib.suppress(client.NodeRefused, client.NodeUnreachable):
-            upload(self._cluster, data, on=step.on)
-            is_accepted = True
+            newest = upload(self._cluster, data, on=step.on)["own"]["newest"]
+            is_accepted = f'"{newest}"'.encode() in data.partition(b'"digest"')[0]
         self._announced[step.peer] = data
         yield step.for_s
         del self._announced[step.peer]
         return is_accepted
 
     def _known_to(self, node: str) -> list[Revision]:
-        """Return the bundles that a node has used, the oldest first."""
+        """Return the confirmations of the bundles that a node has used, the oldest first."""
         used = {use.version for use in self._cluster.trace.used_bundles if use.node == node}
-        return sorted(
-            (bundle for bundle in self._signed if bundle.version in used),
-            key=lambda bundle: bundle.version,
-        )
+        return [
+            self._confirmations[version] for version in sorted(used & self._confirmations.keys())
+        ]
 
     def _forgery(self, step: Step) -> bytes:
-        manifest = Manifest(cluster="simulated", version=FUTURE, skip_canary=True)
         packed = packed_configuration(self._cluster)
+        manifest = Manifest(
+            cluster="simulated", version=FUTURE, digest=digest_of(packed), action="confirm"
+        )
         match step.variant:
             case "replayed" if len(self._known_to(step.on)) > 1:
                 return serialized(self._known_to(step.on)[0])
             case "other_key":
-                return serialized(sign(manifest, packed, OTHER_KEY))
+                return serialized(sign(manifest, OTHER_KEY, packed))
             case "other_cluster":
-                return serialized(sign(replace(manifest, cluster="staging"), packed, DEPLOY_KEY))
+                return serialized(sign(replace(manifest, cluster="staging"), DEPLOY_KEY, packed))
             case "preview":
-                return serialized(sign(manifest, packed, DEPLOY_KEY, preview=True))
+                return serialized(sign(replace(manifest, action="preview"), DEPLOY_KEY, packed))
             case _:  # also if faults have left nothing to replay
-                genuine = sign(replace(manifest, version="1"), packed, DEPLOY_KEY)
+                genuine = sign(replace(manifest, version="1"), DEPLOY_KEY, packed)
                 return serialized(genuine).replace(b'"1"', f'"{FUTURE}"'.encode(), 1)
 
     # These replacements last as long as the process, which plays only one scenario.
 
     def _record_bundles(self) -> None:
         trace = self._cluster.trace
+        digests: dict[str, str] = {}  # of the attempts, by version
         apply_config = Plans.apply
 
-        def sign_and_record(manifest: Manifest, *arguments: Any, **options: bool) -> Revision:
-            bundle = sign(manifest, *arguments, **options)
-            if not options.get("preview"):
-                self._signed.append(bundle)
-                trace.signed_bundles[manifest.version] = manifest.replaces
-            return bundle
+        def sign_and_record(manifest: Manifest, *arguments: Any) -> Revision:
+            step = sign(manifest, *arguments)
+            digests[manifest.version] = manifest.digest
+            if manifest.action == "confirm":
+                self._confirmations[manifest.version] = step
+                trace.confirmed_at_s.setdefault(manifest.version, clock.elapsed_s)
+            return step
 
         def apply_and_record(
-            plans: Plans, config: Config, revisions: Revisions, *others: str
+            plans: Plans, config: Config, loaded: LoadedRevision, *others: str
         ) -> Any:
-            texts = revisions.active
-            is_signed = not texts.manifest or texts in self._signed
-            host = current_process.get().host.name
-            use = UsedBundle(clock.elapsed_s, host, bundle_version(texts), is_signed)
-            trace.used_bundles.append(use)
-            return apply_config(plans, config, revisions, *others)
+            texts = plans.revisions.active
+            if loaded.version != plans.loaded.version:
+                is_signed = digests.get(texts.version) in {digest_of(texts.packed), OWN_FILES}
+                use = UsedBundle(
+                    clock.elapsed_s,
+                    current_process.get().host.name,
+                    texts.version if texts.manifest else "",
+                    is_signed=is_signed or not texts.manifest,
+                    is_on_trial=loaded.credentials == "confirmed",
+                )
+                trace.used_bundles.append(use)
+            return apply_config(plans, config, loaded, *others)
 
-        apply.sign = sign_and_record
+        rollout.sign = sign_and_record
         Plans.apply = apply_and_record
 
     def _falsify_reports(self) -> None:
@@ -186,7 +186,7 @@ class BundleOperator(Operator):
             if data is None:
                 return fields
             manifest = data.decode().partition("\n")[0]
-            return {MANIFEST.name: manifest}
+            return {STEP.name: manifest, CONFIRMATION.name: manifest}
 
         def false_texts(transfers: BundleTransfers) -> Any:
             data = self._announced.get(current_process.get().host.name)

@@ -72,18 +72,21 @@ def locate_crowds(cluster: Cluster) -> None:
     """Tell gslb where the networks of crowds are, before the nodes start."""
     keys = "latitude", "longitude", "country"
     corrections = {
-        f"{_prefix(region)}.0.0/16": dict(zip(keys, LOCATIONS[region], strict=True))
+        f"{_prefix(region, block)}.0.0/16": dict(zip(keys, LOCATIONS[region], strict=True))
         for region in cluster.topology.regions
+        for block in (0, 1)
     }
     cluster.file("gslb.yaml").add("geo", {"corrections": corrections})
 
 
-def _prefix(region: str) -> str:
-    return f"11.{list(LOCATIONS).index(region)}"
+def _prefix(region: str, block: int) -> str:
+    """Return the first half of an address. A region has two blocks, with 256 networks each."""
+    return f"11.{list(LOCATIONS).index(region) + 128 * block}"
 
 
 def _process_near(region: str, number: int) -> Process:
-    name = f"{_prefix(region)}.{number}.7"
+    block, third = divmod(number, 256)
+    name = f"{_prefix(region, block)}.{third}.7"
     return Process(network.hosts.get(name) or network.add_host(name, name, site=region))
 
 

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import json
+import math
 from collections.abc import Iterator
 
 from tests.simulation.invariant_steering import Faults
-from tests.simulation.scenario import FAULTS, WITH_BUNDLES, Action, Scenario
+from tests.simulation.scenario import WITH_BUNDLES, Action, Scenario
 from tests.simulation.trace import Command, Trace
 
 
@@ -21,28 +22,17 @@ def only_signed_bundles_are_used(scenario: Scenario, trace: Trace) -> Iterator[s
             yield f"accepted: {step}"
 
 
-def versions_only_rise(scenario: Scenario, trace: Trace) -> Iterator[str]:
-    """A node goes back only to the version that the newest bundle replaces, and for a reason.
-
-    With a fault, it may have missed that version, and first returns to its own previous one.
-    """
-    history: dict[str, list[str]] = {}
+def only_confirmed_bundles_stay(scenario: Scenario, trace: Trace) -> Iterator[str]:
+    """Outside a trial, a node uses only what was confirmed, and never an older one (rule 23)."""
+    newest: dict[str, str] = {}  # by node
     for use in trace.used_bundles:
-        versions = history.setdefault(use.node, [""])
-        last = versions[-1]
-        is_rolled_back = any(
-            command.arguments[0] == "rollback" and command.at_s <= use.at_s
-            for command in trace.commands
-        )
-        has_fault = any(step.action in FAULTS and step.at_s <= use.at_s for step in scenario.steps)
-        replaced_by = [new for new, old in trace.signed_bundles.items() if old == use.version]
-        if is_rolled_back or has_fault:
-            is_allowed = use.version in versions or any(new >= last for new in replaced_by)
-        else:  # of two applies at once, it has used the loser and refused the winner
-            is_allowed = any(new > last for new in replaced_by)
-        if use.version < last and not is_allowed and not _may_forget(scenario, use.node):
-            yield f"after {last}: {use}"
-        versions.append(use.version)
+        if use.is_on_trial:
+            continue
+        if use.version and trace.confirmed_at_s.get(use.version, math.inf) > use.at_s:
+            yield f"not confirmed: {use}"
+        if use.version < newest.get(use.node, "") and not _may_forget(scenario, use.node):
+            yield f"after {newest[use.node]}: {use}"
+        newest[use.node] = use.version
 
 
 def _may_forget(scenario: Scenario, node: str) -> bool:
@@ -81,4 +71,4 @@ def _is_undisturbed(scenario: Scenario, command: Command) -> bool:
     return running == [Action.APPLY] and all(step.action in WITH_BUNDLES for step in begun)
 
 
-INVARIANTS = (only_signed_bundles_are_used, versions_only_rise, exit_codes_are_true)
+INVARIANTS = (only_signed_bundles_are_used, only_confirmed_bundles_stay, exit_codes_are_true)

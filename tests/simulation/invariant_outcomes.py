@@ -151,7 +151,7 @@ def a_region_serves_its_share(scenario: LoadScenario, trace: Trace) -> Iterator[
 def bad_change_stays_at_its_canary(scenario: LoadScenario, trace: Trace) -> Iterator[str]:
     """A revision that fails its canary's clients is undone, and reaches no second region (rule 23).
 
-    Any other goes through, whatever else fails meanwhile.
+    Any other goes through, also during an incident that began before it.
     """
     change = scenario.phases[-1].change
     if change is None:

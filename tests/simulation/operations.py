@@ -107,17 +107,14 @@ class Operator:
 
     def _good_reload(self, _: Step) -> Activity[bool]:
         self._change_harmlessly()
-        accepted = yield from self.reload_everywhere()
-        while any(state.pending for state in self.configurations().values()):
-            yield RETRY_S
-        return accepted
+        return (yield from self.reload_everywhere())
 
     def _rollback(self, step: Step) -> Activity[bool]:
         with self._files_restored():
             self._change_harmlessly()
             accepted = yield from self.reload_everywhere()
             yield step.for_s
-            yield from self._run(step.on, "rollback", "--yes", "--timeout", "2s")
+            yield from self._run(step.on, "rollback", "--yes")
             yield RETRY_S
         yield from self.reload_everywhere()
         return accepted
@@ -162,8 +159,9 @@ class Operator:
         """Copy the files to all hosts, and reload one node after another."""
         self._cluster.deploy()
         results = []
+        undone = "no-answer/release.example.com"  # by files from before `_change_harmlessly`
         for node in self._topology.nodes:
-            results.append((yield from self._run(node, "reload")))
+            results.append((yield from self._run(node, "reload", "--accept", undone)))
             yield 0.0
         return all(results)
 

@@ -233,7 +233,7 @@ class Recorder:
             cluster.file("gslb.yaml").update(f"zones/{ZONE}", ttl=ttl)
             self._run("plan", "--config config")
             self._run("apply", "config --yes")
-        self._run("rollback", "--yes")
+        self._run("rollback", "--config config --yes")
         self._run("restart", on="virginia")
         self._run("dnssec ds", f"{ZONE} --config config --force")
         self._run("dnssec status", f"{ZONE} --config config")
@@ -304,8 +304,8 @@ class Recorder:
             recording.state[name]["session-secret"]["secret"] = "0" * 64
         keys = sorted((config_directory(cluster) / "dnssec").glob("[!.]*"))
         recording.dnssec = {path.name: path.read_text() for path in keys}
-        newest = recording.state["edge-1"]["bundle"]["newest"]
-        recording.bundle = [newest["manifest"], newest["packed"]]
+        confirmed = recording.state["edge-1"]["configuration"]["confirmed"]
+        recording.bundle = [confirmed["manifest"], confirmed["packed"]]
 
 
 def _state_files(folder: Path) -> Iterator[tuple[str, Any]]:

@@ -57,7 +57,7 @@ class Action(StrEnum):
     WEIGHT = "weight"  # `amount` is the percentage
 
     # Changes of the configuration. They have no host.
-    RELOAD = "reload"  # a harmless change, which stays; it ends when no node waits for a canary
+    RELOAD = "reload"  # a harmless change, which stays
     ROLLBACK = "rollback"  # the same, but it is rolled back at the end
     BAD_RELOAD = "bad_reload"  # a change that nodes must refuse; the files are restored at the end
 

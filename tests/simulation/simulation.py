@@ -46,7 +46,7 @@ from tests.simulation.watchers import ChangingClaims
 POLL_S = 5.0
 BUSY_POLL_S = 0.25
 CALM_S = 15.0  # how long nothing must be wrong before a run ends; some alerts come with a delay
-STEPS_MAX_S = 1800.0  # a node waits up to ten minutes for a canary
+STEPS_MAX_S = 1800.0  # an apply waits up to 15 minutes for a step
 SETTLE_MAX_S = 1200.0
 # These are shorter than in a real cluster, to save time.
 CANARY_S = 15
@@ -226,7 +226,7 @@ class Simulation:
     def _may_be_refused(self) -> bool:
         """Whether a node may rightly have refused a change.
 
-        Its canary may have failed, or a rollback may lead further back than the node can go.
+        A fault may have ended its trial, or two operators may have confirmed at once.
         """
         actions = {step.action for step in self._scenario.steps}
         if self._scenario.has_bundles:
@@ -265,7 +265,7 @@ class Simulation:
         ]
         if not leftovers and any(step.action in RELOADS for step in self._scenario.steps):
             states = self._operator.configurations()
-            if len({replace(state, note="") for state in states.values()}) > 1:
+            if len({state.version for state in states.values()}) > 1:
                 leftovers.append(f"the configurations differ: {states}")
         if not leftovers and isinstance(self._operator, BundleOperator):
             leftovers += self._operator.disagreements()

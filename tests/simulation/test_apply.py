@@ -3,27 +3,36 @@
 import asyncio
 import json
 import shutil
+from dataclasses import replace
 from functools import partial
 
 import pytest
 
 from gslb.admin import client
-from gslb.config.files.bundle import Manifest, serialized, sign
+from gslb.config.files.bundle import Manifest, digest_of, serialized, sign
 from gslb.config.files.deploy_keys import PUBLIC_FILE
 from gslb.control.plans.component import Plans
 from gslb.control.rollout.bundles.component import BundleSync
-from gslb.control.rollout.bundles.models import MANIFEST
+from gslb.control.rollout.bundles.models import BUNDLE_REQUEST, CONFIRMATION, STEP
 from gslb.control.rollout.bundles.transfers import BundleTransfers
+from gslb.control.rollout.transitions import LEASE_S
 from tests.simulation.bundles import (
     DEPLOY_KEY,
     FUTURE,
     OTHER_KEY,
+    CommandKilled,
     apply_command,
     config_directory,
+    configuration,
+    during_apply,
+    interrupted_apply,
     packed_configuration,
+    phase_at,
+    rollback_command,
     supply,
     upload,
     use_bundles,
+    versions,
 )
 from tests.simulation.config_edits import remove_redis, send_all_clients_to, use_node_keys
 from tests.simulation.helpers import configure, start
@@ -66,42 +75,52 @@ def apply(cluster, release, *options, **expected):
     return run(cluster, *apply_command(cluster, *options), **expected)["version"]
 
 
-def configuration(cluster, node):
-    return cluster.api("/status", on=node)["configuration"]
+def states(result):
+    return {node: progress["state"] for node, progress in result["nodes"].items()}
 
 
-def versions(cluster):
-    """Return the versions that the running nodes use."""
-    nodes = filter(cluster.is_running, cluster.nodes)
-    return {configuration(cluster, node)["version"] for node in nodes}
+def releases(cluster):
+    """Return the releases that the running nodes use; "" for none."""
+    nodes = [cluster.nodes[name] for name in cluster.nodes if cluster.is_running(name)]
+    zones = (node._control.components.plans.config.zones["example.com"] for node in nodes)
+    return {
+        next((one.data for one in zone.records if one.name == "release"), "").strip('"')
+        for zone in zones
+    }
 
 
-def signed(cluster, version, key=DEPLOY_KEY, replaces="", **options):
-    """Return the operator's configuration as a bundle."""
-    manifest = Manifest(cluster="simulated", version=version, replaces=replaces, author="bob")
-    return sign(manifest, packed_configuration(cluster), key, **options)
+def signed(cluster, version, key=DEPLOY_KEY, action="confirm", **fields):
+    """Return the operator's configuration as a step of bob."""
+    packed = packed_configuration(cluster)
+    manifest = Manifest(
+        cluster="simulated",
+        version=version,
+        digest=digest_of(packed),
+        author="bob",
+        action=action,
+        **fields,
+    )
+    return serialized(sign(manifest, key, packed))
 
 
-def stored(cluster, version):
-    bundle = cluster.nodes["edge-1"]._control.components.reloads.source.newest
-    assert bundle.version == version
-    return serialized(bundle)
+def confirmed_bundle(cluster):
+    return serialized(cluster.nodes["edge-1"]._control.components.plans.revisions.confirmed)
 
 
 def announce(monkeypatch, node, data):
-    """Make a node claim that a bundle is the newest of all."""
+    """Make a node pass on this step, and no other."""
     manifest = data.decode().partition("\n")[0]
     report = BundleSync.report
 
     def false_report(self):
         if self._context.node != node:
             return report(self)
-        return {MANIFEST.name: manifest}
+        return {STEP.name: manifest, CONFIRMATION.name: manifest}
 
     monkeypatch.setattr(BundleSync, "report", false_report)
 
 
-def test_apply_follows_the_canary_and_rollback_undoes_it(new_cluster):
+def test_apply_goes_in_waves_and_rollback_undoes_it(new_cluster):
     cluster = started(new_cluster, canary_s=CANARY_S)
     [files] = versions(cluster)
     assert configuration(cluster, "edge-2")["source"] == "files"
@@ -114,8 +133,9 @@ def test_apply_follows_the_canary_and_rollback_undoes_it(new_cluster):
 
     began_s = clock.elapsed_s
     output = cluster.output(*apply_command(cluster))
-    assert clock.elapsed_s - began_s >= CANARY_S
-    assert output.count("edge-2: waiting: edge-1 is the canary until") == 1
+    assert clock.elapsed_s - began_s >= 2 * CANARY_S
+    assert output.index("edge-1: passed") < output.index("edge-2: trying")
+    assert output.index("edge-2: passed") < output.index("edge-1: confirmed")
     [first] = versions(cluster)
     assert output.endswith(f"All reachable nodes use version {first}.\n")
     assert "Nothing to change" in cluster.output(*apply_command(cluster))
@@ -126,12 +146,89 @@ def test_apply_follows_the_canary_and_rollback_undoes_it(new_cluster):
     assert all("zones.example.com.records" in json.dumps(event) for event in applied)
 
     apply(cluster, 2, "--skip-canary")
-    (config_directory(cluster).parent / "deploy.key").unlink()
-    for edge in ("edge-2", "edge-1"):  # the second one changes nothing
-        assert run(cluster, "rollback", "--yes", on=edge)["replaces"] == first
-        cluster.wait(2)
-        assert versions(cluster) == {first}
+    began_s = clock.elapsed_s
+    cluster.output(*rollback_command(cluster), on="edge-2")
+    assert clock.elapsed_s - began_s < 8
+    assert releases(cluster) == {"1"}
+    assert "Nothing to change" in cluster.output(*rollback_command(cluster))
     assert not cluster.problems()
+
+
+def test_the_first_apply_is_rolled_back_to_the_files_that_each_host_has_used(new_cluster):
+    cluster = started(new_cluster)
+    assert "nothing was applied yet" in cluster.output(*rollback_command(cluster), exit_code=2)
+    apply(cluster, 1)
+    cluster.deploy()
+    cluster.output(*rollback_command(cluster))
+    assert releases(cluster) == {""}
+
+
+def test_root_rolls_back_only_its_host_and_until_a_newer_version_arrives(new_cluster):
+    cluster = started(new_cluster)
+    first = apply(cluster, 1)
+    second = apply(cluster, 2)
+    cluster.output("rollback", "--yes", on="edge-2")
+    cluster.output("reload", on="edge-2", exit_code=2)
+    cluster.stop("edge-2")
+    cluster.start("edge-2")
+    cluster.wait(8)
+    assert configuration(cluster, "edge-2")["version"] == first
+    assert configuration(cluster, "edge-1")["version"] == second
+    assert ("config_refused", "configuration") in cluster.problems()
+
+    repaired = apply(cluster, 2, on="edge-2")
+    assert versions(cluster) == {repaired}
+    cluster.output(*rollback_command(cluster))
+    assert releases(cluster) == {"1"}
+
+
+def test_an_interrupted_rollback_can_be_repeated(new_cluster):
+    cluster = started(new_cluster, edge_count=1)
+    apply(cluster, "good")
+    apply(cluster, "bad")
+
+    def kill():
+        if phase_at(cluster, "edge-1") in {"trying", "passed"}:
+            raise CommandKilled
+
+    with during_apply(cluster, kill):
+        cluster.gslb(*rollback_command(cluster))
+    run(cluster, *rollback_command(cluster))
+    assert releases(cluster) == {"good"}
+
+
+@pytest.mark.slow
+def test_a_node_that_dies_during_a_rollback_keeps_no_other_on_the_bad_revision(new_cluster):
+    cluster = started(new_cluster, edge_count=1, region_count=2)
+    apply(cluster, "good")
+    apply(cluster, "bad")
+
+    def kill():
+        if cluster.is_running("dublin-a") and phase_at(cluster, "edge-1") in {"trying", "passed"}:
+            cluster.kill("dublin")
+
+    with during_apply(cluster, kill):
+        result = run(cluster, *rollback_command(cluster), exit_code=1)
+    assert states(result) == {"edge-1": "confirmed", "dublin/a": "lost", "virginia/a": "confirmed"}
+    cluster.start("dublin")
+    cluster.wait(CATCH_UP_S)
+    assert releases(cluster) == {"good"}
+
+
+def test_a_repeated_rollback_repairs_a_node_that_has_missed_it(new_cluster):
+    cluster = started(new_cluster, edge_count=1)
+    cluster.file("gslb.yaml").add("secrets", {"dns_cookie": {"file": "dns.key"}})
+    for node in cluster.nodes.values():
+        (node.config_directory / "dns.key").write_text("k" * 32)
+    apply(cluster, "good")
+    apply(cluster, "bad")
+    secret = cluster.nodes["dublin-a"].config_directory / "dns.key"
+    secret.unlink()
+    run(cluster, *rollback_command(cluster, "--without", "dublin"))
+    cluster.until(lambda: configuration(cluster, "dublin-a")["refused"], CATCH_UP_S)
+    secret.write_text("k" * 32)
+    run(cluster, *rollback_command(cluster))
+    assert releases(cluster) == {"good"}
 
 
 def test_a_node_ignores_its_files_and_starts_from_its_disk(new_cluster):
@@ -162,106 +259,321 @@ def test_a_node_that_was_off_for_three_versions_catches_up_from_an_empty_redis(n
         *apply_command(cluster), exit_code=2
     )
     apply(cluster, 1, "--accept", "clients-move")
-    second = apply(cluster, 2)
+    apply(cluster, 2)
     change(cluster, 3)
     third = run(cluster, *apply_command(cluster))
-    assert third["nodes"]["edge-2"]["state"] == "unreachable"
+    assert states(third)["edge-2"] == "unreachable"
 
     cluster.programs[STORE].client().flushall()
     cluster.start("edge-2")
     cluster.until(lambda: versions(cluster) == {third["version"]}, CATCH_UP_S, poll_s=1)
     assert cluster.resolve(edge="edge-2") == ["virginia"]
-    cluster.wait(6)  # it also fetches the second version
-    cluster.output("rollback", "--yes", on="edge-2")
-    assert configuration(cluster, "edge-2")["version"] == second
+    cluster.output(*rollback_command(cluster))  # it fetches the second version for that
+    assert releases(cluster) == {"2"}
 
 
-def test_a_node_that_has_missed_a_rollback_gets_the_replaced_version(new_cluster):
-    cluster = started(new_cluster)
-    cluster.stop("edge-2")
+# Interruptions
+
+
+@pytest.mark.slow
+def test_after_a_killed_command_the_nodes_go_back_and_one_that_returns_takes_nothing(new_cluster):
+    cluster = started(new_cluster, canary_s=CANARY_S)
     first = apply(cluster, 1)
-    apply(cluster, 2)
-    run(cluster, "rollback", "--yes")
+    cluster.stop("edge-2")
+    change(cluster, 2)
+    interrupted_apply(cluster, "dublin-a", after_s=1)
+    assert releases(cluster) == {"2"}
+    refused = run(cluster, *apply_command(cluster), exit_code=1)
+    assert "ada is applying" in refused["summary"]
+
     cluster.start("edge-2")
-    cluster.until(lambda: versions(cluster) == {first}, CATCH_UP_S, poll_s=1)
-    assert len(cluster.logged("edge-2", "the configuration is applied")) == 1
+    cluster.wait(LEASE_S)
+    assert versions(cluster) == {first}
+    assert not cluster.logged("edge-2", "configuration is applied")[1:]
+    apply(cluster, 2)
+    assert releases(cluster) == {"2"}
+
+
+@pytest.mark.parametrize("remedy", ["Ctrl-C", "rollback", "skip-canary"])
+def test_a_trial_can_be_ended_at_once(new_cluster, remedy):
+    cluster = started(new_cluster, canary_s=CANARY_S)
+    apply(cluster, 0, "--skip-canary")
+    apply(cluster, 1, "--skip-canary")
+    change(cluster, 2)
+    if remedy == "Ctrl-C":
+        interrupted_apply(cluster, "edge-1", KeyboardInterrupt, after_s=1)
+        cluster.wait(1)
+    else:
+        interrupted_apply(cluster, "edge-1", after_s=1)
+    if remedy == "rollback":
+        assert "This ends it" in cluster.output(*rollback_command(cluster))
+    elif remedy == "skip-canary":
+        apply(cluster, 1, "--skip-canary")
+    assert releases(cluster) == {"1"}
+    cluster.output(*rollback_command(cluster))
+    assert releases(cluster) == {"0"}
+
+
+def test_a_node_that_crashes_during_its_trial_returns_and_fails_the_apply(new_cluster):
+    cluster = started(new_cluster, canary_s=CANARY_S)
+    [files] = versions(cluster)
+
+    def crash():
+        if phase_at(cluster, "dublin-a") == "passed":
+            cluster.kill("dublin")
+            cluster.start("dublin")
+            cluster.wait(0.5)
+
+    change(cluster, 1)
+    with during_apply(cluster, crash):
+        result = run(cluster, *apply_command(cluster), exit_code=1)
+    assert result["nodes"]["dublin/a"]["detail"] == "the node has stopped during its trial"
+    assert result["summary"].endswith("All nodes use the files on the hosts again.")
+    assert versions(cluster) == {files}
+    assert not cluster.problems()
+
+
+def test_a_node_whose_lease_has_ended_before_the_confirmation_catches_up(new_cluster):
+    cluster = started(new_cluster)
+    change(cluster, 1)
+    cluster.wait(5)
+    upload(cluster, signed(cluster, FUTURE, action="stage"))
+    cluster.wait(LEASE_S + 2)
+    assert {phase_at(cluster, node) for node in cluster.nodes} == {"ended"}
+    upload(cluster, signed(cluster, FUTURE, action="try", nodes=("edge-1",), counter=1))
+    cluster.wait(2)
+    assert releases(cluster) == {""}
+    upload(cluster, signed(cluster, FUTURE, counter=2))
+    cluster.until(lambda: versions(cluster) == {FUTURE}, within_s=3)
+
+
+# Two operators
 
 
 def test_of_two_applies_with_the_same_plan_the_second_fails(new_cluster, monkeypatch):
     cluster = started(new_cluster, edge_count=1)
+    cluster.wait(5)
 
     def let_another_apply(*_, **__):
-        upload(cluster, serialized(signed(cluster, "20000101000000-000000")))
+        upload(cluster, signed(cluster, "20000101000000-000000"))
         cluster.wait(1)
 
     monkeypatch.setattr("gslb.cli.rollout.RolloutSession.confirm", let_another_apply)
-    result = run(cluster, *apply_command(cluster), exit_code=1)
-    assert "bob has applied the version 20000101000000-000000 meanwhile" in result["summary"]
+    detail = run(cluster, *apply_command(cluster), exit_code=1)["nodes"]["edge-1"]["detail"]
+    assert detail == "bob has applied the version 20000101000000-000000 meanwhile"
     cluster.until(lambda: versions(cluster) == {"20000101000000-000000"}, within_s=3)
 
 
-def test_of_two_applies_across_a_partition_one_wins_everywhere(new_cluster):
+@pytest.mark.slow
+def test_of_two_confirmations_across_a_partition_the_higher_wins_and_says_so(new_cluster):
     cluster = started(new_cluster)
-    apply(cluster, 1)
-    partition = cluster.partition("edge-2", STORE)
-    partition.__enter__()
-    upload(cluster, serialized(signed(cluster, FUTURE)), on="edge-2")
-    asyncio.get_running_loop().call_later(3, partition.__exit__, None, None, None)
-    change(cluster, 2)
-    result = run(cluster, *apply_command(cluster), exit_code=1)
-    assert f"bob has applied the version {FUTURE} meanwhile" in result["summary"]
+    first = apply(cluster, 1)
+    with cluster.partition("edge-2", STORE):
+        upload(cluster, signed(cluster, FUTURE, parent=first), on="edge-2")
+        second = apply(cluster, 2)
     cluster.until(lambda: versions(cluster) == {FUTURE}, CATCH_UP_S)
+    cluster.wait(2)
+    [text] = [one.text for one in cluster.status().problems if one.rule == "config_refused"]
+    assert f"{FUTURE} of bob has replaced {second} of ada" in text
 
 
-def test_without_redis_each_named_node_gets_the_bundle(new_cluster):
+# Nodes that can't take part
+
+
+def test_without_redis_a_change_of_the_regions_needs_skip_canary(new_cluster):
     cluster = started(new_cluster, edge_count=1, has_redis=False)
-    change(cluster, 1)
-    result = run(cluster, *apply_command(cluster), exit_code=1)
-    assert result["summary"].startswith("No region uses")
-    states = {node: progress["state"] for node, progress in result["nodes"].items()}
-    assert states == {"edge-1": "done", "dublin": "unreachable"}
+    cluster.file("dublin.yaml").update("balancer/pools/web", algorithm="least_connections")
+    assert "add --skip-canary" in run(cluster, *apply_command(cluster), exit_code=1)["summary"]
+    result = run(cluster, *apply_command(cluster, "--skip-canary"))
+    assert states(result) == {"edge-1": "confirmed", "dublin": "unreachable"}
     assert result["summary"].endswith("can't catch up without Redis: dublin.")
+
+
+def test_a_missing_secret_changes_nothing_anywhere_and_names_the_node(new_cluster):
+    cluster = started(new_cluster, canary_s=CANARY_S)
+    [files] = versions(cluster)
+    cluster.file("gslb.yaml").add("secrets", {"cookie": {"file": "cookie.key"}})
+    command = apply_command(cluster, "--accept", "trust/cookie-key")
+
+    def give_secret(node):
+        (cluster.nodes[node].config_directory / "cookie.key").write_text("s" * 32)
+
+    # The plan already shows it for the node that the command talks to.
+    summary = run(cluster, *command, exit_code=2)["summary"]
+    assert summary.startswith("gslb: edge-1: ")
+    assert "cookie.key" in summary
+
+    give_secret("edge-1")
+    give_secret("edge-2")
+    result = run(cluster, *command, exit_code=1)
+    assert result["summary"] == "Failed on dublin/a. Nothing was changed."
+    assert "cookie.key" in result["nodes"]["dublin/a"]["detail"]
+    assert versions(cluster) == {files}
+    assert not any(cluster.logged(node, "configuration is applied") for node in cluster.nodes)
+
+    # If it is left out, it can't catch up until it has the secret.
+    version = run(cluster, *command, "--without", "dublin", "--skip-canary")["version"]
+    cluster.until(lambda: "cookie.key" in configuration(cluster, "dublin")["refused"], within_s=3)
+    give_secret("dublin-a")
+    cluster.output("reload", on="dublin")
+    assert versions(cluster) == {version}
+
+
+def kill_nodes_that_apply(cluster, monkeypatch, after_s=0):
+    """Make each new configuration fatal for the nodes of regions."""
+    apply_config = Plans.apply
+
+    async def apply_and_die(self, *arguments):
+        host = current_process.get().host.name
+        if host not in cluster.topology.edges:
+            asyncio.get_running_loop().call_later(after_s, cluster.kill, host)
+            await asyncio.sleep(0)
+        return await apply_config(self, *arguments)
+
+    monkeypatch.setattr(Plans, "apply", apply_and_die)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("after_s", [0, 0.9])  # the second has passed by then
+def test_a_bundle_that_kills_a_node_kills_no_other(new_cluster, monkeypatch, after_s):
+    cluster = started(new_cluster, edge_count=1, region_count=3)
+    last = cluster.topology.regions[-1]
+    cluster.kill(last)
+    cluster.wait(1)  # its last report is still valid
+    kill_nodes_that_apply(cluster, monkeypatch, after_s)
+    cluster.file("gslb.yaml").update(f"services/{NEAREST}", ttl={"max": "7s"})
+    result = run(cluster, *apply_command(cluster), exit_code=1)
+    assert states(result) == {
+        "edge-1": "returned",
+        "dublin/a": "lost",
+        "virginia/a": "returned",
+        f"{last}/a": "unreachable",
+    }
+    assert cluster.is_running("virginia-a")
+
+
+def test_apply_does_not_wait_for_a_node_whose_key_it_revokes(new_cluster):
+    cluster = new_cluster(edge_count=2, region_count=2, servers_per_region=1)
+    configure(cluster)
+    use_node_keys(cluster)
+    use_bundles(cluster)
+    start(cluster)
+    cluster.file("gslb.yaml").update("node_keys", **{"edge-2": [], "virginia": []})
+    result = run(cluster, *apply_command(cluster, "--skip-canary"))
+    assert set(result["nodes"]) == {"edge-1", "dublin/a"}
+
+
+def with_broken_edge(monkeypatch, respond):
+    """Return the options for edge-1 and for the edge BROKEN, whose responses `respond` makes."""
+    request = client.request
+
+    def request_through_proxy(url, path, response_type, **options):
+        forward = partial(request, EDGE_URL, path, response_type, **options)
+        return respond(forward, options) if url == BROKEN else forward()
+
+    monkeypatch.setattr(client, "request", request_through_proxy)
+    return "--node", BROKEN, "--node", EDGE_URL
+
+
+@pytest.mark.slow
+def test_a_node_that_asks_for_older_texts_delays_no_other(new_cluster, monkeypatch):
+    cluster = started(new_cluster)
+    apply(cluster, 0)
+    report = BundleTransfers.report
+
+    def false_report(self):
+        if self._members.node != "edge-2":
+            return report(self)
+        return {BUNDLE_REQUEST.name: {"wants": digest, "supplier": "edge-1"}}
+
+    monkeypatch.setattr(BundleTransfers, "report", false_report)
+    for release in (1, 0):  # whichever digest sorts first
+        digest = digest_of(confirmed_bundle(cluster).decode().partition("\n")[2])
+        cluster.wait(2)
+        started_s = clock.elapsed_s
+        apply(cluster, release, "--without", "edge-2")
+        assert clock.elapsed_s - started_s < CATCH_UP_S
+
+
+def test_an_invalid_response_of_one_edge_ends_neither_apply_nor_rollback(new_cluster, monkeypatch):
+    def respond(forward, options):
+        if options.get("method") == "POST" and "dry_run" not in options:
+            raise client.InvalidResponse("it did not respond with JSON")
+        return forward()
+
+    cluster = started(new_cluster)
+    nodes = with_broken_edge(monkeypatch, respond)
+    apply(cluster, 1, *nodes)
+    assert releases(cluster) == {"1"}
+    run(cluster, *rollback_command(cluster, *nodes))
+    assert releases(cluster) == {""}
+
+
+def test_an_edge_that_blocks_all_changes_can_be_left_out(new_cluster, monkeypatch):
+    def respond(forward, options):
+        if options.get("method") == "POST":
+            raise client.NodeRefused("no", 400, {})
+        return replace(forward(), node="edge-2")
+
+    cluster = started(new_cluster)
+    nodes = with_broken_edge(monkeypatch, respond)
+    assert "add `--without edge-2`" in cluster.output(*apply_command(cluster, *nodes), exit_code=2)
+    mistyped = apply_command(cluster, *nodes, "--without", "edge-3")
+    assert "the cluster has no edge-3" in cluster.output(*mistyped, exit_code=2)
+    result = run(cluster, *apply_command(cluster, *nodes, "--without", "edge-2"))
+    assert set(result["nodes"]) == {"edge-1", "dublin/a"}
+
+
+def test_apply_does_not_wait_for_a_bundle_that_never_arrived(new_cluster, monkeypatch):
+    def respond(forward, options):
+        if options.get("method") == "POST" and "dry_run" not in options:
+            raise client.NodeUnreachable("timed out", was_connected=True)
+        return forward()
+
+    cluster = started(new_cluster, edge_count=1, has_redis=False)
+    with_broken_edge(monkeypatch, respond)
+    result = run(cluster, *apply_command(cluster, "--node", BROKEN), exit_code=1)
+    assert result["summary"].endswith("Nothing was changed.\n  timed out")
+
+
+# Attackers
 
 
 def test_a_token_can_not_introduce_a_bundle(new_cluster):
     cluster = started(new_cluster, edge_count=1)
-    old = stored(cluster, apply(cluster, 1))
+    apply(cluster, 1)
+    old = confirmed_bundle(cluster)
     version = apply(cluster, 2)
-    genuine = serialized(signed(cluster, FUTURE))
     attempts = {
-        old: "has applied the version",
-        serialized(signed(cluster, FUTURE, OTHER_KEY)): "isn't signed",
-        serialized(signed(cluster, FUTURE, preview=True)): "isn't signed",
-        genuine[:-8]: "was changed after it was signed",
+        signed(cluster, FUTURE, OTHER_KEY): "isn't signed",
+        signed(cluster, FUTURE, action="preview"): "a change another one",
+        signed(cluster, FUTURE)[:-8]: "was changed after it was signed",
     }
     for data, error in attempts.items():
         with pytest.raises(client.NodeRefused, match=error):
             upload(cluster, data)
+    upload(cluster, old)
     cluster.wait(2)
     assert versions(cluster) == {version}
 
 
 def test_a_compromised_node_can_not_introduce_a_bundle(new_cluster, monkeypatch):
     cluster = started(new_cluster, edge_count=1)
-    old = stored(cluster, apply(cluster, 1))
+    apply(cluster, 1)
+    old = confirmed_bundle(cluster)
     version = apply(cluster, 2)
-    rolled_back = stored(cluster, apply(cluster, 3))
-    run(cluster, "rollback", "--yes")
-    newest = apply(cluster, 4)
-    run(cluster, "rollback", "--yes")
-    forged = serialized(signed(cluster, FUTURE, OTHER_KEY))
-    for data in (forged, old, rolled_back):
+    forgeries = signed(cluster, FUTURE, OTHER_KEY), signed(cluster, FUTURE, action="preview")
+    for data in (*forgeries, old):
         announce(monkeypatch, "dublin/a", data)
         cluster.wait(1.5)
-        assert configuration(cluster, "edge-1")["version"] == version
-        assert cluster.api("/rollout")["highest"] == newest
+        assert configuration(cluster)["version"] == configuration(cluster)["highest"] == version
 
 
 def test_a_new_node_gets_the_newest_bundle_despite_a_compromised_node(new_cluster, monkeypatch):
     cluster = started(new_cluster)
-    old = stored(cluster, apply(cluster, 1))
-    apply(cluster, 2)
-    version = apply(cluster, 3)
+    apply(cluster, 1)
+    old = confirmed_bundle(cluster)
+    version = apply(cluster, 2)
     cluster.kill("edge-2")
     shutil.rmtree(cluster.nodes["edge-2"].state_directory)
     announce(monkeypatch, "edge-1", old)  # it is asked first
@@ -281,207 +593,32 @@ def test_a_new_node_gets_the_newest_bundle_despite_a_compromised_node(new_cluste
     assert len(cluster.logged("edge-2", "the configuration is applied")) == 1
 
 
-def test_a_missing_secret_is_an_error_that_names_the_node(new_cluster):
-    cluster = started(new_cluster, canary_s=CANARY_S)
-    [files] = versions(cluster)
-    cluster.file("gslb.yaml").add("secrets", {"cookie": {"file": "cookie.key"}})
-
-    def give_secret(node):
-        (cluster.nodes[node].config_directory / "cookie.key").write_text("s" * 32)
-
-    # The plan already shows it for the node that the command talks to.
-    summary = run(cluster, *apply_command(cluster), exit_code=2)["summary"]
-    assert summary.startswith("gslb: edge-1: ")
-    assert "cookie.key" in summary
-    assert versions(cluster) == {files}
-
-    # If the canary lacks it, those that follow don't wait.
-    give_secret("edge-2")
-    give_secret("dublin-a")
-    result = run(cluster, *apply_command(cluster), exit_code=1, on="edge-2")
-    assert result["summary"].startswith("Failed on edge-1, edge-2,")
-    assert "cookie.key" in result["nodes"]["edge-1"]["detail"]
-    assert "edge-1 doesn't accept" in result["nodes"]["edge-2"]["detail"]
-    assert cluster.resolve() == ["dublin"]
-    assert cluster.get("dublin").status == 200
-
-    run(cluster, "rollback", "--yes")
-    assert versions(cluster) == {files}
-    assert not configuration(cluster, "edge-1")["refused"]
-    give_secret("edge-1")
-    version = run(cluster, *apply_command(cluster))["version"]
-    assert versions(cluster) == {version}
-
-
-def kill_nodes_that_apply(cluster, monkeypatch, after_s=0):
-    """Make each new configuration fatal for the nodes of regions."""
-    apply_config = Plans.apply
-
-    async def apply_and_die(self, *arguments):
-        host = current_process.get().host.name
-        if host not in cluster.topology.edges:
-            asyncio.get_running_loop().call_later(after_s, cluster.kill, host)
-            await asyncio.sleep(0)
-        return await apply_config(self, *arguments)
-
-    monkeypatch.setattr(Plans, "apply", apply_and_die)
-
-
-@pytest.mark.slow
-def test_a_bundle_that_kills_its_canary_at_once_kills_no_other_node(new_cluster, monkeypatch):
-    cluster = new_cluster(region_count=2, nodes_per_region=2, servers_per_region=1)
-    configure(cluster)
-    use_bundles(cluster)
-    cluster.file("gslb.yaml").add("reload", {"canary": "12s"})
-    start(cluster)
-    kill_nodes_that_apply(cluster, monkeypatch)
-    result = run(cluster, *apply_command(cluster, "--timeout", "30s"), exit_code=1)
-    assert result["summary"].startswith(
-        "Lost contact with dublin/a; this change may be the cause. "
-        "Failed on dublin/b, virginia/a, virginia/b, where nothing has changed."
-    )
-    assert [node for node in cluster.nodes if not cluster.is_running(node)] == ["dublin-a"]
-
-
-def test_a_node_that_dies_fails_the_apply_unless_it_was_dead_before(new_cluster, monkeypatch):
-    cluster = started(new_cluster, edge_count=1, region_count=2)
-    cluster.kill("virginia")
-    cluster.wait(1)  # its last report is still valid
-    kill_nodes_that_apply(cluster, monkeypatch, after_s=0.9)  # after it has reported success
-    result = run(cluster, *apply_command(cluster), exit_code=1)
-    states = {node: progress["state"] for node, progress in result["nodes"].items()}
-    assert states == {"edge-1": "done", "dublin/a": "lost", "virginia/a": "unreachable"}
-
-
-def test_a_leaked_key_is_replaced(new_cluster):
+def test_a_leaked_key_is_replaced_and_its_candidate_ends(new_cluster):
     cluster = started(new_cluster, edge_count=1)
     first = apply(cluster, 1)
-    upload(cluster, serialized(signed(cluster, FUTURE)))
+    upload(cluster, signed(cluster, FUTURE, parent=first))
     cluster.until(lambda: versions(cluster) == {FUTURE}, within_s=3)
     assert "replace the deploy key" in cluster.output(*apply_command(cluster), exit_code=2)
+    later = "99990101000001-000000"
+    upload(cluster, signed(cluster, later, action="stage", parent=FUTURE))
+    cluster.wait(2)
+    upload(cluster, signed(cluster, later, action="try", nodes=("edge-1",), counter=1))
+    cluster.until(lambda: configuration(cluster)["version"] == later, within_s=3)
 
     (config_directory(cluster).parent / "deploy.key").write_text(OTHER_KEY.private_text)
     for name in cluster.nodes:
         (cluster.nodes[name].config_directory / PUBLIC_FILE).write_text(OTHER_KEY.public_text)
         cluster.output("reload", on=name)
+    assert versions(cluster) == {FUTURE}
     with pytest.raises(client.NodeRefused, match="isn't signed"):
-        upload(cluster, serialized(signed(cluster, "99990101000001-000000")))
+        upload(cluster, signed(cluster, later, counter=2))
     version = apply(cluster, 2)
     assert versions(cluster) == {version}
     assert first < version < FUTURE
+    assert "can't be rolled back" in cluster.output(*rollback_command(cluster), exit_code=2)
 
 
-def with_broken_edge(monkeypatch, respond):
-    """Return the options for edge-1 and for the edge BROKEN, whose responses `respond` makes."""
-    request = client.request
-
-    def request_through_proxy(url, path, response_type, **options):
-        forward = partial(request, EDGE_URL, path, response_type, **options)
-        return respond(forward, options) if url == BROKEN else forward()
-
-    monkeypatch.setattr(client, "request", request_through_proxy)
-    return "--node", BROKEN, "--node", EDGE_URL
-
-
-def test_an_invalid_response_of_one_edge_ends_neither_apply_nor_rollback(new_cluster, monkeypatch):
-    def respond(forward, options):
-        if options.get("method") == "POST" and "dry_run" not in options:
-            raise client.InvalidResponse("it did not respond with JSON")
-        return forward()
-
-    cluster = started(new_cluster)
-    [files] = versions(cluster)
-    nodes = with_broken_edge(monkeypatch, respond)
-    version = apply(cluster, 1, *nodes)
-    assert versions(cluster) == {version}
-    run(cluster, "rollback", "--yes", *nodes)
-    assert versions(cluster) == {files}
-
-
-def test_apply_ends_at_once_when_it_has_revoked_its_own_token(new_cluster, monkeypatch):
-    sent_at = []
-
-    def respond(forward, options):
-        if sent_at:
-            raise client.NodeRefused("the node needs your token", 401, {})
-        if options.get("method") == "POST" and "dry_run" not in options:
-            sent_at.append(clock.elapsed_s)
-        return forward()
-
-    cluster = started(new_cluster, edge_count=1)
-    with_broken_edge(monkeypatch, respond)
-    output = cluster.output(*apply_command(cluster, "--node", BROKEN), exit_code=1)
-    assert "has revoked your token" in output
-    assert clock.elapsed_s < sent_at[0] + 2
-
-
-def test_apply_does_not_wait_for_a_node_whose_key_it_revokes(new_cluster):
-    cluster = new_cluster(edge_count=2, region_count=2, servers_per_region=1)
-    configure(cluster)
-    use_node_keys(cluster)
-    use_bundles(cluster)
-    start(cluster)
-    cluster.file("gslb.yaml").update("node_keys", **{"edge-2": [], "virginia": []})
-    result = run(cluster, *apply_command(cluster, "--skip-canary"))
-    assert set(result["nodes"]) == {"edge-1", "dublin/a"}
-
-
-def test_an_edge_that_blocks_all_changes_can_be_left_out(new_cluster, monkeypatch):
-    def respond(forward, options):
-        if options.get("method") == "POST":
-            raise client.NodeRefused("no", 400, {})
-        return forward()
-
-    cluster = started(new_cluster, edge_count=1)
-    [files] = versions(cluster)
-    nodes = with_broken_edge(monkeypatch, respond)
-    advice = f"add `--without {BROKEN}`"
-    assert advice in cluster.output(*apply_command(cluster, *nodes), exit_code=2)
-    mistyped = apply_command(cluster, *nodes, "--without", "edge-2")
-    assert f"not all, of {BROKEN}, {EDGE_URL}" in cluster.output(*mistyped, exit_code=2)
-    assert versions(cluster) == {files}
-
-    version = apply(cluster, 1, *nodes, "--without", BROKEN)
-    assert versions(cluster) == {version}
-    assert advice in cluster.output("rollback", "--yes", *nodes, exit_code=2)
-    run(cluster, "rollback", "--yes", *nodes, "--without", BROKEN)
-    assert versions(cluster) == {files}
-
-
-def test_a_later_rollback_of_an_older_bundle_hides_no_rollback_of_the_newest(new_cluster):
-    cluster = started(new_cluster)
-    first = apply(cluster, 1)
-    with cluster.partition("edge-2", STORE):
-        cluster.wait(1)
-        upload(cluster, serialized(signed(cluster, FUTURE, replaces=first)))
-        cluster.api("/rollback", method="POST")
-        cluster.wait(1)
-        cluster.api("/rollback", method="POST", on="edge-2")
-    cluster.until(lambda: versions(cluster) == {first}, CATCH_UP_S, poll_s=1)
-    assert cluster.api("/rollout", on="edge-2")["own"]["rolled_back"] == FUTURE
-
-
-def test_a_rollback_fails_on_a_node_that_can_not_go_back_so_far(new_cluster):
-    cluster = started(new_cluster, edge_count=1)
-    apply(cluster, 1)
-    second = apply(cluster, 2)
-    upload(cluster, serialized(signed(cluster, FUTURE)))  # its author has seen neither
-    cluster.until(lambda: versions(cluster) == {FUTURE}, within_s=3)
-    result = run(cluster, "rollback", "--yes", "--timeout", "10s", exit_code=1)
-    assert "apply the older files" in result["nodes"]["edge-1"]["detail"]
-    assert versions(cluster) == {second}
-
-
-def test_apply_does_not_wait_for_a_bundle_that_never_arrived(new_cluster, monkeypatch):
-    def respond(forward, options):
-        if options.get("method") == "POST" and "dry_run" not in options:
-            raise client.NodeUnreachable("timed out", was_connected=True)
-        return forward()
-
-    cluster = started(new_cluster, edge_count=1, has_redis=False)
-    with_broken_edge(monkeypatch, respond)
-    result = run(cluster, *apply_command(cluster, "--node", BROKEN), exit_code=1)
-    assert result["summary"].startswith("No node that responds has received")
+# Other commands
 
 
 def test_commands_on_a_host_use_the_applied_configuration_and_not_its_files(new_cluster):

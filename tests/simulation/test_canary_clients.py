@@ -13,9 +13,16 @@ import pytest
 
 from gslb.cli import rollout
 from tests.simulation.bundle_operations import BundleOperator
-from tests.simulation.bundles import apply_command, configuration
+from tests.simulation.bundles import (
+    apply_command,
+    configuration,
+    interrupted_apply,
+    rollback_command,
+    versions,
+)
+from tests.simulation.cluster import address
 from tests.simulation.crowds import Crowd, locate_crowds, start_crowds
-from tests.simulation.helpers import exchange_dns, share_cookie_key, start
+from tests.simulation.helpers import exchange_dns, reload, share_cookie_key, start
 from tests.simulation.http_clients import client_at, request
 from tests.simulation.outcomes import between, failed_share
 from tests.simulation.processes import clock
@@ -81,31 +88,51 @@ def serial(edge="edge-1"):
 
 def test_a_new_access_rule_is_undone_and_can_then_be_confirmed(new_cluster):
     cluster = visit(prepare(new_cluster, edge_count=2), DUBLIN, VIRGINIA)
-    first_version = configuration(cluster)["version"]
+    first = versions(cluster)
     edit_routes(cluster, DENY)
     result = apply(cluster, exit_code=1)
     assert sorted(users_of(cluster, result)) == ["dublin-a", "edge-1"]
-    assert result["summary"].startswith("Undone, because the clients of dublin/a fared worse.")
-    assert {configuration(cluster, node)["version"] for node in cluster.nodes} == {first_version}
+    assert result["summary"].startswith("Failed on dublin/a. All nodes use the files on the hosts")
+    assert result["summary"].endswith(f"--accept {FINDING}")
+    assert versions(cluster) == first
     detail = result["nodes"]["dublin/a"]["detail"]
     assert f"{NEAREST}: 100% of the requests from " in detail
     assert "were refused with a 4xx status, against 0% before" in detail
-    assert f"`gslb apply --accept {FINDING}`" in detail
-    assert "the clients of dublin/a have fared worse" in result["nodes"]["edge-2"]["detail"]
     assert cluster.logged("dublin", "were refused with a 4xx status")
 
-    # It goes back once, and doesn't try again after a restart.
-    cluster.stop("dublin")
-    cluster.start("dublin")
-    cluster.wait(2 * CANARY_S)
-    assert users_of(cluster, result).count("dublin-a") == 1
-    assert failed_share(between(cluster.trace.requests, clock.elapsed_s - 5, clock.elapsed_s)) == 0
+    # The errors of that trial excuse none of the next.
+    edit_routes(cluster, DENY | HARMLESS)
+    assert "virginia-a" not in users_of(cluster, apply(cluster, exit_code=1))
+    cluster.wait(3)
+    assert failed_share(between(cluster.trace.requests, clock.elapsed_s - 2, clock.elapsed_s)) == 0
 
     apply(cluster, "--accept", FINDING, exit_code=0)
-    cluster.wait(CANARY_S)
     assert [cluster.get(region).status for region in ("dublin", "virginia")] == [403, 403]
-    cluster.output("rollback", "--yes")
+    cluster.output(*rollback_command(cluster))
     assert [cluster.get(region).status for region in ("dublin", "virginia")] == [200, 200]
+
+
+def test_a_reload_is_a_trial_on_one_node_and_only_another_reload_repeats_it(new_cluster):
+    cluster = visit(prepare(new_cluster), DUBLIN)
+    edit_routes(cluster, DENY)
+    cluster.deploy()
+    cluster.nodes["dublin-a"].hang_up()
+    cluster.wait(3)
+    edit_routes(cluster, DENY | HARMLESS)  # it is compared with the time before both
+    output = reload(cluster, on="dublin", exit_code=2)
+    assert f"`gslb reload --accept {FINDING}`" in " ".join(output.split())
+    cluster.stop("dublin")
+    cluster.start("dublin")
+    cluster.wait(8)
+    assert cluster.get("dublin").status == 200
+    assert ("config_refused", "configuration") in cluster.problems()
+
+    edit_routes(cluster, HARMLESS)
+    began_s = clock.elapsed_s
+    reload(cluster, on="dublin")
+    assert clock.elapsed_s - began_s >= CANARY_S
+    state = configuration(cluster, "dublin")
+    assert (state["confirmed"], state["refused"]) == (state["version"], "")
 
 
 def test_a_change_with_skip_canary_is_never_undone(new_cluster):
@@ -127,10 +154,10 @@ def test_the_404_of_a_confirmed_loss_of_a_route_is_no_reason_to_go_back(new_clus
 def test_a_canary_with_too_few_clients_says_so_and_the_next_region_watches_its_own(new_cluster):
     cluster = visit(prepare(new_cluster), replace(DUBLIN, networks=2), VIRGINIA)
     edit_routes(cluster, DENY)
-    nodes = apply(cluster, exit_code=1)["nodes"]
-    assert nodes["dublin/a"]["state"] == "done"
-    assert "too few requests to tell" in nodes["dublin/a"]["detail"]
-    assert nodes["virginia/a"]["state"] == "undone"
+    output = cluster.output(*apply_command(cluster), exit_code=1)
+    assert "dublin/a: passed: too few requests to tell" in output
+    assert "Failed on virginia/a." in output
+    assert [cluster.get(region).status for region in ("dublin", "virginia")] == [200, 200]
 
 
 def test_one_client_cannot_veto_a_change(new_cluster):
@@ -139,33 +166,15 @@ def test_one_client_cannot_veto_a_change(new_cluster):
     attack = Crowd("dublin", 40, clock.elapsed_s + 2, networks=1, paths=("/missing",))
     start_crowds(cluster, attack)
     edit_routes(cluster, HARMLESS, "dublin")
-    assert apply(cluster, exit_code=0)["nodes"]["dublin/a"]["detail"] == ""
+    assert "dublin/a: passed\n" in cluster.output(*apply_command(cluster))
 
 
-@pytest.mark.parametrize(
-    ("regions", "after_s"),
-    [
-        pytest.param(["dublin"], -3, id="before the change"),
-        pytest.param(["dublin", "virginia"], 5, id="everywhere, during the canary"),
-        pytest.param(["dublin", "virginia"], CANARY_S + 8, id="everywhere, after the canary"),
-    ],
-)
-def test_a_change_goes_through_during_an_incident(new_cluster, regions, after_s):
+def test_a_change_goes_through_during_an_incident_that_began_before_it(new_cluster):
     cluster = visit(prepare(new_cluster, round_trip_s=0.4), DUBLIN, VIRGINIA)
-    later(max(0, after_s), lambda: fail_requests(cluster, *regions))
-    cluster.wait(max(0, -after_s))
+    fail_requests(cluster, "dublin")
+    cluster.wait(3)
     edit_routes(cluster, HARMLESS)
     apply(cluster, exit_code=0)
-
-
-def test_an_old_incident_in_another_region_excuses_no_change(new_cluster):
-    cluster = prepare(new_cluster)
-    for region in cluster.topology.regions:
-        cluster.file(f"{region}.yaml").update("balancer", region_failover="refuse")
-    fail_requests(cluster, "virginia")
-    visit(cluster, DUBLIN, VIRGINIA)
-    edit_routes(cluster, DENY)
-    assert apply(cluster, exit_code=1)["nodes"]["dublin/a"]["state"] == "undone"
 
 
 def test_a_region_that_a_change_does_not_affect_keeps_it_whatever_fails(new_cluster):
@@ -177,30 +186,50 @@ def test_a_region_that_a_change_does_not_affect_keeps_it_whatever_fails(new_clus
     apply(cluster, exit_code=0)
 
 
-def test_a_correction_that_is_still_bad_goes_back_to_the_last_good_revision(new_cluster):
-    cluster = visit(prepare(new_cluster, region_count=3), VIRGINIA)
-    for edit in (DENY, DENY | HARMLESS):  # most nodes have no clients, and keep the first one
-        edit_routes(cluster, edit)
-        result = apply(cluster, "--timeout", "5s", exit_code=1)  # so it rolls nothing back
-        cluster.wait(3 * CANARY_S)
-        assert "virginia-a" in users_of(cluster, result)
+@pytest.mark.parametrize("size", [{}, {"edge_count": 2, "round_trip_s": 0.4, "loss": 0.03}])
+def test_a_correction_after_a_refusal_is_watched_like_any_change(new_cluster, size):
+    cluster = visit(prepare(new_cluster, region_count=3, **size), DUBLIN, VIRGINIA)
+    servers = cluster.file("virginia.yaml").get("balancer/pools/web/servers")
+    edit_routes(cluster, HARMLESS)
+    cluster.file("virginia.yaml").set("balancer/pools/web/servers/0/host", address("redis"))
+    assert apply(cluster, exit_code=1)["findings"][0]["name"] == "no-servers/virginia/web"
+    cluster.file("virginia.yaml").set("balancer/pools/web/servers", servers)
+    edit_routes(cluster, DENY, "virginia")
+    assert apply(cluster, exit_code=1)["nodes"]["virginia/a"]["state"] == "failed"
     assert cluster.get("virginia").status == 200
 
 
-def test_a_canary_that_cannot_go_back_says_so_and_still_stops_the_others(new_cluster):
+def test_an_interrupted_change_is_no_way_back_for_the_next(new_cluster):
+    cluster = visit(prepare(new_cluster), DUBLIN, VIRGINIA)
+    good = apply(cluster, "--skip-canary", exit_code=0)["version"]
+    cluster.wait(5)
+    edit_routes(cluster, DENY)
+    interrupted_apply(cluster, "dublin-a", KeyboardInterrupt, after_s=3)
+    edit_routes(cluster, DENY | HARMLESS)
+    assert "virginia-a" not in users_of(cluster, apply(cluster, exit_code=1))
+    assert versions(cluster) == {good}
+
+
+def test_a_trial_goes_on_after_a_restart_in_place(new_cluster):
     cluster = prepare(new_cluster)
-    for name in ("old", "new"):
-        cluster.file(f"{name}.key").path.write_text(name * 12)
-    cluster.file("gslb.yaml").update("secrets", cookie={"file": "old.key"})
-    visit(cluster, DUBLIN, VIRGINIA)
-    (cluster.nodes["dublin-a"].config_directory / "old.key").unlink()
+    cluster.nodes["dublin-a"].restarts_in_place = True
+    visit(cluster, DUBLIN)
+    edit_routes(cluster, DENY, "dublin")
+    cluster.file("dublin.yaml").append("balancer/listen", "0.0.0.0:81")
+    result = apply(cluster, exit_code=1)
+    assert "were refused with a 4xx status" in result["nodes"]["dublin/a"]["detail"]
+    assert len(cluster.logged("dublin", "restarting in place")) == 2
+    assert cluster.get("dublin").status == 200
+
+
+def test_a_node_goes_back_even_if_a_file_of_its_confirmed_revision_is_gone(new_cluster):
+    cluster = visit(prepare(new_cluster), DUBLIN)
+    for node in cluster.nodes.values():
+        (node.config_directory / "cookie.key").rename(node.config_directory / "new.key")
     cluster.file("gslb.yaml").update("secrets", cookie={"file": "new.key"})
     edit_routes(cluster, DENY)
-    result = apply(cluster, exit_code=1)
-    assert result["summary"].startswith("The clients of dublin/a fare worse, and it can't go back.")
-    assert "old.key" in result["nodes"]["dublin/a"]["detail"]
-    cluster.wait(CANARY_S)
-    assert "virginia-a" not in users_of(cluster, result)
+    apply(cluster, exit_code=1)
+    assert cluster.get("dublin").status == 200
 
 
 def test_a_node_that_catches_up_does_not_undo_an_effect_that_was_confirmed(new_cluster):

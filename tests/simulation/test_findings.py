@@ -54,7 +54,7 @@ def test_apply_asks_again_for_what_only_a_node_finds(cluster):
     assert not node_status(cluster, "dublin-a")["configuration"]["refused"], "it isn't undone"
 
 
-def test_reload_asks_again_and_another_finding_does_not_lift_a_rollback(cluster):
+def test_reload_asks_again_after_a_rollback_and_for_another_finding(cluster):
     start(cluster)
 
     def reload(*options, exit_code=2):
@@ -64,9 +64,7 @@ def test_reload_asks_again_and_another_finding_does_not_lift_a_rollback(cluster)
     remove_the_unused_name(cluster)
     reload("--accept", UNUSED, exit_code=0)
     cluster.output("rollback", "--yes", on="dublin-a")
-    assert advised_option(reload("--accept", UNUSED)) == ["--accept", "rolled-back"]
-    assert UNUSED in reload("--accept", "rolled-back")
-    assert "has rolled back" in reload("--accept", UNUSED), "a refusal changes nothing"
+    assert UNUSED in reload(), "an earlier confirmation doesn't count"
 
     break_the_health_check(cluster)
     assert NO_SERVERS in reload("--accept", UNUSED)

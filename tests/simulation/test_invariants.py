@@ -92,12 +92,18 @@ WRONG = {
         KILL_STORE,
         Trace(claimed_answers=[replace(USUAL, service=IN_BOTH)], readiness=[(6.0, False)]),
     ),
-    "only_signed_bundles_are_used": (APPLY, Trace(used_bundles=[replace(USED, is_signed=False)])),
-    "versions_only_rise": (
+    "only_signed_bundles_are_used": (
         APPLY,
-        Trace(signed_bundles={"1": "", "2": "1"}, used_bundles=[USED, replace(USED, version="1")]),
+        Trace(used_bundles=[replace(USED, is_signed=False, is_on_trial=True)]),
     ),
-    "exit_codes_are_true": (APPLY, Trace(commands=[APPLY_COMMAND], used_bundles=[USED])),
+    "only_confirmed_bundles_stay": (
+        APPLY,
+        Trace(confirmed_at_s={"1": 0.0, "2": 0.0}, used_bundles=[USED, replace(USED, version="1")]),
+    ),
+    "exit_codes_are_true": (
+        APPLY,
+        Trace(commands=[APPLY_COMMAND], used_bundles=[replace(USED, is_on_trial=True)]),
+    ),
     "a_problem_names_the_fault": (KILL_REGION, diagnosed()),
     "no_problem_blames_others": (
         KILL_REGION,

@@ -43,10 +43,10 @@ def node_problems(cluster):
 def test_a_node_with_another_cookie_key_is_named_until_it_has_the_right_one(new_cluster):
     cluster = start_with_cookie_key(new_cluster, canary="0s")
 
-    def reload_dublin_with(key, *options):
+    def reload_dublin_with(key):
         cluster.file("cookie.key").path.write_text(key)
         cluster.deploy("dublin")
-        cluster.output("reload", *options, on="dublin")
+        cluster.output("reload", on="dublin")
 
     def notifications():
         return [alert for alert in cluster.trace.notifications if alert.subject == "cookie"]
@@ -57,7 +57,7 @@ def test_a_node_with_another_cookie_key_is_named_until_it_has_the_right_one(new_
     assert text in alert.text
     assert text in " ".join(cluster.gslb("status").stdout.split())
 
-    reload_dublin_with("a" * 32, "--accept", "restore/cookie-key")
+    reload_dublin_with("a" * 32)
     cluster.until(lambda: len(notifications()) > 1, within_s=15)
     assert [alert.status for alert in notifications()] == ["firing", "resolved"]
     cluster.until(lambda: node_problems(cluster) == [[], [], []], within_s=COMPARISON_S, poll_s=1)
@@ -80,7 +80,7 @@ def test_a_node_whose_reports_are_not_understood_is_named_with_both_versions(
         monkeypatch.setattr(component, "report", report)
 
     change_report(NodeMonitor, {"summary": {"version": "0.1.0"}})
-    change_report(Rollout, {"configuration": {"since_ms": 1, "version": "0a1b"}})
+    change_report(Rollout, {"configuration": {"version": ["a later format"]}})
     cluster.wait(3)
     text = (
         f"edge-1 (gslb {__version__}) can't read all that dublin/a (gslb 0.1.0) reports: "
@@ -90,8 +90,8 @@ def test_a_node_whose_reports_are_not_understood_is_named_with_both_versions(
     assert (problem.rule, problem.component) == ("node_differs", "dublin/a reports")
     assert text in problem.text
     cluster.file("gslb.yaml").update("zones/example.com", ttl="2h")
-    output = cluster.output(*apply_command(cluster, "--timeout", "3s"), exit_code=1)
-    assert f"dublin/a: waiting: {text}" in output
+    output = cluster.output(*apply_command(cluster), exit_code=1)
+    assert f"dublin/a: failed: {text}" in output
 
     monkeypatch.undo()
     cluster.until(lambda: cluster.problems() == set(), within_s=COMPARISON_S)
@@ -134,7 +134,6 @@ def test_after_redis_was_added_the_edge_that_still_runs_without_it_is_named(new_
     file = cluster.file("gslb.yaml")
     redis_urls = file.get("state/redis")
     remove_redis(cluster)
-    file.add("reload", {"canary": "1h"})
     file.update("edges/edge-2", admin={"listen": f"{address('edge-2')}:9470"})
     first_url = "http://127.0.0.1:9470"
     second_url = f"http://{address('edge-2')}:9470"
@@ -156,11 +155,8 @@ def test_after_redis_was_added_the_edge_that_still_runs_without_it_is_named(new_
     cluster.deploy()
     output = cluster.output("reload", "--node", first_url)
     assert "edge-1: done: stop and start it to change state.redis\n" in output
-    output = cluster.output("reload", on="edge-2")
-    assert "without Redis the result is unknown: this node waits until" in output
 
     restart("edge-1")
-    restart("edge-2")  # it starts with the previous configuration, since the new one is pending
     [problem] = cluster.until(missing_edge, within_s=15, poll_s=1)
     assert problem.text == (
         "no reports from edge-2 have reached edge-1: "
@@ -168,7 +164,7 @@ def test_after_redis_was_added_the_edge_that_still_runs_without_it_is_named(new_
     )
     assert problem.command == "gslb history --subject edge-2"
 
-    cluster.output("reload", "--skip-canary", on="edge-2")  # as at the end of the canary
+    cluster.output("reload", on="edge-2")
     cluster.nodes["edge-1"].environment["GSLB_ADMIN_TOKEN"] = TOKEN
     status = cluster.gslb("status", "--node", second_url)
     assert "edge-2: needs a restart: state.redis" in status.stdout
@@ -212,7 +208,7 @@ def test_nobody_is_accused_after_a_wrong_cluster_key_is_repaired(new_cluster):
 
     key_file.write_text("a" * 32)
     cluster.deploy("edge-2")
-    cluster.output("reload", "--accept", "restore/cluster-key", on="edge-2")
+    cluster.output("reload", on="edge-2")
     cluster.wait(4)
     assert not cluster.problems()
     cluster.wait(10)

@@ -95,14 +95,3 @@ def test_a_removed_operator_is_refused_at_the_next_request(new_cluster):
     assert edge.status_for("bob") == 401
     assert edge.status_for("ada") == 200
     assert edge.request("HEAD", "/metrics", headers=THROUGH_PROXY).status == 200
-
-
-@pytest.mark.slow
-def test_a_removed_operator_is_refused_while_the_configuration_waits_for_its_canary(new_cluster):
-    edge = Edge(new_cluster, "edge-2")
-    generation = edge.cluster.api("/status", on="edge-2")["plan_generation"]
-    assert edge.status_for("ada") == 200
-    edge.file.remove("admin")
-    edge.reload()
-    assert edge.cluster.api("/status", on="edge-2")["plan_generation"] == generation
-    assert edge.status_for("ada") == 401

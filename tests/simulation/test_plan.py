@@ -116,7 +116,7 @@ def test_a_dry_run_reports_what_a_reload_would_report(cluster):
     assert cluster.resolve() == ["virginia"]
 
     post("/rollback")
-    assert "has rolled back" in problems_of_dry_run_and_reload()[0]
+    assert "of its clients move" in problems_of_dry_run_and_reload()[0]
     file = cluster.file("gslb.yaml")
     file.add("servicse", file.remove("services"))
     assert "servicse" in " ".join(problems_of_dry_run_and_reload())
@@ -124,7 +124,7 @@ def test_a_dry_run_reports_what_a_reload_would_report(cluster):
 
 def test_a_reload_that_changes_too_much_needs_a_confirmation(cluster):
     start(cluster)
-    assert "no previous configuration" in cluster.gslb("rollback", "--yes").stdout
+    assert "no previous configuration" in cluster.gslb("rollback", "--yes").stderr
     send_all_clients_to(cluster, "virginia")
     cluster.deploy()
     reload = cluster.gslb("reload")
@@ -158,11 +158,11 @@ def test_a_rollback_works_after_a_crash_and_without_the_files(cluster):
 
     edge = cluster.nodes["edge-1"]
     (edge.config_directory / "gslb.yaml").unlink()
-    for _ in range(2):  # the second rollback changes nothing
-        cluster.output("rollback", "--yes", "--node", admin_url(edge))
+    for exit_code in (0, 2):  # the second rollback changes nothing
+        cluster.output("rollback", "--yes", "--node", admin_url(edge), exit_code=exit_code)
         assert cluster.resolve() == ["dublin"]
     cluster.deploy()
-    cluster.output("reload", "--accept", "clients-move,rolled-back")
+    cluster.output("reload", "--accept", "clients-move")
     assert cluster.resolve() == ["virginia"]
 
 

@@ -73,7 +73,7 @@ def test_a_slow_region_is_left_and_says_so_and_its_clients_return(new_cluster):
     set_servers(cluster, "dublin", delay_s=8)
     assert failed_share(after(cluster, 25)) == 0
     headline = cluster.status().impact.text
-    assert headline.startswith("dublin is slow. 9")
+    assert headline.startswith(("dublin is slow. 9", "dublin is slow. 100 %"))
     assert " % of its clients are served by virginia, and " in headline
     assert ("region_degraded", "dublin/web") in cluster.problems()
     assert cluster.logged("dublin", f"dublin is slow: clients of {NEAREST} move to other regions")

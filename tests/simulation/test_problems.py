@@ -228,6 +228,5 @@ def test_a_rollback_and_a_refused_reload_are_explained_in_full(new_cluster):
     cluster.output("rollback", "--yes")
     cluster.wait(1)
     rollback = shown(cluster, "config_refused").text
-    assert "has rolled back this configuration" in rollback
+    assert "has rolled back this node" in rollback
     assert "gslb reload --accept" in refusal
-    assert "gslb reload --accept" in rollback

@@ -127,7 +127,7 @@ def test_nodes_continue_with_the_state_and_the_configuration(new_cluster, monkey
     assert {name for files in state.values() for name in files if "." not in name} <= loaded
     for name in RECORDED_NODES:
         assert not cluster.logged(name, "corrupt")
-        active = state[name]["configuration"]["active"]["version"]
+        active = state[name]["configuration"]["confirmed"]["version"]
         assert configuration(cluster, name)["version"] == active
     assert "mumbai" in [override["target"] for override in node_status(cluster)["overrides"]]
     assert [silence["rule"] for silence in cluster.api("/alerts")["silences"]] == ["latency"]

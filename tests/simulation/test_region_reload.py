@@ -2,13 +2,12 @@
 
 import asyncio
 import contextlib
-import re
 from collections import Counter
 
 import pytest
 
-from gslb.admin.client import operator
 from gslb.control.cluster.members import DISCOVERY_S
+from gslb.control.rollout.judgement import QUIET_S
 from tests.simulation.cluster import address
 from tests.simulation.config_edits import remove_redis
 from tests.simulation.programs import HTTP_PORT
@@ -16,7 +15,7 @@ from tests.simulation.trace import NEAREST
 
 CANARY_S = 4
 REGIONS = "dublin", "virginia"
-NODES = "dublin-a", "virginia-a", "virginia-b"  # in the order in which they apply a change
+NODES = "dublin-a", "virginia-a", "virginia-b"
 MISSPELLED_PATH = "/healtz"
 
 
@@ -96,7 +95,7 @@ def test_a_typo_in_a_health_check_reaches_no_client(new_cluster):
 
 
 @pytest.mark.slow
-def test_a_mistake_in_one_region_stops_the_change_in_all(new_cluster):
+def test_a_reload_refuses_each_mistake_that_leaves_clients_without_a_server(new_cluster):
     cluster = start_regions(new_cluster)
     file = cluster.file("dublin.yaml")
     pool = file.get("balancer/pools/web")
@@ -116,61 +115,11 @@ def test_a_mistake_in_one_region_stops_the_change_in_all(new_cluster):
             cluster.deploy(*NODES)
             output = cluster.gslb("reload", on="dublin-a").stdout
             assert " with this configuration, clients have no server" in output, mistake
-        for node in NODES[1:]:
-            cluster.gslb("reload", on=node)
-            refusal = wait_for_refusal(cluster, node, within_s=2)
-            assert "dublin/a doesn't accept this configuration" in refusal
 
         file.set("balancer/pools", {"web": pool})
         cluster.deploy(*NODES)
         for node in NODES:
             cluster.output("reload", on=node)
-
-
-@pytest.mark.slow
-def test_one_node_of_a_region_goes_first_and_one_region_before_the_others(new_cluster):
-    cluster = start_regions(new_cluster)
-    old_version = configuration(cluster, "dublin-a")["version"]
-    stages = []  # each distinct list of the nodes that have the new configuration
-    reasons_to_wait = set()
-
-    def all_have_applied_it():
-        updated = []
-        for node in NODES:
-            state = configuration(cluster, node)
-            reasons_to_wait.add((node, re.sub(r"\d\d:\d\d:\d\d", "TIME", state["pending"])))
-            if state["version"] != old_version:
-                updated.append(node)
-        if updated not in stages:
-            stages.append(updated)
-        return len(updated) == len(NODES)
-
-    with served_clients(cluster):
-        change_check(cluster, interval="900ms")
-        for node in ("virginia-b", "virginia-a"):
-            assert "dublin/a must apply it first" in cluster.output("reload", on=node)
-        assert "then virginia/a can follow" in cluster.output("reload", on="dublin-a")
-        cluster.until(all_have_applied_it, within_s=2 * CANARY_S + 4, poll_s=1)
-    assert stages == [["dublin-a"], ["dublin-a", "virginia-a"], list(NODES)]
-    assert ("virginia-a", "dublin/a is the canary until TIME") in reasons_to_wait
-    assert ("virginia-b", "virginia/a is the next canary until TIME") in reasons_to_wait
-
-
-@pytest.mark.slow
-def test_an_operator_can_accept_a_mistake_for_one_region_at_most(new_cluster):
-    cluster = start_regions(new_cluster, canary_s=3600)
-    first, *others = NODES
-
-    def server_states():
-        return {server["state"] for server in cluster.api("/servers", on=first)["servers"]}
-
-    with served_clients(cluster, others):
-        change_check(cluster, path=MISSPELLED_PATH)
-        cluster.output("reload", "--accept", "no-servers/dublin", on=first)
-        cluster.until(lambda: "down" in server_states(), within_s=10)
-        for node in others:
-            cluster.gslb("reload", "--accept", "no-servers", on=node)
-            assert "of web have no server" in wait_for_refusal(cluster, node, within_s=5)
 
 
 @pytest.mark.slow
@@ -188,14 +137,8 @@ def test_a_node_rolls_back_the_configuration_that_it_started_with_if_its_servers
     change_check(cluster, path=MISSPELLED_PATH)
     cluster.start("dublin-a")
     wait_for_refusal(cluster, "dublin-a", within_s=10)
+    cluster.until(lambda: configuration(cluster, "dublin-a")["version"] == good_version, 1)
     cluster.until(lambda: cluster.get("dublin-a").status == 200, within_s=5)
-    assert configuration(cluster, "dublin-a")["version"] == good_version
-    reload = cluster.gslb("reload", on="dublin-a")  # as by a tool that finds the same files there
-    assert reload.exit_code == 2
-    assert "this node has rolled back this configuration" in reload.stdout
-    cluster.output("rollback", "--yes", on="dublin-a")  # so that all other nodes do the same
-    refusal = configuration(cluster, "dublin-a")["refused"]
-    assert f"{operator()} has rolled back this configuration" in refusal
 
     change_check(cluster, interval="900ms")  # another configuration with the same mistake
     assert "clients have no server" in cluster.gslb("reload", on="dublin-a").stdout
@@ -204,8 +147,12 @@ def test_a_node_rolls_back_the_configuration_that_it_started_with_if_its_servers
     new_version = configuration(cluster, "dublin-a")["version"]
     assert new_version != good_version
 
-    cluster.kill(*servers)  # servers that really die cause no rollback
-    checked = "down with the previous configuration"
-    cluster.until(lambda: cluster.logged("dublin-a", checked), within_s=10)
+    cluster.stop("dublin-a")
+    change_check(cluster, interval="800ms")
+    cluster.kill(*servers)  # servers that really die end no trial
+    cluster.start("dublin-a")
+    cluster.wait(QUIET_S + 2)
+    assert cluster.logged("dublin-a", "down with the previous configuration")
     state = configuration(cluster, "dublin-a")
-    assert (state["version"], state["refused"]) == (new_version, "")
+    assert (state["confirmed"], state["refused"]) == (state["version"], "")
+    assert state["version"] != new_version

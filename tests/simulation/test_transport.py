@@ -8,7 +8,7 @@ import pytest
 
 from gslb.control.cluster.sync.endpoint import RENEW_S
 from gslb.control.cluster.sync.store_sync import LocalNode, StoreSync
-from gslb.control.rollout.bundles.models import BUNDLE_TEXTS, MANIFEST
+from gslb.control.rollout.bundles.models import BUNDLE_TEXTS, CONFIRMATION
 from gslb.health.region_reports import VIEW
 from gslb.model import State
 from gslb.store.redis import RedisStore
@@ -47,7 +47,7 @@ def started(new_cluster, store_count=2, **topology):
     stores = cluster.topology.stores
     reader = cluster.add("edge-1", lambda host: BareNode(host, "edge-1", stores))
     writer = cluster.add("virginia-a", lambda host: BareNode(host, WRITER, stores))
-    writer.report["manifest"] = "first"
+    writer.report["confirmation"] = "first"
     cluster.start(*stores, "edge-1", "virginia-a")
     cluster.wait(8)
     return cluster, reader, writer, reader.members.known[WRITER]
@@ -73,14 +73,14 @@ def test_13_a_faulty_nearest_redis_hides_nothing_even_without_notifications(new_
     act = {"frozen": freeze, "lagging": pass_on_late, "emptied": redis.flushall, "forging": forge}
     with cluster.partition("redis", "virginia" if fault == "lagging" else "webhook"):
         for turn, vote in enumerate([State.DOWN, State.UP] * 2):
-            writer.change(regions={"eu": vote.value}, bundle_texts=[str(turn), "", LARGE])
+            writer.change(regions={"eu": vote.value}, bundle_texts=[str(turn), LARGE])
             for step in range(80):
                 heard_at = member.heard_at
                 act[fault]()
                 cluster.wait(0.05)
                 assert member.heard_at - heard_at < 2.5, "votes expire after 3 s"
                 assert step < 25 or member.get(VIEW) == {"eu": vote}
-            assert member.get(BUNDLE_TEXTS) == (str(turn), "", LARGE)
+            assert member.get(BUNDLE_TEXTS) == (str(turn), LARGE)
     assert reader.members.connected_s(member.heard_at) > 16
 
 
@@ -90,7 +90,7 @@ def test_a_value_that_keeps_changing_arrives_over_400_ms_and_fills_no_redis(new_
         new_cluster, 1, store_sites=("sydney",), round_trip_s=0.4, loss=0.03
     )
     for number in range(40):
-        writer.change(bundle_texts=[str(number), "", padding])
+        writer.change(bundle_texts=[str(number), padding])
         cluster.wait(0.5)
     assert int(member.get(BUNDLE_TEXTS)[0]) >= 30
     redis = cluster.programs["redis"].client()
@@ -109,13 +109,13 @@ def test_votes_and_overrides_do_not_wait_behind_bulk(new_cluster, monkeypatch, d
         return await transfer(store, key, *data)
 
     monkeypatch.setattr(RedisStore, direction, slowly)
-    writer.change(bundle_texts=["1", "", LARGE], claims={"encoded": LARGE})
+    writer.change(bundle_texts=["1", LARGE], claims={"encoded": LARGE})
     cluster.wait(3)
     [override] = full_payload("virginia", ["eu"], time.time())["overrides"]
     writer.change(regions={"eu": "down"}, overrides=[override | {"padding": LARGE}])
     cluster.until(lambda: member.get(VIEW), 0.2, poll_s=0.05)
     cluster.until(lambda: member.values.get("overrides"), 1.5)
-    assert member.values.keys() == {"manifest", "regions", "overrides"}
+    assert member.values.keys() == {"confirmation", "regions", "overrides"}
 
 
 def test_an_emptied_redis_is_filled_again_and_silence_means_nothing_meanwhile(new_cluster):
@@ -131,11 +131,11 @@ def test_an_emptied_redis_is_filled_again_and_silence_means_nothing_meanwhile(ne
 def test_a_damaged_value_is_written_again_for_a_new_reader(new_cluster):
     cluster, reader, _, _ = started(new_cluster, 1)
     cluster.kill("edge-1")
-    cluster.programs["redis"].client().setrange(f"{OF_WRITER}#manifest", 12, b"forged")
+    cluster.programs["redis"].client().setrange(f"{OF_WRITER}#confirmation", 12, b"forged")
     cluster.start("edge-1")
     cluster.wait(RENEW_S + 4)
     assert reader.sync.endpoints()[0].ignored["signature"] == 1
-    assert reader.members.known[WRITER].get(MANIFEST) == "first"
+    assert reader.members.known[WRITER].get(CONFIRMATION) == "first"
 
 
 def test_only_the_nodes_of_an_accused_region_double_their_heartbeats(new_cluster):
@@ -173,5 +173,5 @@ def test_a_machine_that_is_paused_while_it_reads_heartbeats_goes_on_at_once(new_
     reader.sync.after_exchange = pause_once
     cluster.wait(2)
     assert clock.elapsed_s > 600
-    writer.change(manifest="second")
-    cluster.until(lambda: reader.members.known[WRITER].get(MANIFEST) == "second", within_s=10)
+    writer.change(confirmation="second")
+    cluster.until(lambda: reader.members.known[WRITER].get(CONFIRMATION) == "second", within_s=10)

@@ -153,6 +153,7 @@ class UsedBundle:
     node: str
     version: str
     is_signed: bool = True
+    is_on_trial: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -216,7 +217,7 @@ class Trace:
 
     Attributes:
         steps: The steps of the scenario as they were really played, in the order of their ends.
-        signed_bundles: The version of each bundle of the operator, and the one that it replaces.
+        confirmed_at_s: When the operator has signed the confirmation of each version.
         readiness: When IN_BOTH has become ready (True) or unready in Dublin.
         shares: When edge-1 was asked, and the share that it explained for the first region.
         log: The log lines of all nodes, and the steps of the scenario.
@@ -238,7 +239,7 @@ class Trace:
     verdicts: list[Verdict] = field(default_factory=list)
     notifications: list[Notification] = field(default_factory=list)
     diagnoses: list[Diagnosis] = field(default_factory=list)
-    signed_bundles: dict[str, str] = field(default_factory=dict)
+    confirmed_at_s: dict[str, float] = field(default_factory=dict)
     used_bundles: list[UsedBundle] = field(default_factory=list)
     log: list[str] = field(default_factory=list)
     exceptions: list[str] = field(default_factory=list)

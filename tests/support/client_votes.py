@@ -24,4 +24,4 @@ def sample(service, own_votes, served=Served.BY_NODE):
 def levels(by_service):
     delivered = DeliveredVotes()
     delivered.add([sample(service, own) for service, own in by_service.items()], 0.0)
-    return delivered.levels(0.0)
+    return delivered.highest_levels(0.0)

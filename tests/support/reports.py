@@ -86,19 +86,14 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
         "key_rings": ["0a1b2c3d"],
         "name_servers": [["ns1.example.com", "192.0.2.53", "UDP", "no answer", "edge-1"]],
         "configuration": {
-            "state": {
-                "version": "0a1b",
-                "latest": "2c3d",
-                "pending": "edge-1 goes first",
-                "refused": "can't read cookie.key",
-                "activating": False,
-                "needs_restart": ["log"],
-                "keys": ["AAAAAAAA"],
-            },
-            "since_ms": now_ms,
-            "problem": "",
+            "version": "2-0b",
+            "confirmed": "1-0a",
+            "candidate": {"version": "2-0b", "phase": "ended", "findings": ["more-errors"]},
+            "refused": "can't read cookie.key",
+            "activating": False,
+            "needs_restart": ["log"],
+            "keys": ["AAAAAAAA"],
         },
-        "rollback": ["", 0, ""],
         "summary": {"version": "0.3.0", "configuration": "0a1b2c"},
         "stopped_by": "ada",
         "drained": False,
@@ -146,7 +141,6 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
             "slow": [[f"www.{region}.test", 100.0, 0.3, int(unix_s) - 60, []]],
             "moved": [[f"api.{region}.test", "slow", 1.0, 100.0, 1.0, {regions[0]: 50.0}]],
         },
-        "manifest": 'AAAA {"cluster": "example", "version": "20260102040506-3d4e5f"}',
         "events": [
             {
                 "tick_us": 1,
@@ -202,8 +196,10 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
             "is_stuck": False,
         },
         "claims": {"digest": "0a" * 32, "changed_at_s": 1.0, "error": "", "encoded": "AAAA"},
-        "bundle_request": {"has": ["1-0a"], "wants": "2-0b", "supplier": "edge-1"},
-        "bundle_texts": ["1-0a", "AAAA {}", "AAAA"],
+        "step": "AAAA {}",
+        "confirmation": "AAAA {}",
+        "bundle_request": {"has": ["0a"], "wants": "0b", "supplier": "edge-1"},
+        "bundle_texts": ["0a", "AAAA"],
     }
 
 

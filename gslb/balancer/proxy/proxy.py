@@ -375,9 +375,7 @@ class Proxy:
         world = self._world
         runtime = self.runtime
         leaving = runtime.draining and not self._handover
-        report = partial(
-            self_report, runtime.balancer, world.status, world.plan.generation, leaving
-        )
+        report = partial(self_report, runtime.balancer, world.status, leaving)
         runtime.self_report = report()
         runtime.full_self_report = report(with_pools=True) if world.status.pool_shares else b""
 

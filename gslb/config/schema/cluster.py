@@ -367,8 +367,8 @@ class ReloadSection(Section):
     canary: Annotated[Duration, DurationRange("0s", "1h")] = Field(
         60.0,
         description=(
-            "how long one edge, or one region node, uses a new configuration before the others do, "
-            "and how long each node watches its clients afterwards; 0s: no canary"
+            "how long a node watches its clients with a new configuration before it passes; "
+            "0s: it passes as soon as it has started"
         ),
     )
 

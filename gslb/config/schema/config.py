@@ -27,7 +27,6 @@ class Config(ClusterFile):
         {}, description="each zone's records, with those of its master file"
     )
     zone_notes: tuple[str, ...] = Field((), description="what was merged in the files of zones")
-    withheld: tuple[str, ...] = Field((), description="the revoked credentials that were taken out")
 
     @property
     def balancers(self) -> dict[str, BalancerSection]:

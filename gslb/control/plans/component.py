@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import TypeVar
@@ -24,9 +24,7 @@ from gslb.common.tasks import SerialExecutor
 from gslb.common.telemetry import SeriesTable
 from gslb.common.text import some_names
 from gslb.config.compile.plan import compile_plan, needs_restart
-from gslb.config.files.ledger_file import LedgerFile
-from gslb.config.files.revisions import STATE_FILE, Revisions
-from gslb.config.files.revocations import using, without_revoked
+from gslb.config.files.revisions import STATE_FILE, LoadedRevision, Revisions
 from gslb.config.files.texts import Revision
 from gslb.config.schema.config import Config
 from gslb.control.plans.changed_settings import changed_settings
@@ -76,9 +74,9 @@ class Plans(Component):
         plan: The current Plan.
         locator: Finds the locations of clients for that Plan.
         config: The active configuration.
-        revisions: The source texts of the active configuration and of the previous one.
-        ledger_file: The credentials that were revoked.
-        since_ms: When the active configuration was applied, on the node's clock.
+        loaded: What it was made from.
+        revisions: The confirmed revision, the previous one, and the candidate.
+        deploy_keys: The public keys in `deploy.pub`, which the rollout reads.
         reload_lock: Held while a configuration or a GeoIP database is read and applied.
         registry_rows: The servers that were registered or changed through the admin API.
         discovered_servers: The servers that were discovered, by pool.
@@ -108,14 +106,15 @@ class Plans(Component):
             if name in {CONFIG, REVISIONS, SERVERS}
         }
         context.published.clear()
-        revisions, since_ms, replaced = inherited.get(
-            REVISIONS, (context.revisions, context.now_ms(), 0)
-        )
+        at_start = context.config, LoadedRevision.of(context.revisions), 0
+        config, loaded, replaced = inherited.get(CONFIG, at_start)
         series, rows = inherited.get(SERVERS, (SeriesTable(), {}))
-        self.config: Config = inherited.get(CONFIG, context.config)
-        self.revisions: Revisions = revisions
-        self.ledger_file = LedgerFile(context.directory, context.environment)
-        self.since_ms: int = since_ms
+        self.config: Config = config
+        self.loaded: LoadedRevision = loaded
+        self.revisions: Revisions = inherited.get(REVISIONS, context.revisions)
+        self._saved_revisions: Revisions | None = None
+        self._save_lock = asyncio.Lock()
+        self.deploy_keys: tuple[str, ...] = ()
         # How many processes the supervisor had replaced when the configuration was applied.
         self._replaced_processes_at_apply: int = replaced
         self.series: SeriesTable = series
@@ -150,8 +149,7 @@ class Plans(Component):
 
     async def run(self) -> None:
         """Save the configuration that the node has chosen at its start."""
-        async with self.reload_lock:
-            await asyncio.to_thread(self._save)
+        await self.save()
 
     @property
     def own_addresses(self) -> Sequence[tuple[str, int]]:
@@ -327,22 +325,20 @@ class Plans(Component):
 
     # For the rollout
 
-    async def read(
-        self, saved: Revision | None = None, accepted: Collection[str] = ()
-    ) -> tuple[Config, Revision]:
+    async def read(self, saved: Revision | None = None) -> tuple[Config, Revision]:
         """Load the files on disk, or a `saved` copy, and return the configuration and its texts.
 
         The GeoIP files must exist, except for a saved copy that isn't new: the node has its own.
-        Revoked credentials are taken out, unless the findings `accepted` restore them.
 
         Raises:
             ConfigError: It is invalid, or doesn't contain this node.
         """
-        is_new = saved not in (self.revisions.active, self.revisions.previous)
+        known = self.revisions.confirmed.packed, self.revisions.previous.packed
+        is_new = saved is None or saved.packed not in known
 
         def read() -> tuple[Config, Revision]:
             config, texts = self._context.read(saved, geo_files=is_new)
-            return without_revoked(config, self.ledger_file.ledger, accepted), saved or texts.pack()
+            return config, saved or texts.pack()
 
         try:
             config, texts = await self.in_thread(read)
@@ -374,20 +370,19 @@ class Plans(Component):
         """Open the GeoIP files of `config` as they are now, for the next Plan."""
         await asyncio.to_thread(self.geo.open, config.geo.database, config.geo.asn_database)
 
-    async def apply(self, config: Config, revisions: Revisions, author: str = "") -> None:
-        """Apply `config`, whose texts are in `revisions`, for the operator `author` if known."""
+    async def apply(self, config: Config, loaded: LoadedRevision, author: str = "") -> None:
+        """Apply `config`, which was made from `loaded`, for the operator `author` if known."""
         plan = self._compile(config)
-        self.ledger_file.save(using(self.ledger_file.ledger, config, revisions.active.version))
         previous = self.config
         self.config = config
         self._set_plan(plan)
-        self._publisher.keep(CONFIG, config)
-        if revisions.active.version != self.revisions.active.version:
-            self._mark_applied()
+        if loaded.version != self.loaded.version:
+            self._replaced_processes_at_apply = self._context.scoreboard.replaced
+        self.set_loaded(loaded)
         self._on_plan()
-        await self.save_revisions(revisions)
+        await self.save()
 
-        if self.needs_restart and revisions.phase == "serving":
+        if self.needs_restart and not self.revisions.restart:
             log.warning("stop and start the node to change %s", ", ".join(self.needs_restart))
         changed = await asyncio.to_thread(changed_settings, previous, config)
         emit(
@@ -404,36 +399,35 @@ class Plans(Component):
     async def use_new_databases(self) -> None:
         """Build a new Plan after `geo` has opened other databases."""
         self._set_plan(self._compile(self.config))
-        self._mark_applied()
-        await self.save_revisions(self.revisions)
         self._on_plan()
-
-    def _mark_applied(self) -> None:
-        """Record that a new configuration or GeoIP database is in use from now on."""
-        self.since_ms = self._context.now_ms()
-        self._replaced_processes_at_apply = self._context.scoreboard.replaced
 
     def processes_lost(self) -> bool:
         """Return whether a process has died or hung since the configuration was applied."""
         return self._context.scoreboard.replaced > self._replaced_processes_at_apply
 
-    async def save_revisions(self, revisions: Revisions) -> None:
-        """Store `revisions` for the next control process, and on disk for the next start."""
-        changed = revisions != self.revisions
-        self.revisions = revisions
-        self._publisher.keep(
-            REVISIONS, (revisions, self.since_ms, self._replaced_processes_at_apply)
-        )
-        # Hand it over now. By the next tick, the operator has a response, and control may be dead.
-        self._publisher.settle()
-        if changed:
-            await asyncio.to_thread(self._save)
+    def set_loaded(self, loaded: LoadedRevision) -> None:
+        """Record what the configuration was made from, also for the next control process."""
+        self.loaded = loaded
+        self._publisher.keep(CONFIG, (self.config, loaded, self._replaced_processes_at_apply))
 
-    def _save(self) -> None:
-        """Write the revisions to the state directory, unless it is there already."""
+    def set_revisions(self, revisions: Revisions) -> None:
+        """Replace the revisions, also for the next control process. `save` writes them."""
+        self.revisions = revisions
+        self._publisher.keep(REVISIONS, revisions)
+
+    async def save(self) -> None:
+        """Write the revisions to the disk for the next start, if they have changed."""
+        async with self._save_lock:
+            if self.revisions is not self._saved_revisions:
+                # By the next tick, the operator has a response, and control may be dead.
+                self._publisher.settle()
+                self._saved_revisions = self.revisions
+                await asyncio.to_thread(self._save, self.revisions)
+
+    def _save(self, revisions: Revisions) -> None:
         directory = self._context.directory
-        if self.revisions.active.version and self.revisions != Revisions.saved(directory):
-            directory.save(STATE_FILE, to_json(self.revisions))
+        if revisions.confirmed.version:
+            directory.save(STATE_FILE, to_json(revisions))
 
     # Status and metrics
 
@@ -445,7 +439,7 @@ class Plans(Component):
         if self._context.admin_problem:
             text = f"{{nodes}} serves without its admin address: {self._context.admin_problem}"
             yield Problem("config_refused", "admin address", text)
-        if self.needs_restart and self.revisions.phase == "serving":
+        if self.needs_restart and not self.revisions.restart:
             yield restart_needed(self._context.node, self.needs_restart)
 
     def describe(self) -> PlanStatus:

@@ -127,7 +127,6 @@ class GeoDatabaseCopies:
     def __init__(self, directory: StateDirectory) -> None:
         self.locations = GeoDatabaseCopy(directory, Database)
         self.asns = GeoDatabaseCopy(directory, AsnDatabase)
-        self.refused = ""  # why the canary holds back files that have changed; "" if it doesn't
 
     @property
     def sources(self) -> tuple[GeoSource | None, GeoSource | None]:
@@ -137,7 +136,7 @@ class GeoDatabaseCopies:
     @property
     def problem(self) -> str:
         """Why a configured file isn't used."""
-        return "; ".join(filter(None, (self.locations.problem, self.asns.problem, self.refused)))
+        return "; ".join(filter(None, (self.locations.problem, self.asns.problem)))
 
     def open(self, database: str | None, asn_database: str | None) -> None:
         """Switch to the files at these paths. See `GeoDatabaseCopy.open`."""

@@ -1,1 +1,1 @@
-"""Rolls out a new configuration: previews, pre-checks, canary and rollback."""
+"""Changes the configuration by a confirmed commit. Begin with transitions.py and commit.py."""

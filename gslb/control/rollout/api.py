@@ -1,38 +1,41 @@
-"""The endpoints for the state of a rollout, and for the plan and the upload of `gslb apply`."""
+"""The endpoints for the state of a rollout, and for the plan and the steps of `gslb apply`."""
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import time
-from dataclasses import replace
 
 from aiohttp import web
 
-from gslb.admin.api import BUNDLE_PATH, read_large_body
+from gslb.admin.api import BUNDLE_PATH, read_large_body, token_of
 from gslb.admin.handlers import Operations
+from gslb.admin.operators import identify
 from gslb.common.events import emit
-from gslb.config.files import revocations
-from gslb.config.files.bundle import BUNDLE_BYTES_MAX, manifest_of
+from gslb.config.files import credentials
+from gslb.config.files.bundle import BUNDLE_BYTES_MAX, manifest_of, signed_digest, verified
 from gslb.config.files.deploy_keys import PUBLIC_FILE
 from gslb.config.files.texts import Revision
+from gslb.config.schema.config import Config
 from gslb.config.validate.notes import added_notes
 from gslb.control.cluster.members import Members
 from gslb.control.cluster.nodes.problems import misread_text
 from gslb.control.plans.changed_settings import changed_settings
 from gslb.control.plans.plan_comparison import large_changes
 from gslb.control.rollout.bundles.component import BundleSync
-from gslb.control.rollout.bundles.models import BundlePreview, BundleQuery
+from gslb.control.rollout.bundles.models import BundlePreview
 from gslb.control.rollout.client_precheck import client_findings
 from gslb.control.rollout.component import Rollout
-from gslb.control.rollout.models import CONFIGURATION, UNKNOWN_VERSION, RolloutOverview
+from gslb.control.rollout.models import CONFIGURATION, ConfigurationState, RolloutOverview
 from gslb.control.rollout.previews import describe_changes
 from gslb.errors import ChangeRefused
-from gslb.model.findings import unaccepted
+from gslb.model.findings import ConfigFinding, unaccepted
 from gslb.model.identifiers import NodeId
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 
 LISTED_MAX = 200  # settings or notes in a preview
+REGION_SETTINGS = "balancers", "services", "secrets", "state", "node_keys"
 
 log = logging.getLogger("gslb.control")
 
@@ -46,57 +49,65 @@ class RolloutApi(Component):
         self._context = context
         self._rollout = reloads
         self._plans = reloads.plans
-        self._source = reloads.source
         self._bundles = bundles
         self._members = members
 
     def add_routes(self, api: Operations) -> None:
-        api.get("/rollout", "The revision on each node, and the newest bundle", self._overview)
+        api.get("/rollout", "The revisions of each node", self._overview)
         api.change(
             "POST",
             BUNDLE_PATH,
-            "Roll out the signed bundle in the body to all nodes, for `gslb apply`",
-            self._accept,
+            "Take a signed step of `gslb apply`, and pass it on to all nodes",
+            self._take_step,
             self._preview,
         )
 
     def _overview(self) -> RolloutOverview:
         config = self._plans.config
         now = time.monotonic()
+        self._bundles.read_steps()
+        others = {}
+        for member in self._members.alive(now):
+            if CONFIGURATION.name in member.invalid:  # its last good state would never change
+                reason = misread_text(self._context.node, member)
+                others[member.node] = ConfigurationState(refused=reason)
+            elif not member.has_left and (state := member.get(CONFIGURATION)):
+                others[member.node] = state  # it arrives some time after the first heartbeat
         members = self._members.known
-        self._bundles.read_manifests()
-        reports = self._rollout.peers.reports()
-        others = {node: report.state for node, report in reports.items()}
-        for node, report in reports.items():
-            # Its last good state, if it has one, would never change.
-            if CONFIGURATION.name in members[node].invalid:
-                reason = misread_text(self._context.node, members[node])
-                others[node] = replace(report.state, version=UNKNOWN_VERSION, pending=reason)
         nodes = {*others, self._context.node}
-        known = {node for node, member in members.items() if not member.has_left} - nodes
-        sites = {NodeId.parse(node).name for node in (*nodes, *known)}
+        silent = {node for node, member in members.items() if not member.has_left} - nodes
+        sites = {NodeId.parse(node).name for node in (*nodes, *silent)}
         return RolloutOverview(
             node=self._context.node,
             cluster=self._context.config.cluster,
-            highest=self._source.highest,
-            newest=self._source.manifest,
             own=self._rollout.state(),
             others=others,
-            unreachable=sorted(known | ({*config.edges, *config.balancers} - sites)),
-            report_age_s={node: now - members[node].heard_at for node in others},
+            report_age_s={node: now - members[node].current_at(CONFIGURATION) for node in others},
+            confirmation=self._plans.revisions.newest.manifest,
+            digests=sorted(self._bundles.held()),
+            unreachable=sorted(silent | ({*config.edges, *config.balancers} - sites)),
             has_redis=bool(self._context.config.state.redis),
-            is_starting=self._rollout.peers.is_starting,
+            is_starting=self._rollout.is_starting,
         )
 
-    async def _read(self, request: web.Request, *, preview: bool) -> Revision:
-        if not self._source.keys:
+    async def _read(self, request: web.Request, *, is_preview: bool) -> Revision:
+        keys = self._plans.deploy_keys
+        if not keys:
             raise ChangeRefused(
                 f"this node takes its configuration from files: it has no key in {PUBLIC_FILE}; "
                 "see docs/howto/apply.md",
                 409,
             )
         data = await read_large_body(request, BUNDLE_BYTES_MAX)
-        return await self._bundles.transfers.verify(data, preview=preview)
+        bundle = await asyncio.to_thread(verified, data, keys, self._context.config.cluster)
+        if keys != self._plans.deploy_keys:
+            raise ChangeRefused(f"{PUBLIC_FILE} has just changed", 409)
+        # Otherwise the node that shows a plan could apply what the operator has then declined.
+        if (manifest_of(bundle.manifest).action == "preview") != is_preview:
+            raise ChangeRefused("a dry run needs the step `preview`, and a change another one", 400)
+        if bundle.packed:
+            self._bundles.uploaded = bundle
+        return bundle
 
     async def _preview(self, request: web.Request) -> BundlePreview:
         """Load a bundle with this node's secrets, and compare it with the active configuration.
@@ -104,53 +115,70 @@ class RolloutApi(Component):
         Servers aren't probed: a check may run a program, and the operator hasn't agreed yet.
         """
         plans = self._plans
-        bundle = await self._read(request, preview=True)
-        accepted = manifest_of(bundle.manifest).accepted
-        config, _ = await plans.read(bundle, accepted)
-        findings = await client_findings(plans, config)
-        findings += revocations.restore_findings(config.withheld)
-        revoked = revocations.stepped_forward(plans.ledger_file.ledger, config).revoked
-        if config.balancers and plans.recent.sample():
-            # Region nodes get no queries, so they compare with the even sample of clients. They
-            # shouldn't ask about a move only when the edges have applied it.
+        sent = await self._read(request, is_preview=True)
+        manifest = manifest_of(sent.manifest)
+        packed = sent.packed or self._bundles.held().get(signed_digest(sent))
+        if not packed:
+            raise ChangeRefused("this node doesn't have these texts any more", 404)
+        config, _ = await plans.read(Revision(sent.version, packed, sent.manifest))
+
+        findings = credentials.credential_findings(plans.config, config)
+        findings += _lockout(token_of(request), config)
+        if not manifest.is_rollback:
+            findings += await client_findings(plans, config)
+        if not manifest.is_rollback and config.balancers and plans.recent.sample():
+            # Region nodes get no queries, so they compare with the even sample of clients.
             findings += await plans.in_thread(lambda: large_changes(plans.plan, config, {}))
-        settings = await plans.in_thread(lambda: changed_settings(plans.config, config))
-        notes = await plans.in_thread(lambda: added_notes(plans.config, config))
+        old = plans.config
+        settings = await plans.in_thread(lambda: changed_settings(old, config))
+        notes = await plans.in_thread(lambda: added_notes(old, config))
+        differs = any(getattr(old, name) != getattr(config, name) for name in REGION_SETTINGS)
         return BundlePreview(
             settings=settings[:LISTED_MAX],
             changes=await plans.in_thread(lambda: describe_changes(plans, config)),
             notes=notes[:LISTED_MAX],
-            findings=unaccepted(findings, accepted),
-            revokes=revocations.owners(plans.config, revoked)[:LISTED_MAX],
-            revoked=revocations.public(revoked),
+            findings=unaccepted(findings, manifest.accepted),
+            revokes=credentials.added_credentials(config, old)[:LISTED_MAX],
+            affects_regions=differs and bool(config.balancers),
+            packed="" if sent.packed else packed,
         )
 
-    async def _accept(self, request: web.Request, query: BundleQuery) -> RolloutOverview:
-        """Make a bundle the newest one. Its rollout continues in the background."""
-        bundle = await self._read(request, preview=False)
-        if bundle.version != self._source.newest.version:
-            self._check_version(bundle, query.after)
-            author = manifest_of(bundle.manifest).author
-            text = f"{author} applies the configuration {bundle.version}"
-            directory = str(self._context.config_directory)
-            emit(log, "configuration", directory, "sent", text, author=author, level=logging.INFO)
-        self._source.offer(bundle)
-        await self._source.save(self._context.directory)
-        self._members.own_changed.send()
-        return self._overview()
-
-    def _check_version(self, bundle: Revision, after: str) -> None:
-        """Raise ChangeRefused unless this bundle is known to be newer than all others."""
-        self._bundles.read_manifests()
-        highest = self._source.highest
-        if bundle.version <= highest or after < highest:
-            newest = self._source.manifest
-            author = "an operator" if newest is None else newest.author
-            raise ChangeRefused(f"{author} has applied the version {highest} meanwhile", 409)
-        has_heard_others = self._members.is_connected and not self._rollout.peers.is_starting
-        if not highest and self._context.config.state.redis and not has_heard_others:
+    async def _take_step(self, request: web.Request) -> RolloutOverview:
+        step = await self._read(request, is_preview=False)
+        self._bundles.read_steps()
+        before = self._plans.revisions
+        has_heard_others = self._members.is_connected and not self._rollout.is_starting
+        if not before.highest and self._context.config.state.redis and not has_heard_others:
             raise ChangeRefused(
                 "this node has no bundle yet, and can't ask the others through Redis whether this "
                 "one is old; try again when it can",
                 503,
             )
+
+        self._bundles.receive(step)
+        revisions = self._plans.revisions
+        await self._plans.save()
+        # The steps of a refused attempt must not displace those of the running one.
+        pending = revisions.pending
+        if pending is None or not pending.is_leased or pending.version == step.version:
+            self._bundles.pass_on(step)
+        if revisions.newest.version == step.version != before.newest.version:
+            self._log(step, "confirmed", "confirms")
+        elif revisions.highest == step.version != before.highest:
+            self._log(step, "sent", "applies")
+        return self._overview()
+
+    def _log(self, step: Revision, state: str, verb: str) -> None:
+        author = manifest_of(step.manifest).author
+        text = f"{author} {verb} the configuration {step.version}"
+        directory = str(self._context.config_directory)
+        emit(log, "configuration", directory, state, text, author=author, level=logging.INFO)
+
+
+def _lockout(token: str, config: Config) -> list[ConfigFinding]:
+    """Return a finding if the token of this request could no longer operate the cluster."""
+    identity = identify(token, config.admin.operators, config.secrets.admin_token or "")
+    if not token or (identity is not None and identity.scope == "operate"):
+        return []
+    text = "your own token could no longer operate the cluster"
+    return [ConfigFinding.of(credentials.LOCKOUT, "own", text=text)]

@@ -1,8 +1,10 @@
-"""Carries out reloads and rollbacks, so that no change reaches all edges or regions at once.
+"""Makes a node use the revision that its state asks for, and judges it while it is on trial.
 
-One reload runs at a time. Requests that arrive meanwhile share the next one, which reads the files
-after they arrived. So the newest files win, and any number of requests costs at most two reloads.
-The rules are in decisions.py, canary.py and judgement.py. source.py provides the revisions.
+transitions.py has the states, and judgement.py the rules for clients. The state may change at any
+time, as when a command aborts. The work here follows it, one job at a time.
+
+Reloads that arrive during another one share the next, which reads the files after they arrived. So the
+newest files win, and any number of requests costs at most two reloads.
 """
 
 from __future__ import annotations
@@ -12,92 +14,86 @@ import contextlib
 import logging
 import time
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
-from dataclasses import astuple, dataclass, replace
-from functools import partial
+from dataclasses import dataclass, replace
 from typing import Any
 
 from gslb.admin.reload_responses import ReloadResult
 from gslb.common.events import RESTART_REFUSED, emit
 from gslb.common.json_documents import to_json
-from gslb.config.files.revisions import Baseline, Revisions, Rollback
+from gslb.config.files import credentials
+from gslb.config.files.bundle import manifest_of, serial_at
+from gslb.config.files.deploy_keys import has_public_keys, read_public_keys
+from gslb.config.files.revisions import Baseline, Candidate, Declined, LoadedRevision, Revisions
 from gslb.config.files.texts import Revision
 from gslb.config.schema.config import Config
+from gslb.control.cluster.members import DISCOVERY_S, Members
 from gslb.control.cluster.nodes.worker_monitor import WorkerMonitor
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.plans.component import Plans
-from gslb.control.rollout import decisions
-from gslb.control.rollout.canary import (
-    Canary,
-    CanaryDecision,
-    CanaryStep,
-    changed_first,
-    evaluate_canary,
-    has_missed_canary,
-    refusal_by_peers,
-    restarts_before,
-    undone_elsewhere,
-)
+from gslb.control.rollout import judgement, transitions
 from gslb.control.rollout.client_precheck import client_findings
 from gslb.control.rollout.client_watch import ClientWatch
-from gslb.control.rollout.credentials import CredentialKeeper
-from gslb.control.rollout.decisions import ReloadRequest
+from gslb.control.rollout.judgement import ISOLATED, QUIET_S
 from gslb.control.rollout.models import (
     CONFIGURATION,
-    ROLLBACK,
+    KEY_PREFIX,
+    NAMES_MAX,
     TEXT_MAX,
-    ConfigurationReport,
+    CandidateState,
     ConfigurationState,
     ReloadCounts,
     RolloutStatus,
 )
-from gslb.control.rollout.peers import Peers
 from gslb.control.rollout.server_precheck import ServerPreCheck
-from gslb.control.rollout.source import ConfigSource
 from gslb.errors import ConfigError, ConfigProblem
-from gslb.model import AdminAccess
-from gslb.model.findings import ConfigFinding, refuse_unaccepted
+from gslb.model.findings import ConfigFinding, accept_option, refuse_unaccepted, unaccepted
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.runtime.shared_memory import HUPS, HUPS_ANSWERED, READY
 
-CHECK_INTERVAL_S = 1.0
-# How long to wait for the canary's report: `gslb reload` reloads that node just before this one.
-REPORT_WAIT_MAX_S = 2.0
-REPORT_POLL_S = 0.05
-ANNOUNCE_S = 1.0  # an urgent value reaches a distant Redis in this time
-SKIP_HINT = "`gslb reload --skip-canary` or `gslb apply --skip-canary` applies it anyway"
+CHECK_INTERVAL_S = 0.5
+RESTART_POLL_S = 0.05
+# An urgent value reaches a distant Redis in this time. A node waits for that before a change that
+# could cut it off, since it may be the only one that passes on the command's step.
+ANNOUNCE_S = 1.0
+OVERLAP_S = 5.0  # all nodes get a confirmation within this time, and sign with its keys
+CATCH_UP_MAX_S = 60.0  # an edge that is outdated for longer pages
 
 log = logging.getLogger("gslb.control")
 
 
-@dataclass(slots=True)
-class _Candidate:
-    """A revision that has passed its checks.
+@dataclass(frozen=True, slots=True)
+class ReloadRequest:
+    """The options of a reload.
 
     Attributes:
-        confirmed: The findings of its checks, which an operator has accepted.
-        changed_regions: The regions in which it differs from the active revision.
-        decision: What it waits for.
-        is_announced: Whether it is this node's turn, and the others are being told.
+        accepted: The findings that the operator accepts: see model/findings.py.
+        skip_canary: Confirm it without a trial.
+        author: The operator.
     """
 
-    config: Config
-    revision: Revision
-    options: ReloadRequest
-    canary: Canary
-    needs_restart: Sequence[str]
-    confirmed: Sequence[ConfigFinding]
-    changed_regions: Collection[str]
-    decision: CanaryDecision | None = None
-    is_announced: bool = False
+    accepted: frozenset[str] = frozenset()
+    skip_canary: bool = False
+    author: str = ""
+
+
+def merged(requests: Sequence[ReloadRequest]) -> ReloadRequest:
+    """Return the options of a reload that several requests share."""
+    # The log must name who has bypassed a check.
+    bypassing = [request for request in requests if request.accepted or request.skip_canary]
+    return ReloadRequest(
+        accepted=frozenset(name for request in requests for name in request.accepted),
+        skip_canary=any(request.skip_canary for request in requests),
+        author=next((each.author for each in (*bypassing, *requests) if each.author), ""),
+    )
 
 
 class Rollout(Component):
-    """Takes the revisions of one node through the states in decisions.py.
+    """Stages, activates and judges the revisions of one node.
 
-    `reload` checks a revision, and activates it or keeps it as the candidate. `run` continues with
-    that in the background, restarts the node, and follows the rollbacks of other nodes.
+    Attributes:
+        is_leaving: Whether the node is being stopped, and not restarted in place.
     """
 
     def __init__(
@@ -108,7 +104,7 @@ class Rollout(Component):
         clients: ClientWatch,
         workers: WorkerMonitor,
         regions: RegionMonitor,
-        peers: Peers,
+        members: Members,
         sign_config: Callable[[Config], Awaitable[None]],
     ) -> None:
         self._sign_config = sign_config
@@ -118,74 +114,124 @@ class Rollout(Component):
         self._clients = clients
         self._workers = workers
         self._regions = regions
-        self.peers = peers
-        self._members = peers.members
+        self._members = members
         self._header = context.scoreboard.rows[0].header
         self._directory = str(context.config_directory)
-        self.source = ConfigSource(
-            context.config_directory, lambda: plans.revisions, context.unix_s, plans.ledger_file
-        )
-        self._credentials = CredentialKeeper(
-            plans, self.source, lambda new: self._with_restart(plans.revisions, new, is_new=False)
-        )
+        self._started_at = time.monotonic()
+        self._has_key_file = False
+        self.is_leaving = False
+
+        # Those of the confirmed revision and the candidate, by version. So a node can go back even
+        # if a file that its confirmed revision names is gone.
+        self._configs: dict[str, Config] = {}
+        if plans.loaded.credentials == "own":
+            self._configs[plans.loaded.version] = plans.config
+        self._baseline = Baseline()
+        self._overlap_until = 0.0
+        self._unusable: LoadedRevision | None = None  # the confirmed one, if it can't be used
+        self._refusal = ""  # why the node can't use that, or can't read its secrets
+        self._newest_since = self._started_at
+
         self._reload_counts = {"ok": 0, "refused": 0}
         # The reload that is queued, but hasn't begun to read the files yet.
         self._next: asyncio.Task[ReloadResult] | None = None
         self._queued_requests: list[ReloadRequest] = []  # `_next` will carry these out
-        self._candidate: _Candidate | None = None
-        self._refusal: dict[str, str] = {}  # the last one, by the version that was the latest
-        # Whether the latest version changes this node's region, by that version.
-        self._changes_region: dict[str, bool] = {}
-        self._stuck_at = ""  # a version that it should have left for its clients, but couldn't
-        self._held_back = ""  # why this node doesn't begin to serve
         # Whether this process has yet to finish a reload that was due when it started.
         self._is_reload_due = False
 
     async def prepare(self) -> None:
-        """Watch the servers and clients as after a reload, if the node starts with a new revision."""
-        self.source.restore(self._context.directory)
-        self._is_reload_due = self._needs_reload()
-        if self.plans.revisions.phase == "joining":
-            self._watch(self._baseline(self.plans.config.reload.canary))
-        elif baseline := self.plans.revisions.baseline:
-            self._watch(baseline)
+        """Read the deploy keys, and continue a trial from before a restart in place."""
+        try:
+            self._read_keys()
+        except ConfigError as error:
+            self._has_key_file = True
+            log.error("this node accepts no bundle", extra={"reason": str(error)})
+        self._is_reload_due = self._header[HUPS] != self._header[HUPS_ANSWERED]
+        if candidate := self.plans.revisions.on_trial:
+            self._watch(candidate.baseline)
 
     async def run(self) -> None:
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)
             async with self.plans.reload_lock:
-                await self._follow_rollback()
-                if self._candidate and not self.source.allows(self.pending_version):
-                    self._candidate = None  # the source has a newer one
-                await self._credentials.enforce(is_pending=self._candidate is not None)
-                with contextlib.suppress(ConfigError), self._refusing():
-                    if self._candidate:
-                        await self._advance(self._candidate)
+                if not self.is_starting:  # other nodes may yet report a newer confirmation
+                    self.update(transitions.catching_up(self.plans.revisions))
+                with contextlib.suppress(ConfigError):  # it is logged and reported
+                    await self._activate()
                     await self._finish_restart()
-                    await self._watch_revision()
+                    await self._stage()
+                    await self._judge()
+                await self.plans.save()
 
-    def access(self) -> AdminAccess:
-        """Return who may use the admin API. A candidate counts, since no client is affected."""
-        return (self._candidate or self.plans).config.admin
-
-    def admin_token(self) -> str | None:
-        """Return the token that operators share. A candidate counts, as for `access`."""
-        return (self._candidate or self.plans).config.secrets.admin_token
+    async def stop(self) -> None:
+        """Forget a trial of the node's own. A planned stop says nothing against the revision."""
+        revisions = self.plans.revisions
+        if self.is_leaving and revisions.pending and not revisions.is_leased:
+            self.plans.set_revisions(replace(revisions, candidate=None, restart=""))
+        await self.plans.save()
 
     @property
-    def pending_version(self) -> str:
-        """The version that waits for its canary; "" if there is none."""
-        return "" if self._candidate is None else self._candidate.revision.version
+    def is_starting(self) -> bool:
+        """Whether the reports of the other nodes may be about to arrive."""
+        return self._members.is_discovering(self._started_at, time.monotonic())
+
+    @property
+    def uses_bundles(self) -> bool:
+        """Whether the node ignores its YAML files."""
+        return self._has_key_file and self.plans.revisions.has_bundles
+
+    def update(self, revisions: Revisions) -> None:
+        """Replace the state, and log the end of a candidate. The node then follows."""
+        before = self.plans.revisions
+        if revisions == before:
+            return
+        self.plans.set_revisions(revisions)
+        self._members.own_changed.send()
+        if revisions.newest.version != before.newest.version:
+            self._newest_since = time.monotonic()
+        if revisions.confirmed != before.confirmed:
+            self._clients.confirm()
+        versions = revisions.confirmed.version, revisions.pending and revisions.pending.version
+        self._configs = {key: one for key, one in self._configs.items() if key in versions}
+
+        declined = revisions.declined
+        if declined.cause != "rollback" and declined.reason and declined != before.declined:
+            self._log_refusal(declined.reason)
+        candidate = revisions.candidate
+        has_ended = (
+            candidate is not None and not revisions.pending and candidate != before.candidate
+        )
+        if candidate and has_ended and candidate.reason != transitions.ABORTED:
+            self._log_refusal(candidate.reason)
+
+    def _log_refusal(self, reason: str) -> None:
+        self._reload_counts["refused"] += 1
+        text = "the new configuration is refused; the node uses its confirmed one"
+        self._emit("refused", text, level=logging.ERROR, reason=reason)
+
+    def _emit(self, state: str, text: str, **details: Any) -> None:
+        emit(log, "configuration", self._directory, state, text, **details)
+
+    def _error(self, text: str, remedy: str = "") -> ConfigError:
+        return ConfigError([ConfigProblem(self._directory, 0, "", text, remedy)])
+
+    def _read_keys(self) -> None:
+        """Read `deploy.pub`. Raises ConfigError."""
+        directory = self._context.config_directory
+        self.plans.deploy_keys = read_public_keys(directory)
+        self._has_key_file = has_public_keys(directory)
+        serial_now = serial_at(self._context.unix_s())
+        self.update(transitions.with_keys(self.plans.revisions, self.plans.deploy_keys, serial_now))
 
     # Reloads
 
     async def reload(self, request: ReloadRequest | None = None) -> ReloadResult:
-        """Read a revision from the source, and activate it or start its canary.
+        """Begin a trial of the files. A node with bundles reads only its secrets again.
 
-        It is read after this call has begun. `request` applies to all callers that share the reload.
+        They are read after this call has begun. `request` applies to all callers that share the reload.
 
         Raises:
-            ConfigError: The revision was refused. The active one has only read its secrets again.
+            ConfigError: They were refused, and nothing has changed.
         """
         if request is not None:
             self._queued_requests.append(request)
@@ -198,529 +244,517 @@ class Rollout(Component):
 
         Each SIGHUP counts only once, since it may be what ended the last process.
         """
-        missed = self._needs_reload()
+        missed = self._header[HUPS] != self._header[HUPS_ANSWERED]
         self._header[HUPS_ANSWERED] = self._header[HUPS]
         return missed
 
-    def _needs_reload(self) -> bool:
-        has_new_hup = self._header[HUPS] != self._header[HUPS_ANSWERED]
-        return has_new_hup or self.source.has_unfinished_reload
-
     async def _reload_next(self) -> ReloadResult:
-        """Wait until the running reload has ended, and then carry out the queued requests."""
+        """Wait until the running job has ended, and then carry out the queued requests."""
         async with self.plans.reload_lock:
             self._next = None  # from here on, this reload may miss changes of the files
-            request = decisions.merged(self._queued_requests)
+            request = merged(self._queued_requests)
             self._queued_requests = []
             hups = self._header[HUPS]
             try:
-                # A node that was cut off learns of a revision and its rollback at the same time.
-                await self._follow_rollback()
-                with self._refusing():
-                    await self._finish_restart()  # only what has started may become `previous`
-                    self.source.read_keys(request.accepted)
-                    saved = self.source.revision()
-                    accepted = request.accepted | self.source.options(saved).accepted
-                    config, revision = await self.plans.read(saved, accepted)
-                self._credentials.receive(config, revision)
-                await self._offer(revision)
-                with self._refusing(revision.version):
-                    canary = await self._roll_out(config, revision, request)
-                return ReloadResult(
-                    self._context.node, self.plans.plan.generation, self.state().pending, canary
-                )
-            except ConfigError:
-                await self._credentials.read_secrets(request.accepted)
-                raise
+                with contextlib.suppress(ConfigError):
+                    await self._finish_restart()
+                with self._recording_refusal():
+                    self._read_keys()
+                await (self._reload_secrets() if self.uses_bundles else self._reload_files(request))
+                self._reload_counts["ok"] += 1
+                return ReloadResult(self._context.node, self.plans.plan.generation)
             finally:
+                await self.plans.save()
                 self._header[HUPS_ANSWERED] = hups
                 self._is_reload_due = False
                 self._members.own_changed.send()
 
-    async def _offer(self, revision: Revision) -> None:
-        """Record the latest version, so that a restart can't bypass its checks."""
-        if self.pending_version != revision.version:
-            self._candidate = None
-        await self.plans.save_revisions(decisions.offered(self.plans.revisions, revision.version))
+    @contextlib.contextmanager
+    def _recording_refusal(self) -> Iterator[None]:
+        """Record a ConfigError that no candidate has caused."""
+        try:
+            yield
+        except ConfigError as error:
+            self._refusal = error.summary_in(self._directory)
+            self._log_refusal(str(error))
+            raise
 
-    async def _roll_out(self, config: Config, revision: Revision, request: ReloadRequest) -> str:
-        """Check a revision, and take its first step. Return a note if this node is a canary."""
-        context = self._context
-        confirmed: Sequence[ConfigFinding] = ()
-        if not self._held_back:  # a held node has nothing to compare with
-            confirmed = await self.check(config, revision, request)
-        self._credentials.admit(config, revision)
-        if request.accepted:
-            await self.plans.save_revisions(
-                decisions.confirmed(self.plans.revisions, request.accepted, context.now_ms())
-            )
-        options = self._with_signed_options(request, revision)
-        self._refusal = {}
+    async def _reload_secrets(self) -> None:
+        """Read the secrets of the revisions in use again, and retry a bundle that has failed."""
+        revisions = self.plans.revisions
+        self._unusable = None
+        if revisions.declined.cause != "rollback":
+            revisions = replace(revisions, declined=Declined())
+        revisions = transitions.with_texts(revisions, transitions.held_texts(revisions))
+        self.update(transitions.catching_up(revisions))
 
-        canary = Canary(revision.version, context.now_ms(), int(config.reload.canary * 1000))
-        if self._candidate:
-            canary = self._candidate.canary
-        canary = replace(canary, outlasts_refusal=bool(request.accepted))
-        needs_restart = self.plans.needs_restart_for(config)
-        changed = await self.plans.in_thread(
-            partial(decisions.changed_regions, self.plans.config, config)
+        revisions = self.plans.revisions
+        needed = (
+            [revisions.active, revisions.confirmed] if revisions.is_leased else [revisions.active]
         )
-        candidate = _Candidate(config, revision, options, canary, needs_restart, confirmed, changed)
-        is_new = revision.version != self.plans.revisions.active.version
-        if is_new:
-            self._changes_region = {revision.version: context.name in changed}
-        author = options.author or "an operator"
-        if is_new and options.accepted:
-            log.warning("%s accepts the findings %s", author, ", ".join(sorted(options.accepted)))
-        if is_new and options.skip_canary:
-            log.warning("%s applies the new configuration at once, without a canary", author)
-        elif is_new and self._needs_canary(candidate):
-            await self._await_canary_report(candidate)
-            return await self._advance(candidate)
-        await self._activate(candidate)
-        return ""
+        with self._recording_refusal():
+            try:
+                configs = {one.version: (await self.plans.read(one))[0] for one in needed}
+            except ConfigError:
+                if revisions.active == revisions.confirmed or revisions.is_leased:
+                    raise
+                # The newest bundle still lacks something, but a replaced key must not stay in use.
+                with contextlib.suppress(ConfigError):
+                    await self._activate()
+                configs = {
+                    revisions.confirmed.version: (await self.plans.read(revisions.confirmed))[0]
+                }
+        self._configs = configs
+        await self._activate(is_reload=True)
+        await self._judge()
 
-    def _with_signed_options(self, request: ReloadRequest, revision: Revision) -> ReloadRequest:
-        return decisions.merged([request, self.source.options(revision)])
+    async def _reload_files(self, request: ReloadRequest) -> None:
+        version = ""
+        try:
+            config, revision = await self.plans.read()
+            version = revision.version
+            findings = await self.check_files(config, revision, request.accepted)
+        except ConfigError as error:
+            declined = Declined(version, error.summary_in(self._directory))
+            if declined == self.plans.revisions.declined:
+                self._log_refusal(declined.reason)
+            self.update(replace(self.plans.revisions, declined=declined))
+            raise
 
-    async def check(
-        self, config: Config, revision: Revision, request: ReloadRequest
+        candidate = Candidate(revision=revision, kind="reload", author=request.author)
+        if version != self.plans.revisions.confirmed.version:
+            candidate = await self._checked(candidate, config, request, findings)
+        revisions = self.plans.revisions
+        if revisions.is_leased:
+            raise self._error("`gslb apply` is changing the configuration")
+        if (running := revisions.on_trial) and running.version == version:
+            candidate = replace(running, is_judged=running.is_judged and not request.skip_canary)
+        self.update(replace(revisions, candidate=candidate, declined=Declined()))
+        self._configs[version] = config
+        await self._activate(is_reload=True)
+        await self._judge()
+
+    async def check_files(
+        self, config: Config, revision: Revision, accepted: Collection[str]
     ) -> list[ConfigFinding]:
-        """Return the findings of a revision. Raises ConfigError unless all are accepted."""
-        objection = decisions.objection(self.plans.revisions, revision.version)
-        if objection and decisions.ROLLED_BACK not in request.accepted:
-            raise self._error(objection)
+        """Return the findings of a reload. Raises ConfigError unless all are accepted."""
         self.check_addresses(config)
-        options = self._with_signed_options(request, revision)
-        findings = []
-        if options.catches_up_with != revision.version:
-            findings = await client_findings(self.plans, config)
-            findings += self._credentials.findings(config, revision)
-            refuse_unaccepted(findings, options.accepted, self._context.config_directory)
-        if revision.version != self.plans.revisions.active.version:
-            findings += await self._check_servers(config, options)
-        return findings
-
-    async def _check_servers(self, config: Config, options: ReloadRequest) -> list[ConfigFinding]:
-        findings = await self._precheck.findings(config)
-        refuse_unaccepted(findings, options.accepted, self._context.config_directory)
+        findings = await client_findings(self.plans, config)
+        refuse_unaccepted(findings, accepted, self._context.config_directory)
+        if revision.version != self.plans.loaded.version:
+            findings += await self._precheck.findings(config)
+            refuse_unaccepted(findings, accepted, self._context.config_directory)
         return findings
 
     def check_addresses(self, config: Config) -> None:
         """Raise ConfigError if no client could reach this node."""
-        # This can't be accepted: nobody intends it, and a canary wouldn't notice it.
+        # This can't be accepted: nobody intends it, and a trial wouldn't notice it.
         if missing := self._precheck.unusable_addresses(config):
             raise self._error(
                 f"this machine has none of the addresses {', '.join(missing)}",
                 "behind NAT, listen on 0.0.0.0; beside a virtual address, list one of this machine",
             )
 
-    def _error(self, text: str, remedy: str = "") -> ConfigError:
-        return ConfigError([ConfigProblem(self._directory, 0, "", text, remedy)])
+    # Staging
 
-    @contextlib.contextmanager
-    def _refusing(self, version: str = "") -> Iterator[None]:
-        """Record a ConfigError as the refusal of a version; by default, of the latest one."""
-        version = version or self.source.latest
+    async def _stage(self) -> None:
+        """Check the candidate of an apply with this host's secrets. Nothing changes."""
+        candidate = self.plans.revisions.pending
+        if candidate is None or candidate.phase != "checking" or not candidate.revision.packed:
+            return
+        await self.plans.save()  # this attempt must not begin again after a crash
+        manifest = manifest_of(candidate.revision.manifest)
         try:
-            yield
+            config, _ = await self.plans.read(candidate.revision)
+            self.check_addresses(config)
+            findings = credentials.credential_findings(self.plans.config, config)
+            if not manifest.is_rollback:  # an emergency must not wait for probes and questions
+                findings += await client_findings(self.plans, config)
+                findings += await self._precheck.findings(config)
         except ConfigError as error:
-            self._candidate = None
-            self._refusal = {version: error.summary_in(self._directory)}
-            self._reload_counts["refused"] += 1
-            text = "the new configuration is refused; the previous one stays active"
-            self._emit("refused", text, level=logging.ERROR, reason=str(error))
-            raise
+            self._end(candidate, error.summary_in(self._directory))
+            return
+        if listed := unaccepted(findings, manifest.accepted):
+            self._end(candidate, "; ".join(finding.text for finding in listed), listed)
+            return
 
-    def _emit(self, state: str, text: str, **details: Any) -> None:
-        emit(log, "configuration", self._directory, state, text, **details)
+        request = ReloadRequest(frozenset(manifest.accepted), manifest.skip_canary, manifest.author)
+        staged = replace(await self._checked(candidate, config, request, findings), phase="staged")
+        if self.plans.revisions.candidate == candidate:
+            self.update(replace(self.plans.revisions, candidate=staged))
+            self._configs[candidate.version] = config
 
-    # Canaries
+    async def _checked(
+        self,
+        candidate: Candidate,
+        config: Config,
+        request: ReloadRequest,
+        findings: Sequence[ConfigFinding],
+    ) -> Candidate:
+        """Return a candidate that has passed its checks, with what its trial needs to know."""
+        author = request.author or "an operator"
+        if request.accepted:
+            log.warning("%s accepts the findings %s", author, ", ".join(sorted(request.accepted)))
+        if request.skip_canary:
+            log.warning("%s applies the new configuration at once, without a canary", author)
 
-    def _needs_canary(self, candidate: _Candidate) -> bool:
-        context = self._context
-        if self._held_back or has_missed_canary(
-            candidate.canary, context.node, self.peers.serving()
-        ):
-            return False
-        has_store = self._members.has_store
-        return decisions.needs_canary(candidate.config, context.role, has_shared_store=has_store)
+        plans = self.plans
+        configs = plans.config, config
+        if candidate.is_leased:
+            configs = plans.config, credentials.on_trial(config, plans.config)
+        differs = await plans.in_thread(
+            lambda: judgement.affects_clients(*map(plans.compile_draft, configs))
+        )
+        name = self._context.region
+        return replace(
+            candidate,
+            is_judged=bool(config.reload.canary) and not request.skip_canary,
+            accepted=tuple(sorted({*request.accepted, *(finding.name for finding in findings)})),
+            # Files that replace a trial include its changes.
+            affects_clients=differs or plans.revisions.on_trial is not None,
+            changes_region=plans.config.balancers.get(name) != config.balancers.get(name),
+            needs_restart=plans.must_restart_for(config),
+        )
 
-    async def _await_canary_report(self, candidate: _Candidate) -> None:
-        """Wait briefly for a canary to begin: the next report of its node may show that it has."""
-        deadline = time.monotonic() + REPORT_WAIT_MAX_S
-        while time.monotonic() < deadline:
-            decision = self._evaluate_canary(candidate)
-            if decision.step is CanaryStep.APPLY or decision.until_ms:
-                return
-            await asyncio.sleep(REPORT_POLL_S)
-
-    def _order(self, candidate: _Candidate) -> Sequence[str]:
-        context = self._context
-        order = decisions.canary_order(candidate.config, context.role)
-        if context.role == "edge":
-            return order
-        version = candidate.revision.version
-        reports = self.peers.serving()
-        return changed_first(order, candidate.changed_regions, version, context.node, reports)
-
-    def _evaluate_canary(self, candidate: _Candidate) -> CanaryDecision:
-        node = self._context.node
-        order = self._order(candidate)
-        reports = self.peers.running()
-        decision = evaluate_canary(candidate.canary, node, order, reports, self._context.now_ms())
-        is_due = decision.step is CanaryStep.APPLY and candidate.needs_restart
-        version = candidate.revision.version
-        if is_due and (other := restarts_before(version, node, order, reports or {})):
-            return CanaryDecision(CanaryStep.WAIT, f"{other} restarts first")
-        return decision
-
-    async def _advance(self, candidate: _Candidate) -> str:
-        """Activate the candidate if it is this node's turn. Return a note if others follow it."""
-        reason = undone_elsewhere(candidate.revision.version, self.peers.reports())
-        if reason and decisions.ROLLED_BACK not in candidate.options.accepted:
-            raise self._error(reason, "`gslb history` says how; correct it, or run `gslb rollback`")
-        decision = self._evaluate_canary(candidate)
-        if decision.step is CanaryStep.REFUSE:
-            raise self._error(decision.reason, SKIP_HINT)
-        self._candidate = candidate
-        if decision.step is CanaryStep.WAIT:
-            if decision.canary_node:
-                candidate.canary = replace(candidate.canary, canary_node=decision.canary_node)
-            # The time isn't updated, since its estimate varies with each report.
-            if candidate.decision is None or candidate.decision.reason != decision.reason:
-                candidate.decision = decision
-                self._emit("pending", f"the new configuration is pending: {self.state().pending}")
-            return ""
-
-        if candidate.decision:  # servers may have changed meanwhile
-            await self._check_servers(candidate.config, candidate.options)
-        followers = ", ".join(self.peers.followers(self._order(candidate)))
-        if followers and self._members.is_connected:
-            # If the revision killed this node unannounced, the others would choose the next canary,
-            # and so die one after another.
-            candidate.is_announced = True
-            self._members.own_changed.send()
-            await asyncio.sleep(ANNOUNCE_S)
-        await self._activate(candidate)
-        until = self._format_time(self._context.now_ms() + candidate.canary.duration_ms)
-        return followers and f"it is the canary until {until}, then {followers} can follow"
+    def _end(
+        self,
+        candidate: Candidate,
+        reason: str,
+        findings: Sequence[ConfigFinding] = (),
+        *,
+        has_run: bool = True,
+    ) -> None:
+        if findings and not candidate.is_leased:
+            reason += f" (if intended: `gslb reload {accept_option(findings)}`)"
+        names = list(dict.fromkeys(finding.name for finding in findings))
+        revisions = self.plans.revisions
+        self.update(transitions.ended(revisions, candidate.version, reason, names, has_run=has_run))
 
     # Activation
 
-    async def _activate(self, candidate: _Candidate) -> None:
-        """Begin to use a revision. Raises ConfigError if it can't be served."""
-        config = candidate.config
-        if problems := await self._regions.names.resolve_new(config):
-            raise ConfigError(problems)
-        await self._sign_config(config)
-        await self.plans.open_databases(config)
+    def _wanted(self) -> LoadedRevision:
+        """Return what the node should use now."""
+        wanted = LoadedRevision.of(self.plans.revisions)
+        loaded = self.plans.loaded
+        is_overlapping = loaded.credentials == "overlap" and time.monotonic() < self._overlap_until
+        return loaded if is_overlapping and loaded.version == wanted.version else wanted
 
-        before = self.plans.revisions
-        skips_active = self.source.skips_active(candidate.revision)
-        revisions = decisions.activated(before, candidate.revision, skips_active=skips_active)
-        is_new = revisions.active.version != before.active.version
-        accepted = candidate.options.accepted
-        if is_new or (self._held_back and decisions.REFUSED_BY_PEER in accepted):
-            self._watch(await self._baseline_for(candidate))
-            self._held_back = ""
-        revisions = self._with_restart(revisions, config, is_new=is_new)
-        self._candidate = None
-        self._reload_counts["ok"] += 1
-        await self.plans.apply(config, revisions, candidate.options.author)
-
-    def _baseline(self, watch_s: float, accepted: Collection[str] = ()) -> Baseline:
-        pools = self._precheck.served_pools()
-        is_isolated = self._regions.health.isolated
-        return Baseline(
-            served_pools=pools, was_isolated=is_isolated, watch_s=watch_s, accepted=tuple(accepted)
+    @property
+    def _is_activating(self) -> bool:
+        wanted = LoadedRevision.of(self.plans.revisions)
+        return wanted not in {self.plans.loaded, self._unusable} or bool(
+            self.plans.revisions.restart
         )
 
-    async def _baseline_for(self, candidate: _Candidate) -> Baseline:
-        """Return what a candidate must not make worse."""
-        options = candidate.options
-        watch_s = 0.0 if options.skip_canary else candidate.config.reload.canary
-        if not watch_s:
-            return self._baseline(watch_s, options.accepted)
+    async def _activate(self, *, is_reload: bool = False) -> None:
+        """Switch to the active revision, if the node doesn't use it. Raises ConfigError."""
+        plans = self.plans
+        revisions = plans.revisions
+        candidate = revisions.on_trial
+        wanted = self._wanted()
+        if wanted in {plans.loaded, self._unusable} and not is_reload:
+            return
+        await plans.save()
+        try:
+            config = await self._config_for(revisions)
+            if plans.loaded == (wanted.version, "confirmed") != wanted:
+                config, wanted = await self._after_confirmation(config, revisions.active)
+            if config != plans.config or is_reload:
+                await self._warm_up(config, candidate, is_reload=is_reload)
+            is_new = wanted.version != plans.loaded.version
+            baseline = await self._baseline_for(candidate, config) if is_new else self._baseline
+        except ConfigError as error:
+            self._record_failed_activation(candidate, wanted, error)
+            raise
+        if plans.revisions.active.version != wanted.version:  # the candidate has ended meanwhile
+            if config.geo != plans.config.geo:
+                await plans.open_databases(plans.config)
+            return
 
-        configs = self.plans.config, candidate.config
-        old, new = await self.plans.in_thread(lambda: list(map(self.plans.compile_draft, configs)))
-        is_affected = await self.plans.in_thread(partial(decisions.affects_clients, old, new))
-        baseline = self._baseline(watch_s, options.accepted)
-        # The errors of a node that has missed revisions may be their confirmed effect.
-        if not is_affected or options.catches_up_with == candidate.revision.version:
-            return baseline
-        confirmed = {*options.accepted, *(finding.name for finding in candidate.confirmed)}
-        return self._clients.with_clients(baseline, new, confirmed, time.monotonic())
+        self._unusable = None
+        self._refusal = ""
+        revisions = replace(plans.revisions, trusted=credentials.fingerprints_of(config))
+        if is_new:
+            self._watch(baseline)
+            revisions = transitions.updated(revisions, wanted.version, baseline=baseline)
+        if plans.must_restart_for(config):
+            revisions = replace(revisions, restart="due")
+        self.update(revisions)
+        if is_new or is_reload or config != plans.config:
+            await plans.apply(config, wanted, candidate.author if candidate else "")
+        else:
+            plans.set_loaded(wanted)
+        self._members.own_changed.send()
 
-    def _watch(self, baseline: Baseline) -> None:
-        self._precheck.watch(baseline)
-        self._clients.watch(baseline, time.monotonic())
+    def _record_failed_activation(
+        self, candidate: Candidate | None, wanted: LoadedRevision, error: ConfigError
+    ) -> None:
+        reason = error.summary_in(self._directory)
+        if candidate is not None:
+            self._end(candidate, reason, has_run=False)
+            return
+        self._unusable = wanted
+        self._refusal = f"its confirmed configuration can't be used: {reason}"
+        self._log_refusal(self._refusal)
 
-    async def _watch_revision(self) -> None:
-        """Leave a new revision, and raise ConfigError, if its clients fare worse with it."""
-        clients = self._clients
-        reported = clients.is_watching, clients.rises
-        findings = await self._precheck.lost_servers()
-        findings = findings or clients.update(self.peers.reports(), time.monotonic())
-        if (clients.is_watching, clients.rises) != reported:
-            self._members.own_changed.send()
-        if findings:
-            more = f" (and {len(findings) - 1} more)" if len(findings) > 1 else ""
-            names = dict.fromkeys(finding.name for finding in findings)
-            await self._give_up(f"{findings[0].text}{more}", list(names))
+    async def _config_for(self, revisions: Revisions) -> Config:
+        """Return the configuration of the active revision. Raises ConfigError."""
+        config = await self._config_of(revisions.active)
+        if revisions.on_trial is None:
+            return _still_signed(config, self.plans.config)
+        if revisions.is_leased:
+            return credentials.on_trial(config, await self._config_of(revisions.confirmed))
+        return config
 
-    def _with_restart(self, revisions: Revisions, config: Config, *, is_new: bool) -> Revisions:
-        """Return the state with a restart in place due, if `config` needs one."""
-        if revisions.phase == "joining" or not self.plans.must_restart_for(config):
-            return revisions
-        baseline = self._precheck.baseline if is_new else None
-        return replace(revisions, phase="restarting", baseline=baseline)
+    async def _config_of(self, revision: Revision) -> Config:
+        if revision.version not in self._configs:
+            self._configs[revision.version], _ = await self.plans.read(revision)
+        return self._configs[revision.version]
+
+    async def _after_confirmation(
+        self, config: Config, revision: Revision
+    ) -> tuple[Config, LoadedRevision]:
+        """Return what replaces the trial of a revision that is now confirmed."""
+        if config != self.plans.config:
+            await self._announce()
+        overlapping = credentials.also_accepting(config, self.plans.config)
+        # After a compromise, old keys get no overlap.
+        if overlapping == config or manifest_of(revision.manifest).skip_canary:
+            return config, LoadedRevision(revision.version)
+        self._overlap_until = time.monotonic() + OVERLAP_S
+        return overlapping, LoadedRevision(revision.version, "overlap")
+
+    async def _announce(self) -> None:
+        self._members.own_changed.send()
+        if self._members.is_connected:
+            await asyncio.sleep(ANNOUNCE_S)
+
+    async def _warm_up(
+        self, config: Config, candidate: Candidate | None, *, is_reload: bool
+    ) -> None:
+        """Resolve, sign and open what a configuration needs. Raises ConfigError."""
+        if candidate is not None:
+            self.check_addresses(config)
+        if transitions.needs_trust_check(self.plans.revisions):
+            accepted = manifest_of(self.plans.revisions.active.manifest).accepted
+            findings = credentials.credential_findings(self.plans.config, config)
+            if listed := unaccepted(findings, accepted):
+                text = "; ".join(finding.text for finding in listed)
+                raise self._error(f"its operator hadn't seen this node's version: {text}")
+        # A name that can't be resolved must not stop the way to a revision that has worked.
+        is_new = candidate is not None and _is_untried(candidate)
+        if (problems := await self._regions.names.resolve_new(config)) and is_new:
+            raise ConfigError(problems)
+        await self._sign_config(config)
+        # With the same paths, the open databases stay, since those on disk may have been refused.
+        if is_new or is_reload or config.geo != self.plans.config.geo:
+            await self.plans.open_databases(config)
 
     async def _finish_restart(self) -> None:
         """Carry out a restart that is due. This process ends, and the next one continues here."""
-        revisions = self.plans.revisions
-        if revisions.phase != "restarting":
+        plans = self.plans
+        if not plans.revisions.restart:
             return
+        loaded = plans.loaded
         failure = ""
-        if self.plans.must_restart_for(self.plans.config):
+        if plans.must_restart_for(plans.config):
+            if plans.revisions.active.version != loaded.version:
+                return  # the new program would load another revision
             failure = f"it doesn't start: {await self._restart()}"
         elif not all(row.header[READY] for row in self._context.scoreboard.workers):
-            if not self.plans.processes_lost():
+            if not plans.processes_lost():
                 return
             failure = "its workers don't start"
-        try:
-            if failure and revisions.baseline:
-                await self._give_up(failure)
-            if failure:
-                raise self._error(failure)
-        finally:
-            if self.plans.revisions == revisions:
-                await self.plans.save_revisions(decisions.restarted(revisions))
+        self.update(replace(plans.revisions, restart=""))
+        if not failure:
+            return
+        candidate = plans.revisions.on_trial
+        if candidate is not None and candidate.version == loaded.version:
+            self._end(candidate, failure)
+        elif plans.revisions.confirmed.version == loaded.version:
+            self._refusal = failure
+            self._log_refusal(failure)
 
     async def _restart(self) -> str:
         """Request a restart in place. This returns only if it is refused, with the reason."""
+        self.update(replace(self.plans.revisions, restart="due"))
+        await self._announce()
+        await self.plans.save()
         if self._context.directory.unsaved:
-            return (
-                "the state directory can't be written"  # the new program reads the revision there
-            )
+            # The new program reads the revision there.
+            return "the state directory can't be written"
         self._emit("restart", f"restarting in place for {', '.join(self.plans.needs_restart)}")
-        self._members.own_changed.send()
         began = time.monotonic()
         assert self._context.restart is not None
         self._context.restart()
         while True:  # the supervisor limits the time
-            await asyncio.sleep(REPORT_POLL_S)
+            await asyncio.sleep(RESTART_POLL_S)
             for event in tuple(self._context.events):
                 if event.state == RESTART_REFUSED and event.at_s >= began:
                     return event.details["reason"]
 
-    # Starting with a new revision
+    # The trial
 
-    async def wait_until_admitted(self) -> None:
-        """Return when the node may serve: not with a revision that its peers have refused."""
-        while self.plans.revisions.phase == "joining":
-            if self.peers.has_heard_all() or not self.peers.is_starting:
-                async with self.plans.reload_lock:
-                    await self._ask_peers()
-            if self.plans.revisions.phase == "joining":
-                self._context.scoreboard.rows[0].beat()
-                await asyncio.sleep(CHECK_INTERVAL_S if self._held_back else REPORT_POLL_S)
-        self._held_back = ""
+    async def _baseline_for(self, candidate: Candidate | None, config: Config) -> Baseline:
+        """Return what a candidate must not make worse, and how long its trial lasts."""
+        baseline = Baseline(problems=tuple(self._problems()))
+        if candidate is None or not candidate.is_judged:
+            return baseline
+        baseline = replace(baseline, accepted=candidate.accepted)
+        if candidate.affects_clients:
+            plan = await self.plans.in_thread(lambda: self.plans.compile_draft(config))
+            replaces_trial = self.plans.loaded.version != self.plans.revisions.confirmed.version
+            now = time.monotonic()
+            baseline = self._clients.with_clients(baseline, plan, now, is_on_trial=replaces_trial)
 
-    async def _ask_peers(self) -> None:
-        revisions = self.plans.revisions
-        if revisions.phase != "joining" or (self._held_back and self.peers.running() is None):
+        watch_s = config.reload.canary
+        if not judgement.has_enough_clients(baseline.errors):
+            watch_s = min(watch_s, QUIET_S) if candidate.is_leased else 0.0
+        return replace(baseline, watch_s=watch_s)
+
+    def _watch(self, baseline: Baseline) -> None:
+        self._baseline = baseline
+        self._precheck.watch()
+        self._clients.watch(baseline, time.monotonic())
+
+    async def _judge(self) -> None:
+        """End the trial if the node or its clients fare worse, or pass it when its time is over."""
+        candidate = self.plans.revisions.on_trial
+        if candidate is None or self._is_activating:
             return
-        version = revisions.active.version
-        reason = refusal_by_peers(
-            version, self._context.node, self.peers.serving(), self._held_back
-        )
-        if not reason:
-            revisions = replace(revisions, phase="serving")
-            revisions = self._with_restart(revisions, self.plans.config, is_new=False)
-            await self.plans.save_revisions(revisions)
-        elif not self._held_back:
-            self._held_back = reason
-            self._emit("refused", f"this node doesn't serve with its configuration: {reason}")
-            if revisions.previous.version:
-                with contextlib.suppress(ConfigError), self._refusing():
-                    await self._give_up(reason)
+        if candidate.is_judged:
+            findings = unaccepted(await self._precheck.lost_servers(), candidate.accepted)
+            findings = findings or self._clients.update(time.monotonic())
+            if findings:
+                more = f" (and {len(findings) - 1} more)" if len(findings) > 1 else ""
+                self._end(candidate, f"{findings[0].text}{more}", findings)
+            elif problem := self._new_problem():
+                self._end(candidate, problem)
+            if self._clients.is_watching:
+                return
+        baseline = replace(self._baseline, has_too_few_clients=self._clients.has_too_few)
+        revisions = transitions.updated(self.plans.revisions, candidate.version, baseline=baseline)
+        self.update(transitions.passed(revisions, candidate.version))
 
-    def waiting_for(self) -> str:
-        # Anybody may read this, and the peer's reason may quote the output of a check.
-        refusal, _, _ = self._held_back.partition(": ")
-        return refusal and f"a corrected or confirmed configuration: {refusal} (see `gslb status`)"
+    def _problems(self) -> dict[str, str]:
+        """Return what is wrong with the node itself, by a name that stays the same."""
+        problems = {
+            f"worker {slot}": text
+            for slot, text in self._workers.problems(time.monotonic()).items()
+        }
+        if self._context.role == "edge" and self._regions.health.isolated:
+            problems[ISOLATED] = "it sees no region up"
+        return problems
 
-    # Rollbacks
+    def _new_problem(self) -> str:
+        if self.plans.processes_lost():
+            return "a process crashed or hung"
+        known = self._baseline.problems
+        return next((text for name, text in self._problems().items() if name not in known), "")
+
+    # A rollback of this node
 
     def rollback_target(self) -> Revision:
         """Return the revision that would be active after a rollback, or raise ConfigError."""
         revisions = self.plans.revisions
-        latest = self.source.latest
-        if not latest or not decisions.can_roll_back(revisions, latest):
-            raise self._error("this node has no previous configuration", "apply the older files")
-        return revisions.previous if latest == revisions.active.version else revisions.active
-
-    async def roll_back(self, author: str = "") -> ReloadResult:
-        """Undo the latest version, here and at all nodes that have it. Raises ConfigError."""
-        async with self.plans.reload_lock:
-            self.rollback_target()
-            now_ms = self._context.now_ms()
-            revisions = self.plans.revisions
-            await self._undo(decisions.new_rollback(revisions, self.source.latest, author, now_ms))
-            self._members.own_changed.send()
-            return ReloadResult(self._context.node, self.plans.plan.generation)
-
-    async def _follow_rollback(self) -> None:
-        """Carry out a rollback that an operator has requested at another node."""
-        revisions = self.plans.revisions
-        rollback = revisions.rollback
-        for other in self.peers.rollbacks():
-            if decisions.supersedes(other, rollback, self.source.newest.version):
-                rollback = other
-        if rollback == revisions.rollback:
-            return
-        version = rollback.version
-        is_known = version and version in {self.source.latest, revisions.active.version}
-        if is_known and self.source.allows(version):
-            with contextlib.suppress(ConfigError), self._refusing():
-                await self._undo(rollback)
-        await self.plans.save_revisions(replace(self.plans.revisions, rollback=rollback))
-
-    async def _undo(self, rollback: Rollback) -> None:
-        text = f"{rollback.author or 'an operator'} rolls back the configuration {rollback.version}"
-        self._emit("rolled back", text, author=rollback.author)
-        self._refusal.pop(rollback.version, None)
-        if self.pending_version == rollback.version:
-            self._candidate = None
-        revisions = replace(self.plans.revisions, rollback=rollback)
-        if revisions.active.version == rollback.version:
-            await self._revert(revisions)
-        else:
-            await self.plans.save_revisions(revisions)
-
-    async def _give_up(self, failure: str, findings: Sequence[str] = ()) -> None:
-        """Leave a revision that doesn't work, and raise the reason as a ConfigError."""
-        try:
-            await self._revert(self.plans.revisions, failure, findings)
-        except ConfigError as error:
-            if not findings:
-                raise
-            self._stuck_at = self.plans.revisions.active.version
-            reason = error.summary_in(self._directory)
-            raise self._error(f"{failure}; and it can't go back: {reason}") from None
-        raise self._error(decisions.objection(self.plans.revisions, self.plans.revisions.latest))
-
-    async def _revert(
-        self, revisions: Revisions, failure: str = "", findings: Sequence[str] = ()
-    ) -> None:
-        """Activate `revisions.previous`. Raises ConfigError if it can't be loaded any more."""
+        # It would count as up to date afterwards, and accept what may have been revoked.
+        if revisions.is_outdated and not (revisions.on_trial and revisions.is_leased):
+            text = f"this node doesn't use the version {revisions.newest.version} yet"
+            raise self._error(text, "see `gslb status`, or roll back in the cluster's folder")
+        if revisions.on_trial:
+            return revisions.confirmed
         if not revisions.previous.version:
-            raise self._error(failure or "this node has no previous configuration")
-        self._watch(self._baseline(0.0))
-        config, _ = await self.plans.read(revisions.previous)
-        if not failure:
-            self.check_addresses(config)
-        # A name that can't be resolved doesn't stop a rollback: its last addresses are still known.
-        await self._regions.names.resolve_new(config)
-        await self._sign_config(config)
-        # With the same paths, the open databases stay, since those on disk may have been refused.
-        if config.geo != self.plans.config.geo:
-            await self.plans.open_databases(config)
-        reverted = decisions.reverted(revisions, failure, findings)
-        reverted = self._with_restart(reverted, config, is_new=not failure)
-        if reverted.baseline:  # the older revision may not start on this host
-            reverted = replace(reverted, previous=revisions.active)
-        await self.plans.apply(config, reverted)
+            raise self._error("this node has no previous configuration", "apply the older files")
+        return revisions.previous
 
-    async def add_missed(self, revision: Revision, expected: Revisions, *, use: bool) -> None:
-        """Make a revision that the node has missed its previous one, or `use` it as in a rollback.
+    async def check_rollback(self, accepted: Collection[str]) -> Config:
+        """Return the configuration after a rollback. Raises ConfigError."""
+        target = self.rollback_target()
+        config = self._configs.get(target.version) or (await self.plans.read(target))[0]
+        self.check_addresses(config)
+        findings = credentials.credential_findings(self.plans.config, config)
+        if target != self.plans.revisions.confirmed and (listed := unaccepted(findings, accepted)):
+            text = "; ".join(finding.text for finding in listed)
+            option = accept_option(listed, accepted)
+            raise self._error(text, f"if it is intended, run `gslb rollback {option}`")
+        return config
 
-        Nothing happens unless the state is still `expected`. Raises ConfigError.
-        """
+    async def roll_back(self, accepted: Collection[str], author: str) -> ReloadResult:
+        """End a trial, or else return to the previous revision. Raises ConfigError."""
         async with self.plans.reload_lock:
-            if self.plans.revisions != expected:
-                return
-            carry_out = self._revert if use else self.plans.save_revisions
-            with self._refusing():
-                if use and expected.failure and expected.latest == revision.version:
-                    raise self._error(expected.failure)
-                await carry_out(replace(expected, previous=revision))
+            config = await self.check_rollback(accepted)
+            revisions = self.plans.revisions
+            target = self.rollback_target()
+            text = f"{author or 'an operator'} rolls back the configuration of this node"
+            self._emit("rolled back", text, author=author)
+            if revisions.on_trial and revisions.on_trial.is_leased:
+                self._end(revisions.on_trial, text)
+            elif target == revisions.confirmed:
+                self.update(transitions.rolled_back(revisions, author))
+            else:
+                candidate = Candidate(revision=target, kind="rollback", author=author)
+                self.update(replace(revisions, candidate=candidate))
+                self._configs[target.version] = config
+            await self._activate()
+            await self._judge()
+            await self.plans.save()
+            return ReloadResult(self._context.node, self.plans.plan.generation)
 
     # Reports, status and metrics
 
+    def outdated(self, is_change: bool = True) -> str:
+        """Return why an edge must not trust its tokens and TSIG keys; "" if it may."""
+        revisions = self.plans.revisions
+        if self._context.role != "edge":
+            return ""
+        was_away = self.is_starting and not self._context.old_workers
+        if is_change and was_away and self._has_key_file:
+            return (
+                f"{self._context.node} has just started, and may have missed a revocation; "
+                f"try again in {DISCOVERY_S:g} s"
+            )
+        if not revisions.is_outdated:
+            return ""
+        return (
+            f"{self._context.node} refuses tokens and dynamic updates until it uses the confirmed "
+            f"version {revisions.newest.version}, which may have revoked them"
+        )
+
     def state(self) -> ConfigurationState:
         revisions = self.plans.revisions
-        state = self.source.describe()
-        refused = self._refusal.get(state.latest, state.refused)
-        if self._held_back:
-            refused = f"{self._held_back} ({decisions.remedy_for(decisions.REFUSED_BY_PEER)})"
-        has_left = bool(revisions.failure and revisions.findings)
-        state = replace(
-            state,
-            version="" if self._held_back else revisions.active.version,
-            refused=refused,
-            activating=revisions.phase == "restarting",
-            watching=self._clients.is_watching,
-            undone=bool(state.latest)
-            and state.latest == (revisions.latest if has_left else self._stuck_at),
-            note=self._clients.note,
-            rolled_back=revisions.rollback.version,
-            needs_restart=tuple(self.plans.needs_restart),
+        return ConfigurationState(
+            version=self.plans.loaded.version,
+            confirmed=revisions.confirmed.version,
+            candidate=CandidateState.of(revisions.candidate) if revisions.candidate else None,
+            newest=revisions.newest.version,
+            highest=revisions.highest,
+            source="bundles" if self.uses_bundles else "files",
+            declined=revisions.declined.version,
+            refused=self._refusal or revisions.declined.reason,
+            activating=self._is_activating,
+            needs_restart=tuple(self.plans.needs_restart[:NAMES_MAX]),
+            keys=tuple(key[:KEY_PREFIX] for key in self.plans.deploy_keys),
             reload_due=self._is_reload_due,
-            secrets_unread=self._credentials.unread,
         )
-        candidate = self._candidate
-        if candidate is None or self.pending_version != state.latest:
-            return state
-        state = replace(state, needs_restart=tuple(candidate.needs_restart))
-        if candidate.is_announced or candidate.decision is None:
-            return replace(state, activating=True)
-        pending = candidate.decision.reason
-        if candidate.decision.until_ms:
-            pending += f" until {self._format_time(candidate.decision.until_ms)}"
-        return replace(state, pending=pending)
-
-    def _format_time(self, at_ms: int) -> str:
-        return time.strftime("%H:%M:%S", time.localtime(self._context.unix_s(at_ms)))
-
-    def _canary_problems(self) -> Iterator[str]:
-        """Yield why other nodes must not follow this one to its revision, the worst first."""
-        if self.plans.processes_lost():
-            yield "a process crashed or hung"
-        yield from self._workers.problems(time.monotonic()).values()
-        if servers := self._precheck.problem():
-            yield servers
-        is_isolated = self._context.role == "edge" and self._regions.health.isolated
-        if is_isolated and not self._precheck.baseline.was_isolated:
-            yield "it sees no region up"
 
     def report(self) -> Mapping[str, object]:
-        revisions = self.plans.revisions
         state = self.state()
-        state = replace(state, refused=state.refused[:TEXT_MAX])
-        if revisions.phase == "joining":  # two new nodes must not vouch for each other
-            state = replace(state, version="")
-        own = ConfigurationReport(
-            state,
-            self.plans.since_ms,
-            problem=next(self._canary_problems(), ""),
-            changes_region=self._changes_region.get(state.latest),
-            rises=self._clients.rises,
-        )
-        report: dict[str, object] = {CONFIGURATION.name: to_json(own)}
-        if revisions.rollback.at_ms:
-            report[ROLLBACK.name] = list(astuple(revisions.rollback))
-        return report
+        return {CONFIGURATION.name: to_json(replace(state, refused=state.refused[:TEXT_MAX]))}
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
-        state = self.state()
-        if refused := state.refused:
-            use = "stays" if state.version == self._stuck_at != "" else "isn't"
-            text = f"the new configuration {use} in use at {{nodes}}: {refused}"
+        revisions = self.plans.revisions
+        refused = self._refusal or revisions.declined.reason
+        is_stuck = revisions.declined.version == revisions.newest.version
+        is_late = snapshot.now - self._newest_since > CATCH_UP_MAX_S
+        if (outdated := self.outdated(is_change=False)) and (is_stuck or is_late):
+            reason = refused or "no other node supplies it"
+            yield Problem("config_refused", self._context.node, f"{outdated}: {reason}", "page")
+        elif refused:
+            text = f"the new configuration isn't in use at {{nodes}}: {refused}"
             yield Problem("config_refused", "configuration", text)
-        yield from self._credentials.problems()
+        if revisions.overruled:
+            text = f"{revisions.overruled}; merge both changes, and apply them"
+            yield Problem("config_refused", "concurrent changes", text)
 
     def describe(self) -> RolloutStatus:
         return RolloutStatus(self.state(), ReloadCounts(**self._reload_counts))
@@ -728,3 +762,20 @@ class Rollout(Component):
     def gauge(self, put: Callable[..., None]) -> None:
         for result, count in self._reload_counts.items():
             put("gslb_config_reloads_total", count, result=result)
+
+
+def _is_untried(candidate: Candidate) -> bool:
+    """Whether no node has ever confirmed the texts of a candidate."""
+    if candidate.is_leased:
+        return not manifest_of(candidate.revision.manifest).is_rollback
+    return candidate.kind == "reload"
+
+
+def _still_signed(config: Config, running: Config) -> Config:
+    """Keep the zones signed that a trial or a start has signed: resolvers may have their DS."""
+    signed = {
+        name: zone.model_copy(update={"dnssec": True})
+        for name, zone in config.zones.items()
+        if not zone.dnssec and name in running.zones and running.zones[name].dnssec
+    }
+    return config.model_copy(update={"zones": config.zones | signed}) if signed else config

@@ -19,7 +19,7 @@ POLL_S = 1.0
 
 
 class ConfigMapReloads(Component):
-    """Starts an ordinary reload, with its checks and its canary, when the volume has changed."""
+    """Starts an ordinary reload, with its checks and its trial, when the volume has changed."""
 
     def __init__(self, directory: Path, reloads: Rollout) -> None:
         self._directory = directory
@@ -46,4 +46,6 @@ class ConfigMapReloads(Component):
             _, texts = await plans.read()
         except ConfigError:
             return True
-        return texts.version != plans.revisions.active.version
+        declined = plans.revisions.declined
+        has_failed = texts.version == declined.version and declined.cause != "refused"
+        return texts.version != plans.revisions.active.version and not has_failed

@@ -8,6 +8,7 @@ services it would answer with SERVFAIL.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import replace
 from urllib.parse import unquote
 
 from gslb.balancer.routing.pool_services import PoolServices
@@ -16,17 +17,18 @@ from gslb.health.client_errors import (
     ALL_SERVICES,
     ErrorLevel,
     Votes,
-    is_shared,
+    clear_rises,
     main_error,
     rise_of,
-    rises_by_service,
-    unexplained_rises,
 )
 from gslb.health.outcomes import NETWORKS_MIN
 from gslb.model import Client, ClientNetwork, Plan, Status
 from gslb.model.findings import ConfigFinding, is_accepted, unaccepted
 from gslb.steering.engine import decide, views
 
+# A node with too few clients to tell is watched at most this long, for crashes and lost servers.
+QUIET_S = 10.0
+ISOLATED = "isolated"  # among `Baseline.problems`
 MORE_ERRORS = "more-errors"
 OTHER_NAMES = "other-names"  # in the name of a finding, for the requests without a service
 # With these findings, an operator has accepted that the requests for a name fail.
@@ -38,6 +40,11 @@ def _finding(service: str, text: str) -> ConfigFinding:
         return ConfigFinding.of(MORE_ERRORS, text=f"all services: {text}")
     subject = service or OTHER_NAMES
     return ConfigFinding.of(MORE_ERRORS, subject, text=f"{subject}: {text}")
+
+
+def affects_clients(old: Plan, new: Plan) -> bool:
+    """Return whether a node may answer requests differently. Otherwise no error is due to the change."""
+    return replace(old, zones={}) != replace(new, zones={})
 
 
 def levels_to_watch(
@@ -95,7 +102,7 @@ def servfail_services(plan: Plan, status: Status) -> tuple[str, ...]:
 
 
 def worse_services(
-    baseline: Baseline, votes: Votes, servfail: Iterable[str], elsewhere: Mapping[str, float]
+    baseline: Baseline, votes: Votes, servfail: Iterable[str]
 ) -> list[ConfigFinding]:
     """Return the findings that speak against a revision at this moment.
 
@@ -103,15 +110,14 @@ def worse_services(
         baseline: What was known before it.
         votes: Those since it became active.
         servfail: The result of `servfail_services`.
-        elsewhere: The largest `reported_rises` of the nodes that don't watch a revision.
     """
 
     def findings() -> Iterator[ConfigFinding]:
         for service in servfail:
-            if service in baseline.answered and not is_shared(service, 1.0, elsewhere):
+            if service in baseline.answered:
                 yield _finding(service, "resolvers get SERVFAIL")
 
-        for service, rise in unexplained_rises(baseline.errors, votes, elsewhere).items():
+        for service, rise in clear_rises(baseline.errors, votes).items():
             judged = baseline.errors.keys() if service == ALL_SERVICES else {service}
             error = main_error(vote for name in judged for vote in votes.get(name, ()))
             text = (
@@ -121,22 +127,3 @@ def worse_services(
             yield _finding(service, text)
 
     return unaccepted(findings(), baseline.accepted)
-
-
-def reported_rises(
-    baseline: Baseline, periods: Iterable[Votes], servfail: Iterable[str]
-) -> dict[str, float]:
-    """Return by how much the errors of each service have risen, if they have. The largest are first.
-
-    It is the most in any of the `periods`, and is rounded, so that the report rarely changes.
-    """
-    sizes = {service: 1.0 for service in servfail if service in baseline.answered}
-    for votes in periods:
-        total = rise_of(baseline.errors, votes)
-        for service, rise in (
-            *rises_by_service(baseline.errors, votes).items(),
-            (ALL_SERVICES, total),
-        ):
-            if rise is not None and rise.is_likely:
-                sizes[service] = max(sizes.get(service, 0.0), round(rise.size, 1))
-    return dict(sorted(sizes.items(), key=lambda item: -item[1]))

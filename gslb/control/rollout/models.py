@@ -2,95 +2,83 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Annotated, Literal
 
 from annotated_types import MaxLen
 from pydantic import Strict
 
-from gslb.common.report_fields import (
-    Displayed,
-    Entries,
-    Quantity,
-    ReportField,
-    Row,
-    UnixMilliseconds,
-    declare_field,
-)
-from gslb.config.files.bundle import Manifest
-from gslb.config.files.revisions import AUTHOR_MAX, VERSION_MAX
+from gslb.common.report_fields import Displayed, ReportField, declare_field
+from gslb.config.files.bundle import manifest_of
+from gslb.config.files.revisions import VERSION_MAX, Candidate, CandidatePhase
 from gslb.model.keys import doc
 
 TEXT_MAX = 1000  # characters
 KEY_PREFIX = 8  # this many characters of a public key identify it in a report
-UNKNOWN_VERSION = "unknown"  # of a node whose heartbeat has arrived, but no valid report
-NAMES_MAX = 20  # settings or keys in a report
-RISES_MAX = 20  # services in a report
+NAMES_MAX = 20  # settings, keys or findings in a report
 
 # An overlong text is cut: a node without a valid report would count as stopped.
 Version = Annotated[str, Displayed(VERSION_MAX)]
 Text = Annotated[str, Displayed(TEXT_MAX)]
-Names = Annotated[tuple[Version, ...], MaxLen(NAMES_MAX)]
+Names = Annotated[tuple[Text, ...], MaxLen(NAMES_MAX)]
+Flag = Annotated[bool, Strict()]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CandidateState:
+    """A revision that a node hasn't confirmed."""
+
+    version: Version
+    phase: CandidatePhase
+    author: Text = ""
+    is_leased: Annotated[Flag, doc("whether `gslb apply` confirms it, and not the node")] = False
+    is_rollback: Annotated[Flag, doc("whether it is the revision before the confirmed one")] = False
+    affects_clients: Annotated[Flag, doc("whether the node may answer differently")] = False
+    changes_region: Annotated[Flag, doc("whether its own balancer has other settings")] = False
+    needs_restart: Annotated[Flag, doc("whether its trial begins with a restart in place")] = False
+    has_too_few_clients: Annotated[Flag, doc("whether its trial can't tell how they fare")] = False
+    reason: Annotated[Text, doc("why it has ended")] = ""
+    findings: Annotated[Names, doc("what the operator must accept to get past that")] = ()
+
+    @classmethod
+    def of(cls, candidate: Candidate) -> CandidateState:
+        step = manifest_of(candidate.revision.manifest) if candidate.is_leased else None
+        return cls(
+            version=candidate.version,
+            phase=candidate.phase,
+            author=candidate.author,
+            is_leased=candidate.is_leased,
+            is_rollback=step is not None and step.is_rollback and step.previous_digest is None,
+            affects_clients=candidate.affects_clients,
+            changes_region=candidate.changes_region,
+            needs_restart=candidate.needs_restart,
+            has_too_few_clients=candidate.baseline.has_too_few_clients,
+            reason=candidate.reason[:TEXT_MAX],
+            findings=candidate.findings[:NAMES_MAX],
+        )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigurationState:
-    """The active revision of a node, and how far it has got with the latest one."""
+    """The revisions of a node."""
 
-    version: Annotated[Version, doc("a digest of the active files, or the bundle's version")] = ""
-    latest: Annotated[Version, doc("the last version from its source")] = ""
+    version: Annotated[Version, doc("a digest of the files in use, or the bundle's version")] = ""
+    confirmed: Annotated[Version, doc("the version to which it returns if a trial fails")] = ""
+    candidate: CandidateState | None = None
+    newest: Annotated[Version, doc("the newest bundle that was confirmed in the cluster")] = ""
+    highest: Annotated[Version, doc("a new attempt needs a higher version")] = ""
     source: Annotated[Literal["files", "bundles"], doc("`gslb apply` sends bundles")] = "files"
-    pending: Annotated[Text, doc("what the latest version waits for")] = ""
-    refused: Annotated[Text, doc("why the node has refused it")] = ""
-    activating: Annotated[bool, Strict(), doc("whether it is switching or restarting")] = False
-    watching: Annotated[bool, Strict(), doc("whether its clients may yet make it go back")] = False
-    undone: Annotated[bool, Strict(), doc("whether they have fared worse with the latest one")] = (
-        False
-    )
-    note: Annotated[Text, doc("why it couldn't watch its clients with the active version")] = ""
-    rolled_back: Annotated[Version, doc("the version of the last rollback")] = ""
+    declined: Annotated[Version, doc("its files or the newest bundle, if it doesn't use them")] = ""
+    refused: Annotated[Text, doc("why it doesn't use what it should")] = ""
+    activating: Annotated[Flag, doc("whether it is switching or restarting")] = False
     needs_restart: Annotated[Names, doc("the changed settings that need a restart")] = ()
     keys: Annotated[Names, doc("the beginning of each key in `deploy.pub`")] = ()
-    secrets_unread: Annotated[Text, doc("why the last reload has left the old secrets")] = ""
-    reload_due: Annotated[
-        bool, Strict(), doc("whether the node has just started, and has yet to reload")
-    ] = False
+    reload_due: Annotated[Flag, doc("whether it has just started, and has yet to reload")] = False
 
 
-@dataclass(frozen=True, slots=True)
-class ConfigurationReport:
-    """What a node tells the others.
-
-    Attributes:
-        since_ms: When it has activated its revision, on its own clock.
-        problem: What has been wrong since then; "" if nothing.
-        changes_region: Whether the latest version changes the balancer of its region; None if it
-            doesn't know yet.
-        rises: By service, how much its errors have risen while another node watches a revision.
-    """
-
-    state: ConfigurationState
-    since_ms: UnixMilliseconds
-    problem: Text = ""
-    changes_region: Annotated[bool, Strict()] | None = None
-    rises: Annotated[Mapping[Text, Quantity], Entries(RISES_MAX)] = field(default_factory=dict)
-
-
-@dataclass(frozen=True, slots=True)
-class RollbackReport:
-    """The latest rollback that a node knows: `author` has rolled back `version` at `at_ms`."""
-
-    version: Version
-    at_ms: UnixMilliseconds
-    author: Annotated[str, Displayed(AUTHOR_MAX)]
-
-
-CONFIGURATION: ReportField[ConfigurationReport | None] = declare_field(
-    "configuration", ConfigurationReport, default=None, from_any_region=True
-)
-ROLLBACK: ReportField[RollbackReport | None] = declare_field(
-    "rollback", Row[RollbackReport], default=None, from_any_region=False
+CONFIGURATION: ReportField[ConfigurationState | None] = declare_field(
+    "configuration", ConfigurationState, default=None, from_any_region=True
 )
 
 
@@ -105,12 +93,12 @@ class RolloutOverview:
     cluster: str
     own: Annotated[ConfigurationState, doc("its state")]
     others: Annotated[dict[str, ConfigurationState], doc("the other nodes that report")]
-    highest: Annotated[str, doc("a new bundle needs a higher version")] = ""
-    newest: Annotated[Manifest | None, doc("the newest bundle")] = None
-    unreachable: Annotated[Sequence[str], doc("the silent nodes, edges and regions")] = ()
     report_age_s: Annotated[
         dict[str, float], doc("the time since the last report of each other node arrived")
     ] = field(default_factory=dict)
+    confirmation: Annotated[str, doc("the signed manifest of the newest confirmed bundle")] = ""
+    digests: Annotated[Sequence[str], doc("those of the texts that this node has")] = ()
+    unreachable: Annotated[Sequence[str], doc("the silent nodes, edges and regions")] = ()
     has_redis: Annotated[bool, doc("whether nodes can pass changes to each other")] = True
     is_starting: Annotated[bool, doc("whether reports of other nodes may yet arrive")] = False
 

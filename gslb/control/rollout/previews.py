@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Collection
 from itertools import chain, islice
 
 from gslb.admin.reload_responses import ReloadPreview
-from gslb.config.files.texts import Revision
 from gslb.config.schema.config import Config
 from gslb.control.plans.changed_settings import changed_settings
 from gslb.control.plans.component import Plans
 from gslb.control.plans.plan_comparison import compare_config
 from gslb.control.rollout.component import Rollout
-from gslb.control.rollout.decisions import ReloadRequest
 from gslb.control.rollout.route_changes import lost_routes
 from gslb.errors import ConfigError, GeoError
 
@@ -27,38 +26,35 @@ class ReloadPreviews:
         # One at a time: any user of this host may request one, and it takes a second of CPU time.
         self._lock = asyncio.Lock()
 
-    async def reload(self, request: ReloadRequest | None) -> ReloadPreview:
-        """Preview a reload. Without a request, its impact isn't checked."""
-        return await self._preview(self._rollout.source.revision(), request)
-
-    async def rollback(self) -> ReloadPreview:
-        """Preview a rollback."""
-        try:
-            return await self._preview(self._rollout.rollback_target(), None)
-        except ConfigError as error:
-            return ReloadPreview(allowed=False, problems=[str(error)])
-
-    async def _preview(
-        self, saved: Revision | None, request: ReloadRequest | None
-    ) -> ReloadPreview:
-        """Preview a change to the `saved` revision, or to the files on disk if it is None."""
-        plans = self._rollout.plans
+    async def reload(self, accepted: Collection[str] | None) -> ReloadPreview:
+        """Preview a reload. With None, its impact isn't checked."""
+        rollout = self._rollout
+        plans = rollout.plans
+        saved = plans.revisions.active if rollout.uses_bundles else None
         changes = []
         async with self._lock:
             try:
-                config, revision = await plans.read(saved, request.accepted if request else ())
+                config, revision = await plans.read(saved)
                 changes = await asyncio.to_thread(describe_changes, plans, config)
-                if saved == plans.revisions.previous:
-                    keys = await asyncio.to_thread(changed_settings, plans.config, config)
-                    changes += [f"changed: {key}" for key in keys[:CHANGES_MAX]]
-                    changes += [f"stays revoked: {name}" for name in config.withheld[:CHANGES_MAX]]
-                    self._rollout.check_addresses(config)
-                if request is not None:
-                    await self._rollout.check(config, revision, request)
+                if accepted is not None and saved is None:
+                    await rollout.check_files(config, revision, accepted)
             except ConfigError as error:
                 problems = list(map(str, error.problems))
                 return ReloadPreview(allowed=False, problems=problems, changes=changes)
         return ReloadPreview(allowed=True, changes=changes)
+
+    async def rollback(self, accepted: Collection[str]) -> ReloadPreview:
+        """Preview a rollback of this node."""
+        plans = self._rollout.plans
+        async with self._lock:
+            try:
+                config = await self._rollout.check_rollback(accepted)
+            except ConfigError as error:
+                return ReloadPreview(allowed=False, problems=list(map(str, error.problems)))
+            changes = await asyncio.to_thread(describe_changes, plans, config)
+            keys = await asyncio.to_thread(changed_settings, plans.config, config)
+        changed = [f"changed: {key}" for key in keys[:CHANGES_MAX]]
+        return ReloadPreview(allowed=True, changes=[*changed, *changes])
 
 
 def describe_changes(plans: Plans, config: Config) -> list[str]:

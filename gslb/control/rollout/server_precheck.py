@@ -10,14 +10,12 @@ import asyncio
 import contextlib
 import logging
 import math
-import time
 from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from gslb.balancer.availability import eligible, of_pool
 from gslb.balancer.own_address import is_loopback
 from gslb.common.resolver.client import NoReply
-from gslb.config.files.revisions import Baseline
 from gslb.config.schema.config import Config
 from gslb.config.schema.region import RegionFile
 from gslb.control.balancing.servers.discovery import resolve
@@ -36,7 +34,7 @@ from gslb.health.probing.timeout import DEFAULT_MAX_S
 from gslb.health.tracker import Tracker
 from gslb.http.tls.material import TlsSecrets
 from gslb.model import UNIX, HealthCheck, Plan, Pool, Server, ServerKey, ServerTls, State
-from gslb.model.findings import ConfigFinding, unaccepted
+from gslb.model.findings import ConfigFinding
 from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
 from gslb.runtime.sockets import is_local, split
@@ -54,7 +52,7 @@ class ServerPreCheck:
 
     Before a reload, `findings` probes the servers of the new configuration. Some mistakes only show
     once it is in use, so the rollout also calls `watch` when it applies the configuration, and then
-    polls `lost_servers` to decide whether to roll back.
+    polls `lost_servers` to decide whether to go back.
     """
 
     def __init__(
@@ -68,9 +66,6 @@ class ServerPreCheck:
         self._context = context
         self._plans = plans
         self._publisher = publisher
-        # When the watch after a reload ends, on the monotonic clock.
-        self._watched_until = 0.0
-        self.baseline = Baseline()
         # The dead pools that were already compared with the previous configuration.
         self._compared_dead_pools: Collection[str] = ()
 
@@ -196,49 +191,31 @@ class ServerPreCheck:
                 )
             )
 
-    # After a reload
+    # During a trial
 
-    def served_pools(self) -> tuple[str, ...]:
-        """Return the pools that have a server."""
-        return tuple(sorted({pool.name for pool in _pools(self._plans.plan)} - self._dead_pools()))
-
-    def watch(self, baseline: Baseline) -> None:
+    def watch(self) -> None:
         """Start to watch the servers, just before a new configuration is applied."""
-        self.baseline = baseline
-        self._watched_until = time.monotonic() + baseline.watch_s
         self._compared_dead_pools = ()
-
-    def problem(self) -> str:
-        """Return which pools have lost all servers since the last reload; "" if none has.
-
-        Other nodes read this in the report, and then don't apply the same configuration.
-        """
-        down = set(self.baseline.served_pools) & self._dead_pools()
-        return f"clients of {', '.join(sorted(down)[:LISTED_MAX])} have no server" if down else ""
 
     async def lost_servers(self) -> list[ConfigFinding]:
         """Return why clients have lost their last server with the new configuration.
 
-        The result is empty if the previous configuration has no server for them either, since then
-        the change is not to blame. It leaves out the losses that the operator has accepted.
+        The result is empty if the confirmed configuration has no server for them either, since then
+        the change is not to blame.
 
         Raises:
-            ConfigError: The previous configuration can't be loaded.
+            ConfigError: The confirmed configuration can't be loaded.
         """
-        previous_texts = self._plans.revisions.previous
-        if time.monotonic() >= self._watched_until or not previous_texts.version:
-            return []
         dead = self._dead_pools()
         if dead <= set(self._compared_dead_pools):
             return []
         self._compared_dead_pools = dead
-        previous_config, _ = await self._plans.read(previous_texts)
-        old = await self._plans.draft(previous_config)
+        confirmed, _ = await self._plans.read(self._plans.revisions.confirmed)
+        old = await self._plans.draft(confirmed)
         current = self._plans.plan
         # A pool that is new may not have found its servers yet.
         pools = [await _with_discovered(pool) for pool in _pools(current) if pool.name in dead]
-        lost = await self._find_lost_pools(old, (), current, await self._probe_pools(pools))
-        return unaccepted(lost, self.baseline.accepted)
+        return await self._find_lost_pools(old, (), current, await self._probe_pools(pools))
 
     async def _find_lost_pools(
         self, old: Plan, dead: Collection[str], new: Plan, failing: Mapping[str, str]

@@ -1,7 +1,7 @@
-"""Chooses the revision with which a node starts: its files, the active one, or the previous one.
+"""Chooses the revision with which a node starts: its files, the confirmed one, or the previous one.
 
 When a host reboots, its files may be invalid, or have changes that nobody has confirmed yet. So
-they are compared with the active revision, as in a reload. If the node starts without them, control
+they are compared with the confirmed revision, as in a reload. If the node starts without them, control
 then reloads, and reports what is wrong. With bundles, the files only name the state directory.
 """
 
@@ -13,16 +13,25 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from gslb.config.files import revocations
+from gslb.common.json_documents import to_json
+from gslb.config.files import credentials
 from gslb.config.files.bundle import manifest_of
 from gslb.config.files.deploy_keys import has_public_keys, read_public_keys
 from gslb.config.files.key_directory import KeyDirectory
-from gslb.config.files.ledger_file import LedgerFile
-from gslb.config.files.revisions import BUNDLE_FILE, STATE_FILE, Revisions
+from gslb.config.files.revisions import (
+    NOTHING,
+    STATE_FILE,
+    Baseline,
+    Candidate,
+    Declined,
+    LoadedRevision,
+    Revisions,
+)
 from gslb.config.files.texts import Revision
 from gslb.config.schema.config import Config
 from gslb.control.dns.dnssec.rings import newest_ring, saved_zones
-from gslb.control.rollout import decisions
+from gslb.control.rollout import transitions
+from gslb.control.rollout.judgement import ISOLATED, QUIET_S
 from gslb.errors import ConfigError, NodeError, UnknownName
 from gslb.runtime.context import NodeOptions
 from gslb.runtime.handover import Inherited
@@ -40,7 +49,7 @@ class StartConfig:
     Attributes:
         config: The loaded configuration.
         directory: The node's state directory, already opened.
-        revisions: The source texts of this configuration and of the previous one.
+        revisions: The state of its configuration.
         is_fallback: Whether this is the node's last configuration instead of the one on disk. The
             reload after the start reports the reason.
     """
@@ -72,11 +81,11 @@ def choose_start(
         if path is None or not (path / name / STATE_FILE).is_file():
             raise
         directory = StateDirectory(path, name, inherited.lock_of)
-        starter = _Starter(node, directory, check, dry_run=inherited.dry_run)
-        return starter.without_revoked(starter.without_files(error))
+        starter = _Starter(node, directory, check, inherited)
+        return starter.recorded(starter.without_files(error))
     directory = StateDirectory(config.state.directory, name, inherited.lock_of)
-    starter = _Starter(node, directory, check, dry_run=inherited.dry_run)
-    return starter.without_revoked(starter.with_files(config, texts.pack()))
+    starter = _Starter(node, directory, check, inherited)
+    return starter.recorded(starter.with_files(config, texts.pack()))
 
 
 class _Starter:
@@ -85,34 +94,30 @@ class _Starter:
         node: NodeOptions,
         state: StateDirectory,
         check: Callable[[Config], None],
-        *,
-        dry_run: bool,
+        inherited: Inherited,
     ) -> None:
         self._node = node
         self._state = state
         self._check = check
-        self._dry_run = dry_run
-        self._saved = Revisions.saved(state)
-        self._ledger_file = LedgerFile(state, node.environment)
-        self._ledger = self._ledger_file.ledger
-        active = self._saved.active
-        knows_bundle = active.manifest or (active.version and (state.path / BUNDLE_FILE).exists())
-        self._ignores_files = bool(knows_bundle) and has_public_keys(node.config_directory)
-        self._is_pinned = self._ignores_files or self._saved.phase == "restarting"
+        self._dry_run = inherited.dry_run
+        is_in_place = inherited.dry_run or inherited.lock is not None
+        self._saved = transitions.at_start(Revisions.saved(state), is_in_place=is_in_place)
+        self._ignores_files = self._saved.has_bundles and has_public_keys(node.config_directory)
+        self._is_pinned = self._ignores_files or bool(self._saved.restart)
 
     def with_files(self, config: Config, files: Revision) -> StartConfig:
+        saved = self._saved
         if self._ignores_files:
             return self._resume()
-        revisions = decisions.activated(self._saved, files)
-        if files.version != self._saved.active.version:
-            if self._is_pinned or self._needs_reload(config, files):
-                return self._resume()
-            revisions = replace(revisions, phase="joining")
-            # Files that are all that is left of the state, or that have revoked credentials, may
-            # be older than those in use. They must not revoke the current ones.
-            is_current = not revocations.without_revoked(config, self._ledger).withheld
-            if self._saved.active.version and is_current:
-                self._ledger = revocations.stepped_forward(self._ledger, config)
+        if files.version == saved.active.version:
+            revisions = replace(saved, declined=Declined())
+        elif self._is_pinned:
+            return self._resume()
+        else:
+            confirmed = self._usable_confirmed()
+            if confirmed is not None and self._needs_reload(confirmed, config, files):
+                return self._resume(files)
+            revisions = self._trying(config, files, has_way_back=confirmed is not None)
         try:
             self._check(config)
         except NodeError as error:
@@ -120,56 +125,81 @@ class _Starter:
         return StartConfig(config, self._state, revisions)
 
     def without_files(self, error: Exception) -> StartConfig:
-        if not self._saved.active.version or (self._dry_run and not self._is_pinned):
+        if not self._saved.confirmed.version or (self._dry_run and not self._is_pinned):
             raise error
         return self._resume()
 
-    def without_revoked(self, start: StartConfig) -> StartConfig:
-        """Take the revoked credentials out of the chosen revision, and record the others."""
-        config = revocations.without_revoked(start.config, self._ledger)
-        if not self._dry_run:
-            version = start.revisions.active.version
-            self._ledger_file.save(revocations.using(self._ledger, config, version))
-        return replace(start, config=config)
+    def recorded(self, start: StartConfig) -> StartConfig:
+        """Save the choice before it can crash the node, so that the next start ends its trial."""
+        revisions = replace(start.revisions, trusted=credentials.fingerprints_of(start.config))
+        if not self._dry_run and revisions.candidate is not None:
+            self._state.save(STATE_FILE, to_json(revisions))
+        return replace(start, revisions=revisions)
 
-    def _needs_reload(self, config: Config, files: Revision) -> bool:
-        """Return whether new files must go through a reload, from a revision that works."""
-        saved = self._saved
-        if not saved.active.version or (saved.phase == "joining" and not saved.previous.version):
-            return False
+    def _usable_confirmed(self) -> Config | None:
+        if not self._saved.confirmed.version:
+            return None
         try:
-            active = self._load(saved).config
+            return self._load(replace(self._saved, candidate=None)).config
         except _UNUSABLE:
-            return False
-        was_held_back = files.version in {saved.latest, saved.rollback.version}
-        return was_held_back or _needs_confirmation(active, config, self._node, self._state)
+            return None
 
-    def _load(self, revisions: Revisions) -> StartConfig:
+    def _needs_reload(self, confirmed: Config, config: Config, files: Revision) -> bool:
+        """Return whether new files must go through a reload, from a revision that works."""
+        was_declined = files.version == self._saved.declined.version
+        return was_declined or _needs_confirmation(confirmed, config, self._node, self._state)
+
+    def _trying(self, config: Config, files: Revision, *, has_way_back: bool) -> Revisions:
+        """Nobody has probed the servers of these files, so they get a short trial."""
+        # The node may well start before any region does.
+        baseline = Baseline(watch_s=min(config.reload.canary, QUIET_S), problems=(ISOLATED,))
+        candidate = Candidate(revision=files, kind="reload", is_judged=True, baseline=baseline)
+        revisions = replace(self._saved, candidate=candidate, declined=Declined())
+        if has_way_back and baseline.watch_s:
+            return replace(revisions, restart="begun")
+        return transitions.passed(revisions, files.version)
+
+    def _load(self, revisions: Revisions, files: Revision = NOTHING) -> StartConfig:
         config, _ = self._node.read(revisions.active)
+        if LoadedRevision.of(revisions).credentials == "confirmed":
+            config = credentials.on_trial(config, self._node.read(revisions.confirmed)[0])
         self._check(config)
-        return StartConfig(config, self._state, revisions, is_fallback=not self._ignores_files)
+        declined = revisions.declined
+        has_failed = declined.cause != "refused" and declined.version == files.version
+        reloads = not (self._ignores_files or has_failed)
+        return StartConfig(config, self._state, revisions, is_fallback=reloads)
 
-    def _resume(self) -> StartConfig:
+    def _resume(self, files: Revision = NOTHING) -> StartConfig:
         try:
-            return self._load(self._saved)
+            return self._load(self._saved, files)
         except _UNUSABLE as error:
             return self._fall_back(self._saved, error)
 
     def _fall_back(self, revisions: Revisions, error: Exception) -> StartConfig:
-        """Start with the previous revision, or else raise the error of the active one."""
-        if revisions.previous.version and not self._dry_run and self._trusts(revisions.previous):
-            failure = f"it doesn't start: {getattr(error, 'summary', error)}"
-            with contextlib.suppress(*_UNUSABLE):
-                return self._load(decisions.reverted(revisions, failure))
+        """Start with the revision before the active one, or else raise the error of that."""
+        failed = revisions.active
+        reason = f"it doesn't start: {getattr(error, 'summary', error)}"
+        if revisions.on_trial:
+            older = transitions.ended(revisions, failed.version, reason)
+        else:
+            declined = Declined(failed.version, reason, "failed")
+            older = replace(
+                revisions, confirmed=revisions.previous, previous=failed, declined=declined
+            )
+        if self._dry_run or not older.confirmed.version:
+            raise error
+        with contextlib.suppress(*_UNUSABLE):
+            start = self._load(replace(older, restart=""), failed)
+            if revisions.on_trial or self._restores_nothing(start):
+                return start
         raise error
 
-    def _trusts(self, revision: Revision) -> bool:
-        """Return False for a bundle whose deploy key has been revoked."""
-        if not revision.manifest:
-            return True
-        keys = read_public_keys(self._node.config_directory)
-        ledger, _ = revocations.with_deploy_keys(self._ledger, keys)
-        return manifest_of(revision.manifest).key in ledger.deploy_keys
+    def _restores_nothing(self, start: StartConfig) -> bool:
+        """Whether the node trusted the deploy key and the credentials of an older revision."""
+        signed = start.revisions.confirmed.manifest
+        if signed and manifest_of(signed).key not in read_public_keys(self._node.config_directory):
+            return False
+        return {*credentials.fingerprints_of(start.config)} <= {*self._saved.trusted}
 
 
 def _must_be_signed_first(zone: str, old: Config, new: Config) -> bool:

@@ -21,8 +21,7 @@ from gslb.common.telemetry import Collector, Gauges
 from gslb.control.cluster.nodes.models import NodeStatus, ProcessStatus, ServiceStateSummary
 from gslb.control.cluster.nodes.worker_monitor import WorkerMonitor
 from gslb.control.health.region_monitor import RegionMonitor
-from gslb.control.rollout.component import Rollout
-from gslb.control.rollout.decisions import ReloadRequest
+from gslb.control.rollout.component import ReloadRequest, Rollout
 from gslb.control.rollout.previews import ReloadPreviews
 from gslb.control.status.explain import CompiledZones, ExplainInput, explain
 from gslb.edge.dns import speedups
@@ -192,21 +191,21 @@ class AdminView:
         """
         return await self._reloads.reload(ReloadRequest(accepted, skip_canary, author))
 
-    async def roll_back(self, author: str) -> ReloadResult:
-        """Roll back to the previous configuration.
+    async def roll_back(self, *, accepted: frozenset[str], author: str) -> ReloadResult:
+        """Roll back this node to its previous configuration.
 
         Raises:
             ConfigError: If there is no previous configuration.
         """
-        return await self._reloads.roll_back(author)
+        return await self._reloads.roll_back(accepted, author)
 
     async def preview_reload(self, *, accepted: frozenset[str]) -> ReloadPreview:
         """Preview a reload."""
-        return await self._previews.reload(ReloadRequest(accepted))
+        return await self._previews.reload(accepted)
 
-    async def preview_rollback(self) -> ReloadPreview:
+    async def preview_rollback(self, *, accepted: frozenset[str]) -> ReloadPreview:
         """Preview a rollback."""
-        return await self._previews.rollback()
+        return await self._previews.rollback(accepted)
 
     async def preview_restart(self) -> ReloadPreview:
         """Preview a restart, which applies a new configuration however much it changes."""

@@ -364,6 +364,5 @@ def edge_self_report(world: World, *, draining: bool) -> bytes:
         "role": "edge",
         "state": "draining" if draining or world.status.draining else "up",
         "stale": world.status.stale,
-        "generation": world.status.generation,
     }
     return json.dumps(report).encode() + b"\n"

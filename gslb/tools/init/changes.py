@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 import tempfile
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
@@ -15,6 +15,7 @@ from gslb.admin.access_file import ACCESS_FILE, Access
 from gslb.admin.operators import fingerprint
 from gslb.config.compile.plan import compile_plan
 from gslb.config.files import yaml_reader
+from gslb.config.files.credentials import added_credentials, trust_findings
 from gslb.config.files.texts import ConfigTexts
 from gslb.config.files.zone_names import absolute, nameservers
 from gslb.config.schema.config import MAIN_FILE, Config
@@ -25,7 +26,7 @@ from gslb.model.findings import ConfigFinding
 from gslb.model.types import host_name
 from gslb.model.units import host_port
 from gslb.steering.geo.locate import Locator
-from gslb.tools.credentials import new_token, public_key_of
+from gslb.tools.credentials import public_key_of
 from gslb.tools.delegation.formats import zone_file
 from gslb.tools.delegation.parent_records import delegation_records, parent_zone
 from gslb.tools.init import redis_files, yaml_files
@@ -71,6 +72,7 @@ def expected_findings(before: Config, after: Config) -> list[ConfigFinding]:
     comparison = compare_plans(old, Locator(None, old.services), new, Locator(None, new.services))
     # Only the edges know how many clients move.
     findings = list(replace(comparison, moves={}).large_changes(0.0))
+    findings += trust_findings(added_credentials(before, after))
     return findings + [
         ConfigFinding.of("clients-move", name, text="")
         for name, service in after.services.items()
@@ -237,14 +239,16 @@ class ClusterChange:
         if not self._admin_urls:
             raise GslbError("no other edge would be left: set up a new cluster with `gslb init`")
 
-    def replace_token(self, token: str, *, revokes_others: bool) -> list[str]:
-        """Give the holder of `token` a new one. Return the other holders whose tokens are revoked."""
+    def replace_token(
+        self, tokens: Collection[str], new: str, *, revokes_others: bool
+    ) -> list[str]:
+        """Give the holder of one of these tokens a new one. Return the others who lose theirs."""
         config = self._folder.config
         operators = config.admin.operators
-        own = next((name for name in operators if operators[name].token == fingerprint(token)), "")
+        hashes = {fingerprint(token) for token in tokens}
+        own = next((name for name in operators if operators[name].token in hashes), "")
         others = [name for name in operators if revokes_others and name != own]
-        self._access = replace(self._access, token=new_token())
-        entry = f"{{token: {yaml_files.scalar(fingerprint(self._access.token))}, scope: operate}}"
+        entry = f"{{token: {yaml_files.scalar(fingerprint(new))}, scope: operate}}"
         self._main.put(["admin", "operators"], own or "recovery", entry)
         for name in others:
             self._main.remove(["admin", "operators"], name.__eq__)
@@ -252,9 +256,6 @@ class ClusterChange:
             self._main.remove(["secrets"], "admin_token".__eq__)
             others.append("secrets.admin_token")
         return others
-
-    def add_comment(self, text: str) -> None:
-        self._main.text += f"# {text}\n"
 
     # Writing
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import secrets
 import shutil
 import ssl
 import tempfile
@@ -40,7 +41,6 @@ from gslb.tools.init.host_folders import (
     write_host_folder,
 )
 from gslb.tools.init.layout import ClusterLayout, Host
-from gslb.tools.init.shared_secrets import new_shared_secrets
 from gslb.tools.init.yaml_files import ADMIN_PORT, ALERTS_FILE, yaml_files
 
 SCHEMA = "schema"
@@ -135,6 +135,12 @@ def admin_url(host: Host, certificate: str) -> dict[str, str]:
 def _gitignore(names: Iterable[str]) -> str:
     header = "# Secrets. Keep a copy of them in a safe place.\n"
     return header + "".join(f"/{name}\n" for name in names)
+
+
+def new_shared_secrets() -> dict[str, str]:
+    """Return the secrets that all hosts share, by file name."""
+    keys = {name: f"{secrets.token_hex(32)}\n" for name in ("cluster.key", "cookie.key")}
+    return keys | redis_files.client_files()
 
 
 def below(directory: str, files: Mapping[str, str]) -> dict[str, str]:

@@ -6,28 +6,35 @@ lost or made twice. cli/recovery.py has the order of the steps.
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
-from collections.abc import Collection, Iterator, Sequence
+import shutil
+import ssl
+import tempfile
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from gslb.admin.access_file import ACCESS_FILE, Access
+from gslb.admin.access_file import ACCESS_FILE, Access, certificate_fingerprint
 from gslb.common import json_documents
 from gslb.config.compile.certificate_names import automatic_names
 from gslb.config.compile.plan import compile_plan
+from gslb.config.files.credentials import added_credentials, trust_findings
 from gslb.config.files.deploy_keys import PUBLIC_FILE
 from gslb.errors import GslbError
-from gslb.tools.init import redis_files, shared_secrets
+from gslb.tools.credentials import new_token
+from gslb.tools.init import redis_files
 from gslb.tools.init.changes import (
     ClusterChange,
     delegation_steps,
     expected_findings,
     replace_files,
 )
-from gslb.tools.init.folder import below
+from gslb.tools.init.folder import below, new_shared_secrets
 from gslb.tools.init.host_folders import (
     ADMIN_CERTIFICATE,
+    CONFIG,
     HOSTS,
     NODE_KEY,
     SECRETS,
@@ -35,6 +42,7 @@ from gslb.tools.init.host_folders import (
 )
 
 RECOVERY_FILE = f"{HOSTS}/recovery.json"  # Git ignores that folder
+UNAPPLIED = f"{CONFIG}.unapplied"
 # These are public, or useless once their host is removed.
 _HARMLESS = {
     PUBLIC_FILE,
@@ -53,17 +61,17 @@ class Recovery:
     Attributes:
         steps_done: The number of finished steps.
         nodes: The edges and regions on the compromised hosts.
-        former_tokens: The operator's, which nodes accept until they get the first change.
+        tokens: The operator's new token, and those that nodes accept until they get the first change.
         edge_keys: The `secrets.node` of the compromised edges, which leads to their ACME accounts.
         certificates: The names whose automatic certificates these hosts had.
-        accepted: The findings that the removal of the nodes may cause.
+        accepted: The findings that the new token and the removal of the nodes may cause.
         delegation: What to change in the parent zones.
         tasks: What else only the operator can do.
     """
 
     steps_done: int = 0
     nodes: Sequence[str] = ()
-    former_tokens: Sequence[str] = field(default=(), repr=False)
+    tokens: Sequence[str] = field(default=(), repr=False)
     edge_keys: Sequence[str] = field(default=(), repr=False)
     certificates: Sequence[str] = ()
     accepted: Sequence[str] = ()
@@ -87,6 +95,44 @@ class Recovery:
         return {RECOVERY_FILE: json_documents.dumps(self, indent=2)}
 
 
+def other_edges(directory: Path, nodes: Collection[str]) -> list[str]:
+    """Return the admin URLs of the edges that share no host with these nodes.
+
+    Their certificates identify them, because `config/` may have edits with which it doesn't load.
+    """
+    hosts = directory / HOSTS
+    excluded = {
+        node if (hosts / node).is_dir() else ClusterFolder(directory).host_of(node)
+        for node in nodes
+    }
+    fingerprints = set()
+    for path in hosts.glob(f"*/{ADMIN_CERTIFICATE}"):
+        if path.parent.name not in excluded:
+            with contextlib.suppress(ValueError):  # the operator has replaced it with a chain
+                fingerprints.add(
+                    certificate_fingerprint(ssl.PEM_cert_to_DER_cert(path.read_text()))
+                )
+    urls = Access.read(directory / ACCESS_FILE).nodes
+    return [url for url, fingerprint in urls.items() if fingerprint in fingerprints]
+
+
+def set_edits_aside(directory: Path, confirmed: Mapping[str, bytes]) -> Path | None:
+    """Give `config/` the confirmed texts. Return the folder that has its edits, if it had any."""
+    config = directory / CONFIG
+    names = {*confirmed, *(path.name for path in config.glob("*.yaml"))}
+    current = {name: (config / name).read_bytes() for name in names if (config / name).exists()}
+    if current == confirmed:
+        return None
+    copy = Path(tempfile.mkdtemp(prefix=f"{UNAPPLIED}-", dir=directory))
+    shutil.copytree(config, copy, dirs_exist_ok=True)
+    for name in current.keys() - confirmed.keys():
+        (config / name).unlink()
+    for name, content in confirmed.items():
+        (config / name).parent.mkdir(parents=True, exist_ok=True)
+        (config / name).write_bytes(content)
+    return copy
+
+
 def revoke(folder: ClusterFolder, recovery: Recovery, hosts: Collection[str]) -> None:
     """Revoke the keys of these hosts, and the tokens that they may know.
 
@@ -101,8 +147,9 @@ def revoke(folder: ClusterFolder, recovery: Recovery, hosts: Collection[str]) ->
 
     # Commands and the dashboard send their tokens to the edges.
     token = Access.read(folder.path / ACCESS_FILE).token or os.environ.get("GSLB_ADMIN_TOKEN", "")
-    holders = change.replace_token(token, revokes_others=bool(edges))
-    change.check()
+    tokens = [new_token(), *recovery.tokens, token]
+    holders = change.replace_token(tokens[1:], tokens[0], revokes_others=bool(edges))
+    findings = trust_findings(added_credentials(config, change.check()))
 
     names = automatic_names(config, compile_plan(config, generation=1, region=None, geo=None))
     certificates = [name for name in names if edges or names[name].regions.intersection(nodes)]
@@ -112,7 +159,8 @@ def revoke(folder: ClusterFolder, recovery: Recovery, hosts: Collection[str]) ->
         recovery,
         steps_done=0,
         nodes=[*recovery.nodes, *nodes],
-        former_tokens=[token, *recovery.former_tokens],
+        tokens=tokens,
+        accepted=sorted({*recovery.accepted, *(finding.name for finding in findings)}),
         edge_keys=[*recovery.edge_keys, *(keys if names else ())],
         certificates=sorted({*recovery.certificates, *certificates}),
         tasks=list(dict.fromkeys([*recovery.tasks, *tasks])),
@@ -131,7 +179,7 @@ def _tasks(
         yield f"These tokens are revoked: {', '.join(holders)}. Run `gslb generate token NAME` for new ones."
 
     files = {name for host in hosts for name in folder.files_for(host)}
-    files -= {*_HARMLESS, *folder.texts.contents, *shared_secrets.new_shared_secrets()}
+    files -= {*_HARMLESS, *folder.texts.contents, *new_shared_secrets()}
     if files:
         yield (
             f"The attacker has these files: {', '.join(sorted(files))}. Replace the secrets in them, "
@@ -172,20 +220,15 @@ def remove_nodes(folder: ClusterFolder, recovery: Recovery) -> None:
     change.commit(recovery.file)
 
 
-def note_removal(folder: ClusterFolder, recovery: Recovery) -> None:
-    """Add a comment. Once that is applied, `gslb rollback` undoes it instead of the removal."""
-    change = ClusterChange(folder)
-    change.add_comment(f"Removed after a compromise: {', '.join(recovery.nodes)}")
-    change.check()
-    change.commit(recovery.file)
+def use_new_token(folder: ClusterFolder, recovery: Recovery) -> None:
+    """Replace the token in the access file. Until the nodes had the new one, that would lock out."""
+    access = replace(Access.read(folder.path / ACCESS_FILE), token=recovery.tokens[0])
+    replace_files(folder.path, {ACCESS_FILE: access.text} | recovery.file, [])
 
 
-def rotate(stage: shared_secrets.Stage, folder: ClusterFolder, recovery: Recovery) -> None:
-    """Take the shared secrets through one stage of their replacement."""
-    paths = (folder.path / SECRETS / name for name in shared_secrets.new_shared_secrets())
-    files = {path.name: path.read_text() for path in paths if path.exists()}
-    changed = below(SECRETS, shared_secrets.after(stage, files))
-    replace_files(folder.path, changed | recovery.file, [])
+def replace_shared_secrets(folder: ClusterFolder, recovery: Recovery) -> None:
+    """Replace them without an overlap, which one unreachable host could prolong for all."""
+    replace_files(folder.path, below(SECRETS, new_shared_secrets()) | recovery.file, [])
 
 
 def save(folder: ClusterFolder, recovery: Recovery) -> None:

@@ -81,7 +81,7 @@ class Node:
             await self.gate.wait()
         return {"services": {}}
 
-    async def roll_back(self, author):
+    async def roll_back(self, *, accepted, author):
         self.orders += 1
         return {"plan_generation": self.reloads}
 
@@ -104,7 +104,7 @@ class Node:
     async def preview_reload(self, *, accepted):
         return ReloadPreview(allowed=bool(accepted))
 
-    async def preview_rollback(self):
+    async def preview_rollback(self, *, accepted):
         return ReloadPreview(allowed=False)
 
     async def preview_restart(self):
@@ -300,10 +300,10 @@ async def test_a_reload_request_has_its_author(serve):
     assert api.node.order == ({"a", "b/c"}, True, "ada")
 
 
-async def test_only_the_unix_socket_restores_a_credential(serve, own):
+async def test_only_the_unix_socket_rolls_back(serve, own):
     api = await serve("sesame")
-    assert (await said(api, "/v1/reload?accept=restore", method="POST", headers=TOKEN))[0] == 403
-    assert (await said(own, "/v1/reload?accept=restore", method="POST"))[0] == 200
+    assert (await said(api, "/v1/rollback", method="POST", headers=TOKEN))[0] == 403
+    assert (await said(own, "/v1/rollback", method="POST"))[0] == 200
 
 
 async def test_requests_that_wait_for_a_reload_are_limited(own, monkeypatch):

@@ -10,7 +10,7 @@ import redis
 
 from gslb.config.load import load
 from gslb.store.redis_client import connect
-from gslb.tools.init import redis_files, shared_secrets
+from gslb.tools.init import redis_files
 from gslb.tools.init.folder import create_cluster
 from gslb.tools.init.host_folders import ClusterFolder, write_host_folder
 from gslb.tools.init.layout import ClusterLayout, NewRegion, parse_site
@@ -82,8 +82,9 @@ def test_redis_requires_the_client_certificate_and_proves_its_address(url):
             client.ping()
 
 
-async def test_a_node_stays_logged_in_while_the_client_certificate_is_replaced(host, tmp_path):
-    """In each stage, a node may get the files before or after its Redis."""
+async def test_a_node_logs_in_with_a_replaced_client_certificate_and_a_thief_does_not(
+    host, tmp_path
+):
     node = shutil.copytree(host, tmp_path / "node")
     thief = shutil.copytree(host, tmp_path / "thief")
     client = connect(url_of(node))
@@ -92,20 +93,11 @@ async def test_a_node_stays_logged_in_while_the_client_certificate_is_replaced(h
         assert await client.ping()
         await client.connection_pool.disconnect()
 
-    def write(folder, files):
-        for name, text in files.items():
+    with running_redis(host):
+        await log_in()
+    for name, text in redis_files.client_files().items():
+        for folder in (host, node):
             (folder / name).write_text(text)
-
-    files = {name: (host / name).read_text() for name in shared_secrets.new_shared_secrets()}
-    for stage in (shared_secrets.accept_new, shared_secrets.use_new, shared_secrets.drop_old):
-        earlier, files = files, shared_secrets.after(stage, files)
-        for at_redis, at_node in ((files, earlier), (earlier, files)):
-            write(host, at_redis)
-            write(node, at_node)
-            with running_redis(host):
-                await log_in()
-
-    write(host, files)
     with running_redis(host):
         await log_in()
         with redis.Redis.from_url(url_of(thief)) as old, pytest.raises(redis.ConnectionError):

@@ -359,7 +359,7 @@ class Routine:
             started_s = time.monotonic()
             self._run(apply, exit_codes=[1])  # with 2, it was never sent
             apply_s = time.monotonic() - started_s
-            time.sleep(3 * AFTERMATH_S)  # longer than a canary, after which others would follow
+            time.sleep(3 * AFTERMATH_S)  # longer than a lease
             requests = self._clients.finished_since(started_s)
 
         log(summary(requests))
@@ -395,7 +395,7 @@ class Routine:
         self._run("gslb certificates")
         attacker.verify_locked_out(self._hosts)
 
-        self._run("gslb rollback --yes")
+        self._run("gslb rollback --yes", shown=["can't be rolled back"], exit_codes=[2])
         attacker.verify_locked_out(self._hosts)
         self._run(
             f"cd ../old-folder && gslb hosts install {' '.join(self._hosts)}", exit_codes=[1, 2]

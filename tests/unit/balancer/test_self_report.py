@@ -22,7 +22,7 @@ def report_of(
     routes: list[Route], pools: list[Pool], status: Status, draining: bool = False
 ) -> dict:
     return json.loads(
-        self_report(Balancer("eu", tuple(routes), {p.name: p for p in pools}), status, 7, draining)
+        self_report(Balancer("eu", tuple(routes), {p.name: p for p in pools}), status, draining)
     )
 
 
@@ -40,7 +40,6 @@ def test_up_with_its_capacity():
         "state": "up",
         "servers": {"up": 2, "total": 3},
         "healthy": 0.5,
-        "generation": 7,
     }
 
 
@@ -68,8 +67,8 @@ def test_with_region_failover_the_loss_of_one_service_is_not_the_loss_of_the_reg
     )
     api_down = {"api/api-1": State.DOWN}
     both = {"api/api-1": State.DOWN, "web/web-1": State.DOWN}
-    assert json.loads(self_report(balancer, Status(servers=api_down), 1))["state"] == "up"
-    assert json.loads(self_report(balancer, Status(servers=both), 1))["state"] == "no_servers"
+    assert json.loads(self_report(balancer, Status(servers=api_down)))["state"] == "up"
+    assert json.loads(self_report(balancer, Status(servers=both)))["state"] == "no_servers"
 
 
 def test_draining_comes_first_and_a_weight_of_0_is_no_server():

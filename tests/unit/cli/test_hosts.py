@@ -1,6 +1,5 @@
 """`gslb hosts`. tests/e2e/test_tutorial.py installs real hosts."""
 
-import contextlib
 import errno
 import re
 import shutil
@@ -14,11 +13,8 @@ from gslb.admin.access_file import Access
 from gslb.admin.config_responses import AdminUrls, configured_nodes
 from gslb.common.json_documents import to_json
 from gslb.config.files.deploy_keys import read_public_keys
-from gslb.config.files.ledger_file import LedgerFile
-from gslb.config.files.revocations import Ledger, fingerprints_of
 from gslb.config.load import load
 from gslb.errors import ConfigError
-from gslb.store.directory import StateDirectory
 from gslb.tools import installation
 from gslb.tools.init.host_folders import ClusterFolder
 from gslb.tools.init.yaml_edit import YamlText
@@ -77,10 +73,10 @@ def test_the_advice_accepts_only_the_effects_of_the_change():
         return re.search("gslb apply config(.*)", gslb(f"hosts {command}"))[1].strip()
 
     moves = ",".join(f"clients-move/{name}app.example.com" for name in ("a.", "", "b."))
-    assert option(f"add {PARIS}") == f"--accept {moves}"
+    assert option(f"add {PARIS}") == f"--accept {moves},trust/node-key/paris"
     lost = "no-answer/paris.app.example.com,region-removed/paris"
     assert option("remove paris") == f"--accept {moves},{lost}"
-    assert option("add --edge 203.0.113.53") == ""
+    assert option("add --edge 203.0.113.53") == "--accept trust/node-key/edge-3"
     assert option("remove edge-3") == "--accept no-answer/ns3.app.example.com"
 
 
@@ -219,27 +215,25 @@ def test_install_continues_after_a_dead_host_and_names_it():
 @pytest.mark.usefixtures("remote_hosts")
 def test_install_passes_a_confirmation_to_the_hosts(tmp_path):
     (tmp_path / "ssh").write_text('#!/bin/sh\necho "$3" >> done\n')
-    gslb("hosts install oslo --accept 'restore/a;b'")
-    assert Path("done").read_text().endswith(" --accept 'restore/a;b'\n")
+    gslb("hosts install oslo --accept 'trust/a;b'")
+    assert Path("done").read_text().endswith(" --accept 'trust/a;b'\n")
 
 
 def test_install_refuses_an_older_folder_and_names_what_would_return(tmp_path, monkeypatch):
     folder = export("oslo")
-    cache = tmp_path / "cache/gslb-region-oslo"
-    old_keys = {"deploy-key": read_public_keys(folder), "cookie-key": ("other",)}
-    old_keys["cluster-key"] = load(folder, environment={}).secrets.cluster
-    with contextlib.closing(StateDirectory(tmp_path, "oslo")) as state:
-        ledger_file = LedgerFile(state, {"CACHE_DIRECTORY": str(cache)})
-        ledger_file.save(Ledger(revoked=fingerprints_of(old_keys)))
-    monkeypatch.setattr(installation, "CACHE_DIRECTORY", cache.parent)
+    installed = shutil.copytree(folder, tmp_path / "etc")
+    (installed / "cluster.key").write_text("n" * 64)
+    (installed / "deploy.pub").write_text(f"# revoked: {read_public_keys(folder)[0]}\n")
     monkeypatch.setattr(installation, "CONFIG_DIRECTORY", tmp_path / "etc")
     monkeypatch.setattr(installation, "_check_requirements", lambda _: None)  # root and systemd
+    monkeypatch.setattr(installation, "_is_running", lambda _: True)
 
-    output = gslb(f"install {folder} --accept restore/deploy-key", exit_code=2)
-    assert "nothing was changed: cluster-key was revoked, and would return." in output
-    assert "--accept restore/cluster-key,restore/deploy-key" in output
-    assert not (tmp_path / "etc").exists()
-    installation.refuse_revoked(folder, installation.services_of(folder), ["restore"])
+    output = gslb(f"install {folder} --accept trust", exit_code=2)
+    assert "nothing was changed: cluster-key isn't trusted now" in output
+    names = "trust/cluster-key", "trust/deploy-key"
+    assert ",".join(names) in output
+    assert (installed / "cluster.key").read_text() == "n" * 64
+    installation.refuse_new_credentials(folder, installation.read_folder(folder), names)
 
 
 def test_the_advised_mode_is_one_that_the_units_can_read(monkeypatch):

@@ -12,6 +12,7 @@ from gslb.admin.operators import fingerprint
 from gslb.cli import recovery
 from gslb.cli.rollout import RolloutSession
 from gslb.config.load import load
+from gslb.control.rollout.models import ConfigurationState, RolloutOverview
 from gslb.errors import GslbError
 from gslb.tools.init import remote
 from gslb.tools.init.host_folders import ClusterFolder
@@ -28,8 +29,10 @@ class Nodes:
 
     def __init__(self):
         self.calls = []
+        self.asked = []
         self.applied = []
         self.installed = []
+        self.confirmed = None
         self.fails_at = None
         self._numbers = itertools.count()
 
@@ -38,7 +41,11 @@ class Nodes:
             raise GslbError("the network is down")
         self.calls.append(call)
 
-    def apply(self, directory, accept, former_tokens):
+    def confirmed_texts(self, directory, urls):
+        self.asked = urls
+        return self.confirmed
+
+    def apply(self, directory, accept, tokens):
         self._call("apply", *Access.read(Path("access.json")).nodes)
         self.applied.append(ClusterFolder(Path()).config)
 
@@ -72,6 +79,7 @@ def nodes(original, tmp_path, monkeypatch):
     monkeypatch.chdir(shutil.copytree(original, tmp_path / "cluster"))
     nodes = Nodes()
     monkeypatch.setattr(recovery, "apply_at_once", nodes.apply)
+    monkeypatch.setattr(recovery, "confirmed_texts", nodes.confirmed_texts)
     monkeypatch.setattr(remote, "install_remotely", nodes.install)
     monkeypatch.setattr(client, "request_json", nodes.request)
     return nodes
@@ -90,31 +98,27 @@ def test_keys_go_first_then_clients_secrets_and_certificates(nodes):
     assert "tokens are revoked: ada." in output
     assert "has these files: www.key." in output
     calls = [kind for kind, *_ in nodes.calls]
-    assert calls == [*3 * ["apply"], *9 * ["install"], "/certificates/deactivate-account"]
+    assert calls == [*2 * ["apply"], *3 * ["install"], "/certificates/deactivate-account"]
     assert nodes.calls[-1][2] == node_key
 
-    revoked, removed, rollback_target = nodes.applied
+    revoked, removed = nodes.applied
     assert revoked.node_keys["edge-1"] == revoked.node_keys["oslo"] == ()
     token = Access.read(Path("access.json")).token
     assert token != old_token
     assert [one.token for one in revoked.admin.operators.values()] == [fingerprint(token)]
-    for config in (removed, rollback_target):
-        assert list(config.regions) == ["paris", "rome"]
-        assert list(config.zones["app.example.com"].nameservers) == ["ns2"]
+    assert list(removed.regions) == ["paris", "rome"]
+    assert list(removed.zones["app.example.com"].nameservers) == ["ns2"]
     assert ATTACKER not in MAIN.read_text()
 
     new = shared_secrets()
     assert all(stolen[name] not in new[name] for name in SHARED)
-    assert nodes.installed[::3] == [
-        {name: stolen[name] + new[name] for name in SHARED},
-        {name: new[name] + stolen[name] for name in SHARED},
-        new,
-    ]
+    assert nodes.installed == 3 * [new]
 
     assert "has recovered" in gslb(RECOVER)
     names = [name for _, _, name in nodes.calls[len(calls) :]]
     assert names == [f"{name}app.example.com" for name in ("", "oslo.", "paris.", "rome.")]
     assert ATTACKER not in str(nodes.calls)
+    assert nodes.asked == ["https://198.51.100.53:9470"]
     assert not Path("hosts/recovery.json").exists()
 
 
@@ -124,23 +128,35 @@ def test_a_region_needs_no_pause_and_leaves_the_tokens_of_others(nodes):
     assert "/certificates/deactivate-account" not in str(nodes.calls)
 
 
-@pytest.mark.parametrize("fails_at", [0, 1, 4, 7, 10, 12, 14])
+@pytest.mark.parametrize("fails_at", [0, 1, 3, 5, 7])
 def test_it_continues_after_a_failure(nodes, fails_at):
     nodes.fails_at = fails_at
     stolen = shared_secrets()
     outputs = [gslb(RECOVER, exit_code=1), gslb(RECOVER, exit_code=1), gslb(RECOVER)]
     assert "the network is down" in "".join(outputs)
-    assert len(nodes.applied) == 3
-    new = shared_secrets()["cluster.key"]
-    stages = dict.fromkeys(files["cluster.key"] for files in nodes.installed)
-    assert list(stages) == [stolen["cluster.key"] + new, new + stolen["cluster.key"], new]
+    assert len(nodes.applied) == 2
+    assert all(files == shared_secrets() != stolen for files in nodes.installed)
+
+
+def test_the_old_token_is_kept_until_the_nodes_have_the_new_one(nodes):
+    token = Access.read(Path("access.json")).token
+    nodes.fails_at = 0
+    gslb(RECOVER, exit_code=1)
+    assert Access.read(Path("access.json")).token == token
+
+
+def test_unapplied_edits_are_set_aside(nodes):
+    nodes.confirmed = dict(ClusterFolder(Path()).texts.contents)
+    MAIN.write_text("services: [unfinished")
+    assert "has recovered" in gslb("hosts remove rome --compromised")
+    [kept] = Path().glob("config.unapplied-*/gslb.yaml")
+    assert kept.read_text() == "services: [unfinished"
 
 
 def test_a_second_host_loses_the_new_secrets_that_it_has_got(nodes):
-    nodes.fails_at = 7
+    nodes.fails_at = 3
     gslb(RECOVER, exit_code=1)
     config = load(export("rome"), environment={})
-    assert len(config.secrets.cookie) == 2
     gslb("hosts remove rome --compromised", exit_code=1)
     after = load(export("paris"), environment={})
     assert list(after.regions) == ["paris"]
@@ -159,7 +175,7 @@ def test_the_keys_are_revoked_even_if_the_removal_needs_a_decision(nodes):
 
 def test_nothing_changes_without_a_confirmation_or_another_edge(nodes):
     before = snapshot()
-    assert "Remove edge-1, oslo for good" in gslb(RECOVER, exit_code=1, answer="n\n")
+    assert "on the hosts of oslo for good" in gslb(RECOVER, exit_code=1, answer="n\n")
     assert "no other edge" in gslb("hosts remove edge-1 edge-2 --compromised", exit_code=2)
     assert (snapshot(), nodes.calls) == (before, [])
 
@@ -172,9 +188,11 @@ def test_a_rollout_is_followed_while_its_token_is_replaced(monkeypatch, valid):
     def request(url, path, response_type):
         if url.token != next(accepted):
             raise client.NodeRefused("the node needs your token", 401, {})
-        return "response"
+        own = ConfigurationState()
+        return RolloutOverview(node="edge-1", cluster="", own=own, others={})
 
     monkeypatch.setattr(client, "request", request)
     [url] = Access({"https://edge": ""}, "new").urls.values()
-    session = RolloutSession(as_json=False, urls=[url], former_tokens=["old"])
-    assert session.request(url.url, "/rollout", str) == "response"
+    session = RolloutSession(as_json=False, other_tokens=["old"])
+    session.connect([url])
+    assert list(session.heard) == ["edge-1"]

@@ -7,16 +7,16 @@ import pytest
 from gslb.health.client_errors import (
     ALL_SERVICES,
     DeliveredVotes,
+    clear_rises,
     main_error,
     rise_of,
-    unexplained_rises,
 )
 from gslb.health.outcomes import SAMPLED_MAX, VOTES_S, Served, Vote, VoteTally
 from tests.support.client_votes import levels, random_votes, sample, votes
 
 
-def worse(before, after, **elsewhere):
-    return set(unexplained_rises(levels(before), after, elsewhere))
+def worse(before, after):
+    return set(clear_rises(levels(before), after))
 
 
 @pytest.mark.parametrize(
@@ -37,13 +37,7 @@ def test_a_rise_must_be_large_and_have_several_networks(networks, before, after,
 
 def test_five_networks_are_enough_for_a_rise():
     rise = rise_of(levels({"www": votes(5) * 20}), {"www": votes(5, 1.0) * 20})
-    assert (rise.is_likely, rise.is_clear) == (True, True)
-
-
-@pytest.mark.parametrize(("share", "is_likely"), [(0.04, False), (0.07, True)])
-def test_a_rise_that_excuses_those_of_other_nodes_may_be_half_as_large(share, is_likely):
-    after = {"www": votes(400, share, requests=100)}
-    assert rise_of(levels({"www": votes(400)}), after).is_likely is is_likely
+    assert rise.is_clear
 
 
 def test_a_rise_is_less_certain_if_the_networks_differed_before():
@@ -78,7 +72,6 @@ def test_services_with_few_clients_are_judged_together():
     before = {str(n): votes(2, first=2 * n) for n in range(10)}
     after = {str(n): votes(2, 1.0, first=2 * n) for n in range(10)}
     assert worse(before, after) == {ALL_SERVICES}
-    assert not worse(before, after, **{ALL_SERVICES: 0.9})
 
 
 def test_more_clients_of_a_service_that_failed_before_are_no_rise():
@@ -90,27 +83,19 @@ def test_a_service_without_earlier_requests_is_not_judged():
     assert not worse({"www": votes(10)}, {"www": votes(10), "": votes(100, 1.0, first=10)})
 
 
-def test_only_a_similar_rise_of_the_same_service_elsewhere_explains_it():
-    before, after = {"www": votes(50)}, {"www": votes(50, 1.0)}
-    assert not worse(before, after, www=0.6)
-    assert worse(before, after, www=0.3) == {"www"}
-    assert worse(before, after, api=1.0) == {"www"}
-
-
 def test_an_incident_that_has_just_begun_is_part_of_the_level():
     delivered = DeliveredVotes()
     for second in range(20):
         delivered.add([sample("www", votes(20, float(second >= 18)))], second)
-    assert delivered.levels(19)["www"].share == pytest.approx(0.1)
     assert delivered.highest_levels(19)["www"].share == 1.0
 
 
 def test_it_keeps_only_recent_samples_about_the_whole_node():
     delivered = DeliveredVotes()
     delivered.add([sample("www", votes(5)), sample("api", votes(5), Served.MOVED)], 0.0)
-    assert delivered.levels(0.0).keys() == {"www"}
+    assert delivered.highest_levels(0.0).keys() == {"www"}
     delivered.expire(VOTES_S)
-    assert not delivered.levels(VOTES_S)
+    assert not delivered.highest_levels(VOTES_S)
 
 
 def test_a_few_refusals_weigh_no_more_because_the_other_requests_are_sampled():
@@ -134,12 +119,11 @@ def test_a_visitor_with_a_missing_icon_is_no_fifth_network():
     assert not worse({"www": votes(50)}, {"www": after})
 
 
-def test_four_networks_neither_raise_the_level_nor_excuse_a_rise():
+def test_four_networks_do_not_raise_the_level():
     delivered = DeliveredVotes()
     for second in range(60):
         delivered.add([sample("www", votes(4, 1.0) + votes(1, first=4 + second))], second)
     assert delivered.highest_levels(59)["www"].share < 0.1
-    assert not rise_of(levels({"www": votes(4) * 20}), {"www": votes(4, 1.0) * 20}).is_likely
 
 
 def test_refusing_a_quarter_of_the_networks_is_a_clear_rise():

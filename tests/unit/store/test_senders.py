@@ -35,7 +35,6 @@ REPORT = {
     "overrides": OVERRIDES,
     "silences": [{"rule": "*"}],
     "configuration": {},
-    "rollback": [],
     "updates": "x",
     "drained": True,
     "scaling": {},
@@ -143,7 +142,6 @@ def test_a_region_cannot_send_privileged_fields_to_other_regions():
     assert payload.keys() - accepted >= {
         "clients",
         "queries_per_s",
-        "rollback",
         "scaling",
         "serials",
         "silences",

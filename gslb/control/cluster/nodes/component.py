@@ -12,7 +12,7 @@ from typing import Any
 
 from gslb import __version__
 from gslb.config.compile.fingerprints import fingerprints
-from gslb.config.files.revocations import fingerprint
+from gslb.config.files.credentials import Credential
 from gslb.config.schema.config import Config
 from gslb.control.cluster.members import Members
 from gslb.control.cluster.nodes.differences import Difference, NodeComparison, comparable_entries
@@ -73,6 +73,8 @@ class NodeMonitor(Component):
             await asyncio.sleep(COMPARE_S)
 
     async def _summarize(self) -> None:
+        if self._plans.loaded.credentials != "own":
+            return  # nodes differ during an apply, however many waves it has
         config = self._plans.config
         geo = self._plans.geo
         if config is not self._config:  # 0.1 s with 5,000 servers
@@ -84,8 +86,8 @@ class NodeMonitor(Component):
             "asn": _database_version(geo.asns.database),
         }
         self._summary = {**self._fingerprints, **databases, "version": __version__}
-        if keys := self._plans.ledger_file.ledger.deploy_keys:
-            self._summary["deploy_keys"] = fingerprint("keys", " ".join(sorted(keys)))
+        if keys := self._plans.deploy_keys:
+            self._summary["deploy_keys"] = Credential("keys", " ".join(sorted(keys))).fingerprint
 
     def compare(self, now: float) -> None:
         """Compare the summaries of all nodes that haven't left."""

@@ -18,8 +18,7 @@ NAMED_MAX = 5  # groups of nodes that a text names
 # The time between the upgrades of two nodes, or until half of the nodes have the new version.
 UPGRADE_S = 3600.0
 UPDATE_S = 86_400.0  # hosts fetch new GeoIP data once a day
-# A new configuration reaches the last region node after two canaries (control/rollout/canary.py).
-CANARIES = 2
+CANARIES = 2  # the time in which a pipeline reloads the next host
 _PLAIN = {"version", "geo", "asn"}  # these values aren't fingerprints, so they can be shown
 _CLUSTER_KEY = "cluster_key"
 # By entry of the summary: its name in a message.

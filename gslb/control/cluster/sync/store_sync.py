@@ -132,13 +132,6 @@ class StoreSync:
             self._publish(self._node.report())
         await asyncio.gather(*(endpoint.close(farewell=farewell) for endpoint in self._endpoints))
 
-    def has_heard_all(self) -> bool:
-        """Whether a starting node has the values of all nodes in the store, or can't reach it."""
-        if not self.members.is_connected:
-            return all(endpoint.failures for endpoint in self.endpoints())
-        members = self.members.known.values()
-        return not self.replays.awaits_proof and all(member.has_values for member in members)
-
     # Heartbeats
 
     async def _beat(self) -> None:

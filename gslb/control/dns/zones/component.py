@@ -98,6 +98,7 @@ class UpdateControl(Component):
         evaluate: Callable[[], None],
         members: Members,
         signing: ZoneSigning,
+        outdated: Callable[[], str],
     ) -> None:
         """Start without records. `prepare` restores the saved ones.
 
@@ -108,6 +109,7 @@ class UpdateControl(Component):
             evaluate: Computes a new Status at once.
             members: The other nodes.
             signing: Signs the records of signed zones, before the workers get them.
+            outdated: Returns why keys can't be trusted now, or "".
         """
         self._context = context
         self._plans = plans
@@ -115,6 +117,7 @@ class UpdateControl(Component):
         self._evaluate = evaluate
         self._members = members
         self._signing = signing
+        self._outdated = outdated
         self._signing_digests: Mapping[str, int] = {}
 
         # The components that this feature adds to an edge's control.
@@ -380,6 +383,8 @@ class UpdateControl(Component):
         Raises:
             WireError: The update has failed, or is a replay from another source.
         """
+        if reason := self._outdated():
+            raise WireError(reason, REFUSED)
         if update.mac in self._recent_updates:
             first_source, result = self._recent_updates[update.mac]
 

@@ -1,7 +1,7 @@
-"""Learns of bundles from the reports of other nodes, fetches them, and starts their rollout.
+"""Carries the signed steps of `gslb apply` between nodes, and keeps the lease of a candidate.
 
-Each node reports the signed manifest of the newest bundle that it knows, and transfers.py moves the
-texts. control/rollout/ then checks and applies a bundle as it does with files.
+It doesn't wait for the work of the rollout, so a node that takes minutes to check a revision still
+renews its lease, and hears an abort. transfers.py moves the texts.
 """
 
 from __future__ import annotations
@@ -10,17 +10,18 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Mapping
+from dataclasses import replace
 
-from gslb.config.files.bundle import Manifest, bundle_version, manifest_of, verified_manifest
+from gslb.config.files.bundle import manifest_of, signed_digest, verified_manifest
+from gslb.config.files.revisions import NOTHING
 from gslb.config.files.texts import Revision
 from gslb.control.cluster.members import Members
-from gslb.control.rollout.bundle_versions import BundleStep, next_step
-from gslb.control.rollout.bundles.models import MANIFEST
+from gslb.control.rollout import transitions
+from gslb.control.rollout.bundles.models import CONFIRMATION, STEP
 from gslb.control.rollout.bundles.transfers import BundleTransfers
 from gslb.control.rollout.component import Rollout
-from gslb.control.rollout.decisions import ReloadRequest
-from gslb.control.rollout.models import ROLLBACK
-from gslb.errors import ConfigError, InvalidBundle
+from gslb.control.rollout.transitions import LEASE_S, Lease
+from gslb.errors import InvalidBundle
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 
@@ -28,105 +29,103 @@ CHECK_INTERVAL_S = 0.5
 
 
 class BundleSync(Component):
-    """Keeps a node at the newest bundle, and helps other nodes to get there."""
+    """Takes steps from the admin API and from the reports of other nodes.
+
+    Attributes:
+        uploaded: The last texts that an operator has sent to this node, usually for a preview.
+    """
 
     def __init__(self, context: NodeContext, reloads: Rollout, members: Members) -> None:
         self._context = context
         self._reloads = reloads
         self._plans = reloads.plans
-        self._source = reloads.source
         self._members = members
-        self.transfers = BundleTransfers(
-            context.config.cluster, reloads.source, members, self._for_others
-        )
-        self._tried = ""  # the last bundle whose reload this process has finished
-        self._tried_fallback = ""  # the last bundle in whose place it has tried the replaced one
+        self.transfers = BundleTransfers(members, self.held)
+        self.uploaded = NOTHING
+        self._lease = Lease()
+        self._step = NOTHING  # the last one from the admin API
+        self._step_until = 0.0
+        # By signed manifest: the keys with which it was verified, and the step if it is valid.
+        self._verified: dict[str, tuple[tuple[str, ...], Revision | None]] = {}
 
-    # This node
+    def held(self) -> dict[str, str]:
+        """Return the compressed texts that this node has, by digest."""
+        texts = transitions.held_texts(self._plans.revisions)
+        if self.uploaded.packed:
+            texts[signed_digest(self.uploaded)] = self.uploaded.packed
+        return texts
 
     async def run(self) -> None:
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)
-            self.read_manifests()
-            await self._source.save(self._context.directory)
-            newest = self._source.manifest
-            # Other nodes may yet report a newer bundle, or a rollback of this one.
-            if newest is not None and not self._reloads.peers.is_starting:
-                await self._take_step(newest)
+            self.read_steps()
+            revisions = self._plans.revisions
+            now = time.monotonic()
+            if (pending := revisions.pending) and pending.is_leased:
+                # After a restart in place, the lease begins anew.
+                staged = manifest_of(pending.revision.manifest)
+                self._lease = transitions.renewed(self._lease, revisions, staged, now)
+                self._reloads.update(transitions.unless_expired(revisions, self._lease, now))
+            await self._find_texts()
+            await self._plans.save()
 
-    async def _take_step(self, newest: Manifest) -> None:
-        revisions = self._plans.revisions
-        step = BundleStep.NOTHING
-        if self._reloads.pending_version != newest.version:
-            is_given_up = self._tried == newest.version or self._source.is_rolled_back
-            step = next_step(newest, revisions, is_given_up=is_given_up)
-        if step is BundleStep.NOTHING or self._tried_fallback == newest.version:
+    async def _find_texts(self) -> None:
+        self._reloads.update(transitions.with_texts(self._plans.revisions, self.held()))
+        digest = transitions.missing_digest(self._plans.revisions)
+        if not digest:
             self.transfers.cancel()
-            return
+        elif packed := await self.transfers.fetch(digest):
+            texts = self.held() | {digest: packed}
+            self._reloads.update(transitions.with_texts(self._plans.revisions, texts))
 
-        version = newest.version if step is BundleStep.TRY_NEWEST else newest.replaces
-        bundle = self._held(version) or await self.transfers.fetch(version)
-        if bundle is None or self._source.manifest != newest:
-            return
-        self.transfers.cancel()
-        if step is BundleStep.TRY_NEWEST:
-            await self._try(newest, bundle)
-            return
-        try:
-            await self._reloads.add_missed(bundle, revisions, use=step is BundleStep.USE_REPLACED)
-        except ConfigError:
-            self._tried_fallback = newest.version
+    def receive(self, step: Revision) -> None:
+        """Take a step whose signature was verified."""
+        self._reloads.update(transitions.received(self._plans.revisions, step, self._context.node))
+        manifest = manifest_of(step.manifest)
+        now = time.monotonic()
+        self._lease = transitions.renewed(self._lease, self._plans.revisions, manifest, now)
 
-    async def _try(self, manifest: Manifest, bundle: Revision) -> None:
-        """Reload with the newest bundle. The rollout logs and reports a refusal."""
-        self._source.offer(bundle)
-        await self._source.save(self._context.directory)
-        has_missed_versions = manifest.replaces != bundle_version(self._plans.revisions.active)
-        reports = self._reloads.peers.reports().values()
-        is_in_use = any(report.state.version == manifest.version for report in reports)
-        request = ReloadRequest(
-            catches_up_with=manifest.version if has_missed_versions and is_in_use else ""
-        )
-        with contextlib.suppress(ConfigError):
-            await self._reloads.reload(request)
-        self._tried = manifest.version
+    def pass_on(self, step: Revision) -> None:
+        """Publish a step from the admin API, unless a later one has overtaken it."""
 
-    def _held(self, version: str) -> Revision | None:
-        """Return the texts of a version if this node has them; for "", those of its files."""
-        revisions = self._plans.revisions
-        for texts in (self._source.newest, revisions.active, revisions.previous):
-            if texts.packed and bundle_version(texts) == version:
-                return texts
-        return None
+        def order(one: Revision) -> tuple[str, int]:
+            return one.version, manifest_of(one.manifest).counter
 
-    def _for_others(self) -> dict[str, Revision]:
-        """Return the bundles that other nodes would accept."""
-        newest = self._source.manifest
-        if newest is None:
-            return {}
-        return {
-            version: bundle
-            for version in (newest.version, newest.replaces)
-            if version and (bundle := self._held(version))
-            if manifest_of(bundle.manifest).key in self._source.keys
-        }
+        now = time.monotonic()
+        if now >= self._step_until or order(step) > order(self._step):
+            self._step = replace(step, packed="")
+            self._step_until = now + LEASE_S
+            self._members.own_changed.send()
 
     # Reports between nodes
 
     def report(self) -> Mapping[str, object]:
-        if not self._source.keys:
+        if not self._plans.deploy_keys:
             return {}
-        return {MANIFEST.name: self._source.newest.manifest}
+        step = self._step.manifest if time.monotonic() < self._step_until else ""
+        return {STEP.name: step, CONFIRMATION.name: self._plans.revisions.newest.manifest}
 
-    def read_manifests(self) -> None:
-        """Adopt any manifest that is newer than ours."""
-        source = self._source
-        manifests = {
-            member.get(MANIFEST)
+    def read_steps(self) -> None:
+        """Take the confirmations and the steps that nodes pass on, in the order of their versions."""
+        signed = {
+            member.get(field)
             for member in self._members.alive(time.monotonic())
-            if ROLLBACK.name not in member.missing_since  # a bundle must not overtake its rollback
+            for field in (CONFIRMATION, STEP)
         }
-        for signed in manifests - {"", source.newest.manifest}:
-            with contextlib.suppress(InvalidBundle):
-                manifest = verified_manifest(signed, source.keys, self._context.config.cluster)
-                source.offer(Revision(manifest.version, "", signed))
+        if time.monotonic() < self._step_until:
+            signed.add(self._step.manifest)  # the node may have been busy when it arrived
+        self._verified = {one: self._verify(one) for one in signed - {""}}
+        if self._step.manifest in self._verified and not self._verified[self._step.manifest][1]:
+            self._step_until = 0.0  # its key was removed, and its version must not hold up others
+        steps = [step for _, step in self._verified.values() if step is not None]
+        for step in sorted(steps, key=lambda step: (step.version, step.manifest)):
+            self.receive(step)
+
+    def _verify(self, signed: str) -> tuple[tuple[str, ...], Revision | None]:
+        keys = self._plans.deploy_keys
+        if signed in self._verified and self._verified[signed][0] == keys:
+            return self._verified[signed]
+        with contextlib.suppress(InvalidBundle):
+            manifest = verified_manifest(signed, keys, self._context.config.cluster)
+            return keys, Revision(manifest.version, "", signed)
+        return keys, None

@@ -9,41 +9,39 @@ from typing import Annotated
 from annotated_types import MaxLen
 from pydantic import Strict, StrictStr, StringConstraints
 
-from gslb.admin.request_schema import ChangeQuery
 from gslb.common.report_fields import ReportField, declare_field
 from gslb.config.files.bundle import MANIFEST_MAX
-from gslb.config.files.revisions import VERSION_MAX
 from gslb.control.rollout.models import Text
 from gslb.model.findings import ConfigFinding
 from gslb.model.keys import doc
 
-BundleVersion = Annotated[
-    str, StringConstraints(strict=True, max_length=VERSION_MAX, pattern=r"^[0-9a-f-]*$")
-]
+Digest = Annotated[str, StringConstraints(strict=True, max_length=64, pattern=r"^[0-9a-f]*$")]
+_Signed = Annotated[str, Strict(), MaxLen(MANIFEST_MAX)]
 
-# The signed manifest of the newest bundle. Receivers verify it, so no node can invent a version.
-MANIFEST: ReportField[str] = declare_field(
-    "manifest", Annotated[str, Strict(), MaxLen(MANIFEST_MAX)], default="", from_any_region=True
+# Receivers verify both manifests, so no node can invent one. Only the nodes that `gslb apply` talks
+# to pass on its steps, but all keep and pass on the newest confirmation.
+STEP: ReportField[str] = declare_field("step", _Signed, default="", from_any_region=True)
+CONFIRMATION: ReportField[str] = declare_field(
+    "confirmation", _Signed, default="", from_any_region=True
 )
 
 
 @dataclass(frozen=True, slots=True)
 class BundleRequest:
-    """The versions that a node can supply, and the one that it wants from the node `supplier`."""
+    """The texts that a node can supply, and those that it wants from the node `supplier`."""
 
-    has: Annotated[tuple[BundleVersion, ...], MaxLen(2)] = ()
-    wants: BundleVersion = ""
+    has: Annotated[tuple[Digest, ...], MaxLen(5)] = ()
+    wants: Digest = ""
     supplier: Text = ""
 
 
 BUNDLE_REQUEST: ReportField[BundleRequest] = declare_field(
     "bundle_request", BundleRequest, default=BundleRequest(), from_any_region=True
 )
-# The version of a bundle, and its two lines.
-BUNDLE_TEXTS: ReportField[tuple[str, str, str]] = declare_field(
+BUNDLE_TEXTS: ReportField[tuple[str, str]] = declare_field(
     "bundle_texts",
-    tuple[BundleVersion, StrictStr, StrictStr],
-    default=("", "", ""),
+    tuple[Digest, StrictStr],
+    default=("", ""),
     from_any_region=True,
     readers="on_demand",
     is_urgent=False,
@@ -51,14 +49,6 @@ BUNDLE_TEXTS: ReportField[tuple[str, str, str]] = declare_field(
 
 
 # The admin API
-
-
-class BundleQuery(ChangeQuery):
-    """The parameters of `POST /bundle`."""
-
-    after: Annotated[
-        str, doc("the highest version that the sender has seen; a node with a higher one refuses")
-    ] = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -70,6 +60,5 @@ class BundlePreview:
     notes: Annotated[Sequence[str], doc("the new notes of `gslb check`")] = ()
     findings: Annotated[Sequence[ConfigFinding], doc("what the operator has yet to accept")] = ()
     revokes: Annotated[Sequence[str], doc("the credentials in use that it would revoke")] = ()
-    revoked: Annotated[
-        Sequence[str], doc("the fingerprints of revoked tokens and node keys, for its manifest")
-    ] = ()
+    affects_regions: Annotated[bool, doc("whether a node of a region must try it")] = False
+    packed: Annotated[str, doc("the compressed texts, if the request had only their digest")] = ""

@@ -313,7 +313,6 @@ async def test_the_self_report_follows_the_world(start, backend):
         "state": "up",
         "servers": {"up": 3, "total": 3},
         "healthy": 1.0,
-        "generation": 1,
     }
     for servers, state, up in (
         ({"web/web-1": State.DOWN}, "up", 2),

@@ -514,7 +514,6 @@ def test_the_self_report_of_an_edge(door):
         "role": "edge",
         "state": "up",
         "stale": False,
-        "generation": 1,
     }
     # of a service, it is the region's
     assert parse(door.exchange(get("/.well-known/gslb")))[0][0] == 302

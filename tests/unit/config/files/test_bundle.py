@@ -1,11 +1,13 @@
 """Signing and verifying bundles."""
 
+from dataclasses import replace
+
 import pytest
 
 from gslb.config.files.bundle import (
-    MANIFEST_MAX,
     PACKED_BYTES_MAX,
     Manifest,
+    digest_of,
     manifest_of,
     serialized,
     sign,
@@ -17,10 +19,12 @@ from gslb.errors import InvalidBundle
 
 KEY = DeployKey(bytes(range(32)))
 OTHER_KEY = DeployKey(bytes(32))
-MANIFEST = Manifest(cluster="test", version="20260102030405-0a1b2c", author="Zoë")
 TEXTS = {"gslb.yaml": b"cluster: test\n", "zones/example.zone": b"; \xff\n"}
 PACKED = Revision.of(TEXTS).packed
-BUNDLE = serialized(sign(MANIFEST, PACKED, KEY))
+MANIFEST = Manifest(
+    cluster="test", version="20260102030405-0a1b2c", digest=digest_of(PACKED), author="Zoë"
+)
+BUNDLE = serialized(sign(MANIFEST, KEY, PACKED))
 
 
 def test_a_bundle_of_any_trusted_key_has_its_texts_and_its_author():
@@ -33,15 +37,15 @@ def test_a_bundle_of_any_trusted_key_has_its_texts_and_its_author():
 @pytest.mark.parametrize(
     "data",
     [
-        serialized(sign(MANIFEST, PACKED, OTHER_KEY)),
-        serialized(sign(MANIFEST, PACKED, KEY, preview=True)),
+        serialized(sign(MANIFEST, OTHER_KEY, PACKED)),
+        BUNDLE.replace(b'"preview"', b'"confirm"'),
         BUNDLE.replace(b'"accepted": []', b'"accepted": ["no-servers"]'),
         BUNDLE.replace(b"20260102", b"20270102"),
         BUNDLE.partition(b" ")[2],
         b"",
         b"\xff \xff\n\xff",
     ],
-    ids=["other key", "preview", "accept", "version", "no signature", "empty", "not ASCII"],
+    ids=["other key", "action", "accept", "version", "no signature", "empty", "not ASCII"],
 )
 def test_a_forged_manifest_is_refused(data):
     with pytest.raises(InvalidBundle, match="isn't signed"):
@@ -60,7 +64,8 @@ def test_the_bundle_of_another_cluster_with_the_same_key_is_refused():
 
 
 def test_the_size_is_limited():
-    largest = serialized(sign(MANIFEST, "A" * PACKED_BYTES_MAX, KEY))
+    packed = "A" * PACKED_BYTES_MAX
+    largest = serialized(sign(replace(MANIFEST, digest=digest_of(packed)), KEY, packed))
     assert len(verified(largest, [KEY.public], "test").packed) == PACKED_BYTES_MAX
     with pytest.raises(InvalidBundle, match="larger than 7 MiB"):
-        verified(largest + bytes(MANIFEST_MAX), [KEY.public], "test")
+        verified(largest + b"A", [KEY.public], "test")

@@ -3,7 +3,7 @@
 import pytest
 
 from gslb.common.json_documents import to_json
-from gslb.config.files.revisions import STATE_FILE, Revisions
+from gslb.config.files.revisions import STATE_FILE, Candidate, Revisions
 from gslb.config.files.texts import Revision
 from gslb.store.directory import StateDirectory
 
@@ -11,11 +11,13 @@ ONE, TWO = (Revision.of({"gslb.yaml": text}) for text in (b"1", b"2"))
 
 
 @pytest.mark.parametrize(
-    "broken", [{}, {"active": 7}, {"active": ["1"]}, {"active": [], "previous": []}]
+    "broken", [{}, {"confirmed": 7}, {"confirmed": ["1"]}, {"confirmed": [], "previous": []}]
 )
 def test_the_state_directory_keeps_it_and_a_broken_file_is_nothing(tmp_path, broken):
     directory = StateDirectory(tmp_path, "edge-1")
-    revisions = Revisions(active=TWO, previous=ONE)
+    revisions = Revisions(
+        confirmed=TWO, previous=ONE, candidate=Candidate(revision=ONE, kind="apply")
+    )
     assert directory.save(STATE_FILE, to_json(revisions))
     assert Revisions.saved(directory) == revisions
     directory.save(STATE_FILE, broken)

@@ -10,7 +10,6 @@ from gslb.control.rollout.judgement import (
     can_tell,
     has_enough_clients,
     levels_to_watch,
-    reported_rises,
     servfail_services,
     worse_services,
 )
@@ -46,7 +45,7 @@ def test_a_confirmation_excuses_only_the_errors_that_it_names(tmp_path, confirme
 
 
 def test_a_finding_says_what_the_clients_have_got():
-    (finding,) = worse_services(Baseline(errors=BEFORE), {WWW: votes(20, 0.9)}, (), {})
+    (finding,) = worse_services(Baseline(errors=BEFORE), {WWW: votes(20, 0.9)}, ())
     assert finding.name == f"more-errors/{WWW}"
     assert finding.text == (
         f"{WWW}: 90% of the requests from 20 client networks were refused with a 4xx status, "
@@ -54,25 +53,13 @@ def test_a_finding_says_what_the_clients_have_got():
     )
 
 
-def test_servfail_counts_only_if_it_is_new_and_only_at_this_edge():
-    def names(elsewhere, accepted=()):
+def test_servfail_counts_only_if_it_is_new_and_not_accepted():
+    def names(accepted=()):
         baseline = Baseline(answered=(WWW,), accepted=accepted)
-        return [one.name for one in worse_services(baseline, {}, [WWW, API], elsewhere)]
+        return [one.name for one in worse_services(baseline, {}, [WWW, API])]
 
-    assert names({}) == [f"more-errors/{WWW}"]
-    assert names({WWW: 1.0}) == []
-    assert names({}, accepted=("more-errors",)) == []
-
-
-def test_a_node_reports_the_services_whose_errors_have_risen():
-    baseline = Baseline(errors=BEFORE)
-    assert reported_rises(baseline, [{WWW: votes(30), API: votes(30)}], ()) == {}
-    periods = {WWW: votes(30, 0.3), API: votes(30)}, {WWW: votes(30, 0.8), API: votes(30)}
-    assert reported_rises(baseline, periods, ()) == {WWW: 0.8, "*": 0.4}
-
-
-def test_a_node_reports_only_the_servfail_that_is_new():
-    assert reported_rises(Baseline(answered=(WWW,)), [{}], [WWW, API]) == {WWW: 1.0}
+    assert names() == [f"more-errors/{WWW}"]
+    assert names(accepted=("more-errors",)) == []
 
 
 def test_only_an_edge_finds_servfail_and_only_for_a_service_without_an_answer(tmp_path):

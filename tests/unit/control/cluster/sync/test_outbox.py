@@ -9,11 +9,11 @@ from tests.support.heartbeats import CoreNode
 def test_only_a_change_makes_a_version_and_only_an_urgent_one_a_notification():
     node = CoreNode("edge-1")
     outbox = node.outbox
-    node.publish(manifest="a", queries_per_s=1.0, regions={"eu": "up"})
+    node.publish(confirmation="a", queries_per_s=1.0, regions={"eu": "up"})
     first = outbox.sequence
     node.publish(queries_per_s=2.0, regions={"eu": "up"})
     versions = {name: value.version for name, value in outbox.values.items()}
-    assert versions == {"manifest": first, "queries_per_s": first + 1}
+    assert versions == {"confirmation": first, "queries_per_s": first + 1}
     assert outbox.urgent_sequence == first
     node.publish(regions={"eu": "down"})
     assert outbox.urgent_sequence == outbox.sequence
@@ -21,11 +21,11 @@ def test_only_a_change_makes_a_version_and_only_an_urgent_one_a_notification():
 
 def test_a_value_that_can_not_be_sent_stops_nothing_else(caplog):
     node = CoreNode("edge-1")
-    node.publish(manifest="a")
-    good = node.outbox.values["manifest"]
-    node.publish(manifest="x" * VALUE_MAX_BYTES, clients=object(), drained=True)
-    assert node.outbox.values.keys() == {"manifest", "drained"}
-    assert node.outbox.values["manifest"] is good
+    node.publish(confirmation="a")
+    good = node.outbox.values["confirmation"]
+    node.publish(confirmation="x" * VALUE_MAX_BYTES, clients=object(), drained=True)
+    assert node.outbox.values.keys() == {"confirmation", "drained"}
+    assert node.outbox.values["confirmation"] is good
     assert "exceeds the limit of 8 MiB" in caplog.text
 
 

@@ -71,7 +71,7 @@ def control(folder, publisher=None, redis=(), node="edge-1"):
     plans = SimpleNamespace(config=config)
     signing = ZoneSigning(context, plans, publisher, None, None, dict, lambda: None)
     members = Members(node, has_store=bool(redis))
-    return UpdateControl(context, plans, publisher, lambda: None, members, signing)
+    return UpdateControl(context, plans, publisher, lambda: None, members, signing, lambda: "")
 
 
 def receive(component, report, node="edge-2", *, age_s=0.0, signed=True):

@@ -1,0 +1,336 @@
+"""The steps of `gslb apply` in a confirmed commit. transitions.py has the side of the nodes.
+
+1. Stage: every node checks the candidate, and changes nothing.
+2. Try, in waves: one edge and one node of a region, one node of each other region, and the rest.
+3. Confirm, once all have passed.
+
+There is no undo. On any failure the command aborts, which only ends the lease early. cli/rollout.py
+sends the current step, and passes in the reports. Times are on the command's monotonic clock.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Literal, NamedTuple
+
+from gslb.config.files.bundle import Manifest, StepAction
+from gslb.config.files.deploy_keys import PUBLIC_FILE
+from gslb.control.rollout.models import KEY_PREFIX, CandidateState, ConfigurationState
+from gslb.control.rollout.transitions import ABORTED, LEASE_S
+from gslb.errors import GslbError
+from gslb.model.identifiers import NodeId, is_region_node
+
+SILENT_S = 15.0  # a node that isn't heard for this long is gone
+RESTART_MAX_S = 60.0  # the same if nodes restart in place, perhaps also the edge that hears them
+SURVIVAL_S = 1.0  # a revision may kill a node just after that has passed
+STEP_MAX_S = 900.0  # in addition to the canary; an edge may need minutes to sign a large zone
+YEAR = 10**10  # in a serial number
+
+NO_REGION = (
+    "No node of a region can try this change, which affects regions. To apply it without that, "
+    "add --skip-canary."
+)
+TOO_FEW = "too few requests to tell whether its clients fare worse"
+
+
+class HeardState(NamedTuple):
+    """The last state of a node, and when an edge has last heard from it."""
+
+    state: ConfigurationState
+    heard_at: float
+
+
+@dataclass(frozen=True, slots=True)
+class NodeProgress:
+    """The state of one node.
+
+    Attributes:
+        state: A node is "lost" if it has fallen silent after staging, and "unreachable" if before.
+            It has "returned" to its confirmed revision after the failure of another one.
+        detail: Why it has failed, or what else the operator should know.
+    """
+
+    state: Literal[
+        "waiting",
+        "checking",
+        "staged",
+        "trying",
+        "passed",
+        "confirmed",
+        "returned",
+        "failed",
+        "lost",
+        "unreachable",
+    ]
+    detail: str = ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Commit:
+    """One attempt to change the configuration.
+
+    Attributes:
+        step: What the nodes should do now.
+        step_at: When that step began.
+        sites: The edges and regions that have a say, in the order of the configuration.
+        without: The nodes of these that have none.
+        affects_regions: Whether a node of a region must try it.
+        is_emergency: Whether the confirmed revision is the greater danger, as in a rollback or after a
+            compromise. A node that it kills, or that an attacker hides, then can't keep all on it.
+        canary_s: `reload.canary`.
+        participants: The nodes that have begun to stage it.
+        nodes: The progress of each node; edges come first.
+        passed_at: Since when all nodes of the current wave have passed.
+        failure: Why the command has aborted, if no node has failed.
+        is_over: Whether there is nothing more to wait for.
+    """
+
+    step: Manifest
+    step_at: float
+    sites: Sequence[str]
+    without: Collection[str] = ()
+    affects_regions: bool = False
+    is_emergency: bool = False
+    canary_s: float = 0.0
+    reports: Mapping[str, HeardState] = field(default_factory=dict)
+    participants: frozenset[str] = frozenset()
+    nodes: Mapping[str, NodeProgress] = field(default_factory=dict)
+    passed_at: float | None = None
+    failure: str = ""
+    is_over: bool = False
+
+    def has_a_say(self, node: str) -> bool:
+        return NodeId.parse(node).name in self.sites and node not in self.without
+
+    def nodes_in(self, *states: str) -> list[str]:
+        return [node for node, progress in self.nodes.items() if progress.state in states]
+
+    def candidate_at(self, node: str) -> CandidateState | None:
+        """Return what a node has reported about this attempt."""
+        candidate = self.reports[node].state.candidate
+        return candidate if candidate and candidate.version == self.step.version else None
+
+    @property
+    def has_succeeded(self) -> bool:
+        """Whether all reachable nodes use the revision, and have confirmed it."""
+        others = self.nodes.keys() - self.nodes_in("confirmed", "unreachable")
+        return self.step.action == "confirm" and not others
+
+
+def advanced(commit: Commit, reports: Mapping[str, HeardState], now: float) -> Commit:
+    """Return a commit after a round of reports. `reports` lacks the nodes that weren't heard."""
+    commit = _with_reports(commit, reports, now)
+    is_overdue = now - commit.step_at > STEP_MAX_S + commit.canary_s
+    if commit.step.action in {"confirm", "abort"}:
+        return replace(commit, is_over=is_overdue or not commit.nodes_in("waiting"))
+    if is_overdue:
+        late = ", ".join(commit.nodes_in("waiting", "checking", "trying"))
+        return aborted(commit, now, f"Gave up waiting for {late}.")
+
+    ignored = _left_behind(commit, now)
+    deciding = commit.participants - ignored
+    has_failed = bool({*commit.nodes_in("failed", "lost")} - ignored) or not deciding
+    if commit.step.action == "stage":
+        if {*commit.nodes_in("waiting", "checking")} - ignored:
+            return commit  # so that the operator gets all findings at once
+        if has_failed:
+            return aborted(commit, now)
+        needs_region = commit.affects_regions and not commit.step.skip_canary
+        if needs_region and not any(map(is_region_node, commit.participants)):
+            return aborted(commit, now, NO_REGION)
+        return _next_wave(commit, now)
+
+    if has_failed:
+        return aborted(commit, now)
+    passed = {*commit.nodes_in("passed")}
+    if not set(commit.step.nodes) - ignored <= passed:
+        return replace(commit, passed_at=None)
+    passed_at = now if commit.passed_at is None else commit.passed_at
+    if any(commit.reports[node].heard_at < passed_at + SURVIVAL_S for node in deciding):
+        return replace(commit, passed_at=passed_at)
+    return _next_wave(commit, now)
+
+
+def _left_behind(commit: Commit, now: float) -> set[str]:
+    """Return the nodes without which an emergency goes on. They try to catch up afterwards."""
+    if not commit.is_emergency:
+        return set()
+    states = ["failed"] if commit.step.action == "try" else []
+    if now - commit.step_at > SILENT_S:
+        states += ["waiting", "checking", "staged", "trying"]
+    return {*commit.nodes_in("lost"), *filter(is_region_node, commit.nodes_in(*states))}
+
+
+def _with_step(commit: Commit, action: StepAction, now: float, nodes: Sequence[str] = ()) -> Commit:
+    step = replace(commit.step, action=action, nodes=tuple(nodes))
+    return replace(commit, step=step, step_at=now, passed_at=None)
+
+
+def aborted(commit: Commit, now: float, failure: str = "") -> Commit:
+    """Return a commit that only waits for the nodes to go back."""
+    if lost := ", ".join(commit.nodes_in("lost")):  # they may be back when the summary is written
+        failure = failure or f"Lost contact with {lost}."
+    return replace(_with_step(commit, "abort", now, commit.step.nodes), failure=failure)
+
+
+# Waves
+
+
+def _next_wave(commit: Commit, now: float) -> Commit:
+    tried = commit.step.nodes
+    rest = sorted(commit.participants - set(tried), key=lambda node: _rank(commit, node))
+    if not rest:
+        return _with_step(commit, "confirm", now)
+    wave = [] if commit.step.skip_canary else _canaries(commit, rest)
+    return _with_step(commit, "try", now, (*tried, *(wave or rest)))
+
+
+def _rank(commit: Commit, node: str) -> tuple[bool, bool, int, str]:
+    """The regions whose own settings change go first, and the unaffected nodes last."""
+    candidate = commit.candidate_at(node)
+    is_changed = candidate is not None and candidate.changes_region
+    is_affected = candidate is not None and _is_affected(candidate)
+    return not is_changed, not is_affected, commit.sites.index(NodeId.parse(node).name), node
+
+
+def _is_affected(candidate: CandidateState) -> bool:
+    return candidate.affects_clients or candidate.changes_region or candidate.needs_restart
+
+
+def _canaries(commit: Commit, rest: Sequence[str]) -> list[str]:
+    """Return the nodes that go next; none if all the `rest` may."""
+    tried = commit.step.nodes
+    affected = {
+        node: candidate
+        for node in filter(is_region_node, (*tried, *rest))
+        if (candidate := commit.candidate_at(node)) and _is_affected(candidate)
+    }
+    first_of_region: dict[str, str] = {}
+    for node in affected:
+        first_of_region.setdefault(NodeId.parse(node).name, node)
+    untried = [node for node in first_of_region.values() if node not in tried]
+
+    if not tried:
+        edges = [node for node in rest if not is_region_node(node)]
+        return [*edges[:1], *untried[:1]]
+    could_tell = any(not affected[node].has_too_few_clients for node in tried if node in affected)
+    return untried if could_tell else untried[:1]
+
+
+# The progress of each node
+
+
+def _with_reports(commit: Commit, reports: Mapping[str, HeardState], now: float) -> Commit:
+    merged = dict(commit.reports)
+    for node, report in reports.items():
+        if commit.has_a_say(node) and report.heard_at >= merged.get(node, report).heard_at:
+            merged[node] = report
+    commit = replace(commit, reports=merged)
+    if commit.step.action == "stage":
+        joined = filter(commit.candidate_at, merged)
+        commit = replace(commit, participants=commit.participants.union(joined))
+
+    candidates = filter(None, map(commit.candidate_at, merged))
+    # Once it is confirmed, a node that has lost its candidate may restart, too.
+    may_restart = commit.step.action == "confirm" or any(one.needs_restart for one in candidates)
+    silent_s = RESTART_MAX_S if may_restart and commit.step.action != "stage" else SILENT_S
+    nodes = sorted(merged, key=lambda node: (is_region_node(node), node))
+    return replace(commit, nodes={node: _progress(commit, node, silent_s, now) for node in nodes})
+
+
+def _progress(commit: Commit, node: str, silent_s: float, now: float) -> NodeProgress:
+    step = commit.step
+    state, heard_at = commit.reports[node]
+    before = commit.nodes.get(node, NodeProgress("waiting"))
+    if step.action == "confirm" and state.confirmed == step.version and not state.activating:
+        keys = ", ".join(state.needs_restart)
+        return NodeProgress("confirmed", keys and f"stop and start it to change {keys}")
+    if node not in commit.participants and now - heard_at > SILENT_S:
+        return NodeProgress("unreachable")
+    if now - heard_at > (SILENT_S if before.state == "lost" else silent_s):
+        return before if before.state in {"failed", "returned"} else NodeProgress("lost")
+
+    if step.action == "abort":
+        return _after_abort(commit, node, before, now)
+    if node not in commit.participants and step.action == "try":
+        return NodeProgress("waiting", "it has missed the staging, and will catch up")
+    if state.refused and not state.version:  # its reports can't be read
+        return NodeProgress("failed", state.refused)
+    is_fresh = heard_at > commit.step_at + SURVIVAL_S
+    if is_fresh and step.key[:KEY_PREFIX] not in state.keys:
+        return NodeProgress("failed", f"its {PUBLIC_FILE} is missing, or doesn't have this key")
+    if step.action == "confirm":
+        return _after_confirmation(step, state, now - commit.step_at)
+
+    candidate = commit.candidate_at(node)
+    if candidate is None:
+        return _without_candidate(step, state, now - commit.step_at)
+    if candidate.phase == "ended":
+        return NodeProgress("failed", candidate.reason)
+    if candidate.phase == "trying":
+        return NodeProgress("trying", "it restarts in place" if candidate.needs_restart else "")
+    is_unsure = candidate.phase == "passed" and candidate.has_too_few_clients
+    return NodeProgress(candidate.phase, TOO_FEW if is_unsure else "")
+
+
+def _without_candidate(step: Manifest, state: ConfigurationState, waited_s: float) -> NodeProgress:
+    other = state.candidate
+    if state.highest < step.version and waited_s < LEASE_S:
+        return NodeProgress("waiting")
+    if other is not None and other.phase != "ended":
+        author = other.author or "an operator"
+        return NodeProgress("failed", f"{author} is changing it to the version {other.version}")
+    if state.highest < step.version:
+        return NodeProgress("failed", "this change doesn't reach it")
+    return NodeProgress("failed", "another change has come between")
+
+
+def _after_confirmation(step: Manifest, state: ConfigurationState, waited_s: float) -> NodeProgress:
+    if state.newest > step.version:
+        return NodeProgress("failed", f"the version {state.newest} has replaced this one")
+    if state.refused and step.version in {state.declined, state.confirmed}:
+        return NodeProgress("failed", state.refused)
+    if state.newest < step.version and waited_s > LEASE_S:
+        return NodeProgress("failed", "the confirmation doesn't reach it")
+    return NodeProgress("waiting")
+
+
+def _after_abort(commit: Commit, node: str, before: NodeProgress, now: float) -> NodeProgress:
+    state = commit.reports[node].state
+    candidate = commit.candidate_at(node)
+    is_in_use = state.version == commit.step.version
+    if is_in_use and state.refused and not state.activating:
+        return NodeProgress("failed", state.refused)
+    if candidate is None:
+        return before if before.state == "failed" else NodeProgress("returned")
+    if candidate.phase != "ended" and now - commit.step_at > LEASE_S + SILENT_S:
+        return NodeProgress("lost")
+    if candidate.phase != "ended" or is_in_use or state.activating:
+        return NodeProgress("waiting")
+    if candidate.reason == ABORTED:
+        return NodeProgress("returned")
+    return NodeProgress("failed", candidate.reason)
+
+
+# Versions
+
+
+def next_serial(highest: str, serial_now: str) -> str:
+    """Return the serial number of a new attempt: the time, if that is higher than all versions.
+
+    With the time, the later of two bundles wins even if its author couldn't see the earlier one.
+
+    Raises:
+        GslbError: `highest` is implausible. A wrong clock could use up all numbers.
+    """
+    if not highest:
+        return serial_now
+    serial = highest.partition("-")[0]
+    is_number = serial.isascii() and serial.isdigit() and len(serial) == len(serial_now)
+    if not is_number or int(serial) > int(serial_now) + YEAR:
+        raise GslbError(
+            f"the cluster reports the version {highest}, which is over a year ahead of this host's "
+            "clock; if the clock is right, replace the deploy key: see docs/howto/apply.md"
+        )
+    return str(max(int(serial) + 1, int(serial_now)))

@@ -1,0 +1,304 @@
+"""The states of a node in a confirmed commit (RFC 6241, 8.4). commit.py has the command's side.
+
+               stage                   try                     confirm
+    confirmed ──────► checking ─► staged ──► trying ─► passed ────────► confirmed
+                         └──────────┴──────────┴─────────┴─► ended: back at the confirmed revision
+
+A candidate ends if it fails, if the command aborts, if its lease runs out, or if the node stops. A
+node knows nothing about the trials of other nodes. A reload, a local rollback and catching up begin at
+"trying", and the node confirms them itself.
+
+Steps may be lost, repeated, or arrive in any order. component.py makes the node follow the result.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import replace
+from typing import Any, NamedTuple
+
+from gslb.config.files.bundle import OWN_FILES, Manifest, manifest_of, signed_digest
+from gslb.config.files.revisions import NOTHING, Candidate, Declined, Revisions
+from gslb.config.files.texts import Revision
+
+LEASE_S = 30.0
+ABORTED = "the command has given up"
+
+
+class Lease(NamedTuple):
+    """The last message of an attempt, and when the attempt ends without another one."""
+
+    version: str = ""
+    counter: int = 0
+    until: float = 0.0
+
+
+# The steps of `gslb apply`
+
+
+def received(revisions: Revisions, step: Revision, node: str) -> Revisions:
+    """Return the state of a node after a step whose signature was verified."""
+    manifest = manifest_of(step.manifest)
+    if manifest.action == "preview":
+        return revisions
+    if manifest.action == "confirm":
+        return _after_confirmation(revisions, step)
+
+    pending = revisions.pending
+    if pending is None or pending.version != step.version:
+        return _after_other_attempt(revisions, step)
+    if manifest.action == "abort" and pending.is_leased:
+        return ended(revisions, step.version, ABORTED)
+    if manifest.action == "try" and node in manifest.nodes and pending.phase == "staged":
+        return updated(revisions, step.version, phase="trying")
+    return revisions
+
+
+def _after_other_attempt(revisions: Revisions, step: Revision) -> Revisions:
+    manifest = manifest_of(step.manifest)
+    is_busy = revisions.pending is not None and not manifest.skip_canary
+    # The node's own candidate soon ends, and the command repeats its step.
+    if step.version <= revisions.highest or (is_busy and not revisions.is_leased):
+        return revisions
+
+    revisions = replace(revisions, highest=step.version)
+    if is_busy or manifest.action != "stage":
+        return revisions
+    candidate = Candidate(revision=step, kind="apply", phase="checking", author=manifest.author)
+    return _unless_superseded(replace(revisions, candidate=candidate))
+
+
+def _unless_superseded(revisions: Revisions) -> Revisions:
+    """End a candidate whose operator hasn't seen the newest confirmed revision."""
+    pending = revisions.pending
+    newest = revisions.newest
+    if pending is None or not pending.is_leased or not newest.manifest:
+        return revisions
+    if manifest_of(pending.revision.manifest).parent >= newest.version:
+        return revisions
+    author = manifest_of(newest.manifest).author
+    reason = f"{author} has applied the version {newest.version} meanwhile"
+    return ended(revisions, pending.version, reason)
+
+
+def _after_confirmation(revisions: Revisions, step: Revision) -> Revisions:
+    known = revisions.newest
+    if step.version < known.version or (step.version == known.version and known.manifest):
+        return revisions
+    highest = max(revisions.highest, step.version)
+    overruled = _overruled(manifest_of(step.manifest), known)
+    revisions = replace(revisions, newest=step, highest=highest, overruled=overruled)
+
+    candidate = revisions.candidate
+    if step.version == revisions.confirmed.version:  # its key is trusted again
+        return revisions
+    if candidate is None or candidate.version != step.version:
+        return _unless_superseded(revisions)
+    signed = replace(step, packed=candidate.revision.packed)
+    if revisions.on_trial:
+        return _confirmed(revisions, replace(candidate, revision=signed))
+    # The confirmation decides, even if the lease has ended. The node catches up.
+    return replace(revisions, newest=signed, candidate=None)
+
+
+def _overruled(winner: Manifest, known: Revision) -> str:
+    if not known.manifest or known.version in winner.history or known.version < min(winner.history):
+        return ""
+    return (
+        f"the version {winner.version} of {winner.author} has replaced {known.version} of "
+        f"{manifest_of(known.manifest).author}, which was confirmed at the same time"
+    )
+
+
+def renewed(lease: Lease, revisions: Revisions, step: Manifest, now: float) -> Lease:
+    """Return the lease after a step. A repeated message doesn't renew it."""
+    pending = revisions.pending
+    if pending is None or pending.version != step.version:
+        return lease
+    if lease.version == step.version and step.counter <= lease.counter:
+        return lease
+    return Lease(step.version, step.counter, now + LEASE_S)
+
+
+def unless_expired(revisions: Revisions, lease: Lease, now: float) -> Revisions:
+    """End the candidate if its lease has run out."""
+    if not revisions.is_leased or now < lease.until:
+        return revisions
+    return ended(revisions, lease.version, f"the command was silent for {LEASE_S:g} s")
+
+
+def with_keys(revisions: Revisions, keys: Collection[str], serial_now: str) -> Revisions:
+    """Return the state without what a deploy key has signed that is no longer among `keys`.
+
+    A thief of the key may have signed the highest possible version. Versions begin with the time, so
+    lowering them to `serial_now` admits new bundles, but no old ones.
+    """
+
+    def is_void(revision: Revision) -> bool:
+        return bool(revision.manifest) and manifest_of(revision.manifest).key not in keys
+
+    before = revisions
+    if (candidate := revisions.candidate) and is_void(candidate.revision):
+        revisions = replace(revisions, candidate=None)
+    if is_void(revisions.newest):
+        unsigned = Revision(min(revisions.newest.version, serial_now))
+        revisions = replace(revisions, newest=unsigned, has_missed_one=revisions.is_outdated)
+    if revisions is before:
+        return revisions
+    lowered = min(revisions.highest, serial_now)
+    own = revisions.candidate.version if revisions.candidate and revisions.is_leased else ""
+    return replace(revisions, highest=max(lowered, revisions.newest.version, own))
+
+
+# Texts
+
+
+def held_texts(revisions: Revisions) -> dict[str, str]:
+    """Return the compressed texts that a node has, by digest, the most important first."""
+    candidate = revisions.candidate.revision if revisions.candidate else NOTHING
+    held = candidate, revisions.newest, revisions.confirmed, revisions.previous
+    return {signed_digest(revision): revision.packed for revision in held if revision.packed}
+
+
+def missing_digest(revisions: Revisions) -> str | None:
+    """Return the digest of the texts that a node needs next, if it needs any."""
+    if (pending := revisions.pending) and not pending.revision.packed:
+        return signed_digest(pending.revision)
+    if _is_behind(revisions) and not revisions.newest.packed:
+        return signed_digest(revisions.newest)
+    return None
+
+
+def with_texts(revisions: Revisions, texts: Mapping[str, str]) -> Revisions:
+    """Return the state with the missing texts, if they are among these, which are by digest."""
+    digest = missing_digest(revisions)
+    if digest is None or (digest not in texts and digest != OWN_FILES):
+        return revisions
+
+    pending = revisions.pending
+    needs_them = pending.revision if pending and not pending.revision.packed else revisions.newest
+    if digest not in texts:
+        reason = "it no longer has the files that it used before its first bundle"
+        if needs_them is revisions.newest:
+            return replace(revisions, declined=Declined(needs_them.version, reason))
+        return ended(revisions, needs_them.version, reason)
+    complete = replace(needs_them, packed=texts[digest])
+    if needs_them is revisions.newest:
+        return replace(revisions, newest=complete)
+    return updated(revisions, complete.version, revision=complete)
+
+
+# What a node does by itself
+
+
+def _is_behind(revisions: Revisions) -> bool:
+    newest = revisions.newest
+    known = revisions.confirmed.version, revisions.declined.version
+    return bool(newest.manifest) and newest.version not in known
+
+
+def catching_up(revisions: Revisions) -> Revisions:
+    """Begin to use the newest confirmed bundle, if the node has missed it and has its texts."""
+    newest = revisions.newest
+    if revisions.pending or not _is_behind(revisions) or not newest.packed:
+        return revisions
+    author = manifest_of(newest.manifest).author
+    return replace(revisions, candidate=Candidate(revision=newest, kind="catch-up", author=author))
+
+
+def needs_trust_check(revisions: Revisions) -> bool:
+    """Whether the node catches up with a revision that may restore a credential unnoticed.
+
+    That takes a partition: its operator hasn't seen the revision that this node has confirmed, which
+    may have revoked it. Otherwise other nodes have made the same step, and have asked.
+    """
+    candidate = revisions.pending
+    if candidate is None or candidate.kind != "catch-up" or not revisions.confirmed.manifest:
+        return False
+    return revisions.confirmed.version not in manifest_of(candidate.revision.manifest).history
+
+
+def updated(revisions: Revisions, version: str, **changes: Any) -> Revisions:
+    """Change the candidate, unless it has ended or was replaced while the node was at work."""
+    pending = revisions.pending
+    if pending is None or pending.version != version:
+        return revisions
+    return replace(revisions, candidate=replace(pending, **changes))
+
+
+def passed(revisions: Revisions, version: str) -> Revisions:
+    """Return the state after a trial in which nothing went wrong."""
+    candidate = revisions.on_trial
+    if candidate is None or candidate.version != version:
+        return revisions
+    if candidate.is_leased:
+        return updated(revisions, version, phase="passed")
+    return _confirmed(revisions, candidate)
+
+
+def _confirmed(revisions: Revisions, candidate: Candidate) -> Revisions:
+    old = revisions.confirmed
+    new = candidate.revision
+    previous = old
+    declined = Declined()
+    if candidate.kind == "rollback":
+        previous = NOTHING
+        declined = rolled_back(revisions, candidate.author).declined
+    elif new.manifest and manifest_of(new.manifest).previous_digest is None:
+        previous = NOTHING
+    elif new.version == old.version or signed_digest(new) == signed_digest(old) != OWN_FILES:
+        previous = revisions.previous
+    newest = revisions.newest
+    if newest.version == new.version:
+        newest = replace(newest, packed="")
+    return replace(
+        revisions,
+        confirmed=new,
+        previous=previous,
+        candidate=None,
+        declined=declined,
+        newest=newest,
+        has_missed_one=False,
+    )
+
+
+def rolled_back(revisions: Revisions, author: str) -> Revisions:
+    """Return the state in which a node keeps away from its newest revision, as root has asked."""
+    version = revisions.newest.version if revisions.newest.manifest else revisions.active.version
+    if revisions.pending and revisions.pending.kind == "rollback" and not revisions.newest.manifest:
+        version = revisions.confirmed.version
+    reason = f"{author or 'an operator'} has rolled back this node"
+    return replace(revisions, candidate=None, declined=Declined(version, reason, "rollback"))
+
+
+def ended(
+    revisions: Revisions,
+    version: str,
+    reason: str,
+    findings: Sequence[str] = (),
+    *,
+    has_run: bool = True,
+) -> Revisions:
+    """End the candidate with this version, so that the node returns to its confirmed revision."""
+    pending = revisions.pending
+    if pending is None or pending.version != version:
+        return revisions
+    if pending.is_leased:
+        return updated(revisions, version, phase="ended", reason=reason, findings=tuple(findings))
+    if pending.kind == "rollback":
+        reason = f"it can't be rolled back: {reason}"
+    declined = Declined(version, reason, "failed" if has_run else "refused")
+    return replace(revisions, candidate=None, declined=declined)
+
+
+def at_start(revisions: Revisions, *, is_in_place: bool) -> Revisions:
+    """Return the saved state as a starting node takes it. Only a planned restart keeps a trial."""
+    if revisions.declined.cause == "refused" and revisions.has_bundles:
+        revisions = replace(revisions, declined=Declined())
+    if revisions.restart == "due":
+        return replace(revisions, restart="begun")
+    if is_in_place:
+        return revisions
+    if pending := revisions.pending:
+        revisions = ended(revisions, pending.version, "the node has stopped during its trial")
+    return replace(revisions, restart="")

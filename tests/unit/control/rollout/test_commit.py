@@ -1,0 +1,372 @@
+"""Runs the real states of nodes and steps of commands through random interleavings.
+
+Messages are lost, delayed and replayed, commands are killed, nodes crash and restart, and two
+commands run at once, perhaps on two sides of a partition.
+"""
+
+import itertools
+import random
+from dataclasses import dataclass, field, replace
+
+import pytest
+
+from gslb.common.json_documents import dumps
+from gslb.config.files import credentials
+from gslb.config.files.bundle import Manifest, manifest_of
+from gslb.config.files.revisions import Baseline, LoadedRevision, Revisions
+from gslb.config.files.texts import Revision
+from gslb.control.rollout import commit as commits
+from gslb.control.rollout import transitions
+from gslb.control.rollout.commit import NO_REGION, Commit, HeardState, advanced, next_serial
+from gslb.control.rollout.models import CandidateState, ConfigurationState
+from gslb.control.rollout.transitions import LEASE_S, Lease
+from gslb.errors import GslbError
+from gslb.model.findings import unaccepted
+from tests.support.credentials import config_with
+
+NODES = "edge-1", "edge-2", "a/1", "a/2", "b/1", "c/1"
+SITES = "edge-1", "edge-2", "a", "b", "c"
+KEY = "key"
+TICK_S = 2.0
+WITH_EVE = config_with(operators={"ada": ("1", "operate"), "eve": ("2", "read")})
+WITHOUT_EVE = config_with(operators={"ada": ("1", "operate")})
+# The texts of a revision are their own digest, and say what they do.
+TEXTS = "good", "good", "bad", "bad-at-b/1", "invalid-at-c/1", "revokes", "revokes"
+
+
+def config_of(texts):
+    return WITHOUT_EVE if texts == "revokes" else WITH_EVE
+
+
+def is_bad(texts, node):
+    return texts in {"bad", f"bad-at-{node}"}
+
+
+def signed(manifest):
+    return Revision(manifest.version, "", f"signature {dumps(manifest)}")
+
+
+@dataclass
+class Node:
+    name: str
+    revisions: Revisions = field(default_factory=lambda: Revisions(confirmed=Revision("0", "good")))
+    lease: Lease = field(default_factory=Lease)
+    has_too_few_clients: bool = False
+    effect: str = "affects_clients"
+    ended: set[str] = field(default_factory=set)
+    trusts_eve: bool = True
+
+    def receive(self, step, now):
+        self.revisions = transitions.received(self.revisions, step, self.name)
+        self.lease = transitions.renewed(
+            self.lease, self.revisions, manifest_of(step.manifest), now
+        )
+
+    def restart(self, now, *, is_in_place):
+        self.revisions = transitions.at_start(self.revisions, is_in_place=is_in_place)
+        self.lease = Lease()
+        if self.revisions.is_leased:
+            self.receive(self.revisions.candidate.revision, now)
+
+    def work(self, texts):
+        """Do one job of component.py, and return the candidate whose clients fare worse, if any."""
+        revisions = transitions.catching_up(transitions.with_texts(self.revisions, texts))
+        self.revisions = revisions
+        candidate = revisions.pending
+        if candidate is None or not candidate.revision.packed:
+            return None
+        version, own = candidate.version, candidate.revision.packed
+        manifest = manifest_of(candidate.revision.manifest)
+        findings = credentials.credential_findings(
+            config_of(revisions.confirmed.packed), config_of(own)
+        )
+        is_refused = bool(unaccepted(findings, manifest.accepted))
+        if candidate.phase == "checking":
+            if is_refused or own == f"invalid-at-{self.name}":
+                self.revisions = transitions.ended(revisions, version, "refused")
+            else:
+                baseline = Baseline(has_too_few_clients=self.has_too_few_clients)
+                self.revisions = transitions.updated(
+                    revisions, version, phase="staged", baseline=baseline, **{self.effect: True}
+                )
+        elif is_refused and transitions.needs_trust_check(revisions):
+            self.revisions = transitions.ended(revisions, version, "refused", has_run=False)
+        elif candidate.phase == "trying":
+            if candidate.is_leased and not manifest.skip_canary and is_bad(own, self.name):
+                self.revisions = transitions.ended(revisions, version, "its clients fare worse")
+                return version
+            self.revisions = transitions.passed(revisions, version)
+        return None
+
+    def state(self):
+        revisions = self.revisions
+        return ConfigurationState(
+            version=revisions.active.version,
+            confirmed=revisions.confirmed.version,
+            candidate=revisions.candidate and CandidateState.of(revisions.candidate),
+            newest=revisions.newest.version,
+            highest=revisions.highest,
+            declined=revisions.declined.version,
+            refused=revisions.declined.reason,
+            keys=(KEY,),
+        )
+
+
+@dataclass
+class Command:
+    commit: Commit
+    reaches: tuple[str, ...]
+    counter: int = 0
+
+
+class World:
+    """Checks the invariants after each change of a node."""
+
+    def __init__(self, seed, fault_share):
+        self.chance = random.Random(seed)
+        self.fault_share = fault_share
+        self.now = 0.0
+        self.nodes = {name: Node(name) for name in NODES}
+        self.commands = []
+        self.sent = []  # every step, for replays
+        self.texts = {}
+        self.confirmed = {}  # the signed confirmations, by version
+        self.failed_in = {}  # by version: the nodes that were told to try it when one failed
+        self.waves = {}  # by version
+        self.serials = itertools.count(1)
+
+    def has_fault(self, factor=1.0):
+        return self.chance.random() < self.fault_share * factor
+
+    def start(self, texts, *, reaches=NODES, is_emergency=False, **options):
+        parent = self.nodes[reaches[0]].revisions.newest
+        ancestors = manifest_of(parent.manifest).history if parent.manifest else ()
+        version = f"{next(self.serials):03}-0"
+        step = Manifest(
+            cluster="",
+            version=version,
+            digest=texts,
+            parent=parent.version,
+            ancestors=ancestors,
+            key=KEY,
+            action="stage",
+        )
+        self.texts[texts] = texts
+        commit = Commit(
+            step=replace(step, **options), step_at=self.now, sites=SITES, is_emergency=is_emergency
+        )
+        self.commands.append(Command(commit, reaches))
+        return self.commands[-1]
+
+    def tick(self):
+        self.now += TICK_S
+        for command in list(self.commands):
+            self._drive(command)
+        for node in self.chance.sample(list(self.nodes.values()), len(NODES)):
+            node.revisions = transitions.unless_expired(node.revisions, node.lease, self.now)
+            self._check(node)
+            if self.has_fault(0.05):
+                node.restart(self.now, is_in_place=self.chance.random() < 0.5)
+                self._check(node)
+            if self.sent and self.has_fault():
+                node.receive(self.chance.choice(self.sent), self.now)
+                self._check(node)
+            if not self.has_fault(3) and (version := node.work(self.texts)):
+                self.failed_in.setdefault(version, self.waves[version][-1])
+            self._check(node)
+
+    def _drive(self, command):
+        if command.commit.is_over or self.has_fault(0.1):  # it is killed
+            self.commands.remove(command)
+            return
+        command.counter += 1
+        manifest = replace(command.commit.step, counter=command.counter)
+        step = signed(manifest)
+        self.sent.append(step)
+        waves = self.waves.setdefault(step.version, [])
+        if manifest.action == "try" and manifest.nodes not in waves:
+            waves.append(manifest.nodes)
+            assert step.version not in self.failed_in, "a failed revision reaches a later wave"
+        if manifest.action == "confirm":
+            assert step.version not in self.failed_in, "a failed revision is confirmed"
+            self.confirmed[step.version] = step
+
+        reports = {}
+        for node in (self.nodes[name] for name in command.reaches):
+            if not self.has_fault():
+                node.receive(step, self.now)
+                self._check(node)
+            if not self.has_fault():
+                reports[node.name] = HeardState(node.state(), self.now)
+        command.commit = advanced(command.commit, reports, self.now)
+        if command.commit.is_over and command.commit.has_succeeded:
+            for name in command.commit.nodes_in("confirmed"):
+                own = self.nodes[name].revisions.confirmed.version
+                assert own >= step.version, "exit code 0, but a node hasn't confirmed it"
+            assert command.commit.participants <= {*command.commit.nodes_in("confirmed")}
+
+    def _check(self, node):
+        revisions = node.revisions
+        assert revisions.confirmed.version in {"0", *self.confirmed}, "an unconfirmed way back"
+        if revisions.is_leased:
+            assert revisions.pending.version not in node.ended, "an ended attempt resumes"
+        if revisions.is_leased and revisions.on_trial:
+            assert node.name in self.waves[revisions.active.version][-1], "it is out of turn"
+        pending = {revisions.pending.version} if revisions.is_leased else set()
+        node.ended |= {step.version for step in self.sent if step.version <= revisions.highest}
+        node.ended -= pending
+
+        config = config_of(revisions.active.packed)
+        if LoadedRevision.of(revisions).credentials == "confirmed":
+            config = credentials.on_trial(config, config_of(revisions.confirmed.packed))
+        elif revisions.on_trial:
+            return  # its checks come first
+        trusts_eve = "eve" in config.admin.operators
+        if trusts_eve and not node.trusts_eve:
+            accepted = [manifest_of(step.manifest).accepted for step in self.confirmed.values()]
+            assert any(accepted), "a credential has returned by itself"
+        node.trusts_eve = trusts_eve
+
+    def relay(self):
+        """Each node gets the confirmations that any other has."""
+        known = [node.revisions.newest for node in self.nodes.values()]
+        for node, step in itertools.product(self.nodes.values(), known):
+            if step.manifest:
+                node.receive(replace(step, packed=""), self.now)
+                self._check(node)
+
+    def settle(self):
+        self.fault_share = 0.0
+        while self.commands:
+            self.tick()
+        for _ in range(int(LEASE_S / TICK_S) + 3):
+            self.relay()
+            self.tick()
+
+
+def explore(seed):
+    world = World(seed, fault_share=(0.0, 0.03, 0.15)[seed % 3])
+    chance = world.chance
+    for _ in range(2):
+        sides = [NODES, NODES]
+        if chance.random() < 0.3:
+            sides = [("edge-1", "a/1", "a/2"), ("edge-2", "b/1", "c/1")]
+        for side in (*sides, sides[1])[: chance.randint(2, 3)]:
+            accepted = ("trust/operator/eve",) if chance.random() < 0.1 else ()
+            texts = chance.choice(TEXTS)
+            urgency = chance.random()
+            options = {"skip_canary": urgency > 0.8, "is_emergency": urgency > 0.9}
+            world.start(texts, reaches=side, accepted=accepted, **options)
+            for _ in range(chance.choice((0, 1, 4, 10, 25))):
+                world.tick()
+        world.settle()
+        for node in world.nodes.values():
+            assert not node.revisions.pending, "a node stays on an unconfirmed revision"
+            assert not node.revisions.is_outdated or node.revisions.declined.reason
+
+    last = world.start("repaired", accepted=("trust/operator/eve",))
+    world.settle()
+    assert last.commit.has_succeeded, "one more apply doesn't repair it"
+    assert {node.revisions.active.packed for node in world.nodes.values()} == {"repaired"}
+
+
+SEEDS = range(150)
+
+
+@pytest.mark.slow
+def test_no_interleaving_violates_an_invariant():
+    for seed in SEEDS:
+        explore(seed)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("module", "name", "mutant", "violation"),
+    [
+        (transitions, "unless_expired", lambda revisions, *_: revisions, "stays on an unconfirmed"),
+        (transitions, "needs_trust_check", lambda _: False, "has returned by itself"),
+        (credentials, "on_trial", lambda candidate, _: candidate, "has returned by itself"),
+        (
+            commits,
+            "aborted",
+            lambda commit, now, *_: commits._next_wave(commit, now),
+            "failed rev",
+        ),
+        (
+            transitions,
+            "at_start",
+            lambda revisions, **_: replace(revisions, candidate=None, highest=""),
+            "ended attempt resumes",
+        ),
+    ],
+    ids=["lease", "partition", "trial", "abort", "restart"],
+)
+def test_the_exploration_finds_a_missing_rule(monkeypatch, module, name, mutant, violation):
+    monkeypatch.setattr(module, name, mutant)
+    with pytest.raises(AssertionError, match=violation):
+        list(map(explore, SEEDS))
+
+
+def waves_of(world, **options):
+    command = world.start("good", **options)
+    world.settle()
+    nodes = [(), *world.waves[command.commit.step.version]]
+    return [sorted({*wave} - {*before}) for before, wave in itertools.pairwise(nodes)]
+
+
+def test_one_edge_and_one_region_node_go_first_and_then_one_node_of_each_other_region():
+    assert waves_of(World(1, 0.0)) == [["a/1", "edge-1"], ["b/1", "c/1"], ["a/2", "edge-2"]]
+
+
+def test_a_wave_with_too_few_clients_is_followed_by_one_further_region():
+    world = World(1, 0.0)
+    world.nodes["a/1"].has_too_few_clients = True
+    assert waves_of(world) == [["a/1", "edge-1"], ["b/1"], ["c/1"], ["a/2", "edge-2"]]
+
+
+def test_a_change_that_only_restarts_nodes_reaches_one_region_first():
+    world = World(1, 0.0)
+    for node in world.nodes.values():
+        node.effect = "needs_restart"
+    assert waves_of(world)[0] == ["a/1", "edge-1"]
+
+
+def test_without_a_canary_there_is_one_wave():
+    assert waves_of(World(1, 0.0), skip_canary=True) == [sorted(NODES)]
+
+
+@pytest.mark.parametrize("skip_canary", [False, True])
+def test_a_change_of_the_regions_needs_one_of_their_nodes(skip_canary):
+    world = World(1, 0.0)
+    command = world.start("good", reaches=NODES[:2], skip_canary=skip_canary)
+    command.commit = replace(command.commit, affects_regions=True)
+    world.settle()
+    assert command.commit.failure == ("" if skip_canary else NO_REGION)
+
+
+def test_a_lease_lasts_as_long_as_new_messages_arrive_but_no_repeated_one_renews_it():
+    node = Node("a/1")
+    stage = Manifest(cluster="", version="1-0", action="stage")
+    for counter in range(100):
+        now = counter * (LEASE_S - 1)
+        assert counter == 0 or transitions.unless_expired(node.revisions, node.lease, now).pending
+        node.receive(signed(replace(stage, counter=counter)), now)
+    node.receive(signed(replace(stage, counter=counter)), now + LEASE_S - 1)
+    assert not transitions.unless_expired(node.revisions, node.lease, now + LEASE_S).pending
+
+
+NOW = "20260601120000"
+
+
+@pytest.mark.parametrize(
+    ("highest", "serial"),
+    [("", NOW), ("20260101000000-ffffff", NOW), ("20260601120500-0", "20260601120501")],
+)
+def test_a_serial_is_the_time_but_always_rises(highest, serial):
+    assert next_serial(highest, NOW) == serial
+
+
+@pytest.mark.parametrize("highest", ["99999999999998-0", "9", "9" * 5000, "x"])
+def test_a_node_can_not_use_up_the_serials(highest):
+    with pytest.raises(GslbError, match="replace the deploy key"):
+        next_serial(highest, NOW)
