@@ -4,7 +4,7 @@ from itertools import product
 
 import pytest
 
-from gslb.health.quorum import SelfReportState, decide_status
+from gslb.health.quorum import SelfReportState, decide_status, fails_from_outside
 from gslb.model import State
 
 UP = State.UP
@@ -201,3 +201,17 @@ def test_other_hosts_decide_about_a_region_that_only_its_own_host_sees_up(views,
     )
     assert status.state is state
     assert status.reason.startswith("only its own host sees it up; ") == (state is DOWN)
+
+
+@pytest.mark.parametrize(
+    ("views", "witnesses", "expected"),
+    [
+        ({"inside": UP, "outside": DOWN}, ["inside"], True),  # a firewall
+        ({"inside": UP, "outside": DOWN}, [], False),  # a broken link
+        ({"inside": UP, "outside": DOWN}, ["outside"], False),
+        ({"inside": DOWN, "outside": DOWN}, [], True),
+        ({"inside": UP, "outside": DOWN, "third": UP}, ["inside"], False),
+    ],
+)
+def test_a_failure_from_outside_needs_a_witness_or_its_own_host(views, witnesses, expected):
+    assert fails_from_outside(views, {"inside"}, witnesses) is expected
