@@ -44,9 +44,8 @@ LAST_NETWORKS_MIN = 2
 START_ERRORS = 3.5
 TRIAL_ERRORS = 2.5
 CUT_ERRORS = 2.0
-HOLD_ERRORS = 1.0  # keeps the share from rising
+FAILURE_ERRORS = 1.0  # for FAILURE_MARGIN
 START_S = 3.0  # other regions report a common fault within this time
-AVERAGE_S = 5.0  # a good second in another region starts nothing: its average counts, too
 
 TRIAL_NETWORKS = 12  # a trial takes more only if a low error rate couldn't be told from chance
 TRIAL_SHARE_MAX = 0.5
@@ -75,7 +74,6 @@ OVER_PART = 0.25
 # A cut can wait, so it is postponed on less evidence: votes among which so many should have been bad.
 FADING_BAD_VOTES = 2
 RETURN_S = 15.0  # a share that has risen for this long is shown as returning
-FAST_RISE_PER_S = 0.05  # while the pool does well, and all other regions badly
 RELAXED_LOAD = 0.95  # of the capacity; the share rises only below this
 
 # A destination gets fewer clients if its score is this much above that of the best place for them.
@@ -139,26 +137,16 @@ class _OtherRegion:
     """What a controller remembers about a region that may take its clients.
 
     Attributes:
-        average: The moving average of the scores that it has reported.
         share: The share of the client networks that it may get from here.
         known: What our clients got when they last fared no better there.
         paused_until: Until then, it is expected to be as bad as that.
     """
 
-    average: Score
     share: float = 1.0
     cut_at: float = -math.inf
     known: Score = field(default_factory=Score)
     pause_s: float = 0.0
     paused_until: float = -math.inf
-
-    def add_report(self, reported: Score, elapsed_s: float) -> None:
-        old = self.average
-        part = elapsed_s / AVERAGE_S
-        self.average = Score(
-            old.bad + (reported.bad - old.bad) * part,
-            old.failed + (reported.failed - old.failed) * part,
-        )
 
     def pause(self, known: Score, now: float) -> None:
         is_repeated = now < self.paused_until + PAUSE_MAX_S
@@ -230,12 +218,7 @@ class ShareController:
         self.score = evidence.here.score(now)
         precise = evidence.here.score(now, enough=PRECISE_VOTES) if self.score.bad else self.score
         self.reported_score = _widespread_part(self.score, precise)
-        self._others = {
-            name: self._others.get(name) or _OtherRegion(reported)
-            for name, reported in evidence.others.items()
-        }
-        for name, other in self._others.items():
-            other.add_report(evidence.others[name], elapsed_s)
+        self._others = {name: self._others.get(name) or _OtherRegion() for name in evidence.others}
 
         was_outage = self.is_outage and self.phase is not Phase.KEEPING
         self.is_outage = self._outage.update(evidence.here, elapsed_s, now) or was_outage
@@ -290,9 +273,7 @@ class ShareController:
         expected = {}
         for name, other in self._others.items():
             scores = [evidence.others[name]]
-            if self.phase is not Phase.MOVING:
-                scores.append(other.average)
-            elif name in evidence.moved:
+            if self.phase is Phase.MOVING and name in evidence.moved:
                 since = max(self._began_at, now - DESTINATION_S)
                 moved = evidence.moved[name].score(now, since, votes)
                 scores.append(_widespread_part(moved, moved))
@@ -314,8 +295,7 @@ class ShareController:
         if recent.bad < MARGIN or (evidence.dns_ttl_s and recent.failed < FAILED_MIN_FOR_DNS):
             return None
         expected = self._expected(evidence, now, PRECISE_VOTES)
-        others = (_worst(score, self._others[name].average) for name, score in expected.items())
-        best = max(others, key=partial(_gain, recent))
+        best = max(expected.values(), key=partial(_gain, recent))
         if _gain(recent, best) < MARGIN:
             return None
 
@@ -463,10 +443,9 @@ class ShareController:
             growing = min(gain, CUT_MIN * CUT_GROWTH**self._cuts)
             self._cut(max(CUT_MIN, growing, worse.failed - best), now)
             self._cuts = min(CUTS_MAX, self._cuts + 1)
-        elif evidence.load < RELAXED_LOAD and not self._find_worse(evidence, HOLD_ERRORS, now):
+        elif evidence.load < RELAXED_LOAD and not self._find_worse(evidence, CUT_ERRORS, now):
             self._cuts = 0
-            is_only_good = self.score.bad < MARGIN and best >= MUCH_WORSE
-            self.share += (FAST_RISE_PER_S if is_only_good else RISE_PER_S) * elapsed_s
+            self.share += RISE_PER_S * elapsed_s
             if self.share >= 1.0:
                 self._keep_all(_RECOVERED)
             elif self.cause is not ShareCause.CAPACITY and _has_passed(
@@ -548,7 +527,7 @@ def _exceeds(score: Score, other: Score, errors: float, margin: float = MARGIN) 
 
 
 def _fails_more(there: Score, here: Score) -> bool:
-    return _exceeds(there.failures, here.failures, HOLD_ERRORS, FAILURE_MARGIN)
+    return _exceeds(there.failures, here.failures, FAILURE_ERRORS, FAILURE_MARGIN)
 
 
 def _measures(here: Score, there: Score) -> list[tuple[Score, Score]]:

@@ -349,14 +349,6 @@ def test_the_last_few_networks_leave_too(left, is_cut):
     assert (script.run(2, left, {"b": GOOD}).share < before) is is_cut
 
 
-def test_a_few_good_seconds_in_another_region_start_nothing():
-    script = Script(b=0.5)
-    script.run(10, votes(20))
-    script.others = {"b": 0.0}
-    assert script.run(5, votes(20)).phase is Phase.KEEPING
-    assert script.run(5, votes(20)).phase is Phase.TRYING
-
-
 @pytest.mark.parametrize(("bad", "reported"), [(4, 0.0), (5, 0.5)])
 def test_a_few_networks_cannot_make_a_region_report_a_bad_score(bad, reported):
     assert Script().run(1, votes(bad, of=10)).reported_score == Score(reported, reported)
@@ -444,14 +436,10 @@ def test_without_forwarding_a_cut_waits_until_dns_has_carried_out_the_last_one()
     assert shares == [0.25, 0.25, 0.1]
 
 
-@pytest.mark.parametrize(
-    ("here", "other", "rise"), [(GOOD, 0.0, 0.01), (GOOD, 0.3, 0.05), (votes(4), 0.3, 0.01)]
-)
-def test_clients_return_faster_if_only_this_region_does_well(here, other, rise):
+def test_clients_return_by_a_point_a_second():
     script = Script().move(FAILED)
-    script.others = {"b": other}
     before = script.controller.share
-    assert script.run(1, here).share == pytest.approx(before + rise)
+    assert script.run(1, GOOD).share == pytest.approx(before + 0.01)
 
 
 def test_clients_are_shown_as_returning_once_the_share_has_risen_for_a_while():
