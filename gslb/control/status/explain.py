@@ -424,9 +424,11 @@ def _summary(steering: _Steering, decision: Decision, regions: Sequence[Explaine
     if not selected:
         return "This client gets no region."
     text = f"This client is sent to {' or '.join(region.name for region in selected)}"
+    if selected[0].state is State.DOWN:
+        return f"{text} as a last resort (fail open): no region that it may use is up."
     if (other := _forwarded_to(steering, selected[0], regions)) is not None:
         text += f", which forwards its requests to {other}"
-    elif selected[0].state is not State.DOWN:
+    else:
         text += ", and is served there"
     first = regions[0]
     return f"{text}." if first.selected else f"{text}: {first.name} {_why_not(first)}."

@@ -338,3 +338,11 @@ def test_a_drain_changes_the_order_and_a_failure_does_not(state, order, end):
     explanation = explain(with_three_regions(RegionStatus(state)), "www.example.com", "11.0.0.1", 0)
     assert [region.name for region in explanation.regions if region.rank] == order
     assert explanation.summary.endswith(end)
+
+
+def test_the_summary_says_when_gslb_fails_open():
+    plan = with_three_regions().world.plan
+    status = Status(7, dict.fromkeys(plan.regions, RegionStatus(State.DOWN)))
+    inputs = ExplainInput(World(plan, status), Locator(None, plan.services))
+    summary = explain(inputs, "www.example.com", "11.0.0.1", 0.0).summary
+    assert summary.startswith("This client is sent to madrid as a last resort (fail open)")
