@@ -155,7 +155,7 @@ def test_a_canary_with_too_few_clients_says_so_and_the_next_region_watches_its_o
     cluster = visit(prepare(new_cluster), replace(DUBLIN, networks=2), VIRGINIA)
     edit_routes(cluster, DENY)
     output = cluster.output(*apply_command(cluster), exit_code=1)
-    assert "dublin/a: passed: too few requests to tell" in output
+    assert "dublin/a: passed: too few good requests to tell" in output
     assert "Failed on virginia/a." in output
     assert [cluster.get(region).status for region in ("dublin", "virginia")] == [200, 200]
 

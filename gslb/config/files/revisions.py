@@ -41,7 +41,7 @@ class Baseline:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Candidate:
+class CandidateRevision:
     """A revision that isn't confirmed at this node.
 
     Attributes:
@@ -115,7 +115,7 @@ class Revisions:
 
     confirmed: Revision = NOTHING
     previous: Revision = NOTHING
-    candidate: Candidate | None = None
+    candidate: CandidateRevision | None = None
     declined: Declined = field(default_factory=Declined)
     newest: Revision = NOTHING
     has_missed_one: bool = False
@@ -132,12 +132,12 @@ class Revisions:
         return states[-1]
 
     @property
-    def pending(self) -> Candidate | None:
+    def pending(self) -> CandidateRevision | None:
         """The candidate, unless it has ended."""
         return self.candidate if self.candidate and self.candidate.phase != "ended" else None
 
     @property
-    def on_trial(self) -> Candidate | None:
+    def on_trial(self) -> CandidateRevision | None:
         """The candidate, if the node should use it."""
         candidate = self.candidate
         return candidate if candidate and candidate.phase in {"trying", "passed"} else None

@@ -31,7 +31,7 @@ NO_REGION = (
     "No node of a region can try this change, which affects regions. To apply it without that, "
     "add --skip-canary."
 )
-TOO_FEW = "too few requests to tell whether its clients fare worse"
+TOO_FEW = "too few good requests to tell whether its clients fare worse"
 
 
 class HeardState(NamedTuple):

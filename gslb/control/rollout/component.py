@@ -23,7 +23,13 @@ from gslb.common.json_documents import to_json
 from gslb.config.files import credentials
 from gslb.config.files.bundle import manifest_of, serial_at
 from gslb.config.files.deploy_keys import has_public_keys, read_public_keys
-from gslb.config.files.revisions import Baseline, Candidate, Declined, LoadedRevision, Revisions
+from gslb.config.files.revisions import (
+    Baseline,
+    CandidateRevision,
+    Declined,
+    LoadedRevision,
+    Revisions,
+)
 from gslb.config.files.texts import Revision
 from gslb.config.schema.config import Config
 from gslb.control.cluster.members import DISCOVERY_S, Members
@@ -321,7 +327,7 @@ class Rollout(Component):
             self.update(replace(self.plans.revisions, declined=declined))
             raise
 
-        candidate = Candidate(revision=revision, kind="reload", author=request.author)
+        candidate = CandidateRevision(revision=revision, kind="reload", author=request.author)
         if version != self.plans.revisions.confirmed.version:
             candidate = await self._checked(candidate, config, request, findings)
         revisions = self.plans.revisions
@@ -386,11 +392,11 @@ class Rollout(Component):
 
     async def _checked(
         self,
-        candidate: Candidate,
+        candidate: CandidateRevision,
         config: Config,
         request: ReloadRequest,
         findings: Sequence[ConfigFinding],
-    ) -> Candidate:
+    ) -> CandidateRevision:
         """Return a candidate that has passed its checks, with what its trial needs to know."""
         author = request.author or "an operator"
         if request.accepted:
@@ -418,7 +424,7 @@ class Rollout(Component):
 
     def _end(
         self,
-        candidate: Candidate,
+        candidate: CandidateRevision,
         reason: str,
         findings: Sequence[ConfigFinding] = (),
         *,
@@ -487,7 +493,7 @@ class Rollout(Component):
         self._members.own_changed.send()
 
     def _record_failed_activation(
-        self, candidate: Candidate | None, wanted: LoadedRevision, error: ConfigError
+        self, candidate: CandidateRevision | None, wanted: LoadedRevision, error: ConfigError
     ) -> None:
         reason = error.summary_in(self._directory)
         if candidate is not None:
@@ -530,7 +536,7 @@ class Rollout(Component):
             await asyncio.sleep(ANNOUNCE_S)
 
     async def _warm_up(
-        self, config: Config, candidate: Candidate | None, *, is_reload: bool
+        self, config: Config, candidate: CandidateRevision | None, *, is_reload: bool
     ) -> None:
         """Resolve, sign and open what a configuration needs. Raises ConfigError."""
         if candidate is not None:
@@ -595,7 +601,7 @@ class Rollout(Component):
 
     # The trial
 
-    async def _baseline_for(self, candidate: Candidate | None, config: Config) -> Baseline:
+    async def _baseline_for(self, candidate: CandidateRevision | None, config: Config) -> Baseline:
         """Return what a candidate must not make worse, and how long its trial lasts."""
         baseline = Baseline(problems=tuple(self._problems()))
         if candidate is None or not candidate.is_judged:
@@ -692,7 +698,7 @@ class Rollout(Component):
             elif target == revisions.confirmed:
                 self.update(transitions.rolled_back(revisions, author))
             else:
-                candidate = Candidate(revision=target, kind="rollback", author=author)
+                candidate = CandidateRevision(revision=target, kind="rollback", author=author)
                 self.update(replace(revisions, candidate=candidate))
                 self._configs[target.version] = config
             await self._activate()
@@ -764,7 +770,7 @@ class Rollout(Component):
             put("gslb_config_reloads_total", count, result=result)
 
 
-def _is_untried(candidate: Candidate) -> bool:
+def _is_untried(candidate: CandidateRevision) -> bool:
     """Whether no node has ever confirmed the texts of a candidate."""
     if candidate.is_leased:
         return not manifest_of(candidate.revision.manifest).is_rollback

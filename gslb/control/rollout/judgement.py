@@ -84,9 +84,9 @@ def has_enough_clients(levels: Mapping[str, ErrorLevel]) -> bool:
 
 
 def can_tell(baseline: Baseline, votes: Votes) -> bool:
-    """Whether it would have shown if all these requests had failed."""
+    """Whether it would have shown if all these requests had failed. It doesn't if they already did."""
     rise = rise_of(baseline.errors, votes)
-    return rise is not None and rise.networks >= NETWORKS_MIN
+    return rise is not None and replace(rise, after=1.0, worse_networks=rise.networks).is_clear
 
 
 def servfail_services(plan: Plan, status: Status) -> tuple[str, ...]:

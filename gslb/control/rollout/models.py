@@ -11,7 +11,7 @@ from pydantic import Strict
 
 from gslb.common.report_fields import Displayed, ReportField, declare_field
 from gslb.config.files.bundle import manifest_of
-from gslb.config.files.revisions import VERSION_MAX, Candidate, CandidatePhase
+from gslb.config.files.revisions import VERSION_MAX, CandidatePhase, CandidateRevision
 from gslb.model.keys import doc
 
 TEXT_MAX = 1000  # characters
@@ -42,7 +42,7 @@ class CandidateState:
     findings: Annotated[Names, doc("what the operator must accept to get past that")] = ()
 
     @classmethod
-    def of(cls, candidate: Candidate) -> CandidateState:
+    def of(cls, candidate: CandidateRevision) -> CandidateState:
         step = manifest_of(candidate.revision.manifest) if candidate.is_leased else None
         return cls(
             version=candidate.version,

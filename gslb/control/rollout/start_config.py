@@ -22,7 +22,7 @@ from gslb.config.files.revisions import (
     NOTHING,
     STATE_FILE,
     Baseline,
-    Candidate,
+    CandidateRevision,
     Declined,
     LoadedRevision,
     Revisions,
@@ -153,7 +153,9 @@ class _Starter:
         """Nobody has probed the servers of these files, so they get a short trial."""
         # The node may well start before any region does.
         baseline = Baseline(watch_s=min(config.reload.canary, QUIET_S), problems=(ISOLATED,))
-        candidate = Candidate(revision=files, kind="reload", is_judged=True, baseline=baseline)
+        candidate = CandidateRevision(
+            revision=files, kind="reload", is_judged=True, baseline=baseline
+        )
         revisions = replace(self._saved, candidate=candidate, declined=Declined())
         if has_way_back and baseline.watch_s:
             return replace(revisions, restart="begun")

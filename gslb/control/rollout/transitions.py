@@ -18,14 +18,14 @@ from dataclasses import replace
 from typing import Any, NamedTuple
 
 from gslb.config.files.bundle import OWN_FILES, Manifest, manifest_of, signed_digest
-from gslb.config.files.revisions import NOTHING, Candidate, Declined, Revisions
+from gslb.config.files.revisions import NOTHING, CandidateRevision, Declined, Revisions
 from gslb.config.files.texts import Revision
 
 LEASE_S = 30.0
 ABORTED = "the command has given up"
 
 
-class Lease(NamedTuple):
+class CommitLease(NamedTuple):
     """The last message of an attempt, and when the attempt ends without another one."""
 
     version: str = ""
@@ -64,7 +64,9 @@ def _after_other_attempt(revisions: Revisions, step: Revision) -> Revisions:
     revisions = replace(revisions, highest=step.version)
     if is_busy or manifest.action != "stage":
         return revisions
-    candidate = Candidate(revision=step, kind="apply", phase="checking", author=manifest.author)
+    candidate = CandidateRevision(
+        revision=step, kind="apply", phase="checking", author=manifest.author
+    )
     return _unless_superseded(replace(revisions, candidate=candidate))
 
 
@@ -110,17 +112,17 @@ def _overruled(winner: Manifest, known: Revision) -> str:
     )
 
 
-def renewed(lease: Lease, revisions: Revisions, step: Manifest, now: float) -> Lease:
+def renewed(lease: CommitLease, revisions: Revisions, step: Manifest, now: float) -> CommitLease:
     """Return the lease after a step. A repeated message doesn't renew it."""
     pending = revisions.pending
     if pending is None or pending.version != step.version:
         return lease
     if lease.version == step.version and step.counter <= lease.counter:
         return lease
-    return Lease(step.version, step.counter, now + LEASE_S)
+    return CommitLease(step.version, step.counter, now + LEASE_S)
 
 
-def unless_expired(revisions: Revisions, lease: Lease, now: float) -> Revisions:
+def unless_expired(revisions: Revisions, lease: CommitLease, now: float) -> Revisions:
     """End the candidate if its lease has run out."""
     if not revisions.is_leased or now < lease.until:
         return revisions
@@ -203,7 +205,9 @@ def catching_up(revisions: Revisions) -> Revisions:
     if revisions.pending or not _is_behind(revisions) or not newest.packed:
         return revisions
     author = manifest_of(newest.manifest).author
-    return replace(revisions, candidate=Candidate(revision=newest, kind="catch-up", author=author))
+    return replace(
+        revisions, candidate=CandidateRevision(revision=newest, kind="catch-up", author=author)
+    )
 
 
 def needs_trust_check(revisions: Revisions) -> bool:
@@ -236,7 +240,7 @@ def passed(revisions: Revisions, version: str) -> Revisions:
     return _confirmed(revisions, candidate)
 
 
-def _confirmed(revisions: Revisions, candidate: Candidate) -> Revisions:
+def _confirmed(revisions: Revisions, candidate: CandidateRevision) -> Revisions:
     old = revisions.confirmed
     new = candidate.revision
     previous = old

@@ -20,7 +20,7 @@ from gslb.control.rollout import transitions
 from gslb.control.rollout.bundles.models import CONFIRMATION, STEP
 from gslb.control.rollout.bundles.transfers import BundleTransfers
 from gslb.control.rollout.component import Rollout
-from gslb.control.rollout.transitions import LEASE_S, Lease
+from gslb.control.rollout.transitions import LEASE_S, CommitLease
 from gslb.errors import InvalidBundle
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
@@ -42,7 +42,7 @@ class BundleSync(Component):
         self._members = members
         self.transfers = BundleTransfers(members, self.held)
         self.uploaded = NOTHING
-        self._lease = Lease()
+        self._lease = CommitLease()
         self._step = NOTHING  # the last one from the admin API
         self._step_until = 0.0
         # By signed manifest: the keys with which it was verified, and the step if it is valid.

@@ -3,7 +3,7 @@
 import pytest
 
 from gslb.common.json_documents import to_json
-from gslb.config.files.revisions import STATE_FILE, Candidate, Revisions
+from gslb.config.files.revisions import STATE_FILE, CandidateRevision, Revisions
 from gslb.config.files.texts import Revision
 from gslb.store.directory import StateDirectory
 
@@ -16,7 +16,7 @@ ONE, TWO = (Revision.of({"gslb.yaml": text}) for text in (b"1", b"2"))
 def test_the_state_directory_keeps_it_and_a_broken_file_is_nothing(tmp_path, broken):
     directory = StateDirectory(tmp_path, "edge-1")
     revisions = Revisions(
-        confirmed=TWO, previous=ONE, candidate=Candidate(revision=ONE, kind="apply")
+        confirmed=TWO, previous=ONE, candidate=CandidateRevision(revision=ONE, kind="apply")
     )
     assert directory.save(STATE_FILE, to_json(revisions))
     assert Revisions.saved(directory) == revisions

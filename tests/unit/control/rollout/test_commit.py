@@ -19,7 +19,7 @@ from gslb.control.rollout import commit as commits
 from gslb.control.rollout import transitions
 from gslb.control.rollout.commit import NO_REGION, Commit, HeardState, advanced, next_serial
 from gslb.control.rollout.models import CandidateState, ConfigurationState
-from gslb.control.rollout.transitions import LEASE_S, Lease
+from gslb.control.rollout.transitions import LEASE_S, CommitLease
 from gslb.errors import GslbError
 from gslb.model.findings import unaccepted
 from tests.support.credentials import config_with
@@ -50,7 +50,7 @@ def signed(manifest):
 class Node:
     name: str
     revisions: Revisions = field(default_factory=lambda: Revisions(confirmed=Revision("0", "good")))
-    lease: Lease = field(default_factory=Lease)
+    lease: CommitLease = field(default_factory=CommitLease)
     has_too_few_clients: bool = False
     effect: str = "affects_clients"
     ended: set[str] = field(default_factory=set)
@@ -64,7 +64,7 @@ class Node:
 
     def restart(self, now, *, is_in_place):
         self.revisions = transitions.at_start(self.revisions, is_in_place=is_in_place)
-        self.lease = Lease()
+        self.lease = CommitLease()
         if self.revisions.is_leased:
             self.receive(self.revisions.candidate.revision, now)
 
@@ -342,17 +342,6 @@ def test_a_change_of_the_regions_needs_one_of_their_nodes(skip_canary):
     command.commit = replace(command.commit, affects_regions=True)
     world.settle()
     assert command.commit.failure == ("" if skip_canary else NO_REGION)
-
-
-def test_a_lease_lasts_as_long_as_new_messages_arrive_but_no_repeated_one_renews_it():
-    node = Node("a/1")
-    stage = Manifest(cluster="", version="1-0", action="stage")
-    for counter in range(100):
-        now = counter * (LEASE_S - 1)
-        assert counter == 0 or transitions.unless_expired(node.revisions, node.lease, now).pending
-        node.receive(signed(replace(stage, counter=counter)), now)
-    node.receive(signed(replace(stage, counter=counter)), now + LEASE_S - 1)
-    assert not transitions.unless_expired(node.revisions, node.lease, now + LEASE_S).pending
 
 
 NOW = "20260601120000"

@@ -75,3 +75,9 @@ def test_a_judgement_needs_five_client_networks(networks, is_enough):
     recent = {WWW: votes(networks)} if networks else {}
     assert has_enough_clients(levels(recent)) is is_enough
     assert can_tell(Baseline(errors=BEFORE), recent) is is_enough
+
+
+@pytest.mark.parametrize(("errors", "expected"), [(0.3, True), (1.0, False)])
+def test_a_node_whose_requests_all_fail_already_can_not_tell(errors, expected):
+    failing = {WWW: votes(30, errors)}
+    assert can_tell(Baseline(errors=levels(failing)), failing) is expected

@@ -1,0 +1,55 @@
+"""Single rules of a node. test_commit.py runs them together with the command."""
+
+from dataclasses import replace
+
+import pytest
+
+from gslb.config.files.bundle import HISTORY_MAX, Manifest, sign
+from gslb.config.files.deploy_keys import DeployKey
+from gslb.config.files.revisions import Revisions
+from gslb.control.rollout.transitions import (
+    LEASE_S,
+    CommitLease,
+    catching_up,
+    needs_trust_check,
+    received,
+    renewed,
+    unless_expired,
+    with_keys,
+)
+
+KEY = DeployKey(bytes(32))
+STAGE = Manifest(cluster="", version="001", digest="0a", action="stage")
+CONFIRM = replace(STAGE, action="confirm")
+
+
+def after(step, revisions):
+    return catching_up(received(revisions, sign(step, KEY, "texts"), "a/1"))
+
+
+def test_a_lease_lasts_as_long_as_new_messages_arrive_but_no_repeated_one_renews_it():
+    staged = after(STAGE, Revisions())
+    lease = renewed(CommitLease(), staged, STAGE, 0.0)
+    for counter in range(1, 100):
+        now = counter * (LEASE_S - 1)
+        assert unless_expired(staged, lease, now).pending
+        lease = renewed(lease, staged, replace(STAGE, counter=counter), now)
+    lease = renewed(lease, staged, replace(STAGE, counter=counter), now + LEASE_S - 1)
+    assert not unless_expired(staged, lease, now + LEASE_S).pending
+
+
+@pytest.mark.parametrize("step", [STAGE, CONFIRM])
+def test_a_candidate_ends_with_its_deploy_key(step):
+    revisions = after(step, Revisions())
+    assert with_keys(revisions, [KEY.public], "999").pending
+    assert not catching_up(with_keys(revisions, [], "999")).pending
+
+
+@pytest.mark.parametrize(("missed", "is_checked"), [(HISTORY_MAX, False), (HISTORY_MAX + 1, True)])
+def test_a_node_that_has_missed_very_many_versions_checks_for_new_credentials(missed, is_checked):
+    step = CONFIRM
+    for serial in range(2, 2 + missed):
+        step = replace(step, version=f"{serial:03}", parent=step.version, ancestors=step.history)
+    own = sign(CONFIRM, KEY)
+    revisions = after(step, Revisions(confirmed=own, newest=own))
+    assert (needs_trust_check(revisions), revisions.overruled) == (is_checked, "")
