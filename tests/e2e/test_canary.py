@@ -25,6 +25,8 @@ def test_a_trial_outlasts_a_restart_in_place_but_no_crash(small, role):
 
     with running(small.cluster(), "edge-1"):
         until(small.region_of, 20, "the edge's worker")
+        # No region runs. If the edge noticed that only during the trial, it would end it.
+        until(lambda: small.status()["isolated"], 20, "the first probes")
         confirmed = state()["version"]
         small.file("gslb.yaml").set("zones/example.com/ttl", "2h")
         texts = ConfigTexts(small.config)
@@ -40,6 +42,7 @@ def test_a_trial_outlasts_a_restart_in_place_but_no_crash(small, role):
         until(lambda: state()["candidate"]["phase"] == "staged", 20, "the checks")
         send(action="try", nodes=("edge-1",), counter=1)
         until(lambda: state()["version"] == "1-0", 20, "the trial")
+        send(action="try", nodes=("edge-1",), counter=2)
         small.gslb_here("restart", "--node", small.admin)
         assert state()["version"] == "1-0"
 

@@ -11,6 +11,7 @@ import contextlib
 import os
 from collections.abc import Callable
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 
 from gslb.common.json_documents import to_json
@@ -71,6 +72,8 @@ def choose_start(
         ConfigError, UnknownName, NodeError, StateError: The node can't start.
     """
     name = node.name if node.role == "edge" else f"{node.name}-{node.node_id}"
+    is_in_place = inherited.lock is not None  # opening the state directory takes the lock away
+    new_starter = partial(_Starter, dry_run=inherited.dry_run, is_in_place=is_in_place)
     try:
         config, texts = node.read()
     except (ConfigError, UnknownName) as error:
@@ -81,10 +84,10 @@ def choose_start(
         if path is None or not (path / name / STATE_FILE).is_file():
             raise
         directory = StateDirectory(path, name, inherited.lock_of)
-        starter = _Starter(node, directory, check, inherited)
+        starter = new_starter(node, directory, check)
         return starter.recorded(starter.without_files(error))
     directory = StateDirectory(config.state.directory, name, inherited.lock_of)
-    starter = _Starter(node, directory, check, inherited)
+    starter = new_starter(node, directory, check)
     return starter.recorded(starter.with_files(config, texts.pack()))
 
 
@@ -94,14 +97,17 @@ class _Starter:
         node: NodeOptions,
         state: StateDirectory,
         check: Callable[[Config], None],
-        inherited: Inherited,
+        *,
+        dry_run: bool,
+        is_in_place: bool,
     ) -> None:
         self._node = node
         self._state = state
         self._check = check
-        self._dry_run = inherited.dry_run
-        is_in_place = inherited.dry_run or inherited.lock is not None
-        self._saved = transitions.at_start(Revisions.saved(state), is_in_place=is_in_place)
+        self._dry_run = dry_run
+        self._saved = transitions.at_start(
+            Revisions.saved(state), is_in_place=is_in_place or dry_run
+        )
         self._ignores_files = self._saved.has_bundles and has_public_keys(node.config_directory)
         self._is_pinned = self._ignores_files or bool(self._saved.restart)
 
