@@ -13,9 +13,10 @@ from collections.abc import Callable
 from gslb.common.logs import LogThrottle
 from gslb.common.metrics import HandshakeFailure
 from gslb.common.telemetry import Counters
-from gslb.model import BuiltinLimit
+from gslb.model import BuiltinLimit, Route
 
 HANDSHAKE_LINES_MAX = 10  # in a minute
+PATH_BYTES_MAX = 200  # in a line
 
 log = logging.getLogger("gslb.limits")
 listener_log = logging.getLogger("gslb.listeners")
@@ -68,6 +69,16 @@ class LimitLog:
         log.warning(
             "limit reached: %s", limit.effect, extra={"limit": limit.label, "key": key, **details}
         )
+
+    def refused_by(self, route: Route, path: bytes, client: bytes) -> None:
+        """Report that a request was refused by the rules of a route that it doesn't match."""
+        match = route.pattern or route.path or "/*"
+        if self._throttle.allows(match, self._clock()):
+            log.warning(
+                "request refused by the rules of the route %s: a server may read its path as that",
+                match,
+                extra={"path": path[:PATH_BYTES_MAX].decode(), "client": client.decode()},
+            )
 
     def handshake_failed(self, reason: HandshakeFailure, detail: str, client: object) -> None:
         """Report a client that has failed in the TLS handshake or at the PROXY header.

@@ -9,9 +9,8 @@ Matching works on bytes, each of which is one character.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import lru_cache
-from itertools import takewhile
 from typing import Any
 
 import re2
@@ -22,9 +21,20 @@ WILDCARDS_MAX = 10
 MATCHERS_MAX = 1024  # compiled patterns that are kept
 PATTERN_MEMORY_BYTES_MAX = 1 << 20  # one compiled pattern, with its memory while matching
 SET_MEMORY_BYTES_MAX = 16 << 20  # all patterns of one host together
+GLOBS_MAX = 64  # that stand for the combinations of alternatives in a sequence
 
-_PREFIX_BYTES_MAX = 256
 _STARS = re.compile(r"(\*+)")
+# The syntax of RE2, as far as `covering_globs` needs it.
+_TOKEN = re.compile(
+    r"""(?P<flags>\(\?[-a-zU]*\))
+    | (?P<open>\((?:\?[-a-zU]*:|\?P?<\w+>)?)
+    | (?P<anchor>[$^]|\\[AzbB])
+    | (?P<repeat>(?:[*+?]|\{\d+,?\d*\})\??)
+    | (?P<any>\. | %\w{0,2} | \[\^?\]?(?:\[:\^?\w+:\]|\\.|[^]])*\]
+        | \\(?:[pPx]\{.*?\}|[pP].|x..|\d+|\w))
+    | \\?(?P<literal>.)""",
+    re.VERBOSE,
+)
 
 
 def _options(memory_bytes: int) -> Any:
@@ -98,14 +108,40 @@ def glob_pattern(glob: str) -> str:
     return "".join(parts)
 
 
-def literal_prefix(pattern: str) -> str:
-    """Return a text with which all matches of a valid pattern begin. It may be empty."""
-    try:
-        lowest, highest = compile_pattern(pattern).possiblematchrange(_PREFIX_BYTES_MAX)
-    except re2.error:  # it has no bounds
-        return ""
-    common = takewhile(lambda pair: pair[0] == pair[1], zip(lowest, highest, strict=False))
-    return "".join(chr(code) for code, _ in common)
+def covering_globs(pattern: str) -> set[str]:
+    r"""Return globs that together match all that a valid pattern does, and perhaps more.
+
+    They keep its literal text, apart from case, and ``*`` stands for any text:
+    ``.*/\.(git|svn)/.*`` gives ``*/.git/*`` and ``*/.svn/*``.
+    """
+    return {"*"} if "\\Q" in pattern else _globs_of_group(_TOKEN.finditer(pattern))
+
+
+def _globs_of_group(tokens: Iterator[re.Match[str]]) -> set[str]:
+    """Consume the tokens up to the end of a group, and return its globs."""
+    finished: set[str] = set()  # the earlier alternatives
+    before = last = {""}  # the current one: a repetition applies to `last`
+    for token in tokens:
+        if token[0] == ")":
+            break
+        if token[0] == "|":
+            finished |= _concatenate(before, last)
+            before = last = {""}
+        elif token["repeat"]:
+            last = last | {""} if token[0][0] == "?" else {"*"}
+        elif not token["flags"]:
+            before = _concatenate(before, last)
+            if token["open"]:
+                last = _globs_of_group(tokens)
+            else:
+                last = {"*" if token["any"] else token["literal"] or ""}
+    return finished | _concatenate(before, last)
+
+
+def _concatenate(heads: set[str], tails: set[str]) -> set[str]:
+    if len(heads) * len(tails) > GLOBS_MAX:
+        tails = {"*"}
+    return {head + tail for head in heads for tail in tails}
 
 
 class PatternSet:

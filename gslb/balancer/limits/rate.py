@@ -21,7 +21,7 @@ from gslb.balancer.limits.sliding_window import SlidingWindow
 from gslb.balancer.limits.table import CounterTable
 from gslb.balancer.limits.token_bucket import TokenBucket
 from gslb.balancer.request_key import KINDS, RequestKey, parse_key
-from gslb.balancer.routing.path_readings import path_key
+from gslb.balancer.routing.normal_path import normal_path
 from gslb.http.request import Request, host_name
 from gslb.model import RateLimit
 
@@ -71,7 +71,7 @@ class LimitKey:
 
         # Spellings that mean the same to a server have one key, or each would have its own limit.
         if key.kind == "path":
-            return short(path_key(request.path.decode("ascii")).encode())
+            return short(normal_path(request.path.decode("ascii")).encode())
         if key.kind == "host":
             return short(host_name(request.host).encode())
         if key.kind == "query":

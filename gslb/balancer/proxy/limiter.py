@@ -21,11 +21,10 @@ from gslb.balancer.limits.concurrency import (
     GradientLimit,
 )
 from gslb.balancer.limits.load_shedding import CRITICAL, PRIORITIES, LoadShedder, priority_of
-from gslb.balancer.limits.rate import NOBODY, LimitKey, Usage, counter_of, short
+from gslb.balancer.limits.rate import LimitKey, Usage, counter_of, short
 from gslb.balancer.limits.table import CounterTable
 from gslb.balancer.proxy.exchange import HttpExchange, Refusal, Step, Verdict
 from gslb.balancer.proxy.runtime import Runtime
-from gslb.balancer.routing.path_readings import may_be_any_path, path_key
 from gslb.balancer.routing.possible_routes import PossibleRoutes
 from gslb.common.metrics import LIMITED
 from gslb.common.telemetry import Cells, Counters
@@ -255,14 +254,15 @@ class Limiter:
         possible = self._possible
 
         def limit_as_other_routes(exchange: HttpExchange) -> Verdict | None:
-            others = possible.beside(route, exchange, for_limits=True)
-            if not others:
-                return None
-            steps = {
-                count: step for other in others for count, step in route_steps[id(other)].items()
-            }
-            verdicts = (step(exchange) for count, step in steps.items() if count not in own)
-            return next((verdict for verdict in verdicts if verdict is not None), None)
+            counted = own
+            for other in possible.likely(route, exchange):
+                steps = route_steps[id(other)]
+                for count, step in steps.items():
+                    if count not in counted and (verdict := step(exchange)) is not None:
+                        self.runtime.limit_log.refused_by(other, exchange.path, exchange.address)
+                        return verdict
+                counted = counted | steps.keys()
+            return None
 
         return [limit_as_other_routes]
 
@@ -278,7 +278,7 @@ class Limiter:
         is_by_path = rate.limit.key == "path"
         # All requests that count for a route without a star are spellings of its one path.
         is_exact = is_by_path and route.path != "" and "*" not in route.path
-        exact_key = short(path_key(route.path).encode()) if is_exact else b""
+        exact_key = short(route.path.encode()) if is_exact else b""
 
         # Limits that count by route use this hash as their key. It is the same on every node.
         match = (route.hosts, route.path, route.pattern, sorted(route.methods), route.conditions)
@@ -290,9 +290,6 @@ class Limiter:
             key = exact_key or rate.key.of(exchange, route_id)
             # Not the start of the request: other workers may have counted later ones since then.
             wait_s = rate.counter.admit(key, runtime.clock(), runtime.wall_clock())
-            # `//1/login`, `//2/login` and so on may all be `/login`, so they also share a key.
-            if is_by_path and not wait_s and may_be_any_path(exchange.path.decode("ascii")):
-                wait_s = rate.counter.admit(NOBODY, runtime.clock(), runtime.wall_clock())
             return self._refuse(name, rate.refusal(wait_s)) if wait_s else None
 
         return limit_rate

@@ -309,10 +309,13 @@ def _check_access(access: AccessControl, exchange: HttpExchange) -> Refusal | No
 
     # A certificate counts only if the client has presented it on this very connection.
     has_certificate = exchange.hop is None and bool(exchange.connection.peer.certificate.lines)
-    reason = access.refusal(
-        exchange.route.config, exchange, exchange.client, has_certificate=has_certificate
-    )
-    return None if reason is None else Refusal.of(reason)
+    route = exchange.route.config
+    denial = access.refusal(route, exchange, exchange.client, has_certificate=has_certificate)
+    if denial is None:
+        return None
+    if denial.route is not None and denial.route is not route:
+        exchange.request.runtime.limit_log.refused_by(denial.route, exchange.path, exchange.address)
+    return Refusal.of(denial.reason)
 
 
 def _limit_body(limits: RequestLimits, exchange: HttpExchange) -> None:

@@ -7,11 +7,19 @@ which a server may think that it belongs (possible_routes.py).
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from gslb.balancer.routing.possible_routes import PossibleRoutes
 from gslb.http.probe_token import is_signed_check
 from gslb.http.request import Request
 from gslb.model import Address, Balancer, Route
+
+
+class AccessDenial(NamedTuple):
+    """Why a request is refused, as in `own_responses.ERRORS`, and by which route, if by any."""
+
+    reason: str
+    route: Route | None
 
 
 class AccessControl:
@@ -33,8 +41,8 @@ class AccessControl:
 
     def refusal(
         self, route: Route | None, request: Request, client: Address, *, has_certificate: bool
-    ) -> str | None:
-        """Return why a request is refused, as in `own_responses.ERRORS`; None if it may pass.
+    ) -> AccessDenial | None:
+        """Return why a request is refused, or None if it may pass.
 
         Args:
             route: The request's route, if it has one.
@@ -44,7 +52,7 @@ class AccessControl:
         """
         routes = self._possible.beside(route, request) if self._possible is not None else []
         if route is not None:
-            routes.append(route)
+            routes.insert(0, route)
 
         # Health checks are not exempt from this, because their signature can be replayed.
         for one in routes:
@@ -52,9 +60,11 @@ class AccessControl:
                 # Another listener may trust other authorities.
                 is_its_listener = one.listener in ("", request.listener)
                 if not (has_certificate and is_its_listener):
-                    return "certificate_required"
+                    return AccessDenial("certificate_required", one)
 
-        rules = [self._for_all, *(one.access for one in routes)]
-        if all(rule.permits(client) for rule in rules if rule is not None):
-            return None
-        return None if is_signed_check(request, self._secrets) else "forbidden"
+        for owner in (None, *routes):
+            rule = self._for_all if owner is None else owner.access
+            if rule is not None and not rule.permits(client):
+                is_exempt = is_signed_check(request, self._secrets)
+                return None if is_exempt else AccessDenial("forbidden", owner)
+        return None

@@ -5,17 +5,15 @@ in a segment, IIS reads `\` as `/`, Express doesn't decode `%2F`, Node's `URL` t
 `//x/admin` for a host, and a proxy in front of any of them may decode it once more. A list of such
 spellings is never complete, so this module lists what is *plain* instead, and doubts all the rest.
 
-Two things are certain about the readings of any other path. They begin with its plain prefix, and
-they consist of its words, because servers decode and drop text, but don't invent any. The exception
-is a path that can undo its own beginning: see `may_be_any_path`.
+Two things are certain about the readings of any other path. They consist of its words, because
+servers decode and drop text, but don't invent any. And they begin with its plain prefix, unless the
+path can undo its own beginning: see `may_lose_prefix`.
 """
 
 from __future__ import annotations
 
 import re
 from urllib.parse import quote, unquote
-
-from gslb.balancer.routing.normal_path import normal_path
 
 # A CDN, a web server and a framework may each decode a path.
 DECODINGS_MAX = 3
@@ -35,7 +33,11 @@ _ASCII_ESCAPE = re.compile("%(?![89a-f])")
 _PRINTABLE = bytes(range(0x20, 0x7F))
 _CONTROL = re.compile(r"[\x00-\x1f]")
 _find_parent = re.compile(r"[/\\]\.\.(?:[/\\;?# ]|\Z)").search
-_WORD = re.compile(r"[-\w*]+(?: +[-\w*]+)*")
+_WORD = re.compile(r"[-\w*.~]+")
+_PARAMETERS = re.compile(";[^/]*")
+_find_asset_suffix = re.compile(
+    r"[^/]\.(?:css|m?js|map|png|jpe?g|gif|svg|ico|webp|avif|woff2?|ttf)\Z"
+).search
 
 
 def plain_prefix(path: str) -> str:
@@ -74,18 +76,32 @@ def has_parent_segment(path: str) -> bool:
     return _find_parent(_CONTROL.sub("", _decoded(path))) is not None
 
 
-def may_be_any_path(path: str) -> bool:
+def may_lose_prefix(path: str) -> bool:
     """Return whether a server may drop even the plain prefix of a path, as a host or for a `..`."""
     return path.startswith(("//", "/\\")) or has_parent_segment(path)
 
 
 def words(path: str) -> str:
-    """Return the words of a path or a glob, decoded and in lower case, each between slashes."""
+    """Return the words of a path or a glob, decoded and in lower case.
+
+    `<` marks where a word begins, and `>` where a server may end it. `/a/B.json;x` gives
+    `<a> <b>.json> <x>`, which contains the words of `/b` and of `/b.json`, but not that of `/json`.
+    """
     text = _folded(_decoded(path))
     # A control character may end a word, or be skipped.
     if _CONTROL.search(text):
         text += "/" + _CONTROL.sub("", text)
-    return "/".join(("", *_WORD.findall(text), ""))
+    return " ".join(f"<{word}>" for word in _WORD.findall(text)).replace(".", ">.")
+
+
+def without_parameters(path: str) -> str:
+    """Return a path without what follows `;` in each segment, as Java servlets read it."""
+    return _PARAMETERS.sub("", path) if ";" in path else path
+
+
+def is_asset(path: str) -> bool:
+    """Return whether a path names a style sheet, a script, an image or a font."""
+    return _find_asset_suffix(path) is not None
 
 
 def without_suffixes(path: str) -> list[str]:
@@ -101,9 +117,3 @@ def without_suffixes(path: str) -> list[str]:
         stems = dict.fromkeys((name.rpartition(".")[0], name.partition(".")[0]))
         shorter += [f"{folder}/{stem}" if stem else folder or "/" for stem in stems]
     return shorter
-
-
-def path_key(path: str) -> str:
-    """Return the key under which a rate limit counts the spellings of a path together."""
-    path = folded_path(plain_prefix(normal_path(path))).rstrip("/")
-    return next(iter(without_suffixes(path)), path) or "/"

@@ -1,15 +1,15 @@
 """Finds the routes to which a server may think that a request belongs.
 
 A request has one route, but its server may read the path as that of another (path_readings.py).
-Access rules and limits would be easy to evade if those of that route didn't apply, too. So both ask
-this module, which errs on the side of naming a route too many:
+Access rules and limits would be easy to evade if those of that route didn't apply, too.
 
 - A plain path belongs to the routes that match it in any case, and without its final slash or its
-  dot suffix.
+  dot suffix. But a GET for `/login.css` is taken for what it seems to be.
 - Any other path also belongs to each route that could match something that begins with its plain
   prefix, and consists of its words.
-- A path that may be any path belongs to all routes of its host, whatever their conditions. If it
-  comes to one listener, it may lead to what only the route of another listener exposes.
+
+Access rules err on the side of a route too many. Limits use only the first rule, because counting
+other people's requests does more harm than missing a rare spelling.
 """
 
 from __future__ import annotations
@@ -22,13 +22,15 @@ from typing import NamedTuple
 from gslb.balancer.routing.normal_path import normal_path
 from gslb.balancer.routing.path_readings import (
     folded_path,
-    may_be_any_path,
+    is_asset,
+    may_lose_prefix,
     plain_prefix,
+    without_parameters,
     without_suffixes,
     words,
 )
 from gslb.balancer.routing.router import Router
-from gslb.common.patterns import literal_prefix
+from gslb.common.patterns import covering_globs
 from gslb.http.request import Request
 from gslb.model import Route
 
@@ -38,13 +40,13 @@ _ANYTHING = "~", "/".join("~09azAZ!$&'()+,-:;=@\\_") + "/%25.~"
 
 
 class _Outline(NamedTuple):
-    """What all paths of a route have in common.
+    """What all paths that match one glob of a route have in common.
 
     Attributes:
         position: The route's place in the declared order.
         start: They begin with this, in lower case.
         is_exact: Nothing follows `start`.
-        parts: Their `words` contain each of these. A regular expression has none.
+        parts: Their `words` contain each of these.
     """
 
     route: Route
@@ -54,12 +56,11 @@ class _Outline(NamedTuple):
     parts: tuple[str, ...]
 
     @classmethod
-    def of(cls, route: Route, position: int) -> _Outline:
-        literal = literal_prefix(route.pattern) if route.pattern else route.path.partition("*")[0]
-        start = literal.partition("%")[0].lower()
-        is_exact = bool(route.path) and start == route.path.lower()
-        parts = (part for word in words(route.path).split("/") for part in f"/{word}/".split("*"))
-        return cls(route, position, start, is_exact, tuple(p for p in parts if p.strip("/")))
+    def of(cls, route: Route, position: int, glob: str) -> _Outline:
+        start = glob.partition("*")[0].partition("%")[0].lower()
+        is_exact = bool(glob) and start == glob.lower()
+        parts = words(glob).replace("*", " ").split()
+        return cls(route, position, start, is_exact, tuple(p for p in parts if p.strip("<>")))
 
     def fits(self, prefix: str, path_words: str) -> bool:
         """Return whether one of the paths may begin with `prefix`, and consist of these words."""
@@ -87,33 +88,38 @@ class PossibleRoutes:
         self._folded = Router([form for form, _ in pairs], [route for _, route in pairs])
 
         # This router selects only by the host and the conditions.
-        outlines = [_Outline.of(route, at) for at, route in enumerate(routes) if is_guarded(route)]
+        outlines = [
+            _Outline.of(route, position, glob)
+            for position, route in enumerate(routes)
+            if is_guarded(route)
+            for glob in (covering_globs(route.pattern) if route.pattern else [route.path])
+        ]
         self._outlines = Router(
             [replace(outline.route, path="", pattern="") for outline in outlines], outlines
         )
 
-    def beside(
-        self, own: Route | None, request: Request, *, for_limits: bool = False
-    ) -> list[Route]:
-        """Return the routes for a request. They may include `own`, its route, and duplicates.
+    def likely(self, own: Route | None, request: Request) -> list[Route]:
+        """Return the routes of the common spellings, beside `own`, the request's route."""
+        return self._of_plain(own, request, without_parameters(request.path.decode("ascii")))
 
-        With `for_limits`, even a path that may be any path must fit a route by its words and its
-        conditions. Otherwise `//app.js` would use up the limit of `/login`, or of a private listener.
-        """
+    def beside(self, own: Route | None, request: Request) -> list[Route]:
+        """Return all possible routes. They may include `own`, the request's route, and duplicates."""
         path = request.path.decode("ascii")
         prefix = plain_prefix(path)
         if prefix == path:
             return self._of_plain(own, request, path)
-        if may_be_any_path(path):
-            if not for_limits:
-                return [outline.route for outline in self._outlines.of_host(request.host)]
-            prefix = "/"
-        below = self._below(own, request, prefix, words(path))
+        path_words = words(path)
+        if may_lose_prefix(path):
+            # Conditions don't count: it may lead to what only the route of another listener exposes.
+            # And servers know the paths of a route with a rewrite by other words.
+            outlines = self._outlines.of_host(request.host)
+            return [one.route for one in outlines if one.route.rewrite or one.fits("/", path_words)]
+        below = self._below(own, request, prefix, path_words)
         return [*self._of_plain(own, request, prefix), *below]
 
     def _of_plain(self, own: Route | None, request: Request, path: str) -> list[Route]:
         """Return the routes of a plain path."""
-        # The operator can open `/admin.css` beside `/admin` with a route for exactly that path.
+        # The operator can open `/admin.html` beside `/admin` with a route for exactly that path.
         is_named = own is not None and own.path == path and not path.endswith("/")
         # A regular expression may name an escaped letter in upper case.
         spellings = {path.lower(), folded_path(path)} if "%" in path else (path.lower(),)
@@ -125,6 +131,8 @@ class PossibleRoutes:
             if router.find(request.host, whole) is not own:
                 routes += self._before(own, request, whole)
             if is_named or ("." not in whole and not whole.endswith("/")):
+                continue
+            if request.method in (b"GET", b"HEAD") and is_asset(whole):
                 continue
             for shorter in without_suffixes(whole):
                 if router.find(request.host, shorter) is own:

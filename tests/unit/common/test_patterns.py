@@ -1,16 +1,18 @@
 import re
+from fnmatch import fnmatchcase
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from gslb.common.patterns import (
+    GLOBS_MAX,
     PATTERN_CHARACTERS_MAX,
     PatternSet,
     compile_pattern,
+    covering_globs,
     glob_pattern,
     is_glob,
-    literal_prefix,
 )
 
 
@@ -101,8 +103,37 @@ def test_a_set_is_bounded():
 
 
 @pytest.mark.parametrize(
-    ("pattern", "prefix"),
-    [("^/v[0-9]+/.*", "/v"), ("/ab?", "/a"), ("/a|/b", "/"), ("(?i)/a", "/"), (r".*\.php", "")],
+    ("pattern", "globs"),
+    [
+        ("^/v[0-9]+/.*$", {"/v*/*"}),
+        ("/ab?|/c", {"/a", "/ab", "/c"}),
+        (r"(?i).*\.(?:php|(?P<name>cgi))", {"*.php", "*.cgi"}),
+        (r"/[]|[:alpha:]\]]a\x41b\p{L}c\101d%20e{2,}", {"/*a*b*c*d**"}),
+        (r"\Q(\E", {"*"}),
+    ],
 )
-def test_all_matches_begin_with_the_literal_prefix(pattern, prefix):
-    assert literal_prefix(pattern) == prefix
+def test_the_globs_of_a_pattern_keep_its_literal_text(pattern, globs):
+    compile_pattern(pattern)
+    assert covering_globs(pattern) == globs
+
+
+def test_combinations_of_alternatives_are_bounded():
+    assert len(covering_globs("(a|b)" * 100)) == GLOBS_MAX
+
+
+PATTERNS = st.recursive(
+    st.sampled_from(["a", "b/", ".", r"\.", r"\|", r"\d", "[a|)]", r"\x41"]),
+    lambda inner: st.builds(
+        str.format,
+        st.sampled_from(["{}{}", "{}|{}", "({})?{}", "(?:{})+?{}", "{}c{{0,2}}{}", "{}({})"]),
+        inner,
+        inner,
+    ),
+    max_leaves=6,
+)
+
+
+@given(PATTERNS, st.data())
+def test_the_globs_of_a_pattern_cover_its_matches(pattern, data):
+    text = data.draw(st.from_regex(re.compile(pattern, re.ASCII), fullmatch=True))
+    assert any(fnmatchcase(text, glob) for glob in covering_globs(pattern))

@@ -304,6 +304,16 @@ async def test_a_path_must_pass_the_rules_of_each_route_that_a_server_may_read(r
     assert sent == [*OTHER_SPELLINGS, *NEIGHBOURS]
 
 
+@pytest.mark.parametrize("rule", [{"deny": [OUTSIDE]}, {"limits": ["few"]}])
+async def test_the_log_names_the_other_route_that_refuses_a_request(region, rule, caplog):
+    limits = {"few": {"rate": "1/h", "burst": 1}}
+    await region.run(route("/admin", **rule), route("/*"), limits=limits)
+    for path in ("/admin", "/admin", "/ADMIN", "/Admin"):
+        await region.status(path, source=OUTSIDE)
+    lines = [one for one in caplog.records if "rules of the route /admin:" in one.getMessage()]
+    assert [(line.path, line.client) for line in lines] == [("/ADMIN", OUTSIDE)]
+
+
 async def test_a_rewrite_turns_no_open_path_into_a_restricted_one(region):
     admin = route("/app/admin", allow=[INTERNAL], rewrite={"path": "/admin"})
     await region.run(admin, route("/app/*", rewrite={"prefix": "/"}))
@@ -330,14 +340,14 @@ async def test_an_absolute_target_is_read_like_any_other(start, backend):
 
 
 @pytest.mark.parametrize("key", ["client_ip", "route", "path"])
-async def test_no_spelling_evades_the_limit_of_a_route(region, key):
+async def test_no_common_spelling_evades_the_limit_of_a_route(region, key):
     limits = {"few": {"rate": "1/h", "burst": 2, "key": key}}
     await region.run(route("/admin", limits=["few"]), route("/*"), limits=limits)
     assert [await region.status(path) for path in ("/admin", "/Admin")] == [200, 200]
     for path in ("/admin", "/ADMIN", "/admin/", "/admin.json", "/admin;x", "//admin", "/./admin"):
         assert await region.status(path) == 429, path
     assert await region.status("/admin.1.json") == 429
-    for path in (*NEIGHBOURS, "//app.js"):
+    for path in (*NEIGHBOURS, "//app.js", "/admin.css"):
         assert await region.status(path) == 200, path
 
 
@@ -346,16 +356,23 @@ async def test_no_spelling_uses_up_the_limit_of_a_route_whose_conditions_it_does
     private["match"]["headers"] = {"X-Office": "yes"}
     limits = {"few": {"rate": "1/h", "burst": 1, "key": "route"}}
     await region.run(private, route("/*"), limits=limits)
-    assert [await region.status("//x/export") for _ in range(2)] == [200, 200]
+    assert [await region.status("/EXPORT") for _ in range(2)] == [200, 200]
     assert (await region.ask("/export", {"x-office": "yes"})).status == 200
 
 
-@pytest.mark.parametrize("key", ["client_ip", "path"])
-async def test_paths_that_may_be_any_path_count_together_and_once(region, key):
-    limits = {name: {"rate": "1/h", "burst": 2, "key": key} for name in ("own", "other")}
-    routes = route(["/a", "/b"], limits=["own", "other"]), route("/*", limits=["own"])
+async def test_a_request_counts_once_in_a_limit_of_several_routes(region):
+    limits = {name: {"rate": "1/h", "burst": 2} for name in ("own", "other")}
+    routes = route(["/a", "/a*"], limits=["own", "other"]), route("/*", limits=["own"])
     await region.run(*routes, limits=limits)
-    assert [await region.status(f"//{host}/a") for host in "xyz"] == [200, 200, 429]
+    assert [await region.status("/A") for _ in range(3)] == [200, 200, 429]
+
+
+async def test_different_paths_have_different_keys(region):
+    limits = {"each": {"rate": "1/h", "burst": 1, "key": "path"}}
+    await region.run(route("/*", limits=["each"]), limits=limits)
+    for path in ("/john.doe", "/john.smith", "/s/aB", "/s/Ab", "/1%25a", "/1%25b", "//a", "//b"):
+        assert await region.status(path) == 200, path
+    assert await region.status("/s/./%61B") == 429
 
 
 async def test_the_balancers_rule_covers_everything_but_the_self_report(region):

@@ -58,7 +58,8 @@ def restricted(path: str = "", **settings) -> Route:
     return Route("web", path=path, access=INTERNAL, **settings)
 
 
-SUFFIX = r"(\.[^/]*)?/?"
+# Rails would ignore any suffix, but `/admin.css` is open on purpose. None of these servers takes it for `/admin`.
+SUFFIX = r"(?![^/]*\.css\Z)(\.[^/]*)?/?"
 STRIP = Rewrite(prefix="/")
 SITES = {
     "paths": Site(
@@ -70,6 +71,11 @@ SITES = {
         (restricted("/users/*/keys"), restricted(pattern="^/v[0-9]+/admin$"), Route("web")),
         ("/users/a/keys", "/v1/admin"),
         rf"/(users/[^/]+/keys|v\d+/admin){SUFFIX}",
+    ),
+    "files": Site(
+        (restricted(pattern=r".*/\.(git|svn)/.*"), restricted("/**.php"), Route("web")),
+        ("/a/.git/config", "/.svn/a", "/a/b.php"),
+        r".*/\.(git|svn)/.*|.*\.php",
     ),
     "closed": Site(
         (Route("web", path="/open/*"), Route("web", path="/**.css"), restricted()),

@@ -39,7 +39,7 @@ def request(
         ("client_ip", request(b"2001:db8:1:2:3::4"), b"2001:db8:1:2::/64"),
         ("host", request(), b"www.example.com"),
         ("path", request(), b"/a"),
-        ("path", request(target=b"/A/"), b"/a"),
+        ("path", request(target=b"//%61"), b"/a"),
         ("host", Request(b"GET", "www.example.com.:80", b"/", b"", b""), b"www.example.com"),
         ("query:token", request(), b"t"),
         ("query:token", request(target=b"/?token=%74+u"), b"t u"),

@@ -157,9 +157,15 @@ def test_open_paths_stay_open_if_all_others_are_restricted(target):
     assert not permits("/x" + target, host="closed.test")
 
 
+def test_only_reading_an_asset_is_open():
+    assert permits("/metrics.css")
+    assert not permits("/metrics.css", method=b"POST")
+    assert not permits("/ADMIN/x1.css")
+
+
 def test_other_hosts_stay_open():
     assert permits("/x/../admin/x", host="b.test")
-    assert not permits("/x/../y", host="A.test.:80")
+    assert not permits("/x/..;/admin/y", host="A.test.:80")
 
 
 def test_conditions_count_for_other_spellings():

@@ -1,6 +1,6 @@
 import pytest
 
-from gslb.balancer.routing.path_readings import may_be_any_path, path_key, plain_prefix
+from gslb.balancer.routing.path_readings import may_lose_prefix, plain_prefix
 
 
 @pytest.mark.parametrize(
@@ -22,22 +22,10 @@ def test_the_plain_prefix_ends_where_servers_may_disagree(rest):
 @pytest.mark.parametrize(
     "path", ["//a", "/\\a", "/a/..", "/a\\..;b/", "/a%2f%2E.%3F", "/a/%252e./"]
 )
-def test_a_path_that_can_undo_its_beginning_may_be_any_path(path):
-    assert may_be_any_path(path)
+def test_a_path_can_undo_its_beginning(path):
+    assert may_lose_prefix(path)
 
 
 @pytest.mark.parametrize("path", ["/a//b", "/a../b", "/a/..b", "/a/.../b", "/a%2Fb", "/a%20..%20b"])
 def test_other_paths_keep_their_beginning(path):
-    assert not may_be_any_path(path)
-
-
-@pytest.mark.parametrize(
-    "path", ["/LOGIN", "/login/", "/login.json", "/l%6fgin", "//login", "/x/../login", "/login;1"]
-)
-def test_the_spellings_of_a_path_have_one_key(path):
-    assert path_key(path) == "/login"
-
-
-def test_other_paths_have_other_keys():
-    paths = "/", "/login", "/login/a", "/logins", "/p/a%2Fb", "/p/a%2Fc", "/p//d", "/p/%C3%A9"
-    assert len(set(map(path_key, paths))) == len(paths)
+    assert not may_lose_prefix(path)

@@ -6,7 +6,7 @@ from gslb.balancer.routing.possible_routes import PossibleRoutes
 from gslb.balancer.routing.router import Router
 from gslb.common.patterns import PATTERN_CHARACTERS_MAX
 from gslb.http.request import Request
-from gslb.model import Route
+from gslb.model import Rewrite, Route
 
 
 def route(pool, path):
@@ -34,6 +34,13 @@ def is_guarded(target, *routes):
         ("^/v[0-9]+/admin$", "/v1;x/admin", "/api;x/admin"),
         ("^/%C3%89", "/%C3%89/", "/%C3%88/"),
         ("^.*/keys", "/a/keys;x", "/a%40b/caf%C3%A9%20x"),
+        (r"^.*/\.git/.*", "/a/.git;x/config", "/p/tools%2Fgit/a.git/b"),
+        (r"^.*\.(php\d?|cgi)", "/a.php5;x", "/lang%2Fphp/cgi"),
+        (r"^.*/\..*", "/a%5C.env", "/wiki/Apple_Inc.;a.b"),
+        ("^.*~", "/a~;x", "/a;x"),
+        ("/admin", "//x/admin", "//about"),
+        ("/admin", "/a/..;/admin", "/a/../b"),
+        ("/admin", "/admin.json", "/admin.min.css"),
     ],
 )
 def test_each_kind_of_path(path, reaching, harmless):
@@ -57,9 +64,14 @@ def test_a_route_for_an_ending_hides_no_other_if_a_server_may_drop_the_ending(pa
 
 
 def test_a_route_for_exactly_one_path_opens_a_dot_suffix():
-    routes = route("guarded", "/admin"), route("open", "/admin.css")
-    assert not is_guarded("/admin.css", *routes)
+    routes = route("guarded", "/admin"), route("open", "/admin.html")
+    assert not is_guarded("/admin.html", *routes)
     assert is_guarded("/admin.json", *routes)
+
+
+def test_a_parent_segment_may_lead_to_the_target_of_a_rewrite():
+    guarded = Route("guarded", path="/internal/*", rewrite=Rewrite(prefix="/admin/"))
+    assert is_guarded("/public/..;/admin/x", guarded)
 
 
 def test_the_longest_valid_pattern_matches_in_any_case():
