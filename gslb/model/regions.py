@@ -38,6 +38,19 @@ def is_private(address: str) -> bool:
 
 
 @dataclass(frozen=True, slots=True)
+class OwnHost:
+    """What the configuration says about the host of this node, for common/nat.py.
+
+    Attributes:
+        address: Its public IPv4 address, or None if that is unknown.
+        ports: Those of this node's listeners, at which it would only reach itself.
+    """
+
+    address: str | None = None
+    ports: frozenset[int] = frozenset()
+
+
+@dataclass(frozen=True, slots=True)
 class Location:
     """The location of a region or a client."""
 

@@ -28,7 +28,7 @@ PATH = f"{Path(sys.executable).parent}:{FULL_PATH}"
 _PRIVATE_ADDRESS = "10.77.0.5"
 _GATEWAY = "10.77.0.1"
 _IPV6_GATEWAY = "fe80::1"
-# As at a cloud provider, a host also reaches itself at its public address. The router never responds itself.
+# As at AWS, a host also reaches itself at its public address (hairpinning). The router never responds itself.
 _NAT_RULES = """
 table ip nat {{
     chain inbound {{ type nat hook prerouting priority -100; ip daddr {public} dnat to {private}; }}
@@ -237,6 +237,13 @@ class Network:
             *(f"add rule {chain} {expression} drop" for expression in dropped),
         ]
         self.run(f"{host}-router", "nft", "; ".join(commands)).check_returncode()
+
+    def disable_hairpinning(self, host: str) -> None:
+        """Makes the router of a host behind NAT drop what that host sends to its own public address."""
+        chain = (
+            "chain hairpin { type filter hook forward priority 0; iifname lan oifname lan drop; }"
+        )
+        self.run(f"{host}-router", "nft", f"table ip nat {{ {chain}; }}").check_returncode()
 
     def reset_host(self, host: str) -> None:
         """Gives a host behind NAT a new network stack, which knows no connections, as after a reboot."""

@@ -32,6 +32,7 @@ from gslb.balancer.proxy.upstream import (
 from gslb.common.distance import SYN_RETRANSMISSION_S, travel_allowance_s
 from gslb.common.limit_log import LimitLog
 from gslb.common.logs import is_repeat
+from gslb.common.nat import local_address
 from gslb.errors import HttpError
 from gslb.http.listeners.tls_handshake import TlsHandshake
 from gslb.http.proxy_protocol import ConnectionAddresses, encode
@@ -308,10 +309,9 @@ class Connector:
 
         # With TLS, the handshake owns the connection first, and passes it on to `protocol`.
         initial_protocol: asyncio.BaseProtocol = handshake or protocol
-        if connections.addresses:
-            transport, _ = await loop.create_connection(
-                lambda: initial_protocol, sock=await self._connect_to_any_address(connections)
-            )
+        if addresses := self._addresses_of(connections):
+            sock = await self._connect_to_any_address(addresses, connections.port)
+            transport, _ = await loop.create_connection(lambda: initial_protocol, sock=sock)
         elif path := unix_path(connections.host):
             transport, _ = await loop.create_unix_connection(lambda: initial_protocol, path)
         else:
@@ -335,17 +335,28 @@ class Connector:
         if error is not None:
             raise error
 
-    async def _connect_to_any_address(self, connections: ServerConnections) -> socket.socket:
-        """Connect to the first of the server's addresses that accepts. Raises OSError.
+    def _addresses_of(self, connections: ServerConnections) -> tuple[str, ...]:
+        """Return the addresses to try in turn, from a random one on; () to connect to the host."""
+        addresses = connections.addresses
+        if addresses:
+            first = int(self._runtime.random() * len(addresses))
+            addresses = (*addresses[first:], *addresses[:first])
+        if not connections.rule.between_sites:
+            return addresses
+        hosts = addresses or (connections.host,)
+        local = local_address(self._runtime.own_host, hosts[0], connections.port)
+        return (local, *hosts) if local else addresses
 
-        It starts with a random one, and doesn't wait for one that drops packets (RFC 8305).
+    async def _connect_to_any_address(self, addresses: Iterable[str], port: int) -> socket.socket:
+        """Connect to the first address that accepts. Raises OSError.
+
+        It doesn't wait for one that drops packets (RFC 8305).
         """
-        first = int(self._runtime.random() * len(connections.addresses))
         candidates = [
-            (socket.AF_INET6, socket.SOCK_STREAM, 0, "", (address, connections.port, 0, 0))
+            (socket.AF_INET6, socket.SOCK_STREAM, 0, "", (address, port, 0, 0))
             if ":" in address
-            else (socket.AF_INET, socket.SOCK_STREAM, 0, "", (address, connections.port))
-            for address in (*connections.addresses[first:], *connections.addresses[:first])
+            else (socket.AF_INET, socket.SOCK_STREAM, 0, "", (address, port))
+            for address in addresses
         ]
         return await start_connection(
             candidates, happy_eyeballs_delay=NEXT_ADDRESS_S, loop=self._runtime.loop

@@ -65,6 +65,7 @@ class Runtime(HttpServer):
     def configure(self, plan: Plan, balancer: Balancer, counters: Counters) -> None:
         """Apply the timeouts, trusted proxies, access log and metrics of a new Plan."""
         self.balancer = balancer
+        self.own_host = plan.own_host
         timeouts = balancer.timeouts
         self.timeouts = timeouts
         self.head_s = timeouts.head_s

@@ -22,6 +22,7 @@ from gslb.config.compile.forwarding import (
     frontdoor_timeouts,
 )
 from gslb.config.compile.region_names import region_names
+from gslb.config.compile.shared_hosts import own_host
 from gslb.config.files.zone_names import absolute, by_zone, mailbox, nameservers
 from gslb.config.schema.cluster import ClusterFile, EdgeSection, ZoneSection
 from gslb.config.schema.config import Config
@@ -201,6 +202,7 @@ def compile_plan(
         session_cookies={} if region is not None else session_cookies(config),
         session_records=region is not None and has_redis,
         listeners=served.listen,
+        own_host=own_host(config, region or edge, served.listen),
         access_log=served.access_log,
         query_log=node.dns.query_log if region is None else None,
         dns_rate_limit_bytes=node.dns.rate_limit if region is None else 0,

@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from ipaddress import ip_address
 
 from gslb.config.schema.config import Config
+from gslb.model.listeners import Listener
+from gslb.model.regions import OwnHost, family_of, is_private
 from gslb.model.units import split_host_port
 
 _NUMBERED_NAME_SERVER = re.compile(r"^ns(\d+)$")  # for `gslb init`, ns1 is edge-1
@@ -36,6 +38,19 @@ def shared_hosts(config: Config) -> dict[str, frozenset[str]]:
             if others := names - {region}:
                 shared[region] = shared.get(region, frozenset()) | others
     return shared
+
+
+def own_host(config: Config, node: str | None, listeners: Iterable[Listener]) -> OwnHost:
+    """Describe the host of an edge or a region. Of several addresses, any may be another host's."""
+    addresses = {
+        address
+        for name, address in _addresses(config)
+        if name == node and family_of(address) == 4 and not is_private(address)
+    } - {"0.0.0.0", "127.0.0.1"}
+    if len(addresses) != 1:
+        return OwnHost()
+    ports = (listener.address.rpartition(":")[2] for listener in listeners)
+    return OwnHost(addresses.pop(), frozenset(int(port) for port in ports if port.isdigit()))
 
 
 def _addresses(config: Config) -> Iterator[tuple[str, str]]:

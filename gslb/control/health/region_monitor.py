@@ -15,6 +15,7 @@ from dataclasses import replace
 from urllib.parse import urlsplit
 
 from gslb.common.events import emit
+from gslb.common.nat import HAIRPIN_REMEDY, private_source
 from gslb.config.compile.certificate_names import automatic_regions
 from gslb.config.compile.region_names import direct_addresses
 from gslb.config.compile.shared_hosts import shared_hosts
@@ -458,6 +459,21 @@ class RegionMonitor(Component):
 
     # Problems
 
+    def _nat_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
+        """Report a running region that may be on this edge's host, and has never answered it."""
+        if self._context.region:
+            return
+        own = snapshot.plan.own_host.address
+        for name in self.health.own_failures():
+            observation = self.health.observations[name]
+            if observation.answered or observation.last.answered_at is not None:
+                continue
+            is_running = name in self.health.split or self.health.self_report(name, snapshot.now)
+            for address in snapshot.plan.regions[name].ipv4:
+                if is_running and own in (address, None) and private_source(address):
+                    text = f"{name} has never answered {{nodes}} at {address}; {HAIRPIN_REMEDY}"
+                    yield Problem("health_uncertain", address, text)
+
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         status = snapshot.status
         is_edge = self._context.role == "edge"
@@ -482,6 +498,7 @@ class RegionMonitor(Component):
         yield from unconfirmed_regions(self.health.unconfirmed)
         for name, views in self.health.split.items():
             yield observers_differ(name, views, self.health.reasons(name))
+        yield from self._nat_problems(snapshot)
         threshold = snapshot.rules.capacity_short.below
         installed = {
             name: region for name, region in snapshot.plan.regions.items() if name not in self.new
@@ -584,6 +601,7 @@ def region_target(config: Config, plan: Plan, name: str, options: ProbeOptions) 
         tls=tls,
         overlapping=True,
         addresses=addresses,
+        own_host=plan.own_host,
         inverted=rule.invert,
         token=token,
     )

@@ -133,6 +133,7 @@ class ServiceMonitor(Component):
                 tls=ServerTls(verify=probe.verify, ca=probe.ca),
                 server_name=probe.server_name,
                 overlapping=True,
+                own_host=plan.own_host,
                 inverted=probe.inverted,
                 addresses=self._destinations(replace(plan.regions[region], url=probe.url)),
                 token=token_for(self._plans.config, plan, region),

@@ -18,6 +18,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from urllib.parse import urlsplit
 
+from gslb.common.nat import local_address
 from gslb.common.server_streams import open_connection
 from gslb.common.subprocesses import kill_process_group
 from gslb.health.check import (
@@ -36,6 +37,7 @@ from gslb.http.request_head import CHUNKED
 from gslb.http.response_head import UNTIL_CLOSE, bad_response, parse_response
 from gslb.http.tls.material import CertificateInfo
 from gslb.model import ServerTls
+from gslb.model.regions import OwnHost
 
 # At most this many commands run at once. The wait for a slot counts towards the timeout.
 COMMANDS_MAX = 16
@@ -82,6 +84,7 @@ class ProbeTarget:
         proxy_protocol: "v1" or "v2" to begin each connection with a PROXY header.
         overlapping: The next probe doesn't wait for a slow one, as the target may drop packets.
         addresses: Addresses to try in turn, or a Unix socket, instead of resolving the URL's host.
+        own_host: Set if the target may be on this host, behind NAT.
         inverted: A success counts as a failure, and a failure as a success.
         token: Identifies the probe to one of our own regions (see http/probe_token.py).
         signature: Follows the token in an HTTP request, so that it passes access rules.
@@ -99,6 +102,7 @@ class ProbeTarget:
     proxy_protocol: str = ""
     overlapping: bool = False
     addresses: tuple[str, ...] = ()
+    own_host: OwnHost = field(default_factory=OwnHost)
     inverted: bool = False
     token: str = field(default="", repr=False)
     signature: str = field(default="", repr=False)
@@ -181,11 +185,7 @@ async def _open_connection(
     default_port = 80 if context is None and parts.scheme == "http" else 443
     port = parts.port or default_port
 
-    if target.addresses:
-        reader, writer = await _connect_to_any_address(target, port)
-    else:
-        reader, writer = await asyncio.open_connection(host, port)
-
+    reader, writer = await _connect_to_any_address(target, port)
     try:
         if target.notes.on_connect is not None:
             target.notes.on_connect()
@@ -226,7 +226,9 @@ async def _connect_to_any_address(
     target: ProbeTarget, port: int
 ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     """Connect to the first of the target's addresses that accepts. Raises OSError."""
-    *others, last = target.addresses
+    *others, last = target.addresses or (target.host,)
+    if local := local_address(target.own_host, target.host, port):
+        others.insert(0, local)
     for address in others:
         target.notes.address = address
         with contextlib.suppress(OSError):

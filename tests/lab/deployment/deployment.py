@@ -153,6 +153,7 @@ class Deployment:
         """Provides what the tutorial expects: hosts, resolvers and a certificate authority."""
         self.home.mkdir()
         with self.network, contextlib.ExitStack() as stack:
+            self.network.disable_hairpinning(self.sites[-1].edge)
             self._update_links()
             self._start_resolver(LAPTOP, RESOLVER_OPTIONS)
             for site in self.sites:

@@ -3,7 +3,7 @@
 import pytest
 
 from gslb.cli.keys import generate_key_pair
-from gslb.config.compile.shared_hosts import shared_hosts
+from gslb.config.compile.shared_hosts import own_host, shared_hosts
 from tests.support.config_files import CLUSTER, WEST, loaded
 
 
@@ -28,6 +28,14 @@ def test_a_loopback_address_says_nothing_about_the_host(tmp_path):
 def test_an_edge_with_an_address_of_a_region_is_on_its_host(tmp_path, old, new):
     config = loaded(tmp_path, {"gslb.yaml": CLUSTER.replace(old, new)})
     assert shared_hosts(config) == {"west": {"edge-1"}}
+
+
+def test_a_node_knows_its_public_address_only_if_it_has_one(tmp_path):
+    config = loaded(tmp_path)
+    assert own_host(config, "edge-1", ()).address == "192.0.2.53"
+    assert own_host(config, "west", ()).address == "192.0.2.10"
+    config = loaded(tmp_path, {"gslb.yaml": CLUSTER.replace('"2001:db8::53"', '"192.0.2.55"')})
+    assert own_host(config, "edge-1", ()).address is None
 
 
 def test_an_edge_with_the_key_of_a_region_is_on_its_host(tmp_path):
