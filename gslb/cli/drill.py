@@ -53,6 +53,13 @@ DURATION_MAX_S = 3600.0
 HISTORY_ROWS = 20  # how many results --history shows
 
 
+def _default_state_directory() -> Path:
+    try:
+        return Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local/state", "gslb")
+    except RuntimeError:
+        raise NodeError("this user has no home directory: use --state-directory") from None
+
+
 @click.command()
 @click.argument("region", required=False)
 @click.option("--live", is_flag=True, help="Take the region out of the running cluster.")
@@ -104,7 +111,7 @@ HISTORY_ROWS = 20  # how many results --history shows
 @click.option(
     "--state-directory",
     type=DIRECTORY,
-    default=lambda: Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local/state", "gslb"),
+    default=_default_state_directory,
     help="Where the results are kept [default: ~/.local/state/gslb].",
 )
 @config_option
@@ -192,7 +199,7 @@ class _Drills:
     def _finish(self, report: DrillReport, records: Drill, cluster: str, html: Path | None) -> int:
         show(report, _print_report, as_json=self._as_json)
         if html is not None:
-            html.write_text(html_report(report, records))
+            html.write_text(html_report(report, records), encoding="utf-8")
         try:
             self._history.add(report, time.time(), cluster)
         except NodeError as error:  # the drill has its result anyway

@@ -1,21 +1,26 @@
 """The ``gslb`` command, and the subcommands that start a node. The others have their own modules.
 
 The exit code is 0 for success, 1 for a negative result (an alert is firing, no node is running),
-and 2 for invalid arguments or configuration.
+and 2 for invalid arguments or configuration, or an error of the host.
 """
 
 from __future__ import annotations
 
+import contextlib
 import gc
 import importlib
 import platform
-from typing import Any
+import sys
+from pathlib import Path
+from typing import Any, NoReturn
 
 import click
 
 from gslb import __version__
 from gslb.cli.options import own_config_option, state_option, together
+from gslb.cli.process import normalize_process
 from gslb.common import linux
+from gslb.common.host_errors import describe_os_error, describe_shortage
 from gslb.errors import ConfigError, GslbError
 
 # The default of 700 slows the start by a tenth: the collector keeps scanning imported modules.
@@ -207,4 +212,31 @@ def watcher(**options: Any) -> int:
 def main() -> None:
     """Run the command line. This is the entry point of the console script."""
     gc.set_threshold(GC_THRESHOLD, 20, 50)
-    cli(prog_name="gslb")
+    try:
+        normalize_process()
+        cli(prog_name="gslb")
+    except OSError as error:
+        if isinstance(error, FileNotFoundError) and not _has_working_directory():
+            _fail("the current directory has been deleted: change to another one")
+        path = f"{error.filename}: " if error.filename else ""
+        _fail(path + describe_os_error(error))
+    except (MemoryError, RuntimeError) as error:
+        if shortage := describe_shortage(error):
+            _fail(shortage)
+        raise
+
+
+def _has_working_directory() -> bool:
+    try:
+        Path.cwd()
+    except FileNotFoundError:
+        return False
+    return True
+
+
+def _fail(reason: str) -> NoReturn:
+    # The output itself may have failed. Python would then try it again at exit, and complain.
+    with contextlib.suppress(OSError):
+        sys.stdout.close()
+    click.echo(f"gslb: {reason}", err=True)
+    sys.exit(2)

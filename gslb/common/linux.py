@@ -8,9 +8,11 @@ directly. The constants belong to the kernel's interface, and are the same on al
 from __future__ import annotations
 
 import ctypes
+import errno
 import os
 import platform
 import signal
+from pathlib import Path
 
 from gslb.errors import NodeError
 
@@ -31,13 +33,20 @@ def is_linux() -> bool:
     return platform.system() == "Linux"
 
 
+def has_proc() -> bool:
+    """Return whether this is Linux with /proc, which a chroot may lack."""
+    return is_linux() and Path("/proc/self/fd").is_dir()
+
+
 def require_linux() -> None:
-    """Raise `NodeError` on other systems. Call this before importing a node's modules."""
+    """Raise `NodeError` unless a node can run here. Call this before importing its modules."""
     if not is_linux():
         raise NodeError(
             "a node requires Linux; on this system, run it in the container image "
             "(docs/howto/deploy.md#docker)"
         )
+    if not has_proc():
+        raise NodeError("a node requires /proc: mount it with `mount -t proc proc /proc`")
 
 
 def end_with_parent() -> None:
@@ -59,5 +68,7 @@ def memfd_create(name: str) -> int:
         descriptor = create(name.encode(), flags)
     if descriptor < 0:
         number = ctypes.get_errno()
+        if number in {errno.ENOSYS, errno.EPERM}:
+            raise OSError(number, "memfd_create is unavailable: allow it in the kernel or sandbox")
         raise OSError(number, os.strerror(number))
     return descriptor

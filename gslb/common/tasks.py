@@ -19,6 +19,7 @@ from types import TracebackType
 from typing import Any, Generic, ParamSpec, TypeVar, cast
 from weakref import WeakKeyDictionary
 
+from gslb.common.host_errors import describe_shortage
 from gslb.common.logs import LogThrottle
 
 # The pause before a restart doubles with each failure, from PAUSE_MIN_S up to PAUSE_MAX_S. It is
@@ -56,6 +57,14 @@ class TaskFailures:
     last: float
 
 
+def log_failure(logger: logging.Logger, name: str, error: BaseException, **extra: object) -> None:
+    """Log an unexpected error with its traceback, or with the remedy if the host has caused it."""
+    if shortage := describe_shortage(error):
+        logger.error("%s failed: %s", name, shortage, extra=extra)
+    else:
+        logger.error("%s failed", name, extra=extra, exc_info=error)
+
+
 class FailureLog:
     """Records which background tasks have failed recently, and how often."""
 
@@ -65,7 +74,7 @@ class FailureLog:
         self._throttle = LogThrottle(keys_max=FAILED_MAX + 1)
 
     def add(self, task: str, error: BaseException) -> None:
-        """Count a failure, and log it with its traceback at most once a minute."""
+        """Count a failure, and log it at most once a minute."""
         while isinstance(error, BaseExceptionGroup):  # raised by a TaskGroup
             error = error.exceptions[0]
         now = time.time()
@@ -73,14 +82,14 @@ class FailureLog:
         if task not in self._by_task and len(self._by_task) >= FAILED_MAX:
             task = OTHERS
 
-        text = f"{type(error).__name__}: {error}"[:ERROR_MAX_CHARACTERS]
+        text = describe_shortage(error) or f"{type(error).__name__}: {error}"[:ERROR_MAX_CHARACTERS]
         previous = self._by_task.get(task) or TaskFailures(task, 0, "", now, now)
         count = previous.count + 1
         self._by_task[task] = replace(previous, count=count, error=text, last=now)
         self.total += 1
 
         if self._throttle.allows(task, now):
-            log.error("%s failed", task, extra={"failures": count}, exc_info=error)
+            log_failure(log, task, error, failures=count)
 
     def recent(self) -> tuple[TaskFailures, ...]:
         """Return the tasks that failed within RECENT_S."""

@@ -20,6 +20,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from gslb.admin import unix_socket
+from gslb.common.host_errors import describe_os_error
 from gslb.errors import NodeError
 from gslb.model import UNIX, Listener
 from gslb.model.listeners import ADMIN_SOCKET_PREFIX
@@ -30,6 +31,8 @@ from gslb.runtime.local_addresses import local_addresses
 BACKLOG = 4096
 UDP_BUFFER_BYTES = 4 << 20
 _IP_FREEBIND = 15
+# This much of a node's name fits into the address of its admin socket, which has 107 bytes.
+_SOCKET_NAME_MAX = 75
 
 log = logging.getLogger("gslb.supervisor")
 
@@ -82,7 +85,8 @@ def expand_wildcards(listen: Sequence[str]) -> list[tuple[str, int]]:
             hosts = local_addresses(address.version) if address.is_unspecified else [host]
         except OSError as error:
             raise NodeError(
-                f"can't list the addresses of this machine for {item}: {error.strerror}"
+                f"can't list the addresses of this machine for {item}: {error.strerror}; "
+                "allow AF_NETLINK sockets, or list each address in the listen line"
             ) from error
         addresses += [(local, port) for local in hosts if (local, port) not in addresses]
     return addresses
@@ -112,8 +116,9 @@ def open_socket(
         NodeError: With the address and a remedy.
     """
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    sock = socket.socket(family, kind)
+    sock = None
     try:
+        sock = socket.socket(family, kind)
         if family == socket.AF_INET6:
             sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
         if kind == socket.SOCK_STREAM:
@@ -129,13 +134,15 @@ def open_socket(
         if kind == socket.SOCK_STREAM and listen:
             sock.listen(BACKLOG)
     except OSError as error:
-        sock.close()
+        if sock is not None:
+            sock.close()
         remedy = {
+            errno.EAFNOSUPPORT: "this machine has no IPv6: enable it, or change the listen line",
             errno.EADDRINUSE: "the address is in use: free it, or change the listen line",
             errno.EACCES: "ports below 1024 need CAP_NET_BIND_SERVICE",
             errno.EADDRNOTAVAIL: "this machine has no such address",
-        }.get(error.errno or 0, os.strerror(error.errno or 0))
-        raise NodeError(f"can't listen on {host}:{port}: {remedy}") from error
+        }.get(error.errno or 0, describe_os_error(error))
+        raise NodeError(f"can't listen on {host_port(host, port)}: {remedy}") from error
 
     sock.setblocking(False)
     return sock
@@ -143,13 +150,12 @@ def open_socket(
 
 def is_local(host: str) -> bool:
     """Whether this machine has the address."""
-    with socket.socket(
-        socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_DGRAM
-    ) as probe:
-        try:
+    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    try:
+        with socket.socket(family, socket.SOCK_DGRAM) as probe:
             probe.bind((host, 0))
-        except OSError as error:
-            return error.errno != errno.EADDRNOTAVAIL
+    except OSError as error:
+        return error.errno not in {errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT}
     return True
 
 
@@ -286,7 +292,7 @@ def open_unix(path: str, mode: int) -> socket.socket:
                 "the path is in use, or is not a socket: remove it, or change the listen line"
             ),
             errno.ENOENT: "its directory doesn't exist: create it",
-        }.get(error.errno or 0, os.strerror(error.errno or 0))
+        }.get(error.errno or 0, describe_os_error(error))
         raise NodeError(f"can't listen on {path}: {remedy}") from error
 
     sock.setblocking(False)
@@ -319,7 +325,7 @@ def open_admin_socket(
     directory = Path(
         environment.get("RUNTIME_DIRECTORY", "").partition(":")[0] or state_directory
     ).absolute()
-    name = f"{ADMIN_SOCKET_PREFIX}{state_directory.name}.sock"
+    name = f"{ADMIN_SOCKET_PREFIX}{state_directory.name[:_SOCKET_NAME_MAX]}.sock"
     path = directory / name
 
     # Reuse the socket from before a restart in place, unless its file has been deleted.

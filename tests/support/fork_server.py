@@ -343,7 +343,8 @@ def _run(command: Callable[[], None]) -> None:
     threading._shutdown()  # waits for threads, as the interpreter does
     atexit._run_exitfuncs()
     for stream in (sys.stdout, sys.stderr):
-        stream.flush()
+        if not stream.closed:
+            stream.flush()
     os._exit(int(code or 0))
 
 

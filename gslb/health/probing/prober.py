@@ -168,7 +168,7 @@ def uses_tcp(action: ProbeAction) -> bool:
 
 
 _LOCAL_RESOURCES = {
-    errno.EADDRNOTAVAIL: "local port",
+    errno.EADDRNOTAVAIL: "local port or source address",  # the latter if IPv6 is switched off
     errno.EMFILE: "file descriptor",
     errno.ENFILE: "file descriptor",
     errno.ENOBUFS: "memory for sockets",

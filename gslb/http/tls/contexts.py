@@ -344,8 +344,8 @@ def _as_file(data: bytes) -> Iterator[str]:
 
     On Linux, the file exists only in memory.
     """
-    # Nodes run only on Linux, but `gslb check` tries the keys on other systems, too.
-    if not linux.is_linux():
+    # Nodes require /proc, but `gslb check` tries the keys on other systems, too.
+    if not linux.has_proc():
         with tempfile.NamedTemporaryFile(buffering=0) as file:
             file.write(data)
             yield file.name

@@ -99,8 +99,6 @@ class InPlaceRestart:
         """Replace this process with the new program. This returns only if `exec` fails."""
         for descriptor in handover.descriptors(self._context):
             os.set_inheritable(descriptor, True)
-        sys.stdout.flush()
-        sys.stderr.flush()
         try:
             command = _command()
             environment = self._environment(tuple(old_workers), dry_run=False)

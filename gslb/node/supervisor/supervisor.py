@@ -20,7 +20,6 @@ import os
 import pickle
 import signal
 import socket
-import sys
 import time
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
@@ -29,6 +28,7 @@ from pathlib import Path
 from gslb.admin.unix_socket import user_name
 from gslb.common.events import STOPPING, emit
 from gslb.common.linux import end_with_parent
+from gslb.common.tasks import log_failure
 from gslb.node.supervisor.address_watcher import AddressWatcher
 from gslb.node.supervisor.old_workers import OldWorkers
 from gslb.node.supervisor.restart import InPlaceRestart
@@ -214,10 +214,8 @@ class Supervisor:
             child.channel.close()
 
         # Keep the garbage collector from touching, and thereby copying, the pages that the child
-        # shares with this process. Flush the streams, or the child would repeat their output.
+        # shares with this process.
         gc.freeze()
-        sys.stdout.flush()
-        sys.stderr.flush()
 
         parent_pid = os.getpid()
         pid = os.fork()
@@ -270,11 +268,9 @@ class Supervisor:
             return self.run_worker(self.context, child.slot - 1, channel)
         except KeyboardInterrupt:
             return 0
-        except BaseException:
-            log.exception("%s failed", child.row.title)
+        except BaseException as error:  # noqa: BLE001 - a child must not return into the supervisor's loop
+            log_failure(log, child.row.title, error)
             return 1
-        finally:
-            sys.stderr.flush()
 
     def _connect(self, worker: Child) -> None:
         """Make a new link between control and `worker`, and send each its end."""

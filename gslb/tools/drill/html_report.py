@@ -76,7 +76,7 @@ class _ReportContent:
 def html_report(report: DrillReport, drill: Drill) -> str:
     """Render the report and the records of a drill as an HTML document."""
     dashboard = {
-        file.name: file.read_text()
+        file.name: file.read_text("utf-8")
         for file in files("gslb.admin").joinpath("dashboard").iterdir()
         if file.is_file()
     }
@@ -92,7 +92,7 @@ def html_report(report: DrillReport, drill: Drill) -> str:
         style=dashboard["style.css"],
         data=data,
         modules=json.dumps({"imports": modules}),
-        frame=_with_bare_imports(files("gslb.tools.drill").joinpath("frame.js").read_text()),
+        frame=_with_bare_imports(files("gslb.tools.drill").joinpath("frame.js").read_text("utf-8")),
     )
 
 

@@ -161,7 +161,7 @@ class ClusterChange:
             if set(other.addresses) & set(host.addresses):  # its second node shares the keys
                 own = f"{HOSTS}/{name}"
                 paths = (folder.path / own / file for file in files)
-                existing = {path.name: path.read_text() for path in paths if path.exists()}
+                existing = {path.name: path.read_text("utf-8") for path in paths if path.exists()}
         self._added |= below(own, {name: files[name] for name in files if name not in existing})
 
         files |= existing

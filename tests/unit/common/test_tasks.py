@@ -128,3 +128,14 @@ def test_the_names_are_bounded_and_forgotten_after_an_hour(task_failures, monkey
 def test_an_end_of_the_process_is_not_contained():
     with pytest.raises(KeyboardInterrupt), Contained("x"):
         raise KeyboardInterrupt
+
+
+@pytest.mark.parametrize("error", [MemoryError(), RuntimeError("can't start new thread")])
+def test_a_limit_of_the_host_is_reported_with_a_remedy_instead_of_a_traceback(
+    task_failures, caplog, error
+):
+    with Contained("work"):
+        raise error
+    assert "ulimit" in task_failures()["work"][1]
+    assert "ulimit" in caplog.text
+    assert "Traceback" not in caplog.text

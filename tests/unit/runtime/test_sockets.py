@@ -1,5 +1,6 @@
 """Listening sockets: groups on one address, wildcards made concrete, errors that name the address and the remedy."""
 
+import errno
 import socket
 
 import pytest
@@ -7,7 +8,14 @@ import pytest
 from gslb.errors import NodeError
 from gslb.runtime.handover import Inherited
 from gslb.runtime.local_addresses import local_addresses
-from gslb.runtime.sockets import expand_wildcards, open_group, open_socket, split
+from gslb.runtime.sockets import (
+    expand_wildcards,
+    is_local,
+    open_admin_socket,
+    open_group,
+    open_socket,
+    split,
+)
 from tests.support.sandbox import free_port
 
 
@@ -59,3 +67,21 @@ def test_a_group_refuses_an_address_that_another_program_shares():
 def test_an_address_that_is_not_ours_is_named():
     with pytest.raises(NodeError, match=r"192\.0\.2\.1:5300: this machine has no such address"):
         open_socket("192.0.2.1", 5300, socket.SOCK_DGRAM)
+
+
+def test_a_kernel_without_ipv6_is_named(monkeypatch):
+    def refuse(*_):
+        raise OSError(errno.EAFNOSUPPORT, "Address family not supported by protocol")
+
+    monkeypatch.setattr(socket, "socket", refuse)
+    assert not is_local("::1")
+    with pytest.raises(NodeError, match=r"\[::\]:80: this machine has no IPv6"):
+        open_socket("::", 80, socket.SOCK_STREAM)
+
+
+def test_a_node_with_the_longest_name_has_an_admin_socket(tmp_path):
+    folder = tmp_path / ("n" * 200)
+    folder.mkdir()
+    [sock], path = open_admin_socket(folder, {}, Inherited())
+    sock.close()
+    assert (folder / path).is_socket()
