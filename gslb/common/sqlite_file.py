@@ -146,6 +146,10 @@ class SqliteFile:
             yield
         except sqlite3.Error as error:
             raise self._convert_error(error) from error
+        except PermissionError as error:
+            raise DatabaseUnavailable(
+                f"can't use {self.path}: {error.strerror}; run `chown {os.geteuid()} {self.path}*`"
+            ) from error
         except OSError as error:
             raise DatabaseUnavailable(f"can't use {self.path}: {error.strerror}") from error
 

@@ -3,14 +3,19 @@
 The supervisor opens the directory, and control reads and writes it. All processes of the node
 inherit the lock, so it is held until the last one exits.
 
-No file can stop a node. A file that can't be read is renamed, and the node starts without it. A
+No failure of the disk can stop a node. A corrupt file is renamed, and the node starts without it. A
 write that fails, as on a full disk, is retried. If the folder is unusable, as on a read-only disk,
 a folder in memory replaces it, with copies of the files that can still be read.
+
+A file that merely can't be read is never renamed or overwritten. If its owner or mode is wrong, the
+node refuses to start: one command repairs that, whereas a node without its state would serve drained
+regions, and accept revoked tokens.
 """
 
 from __future__ import annotations
 
 import contextlib
+import errno
 import fcntl
 import hashlib
 import json
@@ -25,9 +30,10 @@ import time
 from collections.abc import Callable, Mapping
 from mmap import mmap
 from pathlib import Path
-from typing import BinaryIO, Literal
+from typing import BinaryIO, Literal, get_args
 
 from gslb.common.events import emit
+from gslb.common.host_errors import describe_os_error
 from gslb.common.json_documents import JsonObject
 from gslb.errors import StateError, StateLocked
 
@@ -94,19 +100,23 @@ class StateDirectory:
 
         Raises:
             StateLocked: Another process holds the lock. The message names it.
-            StateError: The name is invalid, or no folder can be used.
+            StateError: The name is invalid, the permissions are wrong, or no folder can be used.
         """
         if not _NODE.fullmatch(node):
             raise StateError(
-                f"{node!r} can't name a state directory: use letters, digits, '.', '-' and '_'"
+                f"{node!r} can't name a state directory: "
+                "set --name and --node-id to letters, digits, '.', '-' and '_'"
             )
 
         disk = Path(path) / node
+        _check_permissions(disk)
         self.disk = disk
         self.path = disk
         self.unsaved: dict[str, str] = {}
         # The content of the files that couldn't be written, for `retry`.
         self._unsaved_content: dict[str, bytes] = {}
+        # The files that `load` couldn't read. They may have state that this process lacks.
+        self._unread: set[str] = set()
         self._incarnation = 0
 
         inherited = None
@@ -122,7 +132,8 @@ class StateDirectory:
                 self.lock = self._open_lock()
             except OSError:
                 raise StateError(
-                    f"can't use the state directory {disk}: {error.strerror}"
+                    f"can't use the state directory {disk}: {describe_os_error(error)}; "
+                    "repair it, or change state.directory"
                 ) from error
             self._record_failure(
                 str(disk),
@@ -131,7 +142,7 @@ class StateDirectory:
 
         try:
             _acquire(self.lock)
-        except OSError as error:
+        except BlockingIOError as error:
             holder = _lock_holder(self.lock)
             os.close(self.lock)
             raise StateLocked(
@@ -188,8 +199,11 @@ class StateDirectory:
         """Write `value` to a file as JSON, and return whether it is on disk.
 
         If that fails, `unsaved` names the file, and `retry` tries again. A file that already has
-        this content is left alone.
+        this content is left alone, and so is one that couldn't be read.
         """
+        if name in self._unread:
+            return False
+
         # This value supersedes any earlier one that is still waiting for `retry`.
         self._unsaved_content.pop(name, None)
         try:
@@ -210,7 +224,7 @@ class StateDirectory:
     def _is_on_disk(self, name: str, data: bytes) -> bool:
         # The file is read, and not remembered, because an earlier control process may have changed
         # it since the fork. After a failure, it may have the content without having been flushed.
-        with contextlib.suppress(OSError, ValueError), open_own(self.path / name) as file:
+        with contextlib.suppress(OSError), open_own(self.path / name) as file:
             return name not in self.unsaved and file.read(len(data) + 1) == data
         return False
 
@@ -259,14 +273,19 @@ class StateDirectory:
         self.unsaved[name] = reason
 
     def load(self, name: StateFileName) -> JsonObject:
-        """Return the value in a file; {} if it is missing or broken. A broken file is renamed."""
+        """Return the value in a file; {} if there is none to be read. A corrupt file is renamed."""
         path = self.path / name
         try:
             with open_own(path) as file:
                 return _parse(file.read(FILE_MAX_BYTES + 1))
         except FileNotFoundError:
             return {}
-        except (OSError, ValueError, RecursionError) as error:
+        except OSError as error:
+            self._unread.add(name)
+            reason = f"it couldn't be read ({describe_os_error(error)})"
+            self._record_failure(name, f"{reason}: repair or remove it, and restart the node")
+            return {}
+        except (ValueError, RecursionError) as error:
             self._rename_broken(name, error)
             return {}
 
@@ -288,6 +307,23 @@ class StateDirectory:
             (self.path / name).replace(self.path / f"{name}.broken")
 
 
+def _check_permissions(folder: Path) -> None:
+    """Raise StateError if the folder has state that this user can't read or trust.
+
+    This also keeps a node that was started with sudo from taking over the files of its usual user.
+    """
+    for name in ("lock", *get_args(StateFileName)):
+        try:
+            open_own(folder / name).close()
+        except PermissionError as error:
+            raise StateError(
+                f"can't use {folder / name}: {error.strerror}; start the node as the file's owner, "
+                f"or run `chown -R {os.geteuid()} {folder} && chmod -R u+rwX,o-w {folder}`"
+            ) from error
+        except OSError:
+            continue  # the file is missing, or `load` will report it
+
+
 def _acquire(lock: int) -> None:
     """Lock the file, or raise OSError.
 
@@ -297,7 +333,7 @@ def _acquire(lock: int) -> None:
     while True:
         try:
             return fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except OSError:
+        except BlockingIOError:
             # If the holder is alive, the node is really running, and waiting wouldn't help.
             if Path(f"/proc/{_lock_holder(lock)}").exists() or time.monotonic() >= deadline:
                 raise
@@ -326,7 +362,7 @@ def _folder_in_memory(disk: Path) -> Path:
 
     with contextlib.suppress(OSError):
         for path in disk.iterdir():
-            with contextlib.suppress(OSError, ValueError), open_own(path) as file:
+            with contextlib.suppress(OSError), open_own(path) as file:
                 (folder / path.name).write_bytes(file.read())
     return folder
 
@@ -335,23 +371,23 @@ def open_own(path: Path) -> BinaryIO:
     """Open a regular file that only this user can have written.
 
     Raises:
-        OSError: The file can't be opened, or is a symbolic link.
-        ValueError: It is not a regular file, or another user could have written it.
+        PermissionError: This user can't read the file, or another user could have written it.
+        OSError: It can't be opened, or is not a regular file.
     """
     # Without O_NONBLOCK, a named pipe would block the node.
     descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
-    file = os.fdopen(descriptor, "rb")
 
-    status = os.fstat(file.fileno())
-    reason = ""
+    status = os.fstat(descriptor)
     if not stat.S_ISREG(status.st_mode):
-        reason = "not a regular file"
-    elif status.st_uid != os.geteuid() or status.st_mode & _WRITABLE_BY_ALL:
-        reason = "others could have written it"
-    if reason:
-        file.close()
-        raise ValueError(reason)
-    return file
+        error = OSError(errno.EINVAL, "not a regular file")
+    elif status.st_uid != os.geteuid():
+        error = PermissionError(errno.EPERM, f"it belongs to uid {status.st_uid}")
+    elif status.st_mode & _WRITABLE_BY_ALL:
+        error = PermissionError(errno.EPERM, "all users can write it")
+    else:
+        return os.fdopen(descriptor, "rb")
+    os.close(descriptor)
+    raise error
 
 
 def _parse(data: bytes) -> JsonObject:

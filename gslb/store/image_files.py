@@ -43,8 +43,8 @@ class ImageFiles:
                 data = file.read()
         except FileNotFoundError:
             return None
-        except (OSError, ValueError) as error:
-            log.warning("%s is not used: %s", path, error)
+        except OSError as error:
+            log.warning("%s is not used: %s", path, error.strerror)
             return None
         image = SharedBytes(data)
         if image.digest != digest:

@@ -21,9 +21,9 @@ FULL_PATH = os.pathsep.join(
 
 # Every Linux on which `make test` can be typed has these, so any test may use them.
 BASIC_PROGRAMS = (
-    "basename", "bash", "cat", "chmod", "cp", "cut", "date", "dirname", "echo", "env", "expand", "false", "grep",
-    "head", "id", "ln", "ls", "make", "mkdir", "mktemp", "mv", "nproc", "printf", "readlink", "rm", "sed", "seq", "sh",
-    "sleep", "sort", "tail", "tee", "test", "timeout", "touch", "tr", "true", "uname", "wc",
+    "basename", "bash", "cat", "chmod", "chown", "cp", "cut", "date", "dirname", "echo", "env", "expand", "false",
+    "grep", "head", "id", "ln", "ls", "make", "mkdir", "mktemp", "mv", "nproc", "printf", "readlink", "rm", "sed",
+    "seq", "sh", "sleep", "sort", "tail", "tee", "test", "timeout", "touch", "tr", "true", "uname", "wc",
 )  # fmt: skip
 
 PACKAGES = {  # Debian's package for each program

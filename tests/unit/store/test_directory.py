@@ -3,11 +3,13 @@
 import errno
 import json
 import os
+import resource
 import signal
 import stat
 import subprocess
 import sys
 import time
+from contextlib import closing
 
 import pytest
 from hypothesis import HealthCheck, given, settings
@@ -16,6 +18,7 @@ from hypothesis import strategies as st
 from gslb.errors import StateError, StateLocked
 from gslb.store import directory as directory_module
 from gslb.store.directory import StateDirectory
+from tests.support.accounts import NOBODY, as_account
 
 STATE = {"regions": {"eu-west": "up", "ünï": "down"}, "n": [1, None, 2.5]}
 
@@ -119,8 +122,6 @@ def test_without_a_usable_place_the_state_is_in_memory(tmp_path, memory, caplog)
 def test_on_a_read_only_disk_the_saved_state_is_used(tmp_path, memory, monkeypatch):
     state_directory = StateDirectory(tmp_path, "edge-1")
     state_directory.save("last-good", STATE)
-    state_directory.save("alerts", STATE)
-    (state_directory.path / "alerts").chmod(0o666)  # somebody else may have written it
     state_directory.close()
     lstat = os.lstat
     chmod = os.chmod
@@ -135,7 +136,6 @@ def test_on_a_read_only_disk_the_saved_state_is_used(tmp_path, memory, monkeypat
     assert again.path.parent == memory
     assert stat.S_IMODE(lstat(again.path).st_mode) == 0o700
     assert again.load("last-good") == STATE
-    assert again.load("alerts") == {}
     again.close()
 
 
@@ -287,20 +287,56 @@ def test_a_value_that_its_user_cannot_use_counts_as_broken(directory, caplog):
     assert directory.load("last-good") == {}
 
 
-def test_world_writable_or_non_regular_state_file_is_not_loaded(directory, caplog):
-    file = directory.path / "last-good"
+@pytest.mark.parametrize("create", [os.mkfifo, os.mkdir, lambda file: file.symlink_to("alerts")])
+def test_only_a_regular_file_is_loaded(directory, create):
+    directory.save("alerts", STATE)
+    create(directory.path / "last-good")
+    assert directory.load("last-good") == {}
+    assert "repair or remove it" in directory.unsaved["last-good"]
+
+
+def test_a_file_that_could_not_be_read_is_neither_renamed_nor_overwritten(directory):
+    directory.save("overrides", STATE)
+    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (0, limits[1]))
+    try:
+        loaded = directory.load("overrides")
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, limits)
+
+    assert not directory.save("overrides", loaded)
+    directory.retry()
+    assert "ulimit -n" in directory.unsaved["overrides"]
+    assert directory.load("overrides") == STATE
+
+
+@pytest.mark.parametrize(
+    "mistake",
+    ["chmod 666 overrides", pytest.param(f"chown -R {NOBODY} .", marks=pytest.mark.needs("root"))],
+)
+def test_wrong_permissions_prevent_a_start_until_the_suggested_command_is_run(tmp_path, mistake):
+    with closing(StateDirectory(tmp_path, "edge-1")) as first:
+        first.save("overrides", STATE)
+    subprocess.run(mistake.split(), cwd=first.path, check=True)
+
+    with pytest.raises(StateError) as refusal:
+        StateDirectory(tmp_path, "edge-1")
+    subprocess.run(["sh", "-c", str(refusal.value).split("`")[1]], check=True)
+
+    with closing(StateDirectory(tmp_path, "edge-1")) as again:
+        assert again.load("overrides") == STATE
+
+
+def test_the_group_may_write_a_file_as_in_kubernetes(directory):
     directory.save("last-good", STATE)
-    file.chmod(0o660)  # as Kubernetes does
+    (directory.path / "last-good").chmod(0o660)
     assert directory.load("last-good") == STATE
-    file.chmod(0o666)
-    assert directory.load("last-good") == {}
-    os.mkfifo(file)  # reading it would wait for ever
-    assert directory.load("last-good") == {}
-    file.symlink_to(directory.path / "last-good.broken")
-    assert directory.load("last-good") == {}
-    file.mkdir()
-    assert directory.load("last-good") == {}
-    assert len([line for line in caplog.messages if "is corrupt; renaming it" in line]) == 4
+
+
+@pytest.mark.needs("root")
+def test_after_a_run_as_root_a_node_does_not_start_with_empty_state(directory, tmp_path):
+    _, output = as_account(NOBODY, NOBODY, lambda: StateDirectory(tmp_path, "edge-1"))
+    assert f"chown -R {NOBODY} {directory.path}" in output
 
 
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
