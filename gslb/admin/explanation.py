@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Annotated, Self
 
 from gslb.health.evidence import RegionEvidence
-from gslb.model import Location, Share, State
+from gslb.model import Location, State, TrafficWeight
 from gslb.model.keys import doc
 
 FRONT_DOOR = "front door"  # its key in `Explanation.answers`
@@ -61,8 +61,8 @@ class ExplainedRegion:
     state: Annotated[State, doc("the state of the service in this region")]
     votes_up: Annotated[int, doc("the observers that see it up")]
     votes: Annotated[int, doc("the observers that vote; 0 if an override sets its state")]
-    share: Share
-    total_share: Annotated[float, doc("the product of the factors in `share`")]
+    traffic_weight: TrafficWeight
+    total_weight: Annotated[float, doc("the product of the factors in `traffic_weight`")]
     reason: str
     forced: Annotated[bool, doc("whether an override sets this state")]
     region_state: Annotated[State, doc("the state without the service's own check and overrides")]

@@ -11,7 +11,7 @@ from __future__ import annotations
 import math
 from collections.abc import Hashable, Iterable
 
-from gslb.health.outcomes import PRECISE_VOTES, OutcomeSample, OutcomeWindow, Score
+from gslb.health.passive_checks import PRECISE_VOTES, RequestSample, SampleWindow, Score
 
 # A retry costs one token. Time adds tokens up to TOKENS_BASE, and successes up to TOKENS_MAX.
 TOKENS_BASE = 10.0
@@ -43,16 +43,16 @@ class RegionRetryBudget:
         self._tokens = TOKENS_BASE
         self._refilled_at = math.inf
         self._losses: dict[Hashable, tuple[int, float]] = {}  # in a row, and the last retry's time
-        self._outcomes = OutcomeWindow()
+        self._samples = SampleWindow()
         self._slow_until = -math.inf
 
-    def observe(self, sample: OutcomeSample, now: float) -> None:
+    def observe(self, sample: RequestSample, now: float) -> None:
         """Take the worker's outcomes of the last second. Control's verdict would come seconds later."""
-        self._outcomes.add(sample, now)
-        self._outcomes.expire(now)
+        self._samples.add(sample, now)
+        self._samples.expire(now)
         if not sample.counts.slow:
             return
-        votes = self._outcomes.votes(now, now - SLOW_WINDOW_S, PRECISE_VOTES)
+        votes = self._samples.votes(now, now - SLOW_WINDOW_S, PRECISE_VOTES)
         has_several = sum(vote.slow for vote in votes) >= SLOW_REQUESTS_MIN
         if has_several and Score.of(votes).slow >= SLOW_SCORE:
             self._slow_until = now + INCIDENT_S

@@ -42,7 +42,7 @@ def self_report(
         HEALTHY.name: status.healthy,
     }
     if with_pools:
-        report[POOLS.name] = for_probes(pool_reports(status.pool_shares))
+        report[POOLS.name] = for_probes(pool_reports(status.pool_spillover))
     return json.dumps(report).encode() + b"\n"
 
 

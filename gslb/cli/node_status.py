@@ -28,14 +28,14 @@ from gslb.control.dns.claims.models import ClaimsStatus
 from gslb.control.health.responses import (
     BreakersSection,
     LeadersSection,
-    PoolSharesSection,
     RegionHealthSection,
     ServerHealthSection,
+    SpilloverSection,
 )
 from gslb.control.overrides.models import DrainStatus, OverridesStatus
 from gslb.control.rollout.models import RolloutStatus
 from gslb.health.overrides import ActiveOverride
-from gslb.model import Share
+from gslb.model import TrafficWeight
 
 _Rows = Iterator[tuple[str, str, str]]  # a component, its state as markup, and the reason
 
@@ -54,7 +54,7 @@ class _Sections:
     regions: RegionHealthSection
     leaders: LeadersSection
     claims: ClaimsStatus
-    shares: PoolSharesSection
+    spillover: SpilloverSection
     servers: ServerHealthSection
     discovery: DiscoveryStatus
     registry: RegistryStatus
@@ -174,7 +174,11 @@ def _health_rows(status: _Sections) -> _Rows:
     for observer in health.suspect_observers:
         yield f"observer {observer}", "[yellow]suspect[/]", "sees no region up, while others do"
     for key, service in status.node.services.items():
-        yield f"service {key}", state(service.state), _with_share(service.reason, service.share)
+        yield (
+            f"service {key}",
+            state(service.state),
+            _with_traffic_weight(service.reason, service.traffic_weight),
+        )
     for name, leader in status.leaders.leaders.items():
         colour = "green" if list(leader.passing) == [leader.region] else "red"
         yield f"leader of {name}", f"[{colour}]{escape(leader.region or 'none')}[/]", leader.reason
@@ -182,14 +186,14 @@ def _health_rows(status: _Sections) -> _Rows:
         markup = state(region.state)
         if name in health.held:
             markup += " [red]held[/]"
-        yield f"region {name}", markup, _with_share(region.reason, region.share)
-    for row in status.shares.pool_shares:
+        yield f"region {name}", markup, _with_traffic_weight(region.reason, region.traffic_weight)
+    for row in status.spillover.pool_spillover:
         reason = f"of the clients of {row.service or 'its services'} stay: {row.reason}"
         yield f"pool {row.pool}", f"[yellow]{row.share:.0%}[/]", reason
 
 
-def _with_share(reason: str, share: Share) -> str:
-    return f"{reason}; its share is {share}" if share.total < 1.0 else reason
+def _with_traffic_weight(reason: str, traffic_weight: TrafficWeight) -> str:
+    return f"{reason}; its share is {traffic_weight}" if traffic_weight.total < 1.0 else reason
 
 
 def _discovery_rows(status: DiscoveryStatus) -> _Rows:

@@ -154,13 +154,13 @@ def _model_cells(region: ExplainedRegion) -> tuple[str, ...]:
     if region.state in {State.DOWN, State.DRAINING}:
         return region.name, allowed, f"{region.state.value}: {region.reason}"
     up = f"{region.votes_up}/{region.votes}" if region.votes else region.state.value
-    factors = map(str, region.share.factors.values())
+    factors = map(str, region.traffic_weight.factors.values())
     return (
         region.name,
         allowed,
         "forced" if region.forced else up,
         *factors,
-        str(Factor(region.total_share)),
+        str(Factor(region.total_weight)),
     )
 
 

@@ -1,6 +1,6 @@
 """Compares what a node's clients get now with what they got before, for the canary of a revision.
 
-It uses the votes of health/outcomes.py, but differs from steering in two ways. Every 4xx status is
+It uses the votes of health/passive_checks.py, but differs from steering in two ways. Every 4xx status is
 an error, too, because that is what a wrong route or access rule produces. And only what the node
 itself delivers counts, since forwarding to another region would hide its fault.
 
@@ -15,12 +15,12 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from statistics import fmean
 
-from gslb.health.outcomes import (
+from gslb.health.passive_checks import (
     NETWORKS_MIN,
     PRECISE_VOTES,
     RECENT_VOTES,
-    OutcomeSample,
-    OutcomeWindow,
+    RequestSample,
+    SampleWindow,
     Served,
     Vote,
 )
@@ -82,9 +82,9 @@ class DeliveredVotes:
     """The recent votes on what one node has delivered itself. Times are monotonic seconds."""
 
     def __init__(self) -> None:
-        self._windows = defaultdict[str, OutcomeWindow](OutcomeWindow)
+        self._windows = defaultdict[str, SampleWindow](SampleWindow)
 
-    def add(self, samples: Iterable[OutcomeSample], now: float) -> None:
+    def add(self, samples: Iterable[RequestSample], now: float) -> None:
         for sample in samples:
             if sample.group.served is Served.BY_NODE:
                 self._windows[sample.group.service].add(sample, now)

@@ -8,11 +8,17 @@ from __future__ import annotations
 
 import math
 
-from gslb.health.outcomes import NETWORKS_MIN, PRECISE_VOTES, RECENT_VOTES, OutcomeWindow, Score
+from gslb.health.passive_checks import (
+    NETWORKS_MIN,
+    PRECISE_VOTES,
+    RECENT_VOTES,
+    SampleWindow,
+    Score,
+)
 
 # A move may log users out, or send their writes to a read-only copy. A deployment that answers 502 for
 # some seconds costs less than that, and so does an error rate below this one.
-OUTAGE_SHARE = 0.2
+OUTAGE_ERROR_RATE = 0.2
 OUTAGE_S = 10.0
 
 
@@ -28,8 +34,8 @@ class OutageDetector:
         self._began_at = math.inf
         self._scanners: set[int] = set()
 
-    def update(self, window: OutcomeWindow, elapsed_s: float, now: float) -> bool:
-        """Return whether OUTAGE_SHARE of the requests have been failing for OUTAGE_S."""
+    def update(self, window: SampleWindow, elapsed_s: float, now: float) -> bool:
+        """Return whether OUTAGE_ERROR_RATE of the requests have been failing for OUTAGE_S."""
         # At night, a few scanners may be a fifth of the networks. If their failures counted, the time
         # would have passed long before a short deployment adds the missing networks.
         votes = window.votes(now, now - OUTAGE_S, PRECISE_VOTES)
@@ -39,7 +45,7 @@ class OutageDetector:
         recent = window.votes(now, -math.inf, RECENT_VOTES)
         score = Score.of(vote for vote in recent if vote.network not in self._scanners)
 
-        is_failing = score.failed >= OUTAGE_SHARE
+        is_failing = score.failed >= OUTAGE_ERROR_RATE
         if not self._failing_s:
             self._began_at = now
         change_s = elapsed_s if is_failing else -elapsed_s
@@ -49,4 +55,6 @@ class OutageDetector:
 
         # The score of a quiet pool covers a long time, and so outlasts a short fault.
         since_start = window.score(now, self._began_at, PRECISE_VOTES)
-        return since_start.failed >= OUTAGE_SHARE and since_start.failed_networks >= NETWORKS_MIN
+        return (
+            since_start.failed >= OUTAGE_ERROR_RATE and since_start.failed_networks >= NETWORKS_MIN
+        )

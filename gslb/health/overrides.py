@@ -144,7 +144,7 @@ class Override:
         broke_glass: Whether the operator has ignored a safety rule.
         sessions_until_ms: When the last session leaves a draining region; 0 for never.
         since_ms: When it was set.
-        wait_stamp: If it has replaced a wait for a manual failback, the stamp of that.
+        hold_stamp: If it has replaced a wait for a manual failback, the stamp of that.
         is_unconfirmed: It is a wait that only this edge has, and doesn't share: see `is_confirmed`.
     """
 
@@ -157,7 +157,7 @@ class Override:
     broke_glass: Annotated[bool, Strict()] = False
     sessions_until_ms: UnixMilliseconds = 0
     since_ms: UnixMilliseconds = 0
-    wait_stamp: EntryStamp | None = None
+    hold_stamp: EntryStamp | None = None
     is_unconfirmed: Annotated[bool, Strict()] = False
 
     def is_active(self, now_ms: int) -> bool:
@@ -166,13 +166,13 @@ class Override:
         return not is_tombstone and not has_expired
 
     @property
-    def is_wait(self) -> bool:
+    def is_hold(self) -> bool:
         """Whether this is the drain that an edge sets because of `failback: manual`."""
         return self.author == FAILBACK and self.action == "drain" and not self.expires_ms
 
     def sessions_end_in_s(self, now_ms: int) -> float | None:
         """Return how long a region with this override still serves sessions; None for no limit."""
-        if self.action == "down" or self.is_wait:
+        if self.action == "down" or self.is_hold:
             return 0.0
         if not self.sessions_until_ms:
             return None
@@ -286,7 +286,7 @@ class Overrides(LwwMap[Override]):
         expires_ms: int = 0,
         broke_glass: bool = False,
         sessions_until_ms: int = 0,
-        wait_stamp: Stamp | None = None,
+        hold_stamp: Stamp | None = None,
         is_unconfirmed: bool = False,
     ) -> Override:
         """Set an override, or remove one with the action "auto" or "weight:auto".
@@ -304,12 +304,12 @@ class Overrides(LwwMap[Override]):
             broke_glass=broke_glass,
             sessions_until_ms=sessions_until_ms,
             since_ms=now_ms,
-            wait_stamp=wait_stamp,
+            hold_stamp=hold_stamp,
             is_unconfirmed=is_unconfirmed,
         )
 
         # A wait protects data, and nobody is there to make room for it.
-        if not self.put(override, now_ms, may_displace=override.is_wait):
+        if not self.put(override, now_ms, may_displace=override.is_hold):
             raise ValueError(
                 f"there are {OVERRIDES_MAX} overrides already: remove one first, see `gslb status`"
             )

@@ -19,11 +19,11 @@ from gslb.common.report_fields import (
     declare_field,
 )
 from gslb.health.quorum import SelfReportState
-from gslb.health.share_controller import DNS_ONLY_STEP
-from gslb.model import Factor, PoolShare, ServicePool, ShareCause, State
+from gslb.health.spillover_controller import DNS_ONLY_STEP
+from gslb.model import Factor, PoolSpillover, ServicePool, SpilloverCause, State
 from gslb.model.keys import FromText
 from gslb.model.regions import REGIONS_MAX
-from gslb.steering.share import OutcomeFactor
+from gslb.steering.traffic_weight import PassiveHealthFactor
 
 REASON_MAX = 100  # characters of the reason why a probe failed
 FRESH_S = 3.0  # votes and self-reports that are older than this don't count
@@ -41,14 +41,14 @@ Fraction = Annotated[Quantity, Le(1)]
 
 
 class PoolReport(NamedTuple):
-    """How the clients of one service fare in one pool of a region. See PoolShare."""
+    """How the clients of one service fare in one pool of a region. See PoolSpillover."""
 
     service: Name
     pool: Name
     score: Fraction
-    share: Fraction
-    dns_share: Fraction
-    cause: Annotated[ShareCause, FromText(ShareCause)]
+    weight: Fraction
+    dns_weight: Fraction
+    cause: Annotated[SpilloverCause, FromText(SpilloverCause)]
     failed: Fraction
     is_outage: Annotated[bool, Strict()]
 
@@ -95,22 +95,22 @@ ROUND_TRIPS: ReportField[Mapping[str, float]] = declare_field(
 )
 
 
-def pool_reports(shares: Mapping[ServicePool, PoolShare]) -> list[PoolReport]:
-    """Return the value of POOLS for `Status.pool_shares`. A trial is nobody else's concern."""
+def pool_reports(weights: Mapping[ServicePool, PoolSpillover]) -> list[PoolReport]:
+    """Return the value of POOLS for `Status.pool_spillover`. A trial is nobody else's concern."""
     reports = [
         PoolReport(
             *key,
             score=own.score,
-            share=1.0 if own.is_trial else own.share,
-            dns_share=own.dns_share,
+            weight=1.0 if own.is_trial else own.weight,
+            dns_weight=own.dns_weight,
             cause=own.cause,
             failed=own.failed,
             is_outage=own.is_outage,
         )
-        for key, own in shares.items()
+        for key, own in weights.items()
         if key.service
     ]
-    return sorted(reports, key=lambda row: (row.dns_share, row.share, -row.score))[:POOLS_MAX]
+    return sorted(reports, key=lambda row: (row.dns_weight, row.weight, -row.score))[:POOLS_MAX]
 
 
 def for_probes(reports: Iterable[PoolReport]) -> list[PoolReport]:
@@ -138,9 +138,9 @@ def mean_of_nodes(by_node: Sequence[Iterable[PoolReport]]) -> dict[str, list[Poo
         mean = PoolReport(
             *key,
             score=sum(row.score for row in rows) / count,
-            share=1.0 - sum(1.0 - row.share for row in rows) / count,
-            dns_share=round(1.0 - sum(1.0 - row.dns_share for row in rows) / count, 2),
-            cause=min(rows, key=lambda row: row.share).cause,
+            weight=1.0 - sum(1.0 - row.weight for row in rows) / count,
+            dns_weight=round(1.0 - sum(1.0 - row.dns_weight for row in rows) / count, 2),
+            cause=min(rows, key=lambda row: row.weight).cause,
             failed=sum(row.failed for row in rows) / count,
             is_outage=any(row.is_outage for row in rows),
         )
@@ -148,14 +148,14 @@ def mean_of_nodes(by_node: Sequence[Iterable[PoolReport]]) -> dict[str, list[Poo
     return by_service
 
 
-def worst_outcome(reports: Iterable[PoolReport]) -> OutcomeFactor | None:
+def passive_health_factor(reports: Iterable[PoolReport]) -> PassiveHealthFactor | None:
     """Return the outcome factor of a service by the reports on its pools; None if it is 1."""
-    worst = min(reports, key=lambda row: (row.dns_share, row.share))
-    if worst.share >= 1.0:
+    worst = min(reports, key=lambda row: (row.dns_weight, row.weight))
+    if worst.weight >= 1.0:
         return None
-    factor = Factor(round(worst.share, 2), f"pool {worst.pool} {worst.cause.predicate}")
+    factor = Factor(round(worst.weight, 2), f"pool {worst.pool} {worst.cause.predicate}")
     # A self-report isn't signed, so it must not do what its region never would.
-    return OutcomeFactor(factor, max(worst.dns_share, DNS_ONLY_STEP), worst.is_outage)
+    return PassiveHealthFactor(factor, max(worst.dns_weight, DNS_ONLY_STEP), worst.is_outage)
 
 
 class Voter(Protocol):

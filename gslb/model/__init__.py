@@ -64,15 +64,6 @@ from gslb.model.routes import (
     RouteTimeouts,
     Split,
 )
-from gslb.model.shares import (
-    FULL_SHARE,
-    Destination,
-    Factor,
-    PoolShare,
-    ServicePool,
-    Share,
-    ShareCause,
-)
 from gslb.model.steering import (
     Candidate,
     Decision,
@@ -86,6 +77,15 @@ from gslb.model.steering import (
     below,
     closest,
     host_of,
+)
+from gslb.model.traffic_weights import (
+    FULL_WEIGHT,
+    Destination,
+    Factor,
+    PoolSpillover,
+    ServicePool,
+    SpilloverCause,
+    TrafficWeight,
 )
 from gslb.model.world import (
     GeoSource,

@@ -13,8 +13,8 @@ from gslb.model.forwarding import Forwarding
 from gslb.model.listeners import Listener
 from gslb.model.regions import Location, OwnHost, Region, RegionAddresses
 from gslb.model.request_logs import RequestLogRule
-from gslb.model.shares import FULL_SHARE, PoolShare, ServicePool, Share
 from gslb.model.steering import Claims, Service, State, below, closest
+from gslb.model.traffic_weights import FULL_WEIGHT, PoolSpillover, ServicePool, TrafficWeight
 from gslb.model.zones import Zone, ZoneUpdates
 
 
@@ -136,7 +136,7 @@ class RegionStatus:
         forced: Whether an override set the state.
         changes_in_s: The shortest time after which the state could change, or None while it is
             stable. TTLs depend on it.
-        share: The share of its clients that it serves. Use `share_of` in steering/share.py for
+        traffic_weight: The share of its clients that it serves. Use `traffic_weight_of` for
             those of one service.
         session_share: The share of its sessions that a draining region still serves.
         votes: How many observers see it up, and how many vote.
@@ -146,7 +146,7 @@ class RegionStatus:
     reason: str = ""
     forced: bool = False
     changes_in_s: float | None = None
-    share: Share = FULL_SHARE
+    traffic_weight: TrafficWeight = FULL_WEIGHT
     session_share: float = 1.0
     votes: tuple[int, int] = (0, 0)
 
@@ -211,8 +211,8 @@ class Status:
             answers for other names stay cached.
         fail_open: The servers that only their checks keep out, and that get requests if no other
             can (balancer/availability.py), by ``pool/server id``. All values are true.
-        pool_shares: The pools of this node whose clients have bad outcomes, or are sent away.
-        waiting: By service, the regions that wait for their manual failback, also a region node's
+        pool_spillover: The pools of this node whose clients have bad outcomes, or are sent away.
+        held: By service, the regions that wait for their manual failback, also a region node's
             own. The one that served last is at the end.
         spillover_key: That of the Plan, for the steering engine.
     """
@@ -235,8 +235,8 @@ class Status:
     signatures: Mapping[str, DynamicSignatures] = field(default_factory=dict)
     claims: Mapping[str, Claims] = field(default_factory=dict)
     fail_open: Mapping[str, bool] = field(default_factory=dict)
-    pool_shares: Mapping[ServicePool, PoolShare] = field(default_factory=dict)
-    waiting: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    pool_spillover: Mapping[ServicePool, PoolSpillover] = field(default_factory=dict)
+    held: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     spillover_key: int = field(default=0, repr=False)
 
     def claims_for(self, name: str, service: str) -> Claims:

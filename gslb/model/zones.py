@@ -99,7 +99,7 @@ class SecondaryView:
         alias_services: The service that each ALIAS record points to, by owner.
         signed_version: For a signed zone, the key of its signatures in the World.
         claims: For each claimed name, and each ALIAS record that points to one, by owner.
-        waiting: As in the Status.
+        held: As in the Status.
     """
 
     plan_generation: int
@@ -112,7 +112,7 @@ class SecondaryView:
     alias_services: Mapping[bytes, str] = field(default_factory=dict)
     signed_version: str = ""
     claims: Mapping[bytes, Claims] = field(default_factory=dict)
-    waiting: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    held: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)

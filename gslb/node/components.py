@@ -38,11 +38,11 @@ from gslb.control.health.breakers import BreakerControl
 from gslb.control.health.capacity import CapacityMonitor
 from gslb.control.health.leader_monitor import LeaderMonitor
 from gslb.control.health.name_servers import NameServerMonitor
-from gslb.control.health.outcome_monitor import OutcomeMonitor
 from gslb.control.health.prober_process import RemoteProber
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.health.server_monitor import ServerMonitor
 from gslb.control.health.service_monitor import ServiceMonitor
+from gslb.control.health.spillover_monitor import SpilloverMonitor
 from gslb.control.health.traffic_monitor import TrafficMonitor
 from gslb.control.overrides.api import OverrideApi
 from gslb.control.overrides.component import OverrideControl
@@ -173,7 +173,7 @@ class Components:
             self._override_api,
             # Health
             self.capacity,
-            self.outcomes,
+            self.spillover,
             # The certificates come before the probes, which use their keys.
             self.certificates,
             self.automatic_certificates,
@@ -263,7 +263,7 @@ class Components:
         self.agents = AgentMonitor(probe)
         self.servers = ServerMonitor(publisher, self.agents, probe, self._server_stats)
         self.capacity = CapacityMonitor(plans)
-        self.outcomes = OutcomeMonitor(context, plans, publisher, self.regions, self.members)
+        self.spillover = SpilloverMonitor(context, plans, publisher, self.regions, self.members)
         self.breakers = BreakerControl(restarts, publisher, self.evidence_changed.send)
         self._name_servers = NameServerMonitor(
             context, plans, self.members, lambda: self.regions.health.isolated, probe
@@ -310,7 +310,7 @@ class Components:
             context,
             plans,
             self._precheck,
-            ClientWatch(plans, publisher, self.outcomes.delivered),
+            ClientWatch(plans, publisher, self.spillover.delivered),
             self.workers,
             self.regions,
             members,
@@ -350,7 +350,7 @@ class Components:
             context,
             plans,
             publisher,
-            self.outcomes.outcomes,
+            self.spillover.passive_health,
             measure=registry.traffic.recent if registry else None,
             summarize=registry.summary if registry else None,
         )

@@ -17,7 +17,7 @@ from gslb.balancer.self_report import has_servers
 from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject, from_json, to_json
 from gslb.control.health.models import SavedRegions, SavedServers, SavedServices
-from gslb.model import FULL_SHARE, RegionStatus, Share, State, Status
+from gslb.model import FULL_WEIGHT, RegionStatus, State, Status, TrafficWeight
 from gslb.model.steering import Claims
 from gslb.node.components import Components
 from gslb.runtime.context import NodeContext
@@ -25,7 +25,7 @@ from gslb.runtime.publisher import Publisher
 from gslb.runtime.shared_memory import READY, STATUS_GENERATION, STATUS_NUMBER, SUPERVISOR_BEATS
 from gslb.runtime.stall_timer import StallTimer
 from gslb.steering.engine import steering_key
-from gslb.steering.share import with_shares
+from gslb.steering.traffic_weight import with_traffic_weights
 
 TICK_S = 0.25  # the interval between two regular evaluations
 # An edge waits this long for its first probes. A region node doesn't wait: it uses its servers
@@ -79,7 +79,7 @@ class StatusEvaluator:
         components = self._components
         regions = components.regions
         began = time.monotonic()
-        while components.failback.may_miss_waits(began, time.monotonic()):
+        while components.failback.may_miss_holds(began, time.monotonic()):
             await asyncio.sleep(FIRST_ROUND_POLL_S)
         while not (regions.health.restored or regions.complete()):
             if time.monotonic() >= began + FIRST_PROBES_S:
@@ -165,10 +165,10 @@ class StatusEvaluator:
 
         # Each of the following steps needs the results of those before it.
         evidence = components.regions.share_evidence(regions, now)
-        status = with_shares(status, plan, evidence, overrides.region_weights())
+        status = with_traffic_weights(status, plan, evidence, overrides.region_weights())
         status = components.failback.evaluate(status, now)
         status = replace(status, healthy=components.capacity.measure(plan, status, now))
-        status = components.outcomes.evaluate(status, now)
+        status = components.spillover.evaluate(status, now)
         status = replace(
             status,
             last_resort=components.regions.last_resort(
@@ -242,7 +242,11 @@ class StatusEvaluator:
                 level = logging.INFO if region.state is State.UP else logging.WARNING
                 emit(log, "region", name, region.state.value, level=level, reason=region.reason)
             if region.state is State.UP:
-                _log_share(name, previous.share if previous else FULL_SHARE, region.share)
+                _log_traffic_weight(
+                    name,
+                    previous.traffic_weight if previous else FULL_WEIGHT,
+                    region.traffic_weight,
+                )
         self._components.servers.log_changes(old.servers, new.servers)
 
     # Statuses that must reach the workers before a new Plan
@@ -330,7 +334,7 @@ class StatusEvaluator:
             self._context.directory.save("last-good", to_json(regions) | to_json(services))
 
 
-def _log_share(region: str, old: Share, new: Share) -> None:
+def _log_traffic_weight(region: str, old: TrafficWeight, new: TrafficWeight) -> None:
     """Log that a region begins or ceases to lose clients. Overrides have their own events."""
     cause = _lowered_by(new)
     if (cause, new.health.value) == (_lowered_by(old), old.health.value):
@@ -346,6 +350,10 @@ def _log_share(region: str, old: Share, new: Share) -> None:
     emit(log, "traffic", region, cause, text, level=level, reason=str(new))
 
 
-def _lowered_by(share: Share) -> str:
-    causes = {"returning": share.slow_start, "overloaded": share.outcome, "degraded": share.health}
+def _lowered_by(traffic_weight: TrafficWeight) -> str:
+    causes = {
+        "returning": traffic_weight.slow_start,
+        "overloaded": traffic_weight.passive_health,
+        "degraded": traffic_weight.health,
+    }
     return next((cause for cause, factor in causes.items() if factor.value < 1.0), "")

@@ -18,14 +18,14 @@ from gslb.common.tasks import TaskFailures
 from gslb.edge.dns.floods.networks import Network
 from gslb.edge.dns.floods.report import SourceReport
 from gslb.edge.dns.updates.message import UpdateMessage
-from gslb.health.outcomes import OutcomeSample
+from gslb.health.passive_checks import RequestSample
 from gslb.health.probing.probes import ProbeResult, ProbeTarget
 from gslb.http.tls.material import TlsSecrets
 from gslb.model import (
     BreakerState,
     Leadership,
     Plan,
-    PoolShare,
+    PoolSpillover,
     RegionAddresses,
     RegionStatus,
     ServicePool,
@@ -112,8 +112,8 @@ class StatusChange(Message):
     signatures: Mapping[str, DynamicSignatures | None] = field(default_factory=dict)
     claims: Mapping[str, Claims | None] = field(default_factory=dict)
     fail_open: Mapping[str, bool | None] = field(default_factory=dict)
-    pool_shares: Mapping[ServicePool, PoolShare | None] = field(default_factory=dict)
-    waiting: Mapping[str, tuple[str, ...] | None] = field(default_factory=dict)
+    pool_spillover: Mapping[ServicePool, PoolSpillover | None] = field(default_factory=dict)
+    held: Mapping[str, tuple[str, ...] | None] = field(default_factory=dict)
     spillover_key: int = field(default=0, repr=False)
 
 
@@ -179,10 +179,10 @@ class Outcomes(Message):
 
 
 @dataclass(frozen=True, slots=True)
-class ClientOutcomes(Message):
+class RequestSamples(Message):
     """What the clients of a worker have got in the last `duration_s`."""
 
-    samples: tuple[OutcomeSample, ...]
+    samples: tuple[RequestSample, ...]
     duration_s: float
 
 

@@ -10,7 +10,7 @@ Three outcomes have no address:
 - "restricted" is an error: the client may get none of the regions that have an address.
 
 A region that can take only a share of its clients is a candidate for that share, which is chosen by
-a hash of the client (steering/share.py). steering/spillover.py decides where the others may go.
+a hash of the client (steering/traffic_weight.py). steering/spillover.py decides where the others may go.
 
 A client's network has an effect only through `views`. Equal views, hash units and statuses give
 equal decisions, apart from the texts of the trace.
@@ -51,10 +51,10 @@ from gslb.steering.restrictions import (
     follows_leader,
     group_key,
     restriction,
-    without_waiting,
+    without_held,
 )
-from gslb.steering.share import share_of
 from gslb.steering.spillover import destinations_by_region, spillover_limits
+from gslb.steering.traffic_weight import traffic_weight_of
 
 # An answer contains at most this many addresses, unless a `limit` policy sets a lower number.
 ADDRESSES_MAX = 8
@@ -170,9 +170,9 @@ def decide(
 
     # Later steps must not see the regions that the client may not get.
     candidates = _permitted(candidates, restricted, notes)
-    not_waiting = without_waiting(service, restricted, status)
-    candidates = _permitted(candidates, not_waiting, notes)
-    restricted = not_waiting or restricted
+    not_held = without_held(service, restricted, status)
+    candidates = _permitted(candidates, not_held, notes)
+    restricted = not_held or restricted
     if not candidates:
         return Decision(service.name, "restricted", (), int(service.ttl_min_s), trace=tuple(notes))
 
@@ -437,10 +437,10 @@ def steering_key(status: Status) -> tuple[Hashable | Mapping[str, object], ...]:
     A Status keeps its generation as long as this key doesn't change.
     """
     regions = {
-        name: (region.forced, region.session_share, *_state_and_shares(region))
+        name: (region.forced, region.session_share, *_state_and_weight(region))
         for name, region in status.regions.items()
     }
-    services = {name: _state_and_shares(service) for name, service in status.services.items()}
+    services = {name: _state_and_weight(service) for name, service in status.services.items()}
     leaders = {
         name: (
             leadership.region,
@@ -449,12 +449,12 @@ def steering_key(status: Status) -> tuple[Hashable | Mapping[str, object], ...]:
         )
         for name, leadership in status.leaders.items()
     }
-    others = status.last_resort, status.addresses, status.waiting, status.geo_missing
+    others = status.last_resort, status.addresses, status.held, status.geo_missing
     return regions, services, leaders, status.spillover_key, *others
 
 
-def _state_and_shares(health: RegionStatus) -> tuple[Hashable, ...]:
-    return health.state, health.changes_in_s, health.share.for_steering()
+def _state_and_weight(health: RegionStatus) -> tuple[Hashable, ...]:
+    return health.state, health.changes_in_s, health.traffic_weight.for_steering()
 
 
 def _run_chain(
@@ -593,15 +593,17 @@ def _shed_full_regions(
         depends on the client's hash.
     """
     candidates = {candidate.region.name: candidate for candidate in pool}
-    shares = {name: share_of(service, name, status) for name in candidates}
-    limited = [name for name, share in shares.items() if share.in_dns < 1.0]
+    traffic_weights = {name: traffic_weight_of(service, name, status) for name in candidates}
+    limited = [
+        name for name, traffic_weight in traffic_weights.items() if traffic_weight.in_dns < 1.0
+    ]
 
     # There is nothing to shed if no region is full, or if there is no other region to go to.
     if len(pool) < 2 or not limited:
         return pool, {}, False
 
     limits = spillover_limits(service, views, candidates)
-    leaving = destinations_by_region(shares, limits, client.unit, status.spillover_key)
+    leaving = destinations_by_region(traffic_weights, limits, client.unit, status.spillover_key)
 
     # Add a note for each full region. If the client has to leave it, look for a substitute among
     # its overflow regions.

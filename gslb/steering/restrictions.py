@@ -10,7 +10,7 @@ Only `restriction` decides this, and everything that chooses a region for a clie
 - `DecisionCache.permitted`, for the choices that the engine doesn't make: the region of a sticky
   session, and the retries of a request that one region forwards to another.
 
-`without_waiting` narrows the result further, for new clients of a service with a manual failback.
+`without_held` narrows the result further, for new clients of a service with a manual failback.
 """
 
 from __future__ import annotations
@@ -90,23 +90,23 @@ def restriction(
     return Restriction(permitted, Fence.name, f"outside the fence for {names}")
 
 
-def without_waiting(
+def without_held(
     service: Service, restricted: Restriction | None, status: Status
 ) -> Restriction | None:
     """Return `restricted` without the regions that wait for their manual failback; None if none do.
 
     If all regions that could serve the client wait, the one that served last remains.
     """
-    waiting = status.waiting.get(service.name)
-    if not waiting:
+    held = status.held.get(service.name)
+    if not held:
         return None
     regions = {region.name for region in service.regions}
     if restricted is not None:
         regions &= restricted.regions
     regions = regions & {claim.region for claim in service.claims} or regions
-    if regions.isdisjoint(waiting):
+    if regions.isdisjoint(held):
         return None
-    remaining = regions.difference(waiting) or [name for name in waiting if name in regions][-1:]
+    remaining = regions.difference(held) or [name for name in held if name in regions][-1:]
     return Restriction(frozenset(remaining), "failback", "it waits for a manual failback")
 
 

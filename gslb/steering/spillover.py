@@ -14,10 +14,10 @@ import hmac
 from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from gslb.model import Policy, Service, Share
+from gslb.model import Policy, Service, TrafficWeight
 from gslb.steering.policies.weighted import Weighted
 from gslb.steering.region_rules import RulePolicy
-from gslb.steering.share import Excess, excess
+from gslb.steering.traffic_weight import Excess, excess
 
 
 def spillover_key(secrets: Sequence[str]) -> int:
@@ -78,17 +78,20 @@ def spillover_limits(
 
 
 def destinations_by_region(
-    shares: Mapping[str, Share], limits: SpilloverLimits, unit: int, key: int
+    traffic_weights: Mapping[str, TrafficWeight], limits: SpilloverLimits, unit: int, key: int
 ) -> dict[str, frozenset[str]]:
     """Return the regions that have no room for a client, each with those to which it may go.
 
     Args:
-        shares: Those of all usable regions.
+        traffic_weights: Those of all usable regions.
         limits: The limits for this client.
         unit: Its `client_unit`.
         key: `Status.spillover_key`.
     """
-    causes = {name: excess(share, name, unit, key) for name, share in shares.items()}
+    causes = {
+        name: excess(traffic_weight, name, unit, key)
+        for name, traffic_weight in traffic_weights.items()
+    }
     with_room = frozenset(name for name, cause in causes.items() if cause is None)
     within_weight = frozenset(name for name, cause in causes.items() if cause is not Excess.WEIGHT)
 

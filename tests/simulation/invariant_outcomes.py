@@ -6,13 +6,13 @@ import itertools
 import math
 from collections.abc import Iterator, Mapping
 
-from gslb.health.outage import OUTAGE_SHARE
+from gslb.health.outage import OUTAGE_ERROR_RATE
 from tests.simulation.crowds import PATIENCE_S
 from tests.simulation.invariants import Violation, check, no_exceptions
 from tests.simulation.load_scenarios import CAPACITY_PER_S, Condition, LoadScenario, Phase
 from tests.simulation.outcomes import (
     between,
-    failed_share,
+    error_rate,
     failed_writes,
     has_moved,
     lost_logins,
@@ -51,7 +51,7 @@ def failures_stay_near_the_unavoidable(scenario: LoadScenario, trace: Trace) -> 
         if allowed is None:
             unavoidable = unavoidable_share(scenario, phase, requests)
             allowed = unavoidable + AVOIDABLE_MAX + _chance(unavoidable, len(requests))
-        if (failed := failed_share(requests)) > allowed:
+        if (failed := error_rate(requests)) > allowed:
             yield f"{phase.name}: {failed:.1%} failed, and {allowed:.1%} may"
 
 
@@ -64,7 +64,7 @@ def _is_helped(scenario: LoadScenario, phase: Phase) -> bool:
 
 def _is_outage(condition: Condition) -> bool:
     is_down = condition.is_dead or condition.lost_servers > 0 or condition.failing_checks > 0
-    return is_down or condition.error_share >= OUTAGE_SHARE or condition.delay_s >= PATIENCE_S
+    return is_down or condition.error_share >= OUTAGE_ERROR_RATE or condition.delay_s >= PATIENCE_S
 
 
 def healthy_cluster_moves_nobody(scenario: LoadScenario, trace: Trace) -> Iterator[str]:
@@ -195,15 +195,15 @@ def more_spillover_does_no_harm(
     (phase,) = scenario.phases
     (fault,) = phase.conditions.values()
     requests = {name: between(trace.requests, phase.from_s) for name, trace in traces.items()}
-    without = failed_share(requests["off"])
+    without = error_rate(requests["off"])
     is_stateless = not scenario.read_only and not any(one.has_logins for one in scenario.crowds)
 
     # `always` promises nothing for an application that can't serve everybody everywhere.
     for name in ("outage", "always") if is_stateless else ("outage",):
-        failed = failed_share(requests[name])
+        failed = error_rate(requests[name])
         if failed > without + _chance(without, len(requests[name]) / 2):
             yield f"{name}: {failed:.1%} failed, and {without:.1%} without spillover"
-    if is_stateless and failed_share(requests["always"]) > failed_share(requests["outage"]):
+    if is_stateless and error_rate(requests["always"]) > error_rate(requests["outage"]):
         yield "more requests failed with `always` than with `outage`"
 
     harmless = ("off",) if _is_outage(fault) else ("off", "outage")

@@ -26,7 +26,7 @@ def measured(requests: Iterable[Request], phase: Phase) -> list[Request]:
     return [request for request in late if request.is_measured]
 
 
-def failed_share(requests: Iterable[Request]) -> float:
+def error_rate(requests: Iterable[Request]) -> float:
     """Return the share of the measured requests that has failed; NaN if there are none."""
     return _share([request.has_failed for request in requests if request.is_measured])
 
@@ -83,8 +83,8 @@ def summary(scenario: LoadScenario, phase: Phase, requests: Sequence[Request]) -
     aim = "" if phase.aim is None else f", aim {phase.aim:.0%}"
     all_requests = between(requests, phase.from_s, phase.until_s)
     return (
-        f"{phase.name:22} failed {failed_share(first):6.1%} in the first {REACTION_S:g} s, "
-        f"{failed_share(measured(requests, phase)):6.1%} {later:10} "
+        f"{phase.name:22} failed {error_rate(first):6.1%} in the first {REACTION_S:g} s, "
+        f"{error_rate(measured(requests, phase)):6.1%} {later:10} "
         f"(unavoidable {unavoidable_share(scenario, phase, requests):5.1%}{aim}), "
         f"moved {moved_share(all_requests):.1%}, {failed_writes(all_requests)} failed writes, "
         f"{lost_logins(all_requests)} lost logins"

@@ -24,7 +24,7 @@ from tests.simulation.cluster import address
 from tests.simulation.crowds import Crowd, locate_crowds, start_crowds
 from tests.simulation.helpers import exchange_dns, reload, share_cookie_key, start
 from tests.simulation.http_clients import client_at, request
-from tests.simulation.outcomes import between, failed_share
+from tests.simulation.outcomes import between, error_rate
 from tests.simulation.processes import clock
 from tests.simulation.trace import NEAREST
 
@@ -104,7 +104,7 @@ def test_a_new_access_rule_is_undone_and_can_then_be_confirmed(new_cluster):
     edit_routes(cluster, DENY | HARMLESS)
     assert "virginia-a" not in users_of(cluster, apply(cluster, exit_code=1))
     cluster.wait(3)
-    assert failed_share(between(cluster.trace.requests, clock.elapsed_s - 2, clock.elapsed_s)) == 0
+    assert error_rate(between(cluster.trace.requests, clock.elapsed_s - 2, clock.elapsed_s)) == 0
 
     apply(cluster, "--accept", FINDING, exit_code=0)
     assert [cluster.get(region).status for region in ("dublin", "virginia")] == [403, 403]

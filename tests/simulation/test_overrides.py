@@ -185,7 +185,9 @@ def test_a_region_keeps_the_share_of_its_clients_that_its_weight_gives_it(cluste
     kept = clients_of_dublin()
     assert 15 <= len(kept) <= 45
     assert clients_of_dublin() == kept
-    assert region_status(cluster, "dublin")["share"]["weight"]["reason"].startswith("canary")
+    assert region_status(cluster, "dublin")["traffic_weight"]["weight"]["reason"].startswith(
+        "canary"
+    )
     cluster.output("override", "weight", "dublin", "auto")
     assert clients_of_dublin() == subnets
 

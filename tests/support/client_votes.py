@@ -3,7 +3,7 @@
 import random
 
 from gslb.health.client_errors import DeliveredVotes
-from gslb.health.outcomes import OutcomeCounts, OutcomeSample, RequestGroup, Served, Vote
+from gslb.health.passive_checks import RequestCounts, RequestGroup, RequestSample, Served, Vote
 
 
 def votes(networks, share=0.0, *, requests=10, first=0):
@@ -18,7 +18,7 @@ def random_votes(chance: random.Random, networks, share):
 
 
 def sample(service, own_votes, served=Served.BY_NODE):
-    return OutcomeSample(RequestGroup(service, "", served), OutcomeCounts(), 0, tuple(own_votes))
+    return RequestSample(RequestGroup(service, "", served), RequestCounts(), 0, tuple(own_votes))
 
 
 def levels(by_service):

@@ -133,7 +133,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
         "overridden_health": {region: "healthy"},
         "traffic": {
             "requests_per_s": 100.0,
-            "failed_share": 0.04,
+            "error_rate": 0.04,
             "times": [20, 900, 100],
             "services": [[f"www.{region}.test", 100.0, 0.04]],
             "failing": [[f"www.{region}.test", 100.0, 0.04, int(unix_s) - 60, [["GB", 0.7]]]],

@@ -134,7 +134,7 @@ export const lastCheck = (server) =>
     .map(([node, serverState]) => `${node} reports ${serverState}`)
     .join("; ") || server.reason;
 
-export const isFailing = (server) => server.failed_share > ERROR_RATE_MAX;
+export const isFailing = (server) => server.error_rate > ERROR_RATE_MAX;
 
 export const serverTarget = (server) => `${server.region}/${server.pool}/${server.server}`;
 
@@ -147,7 +147,7 @@ function serverOverrideLink(server) {
 export const SERVER = {
   active: ["Active", (server) => count(server.active_requests), "number.desktop-only"],
   rate: ["Requests/s", (server) => count(server.requests_per_s), "number.desktop-only"],
-  errors: ["Errors", (row) => highlightIf(isFailing(row), percent(row.failed_share)), "number"],
+  errors: ["Errors", (row) => highlightIf(isFailing(row), percent(row.error_rate)), "number"],
   p95: ["p95", (server) => latency(server.p95_s), "number.desktop-only"],
   override: ["~Override", serverOverrideLink, "action"],
 };

@@ -27,7 +27,7 @@ const EDGE_COLUMNS = [
 const REGION_COLUMNS = [
   ...COMMON_COLUMNS,
   ["Requests/s", (node) => count(node.requests_per_s), "number"],
-  ["Errors", (node) => percent(node.failed_share), "number.desktop-only"],
+  ["Errors", (node) => percent(node.error_rate), "number.desktop-only"],
   ["p95", (node) => latency(node.p95_s), "number.desktop-only"],
 ];
 

@@ -55,13 +55,13 @@ function totals() {
       h("dd", {}, format(values[key])),
       h("dd", {}, recentPlot(state.recent?.[key], scale)),
     );
-  const errorClasses = values.failed_share > ERROR_RATE_MAX ? ".failing" : "";
+  const errorClasses = values.error_rate > ERROR_RATE_MAX ? ".failing" : "";
   return h(
     "dl.numbers.totals",
     {},
     figure("DNS queries/s", "queries_per_s", count, SCALES.rate, ".clients"),
     figure("Requests/s", "requests_per_s", count, SCALES.rate, ".clients"),
-    figure("Errors", "failed_share", percent, SCALES.share, errorClasses),
+    figure("Errors", "error_rate", percent, SCALES.share, errorClasses),
     figure("Response time, p95", "p95_s", latency, SCALES.latency),
   );
 }
@@ -245,7 +245,7 @@ function regionTable(service) {
     rows.some(hasChanged) && ["Before", previousCell, "number.muted.desktop-only"],
     ["Requests/s", (region) => count(region.requests_per_s), "number.desktop-only"],
     ["Load", loadCell, "number"],
-    ["Errors", (region) => percent(region.failed_share), "number"],
+    ["Errors", (region) => percent(region.error_rate), "number"],
     ["p95", (region) => latency(region.p95_s), "number.desktop-only"],
     ["~Override", regionOverrideLink, "action.desktop-only"],
   ];
@@ -297,7 +297,7 @@ const BUSIEST_COLUMNS = [
   ["Requests/s", (row) => `${row.is_partial ? "≥ " : ""}${count(row.requests_per_s)}`, "number"],
   [
     "Errors",
-    (row) => highlightIf(row.failed_share > ERROR_RATE_MAX, percent(row.failed_share)),
+    (row) => highlightIf(row.error_rate > ERROR_RATE_MAX, percent(row.error_rate)),
     "number",
   ],
 ];

@@ -94,7 +94,7 @@ function trafficSection(region) {
       figure("Requests/s", count(region.requests_per_s)),
       figure("Clients", wholePercent(region.share)),
       figure("Load", wholePercent(region.load)),
-      figure("Errors", percent(region.failed_share)),
+      figure("Errors", percent(region.error_rate)),
       figure("p95", latency(region.p95_s)),
     ),
   );
@@ -244,7 +244,7 @@ function unlistedNotice(details) {
 function heading(region, allRegions) {
   const names = allRegions.map(({ name }) => name);
   const menu = dropdown("Region", names, region.name, (name) => navigate(`region/${name}`));
-  const weightText = region.weight < 1 && `its share is ${region.share_text}`;
+  const weightText = region.weight < 1 && `its traffic weight is ${region.weight_text}`;
   const button = region.override
     ? link(overrideUrl("auto", region.name), "End the override…", ".button")
     : link(overrideUrl("drain", region.name), "Drain…", ".button");

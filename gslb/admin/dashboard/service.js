@@ -76,13 +76,13 @@ function upCell(region) {
   return region.votes ? `${region.votes_up}/${region.votes}` : "up";
 }
 
-const hasShare = (region) => region.rank !== null && ["up", "unknown"].includes(region.state);
+const hasWeight = (region) => region.rank !== null && ["up", "unknown"].includes(region.state);
 
 const FACTORS = {
   weight: "Weight",
   health: "Health",
   slow_start: "Slow start",
-  outcome: "Outcome",
+  passive_health: "Passive health",
 };
 
 // The columns of `gslb explain`.
@@ -95,19 +95,23 @@ const TRACE_COLUMNS = [
   ["Up", upCell],
   ...Object.entries(FACTORS).map(([key, label]) => [
     label,
-    (region) => (hasShare(region) ? wholePercent(region.share[key].value) : ""),
+    (region) => (hasWeight(region) ? wholePercent(region.traffic_weight[key].value) : ""),
     "number.desktop-only",
   ]),
-  ["Share", (region) => (hasShare(region) ? wholePercent(region.total_share) : ""), "number"],
+  [
+    "Traffic weight",
+    (region) => (hasWeight(region) ? wholePercent(region.total_weight) : ""),
+    "number",
+  ],
 ];
 
 // The reasons of a region's row, for which the table has no room.
 function reasons(region) {
   if (region.rank === null) return [];
-  if (!hasShare(region)) return [`${region.name} is ${region.state}: ${region.reason}`];
+  if (!hasWeight(region)) return [`${region.name} is ${region.state}: ${region.reason}`];
   return Object.entries(FACTORS)
-    .filter(([key]) => region.share[key].reason)
-    .map(([key, label]) => `${label} of ${region.name}: ${region.share[key].reason}`);
+    .filter(([key]) => region.traffic_weight[key].reason)
+    .map(([key, label]) => `${label} of ${region.name}: ${region.traffic_weight[key].reason}`);
 }
 
 // Shows a response of /explain. `lead` is the start of the sentence that names the region.
@@ -216,12 +220,12 @@ function regionSection(service) {
     .sort((a, b) => b.share - a.share);
   // Only the busiest services have figures.
   const live = state.cluster.busiest_services?.find((row) => row.service === service.name)?.regions;
-  const traffic = (region) => live?.[region.name] ?? { requests_per_s: null, failed_share: null };
+  const traffic = (region) => live?.[region.name] ?? { requests_per_s: null, error_rate: null };
   const columns = [
     ["Region", (region) => [regionIcon(region), regionLink(region.name)], "wrap"],
     ["Clients", (region) => wholePercent(region.share), "number"],
     ["Requests/s", (region) => count(traffic(region).requests_per_s), "number"],
-    ["Errors", (region) => percent(traffic(region).failed_share), "number"],
+    ["Errors", (region) => percent(traffic(region).error_rate), "number"],
   ];
   return section(
     "regions",

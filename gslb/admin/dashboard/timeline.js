@@ -89,10 +89,10 @@ function chartRows(series, range) {
     }
   };
 
-  const isFailing = series.failed_share.some((share) => share > ERROR_RATE_MAX);
+  const isFailing = series.error_rate.some((share) => share > ERROR_RATE_MAX);
   const rows = [
     h("h2", {}, "Errors and latency"),
-    row("Errors", percent, series.failed_share, isFailing ? ".failing" : "", SCALES.share),
+    row("Errors", percent, series.error_rate, isFailing ? ".failing" : "", SCALES.share),
     row("p95", latency, series.p95_s, "", SCALES.latency),
     h("h2", {}, "Requests/s by region"),
   ];

@@ -167,7 +167,7 @@ class HttpExchange(Request):
     awaits_region_retry = False  # that copy has yet to win or lose
     retried_as = ""  # `region_retry`, if the copy has won
 
-    is_slow = False  # the OutcomeMeter has counted it as slow
+    is_slow = False  # the RequestMeter has counted it as slow
 
     # These are for the access log.
     log_target = b""  # empty if the request isn't logged

@@ -29,12 +29,12 @@ from gslb.balancer.proxy.exchange import (
     Unserved,
     Verdict,
 )
-from gslb.balancer.proxy.outcome_meter import OutcomeMeter
 from gslb.balancer.proxy.phases import BEFORE_RESPONSE, COLLECTING, HELD, STREAMING
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.region_failover import UNSENT, RegionFailover, may_be_sent_again
 from gslb.balancer.proxy.region_retry import RegionRetries
 from gslb.balancer.proxy.reports.outcome_reporter import ERROR_LABELS, FAILURES, failure_kind_of
+from gslb.balancer.proxy.request_meter import RequestMeter
 from gslb.balancer.proxy.resources import ResourceGuard
 from gslb.balancer.proxy.rules import Rules
 from gslb.balancer.proxy.runtime import Runtime
@@ -77,7 +77,7 @@ class SharedComponents(NamedTuple):
     connector: Connector
     mirrors: Mirrors
     guard: ResourceGuard
-    meter: OutcomeMeter
+    meter: RequestMeter
     region_retries: RegionRetries
 
 

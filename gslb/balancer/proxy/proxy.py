@@ -24,20 +24,20 @@ from gslb.balancer.proxy.connection import Connection
 from gslb.balancer.proxy.connector import Connector
 from gslb.balancer.proxy.handler import SharedComponents
 from gslb.balancer.proxy.limiter import Limiter
-from gslb.balancer.proxy.outcome_meter import OutcomeMeter
 from gslb.balancer.proxy.pool import ProxyPool
-from gslb.balancer.proxy.pool_shares import PoolShares
 from gslb.balancer.proxy.protocols import UpstreamProtocol, protocols_of
 from gslb.balancer.proxy.region_failover import RegionFailover
 from gslb.balancer.proxy.region_retry import RegionRetries
 from gslb.balancer.proxy.reports.channel import NO_CONTROL, ControlChannel
 from gslb.balancer.proxy.reports.outcome_reporter import OutcomeReporter
 from gslb.balancer.proxy.reports.sessions import SessionLookups, SessionSender, UsedSessionSender
+from gslb.balancer.proxy.request_meter import RequestMeter
 from gslb.balancer.proxy.resources import ResourceGuard
 from gslb.balancer.proxy.rules import Rules
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.service_cells import ServiceCells
 from gslb.balancer.proxy.sni import ConnectionsByName
+from gslb.balancer.proxy.spillover import SpilloverForwarder
 from gslb.balancer.proxy.sticky import StickySessions
 from gslb.balancer.proxy.tunnel import WEBSOCKETS_LEAVE_S, TunnelDrain
 from gslb.balancer.proxy.upstream import ServerConnections
@@ -160,10 +160,10 @@ class Proxy:
         self._mirrors = Mirrors(runtime.loop, self.connector.context)
         self.used_sessions = UsedSessionSender(control.send_used_sessions)
         self.sticky = StickySessions(runtime, self.sessions, self.lookups, self.used_sessions)
-        self.meter = OutcomeMeter(clock, self.sticky.session_of, len(others) + 1)
-        self._send_client_outcomes = control.send_client_outcomes
+        self.meter = RequestMeter(clock, self.sticky.session_of, len(others) + 1)
+        self._send_request_samples = control.send_request_samples
         self._metered_at = clock()
-        self.shares = PoolShares(runtime, self.meter, self.sticky, self.failover)
+        self.spillover = SpilloverForwarder(runtime, self.meter, self.sticky, self.failover)
         self._region_retries = RegionRetries(
             runtime, self.meter, self.sticky, self.failover, self.connector
         )
@@ -187,7 +187,7 @@ class Proxy:
 
     def _new_rules(self) -> Rules:
         return Rules(
-            self.runtime, self.limiter, self.sticky, self.failover, self.guard, self.shares
+            self.runtime, self.limiter, self.sticky, self.failover, self.guard, self.spillover
         )
 
     def _stick_tables(self) -> dict[str, StickTable]:
@@ -220,8 +220,8 @@ class Proxy:
                 pool.update_status(pool.state.pool, status, now)
             self.reporter.update(status.breakers)
 
-        self.meter.shares = status.pool_shares
-        self.shares.update(status.spillover_key)
+        self.meter.pool_spillover = status.pool_spillover
+        self.spillover.update(status.spillover_key)
         self.sticky.session_share = status.session_share
         self.failover.swap(world, self._region_pools, self._counters(world.plan))
         if self.failover.draining:
@@ -377,7 +377,7 @@ class Proxy:
         leaving = runtime.draining and not self._handover
         report = partial(self_report, runtime.balancer, world.status, leaving)
         runtime.self_report = report()
-        runtime.full_self_report = report(with_pools=True) if world.status.pool_shares else b""
+        runtime.full_self_report = report(with_pools=True) if world.status.pool_spillover else b""
 
     # For the worker
 
@@ -411,7 +411,7 @@ class Proxy:
     def _choose_inspection(self) -> None:
         """Give the routes their additional steps while requests may leave or be refused."""
         is_scarce = self.limiter.shedder.active or self.guard.restricts_clients
-        may_leave = self.failover.draining or self.failover.waits or self.shares.is_moving
+        may_leave = self.failover.draining or self.failover.is_held or self.spillover.is_moving
         self._rules.is_shedding = is_scarce or may_leave
 
     def _measure_load(self, late_s: float, now: float) -> None:
@@ -494,7 +494,7 @@ class Proxy:
             if failures := runtime.failures.take():
                 self.report_failures(failures)
             if samples := self.meter.take():
-                self._send_client_outcomes(samples, now - self._metered_at)
+                self._send_request_samples(samples, now - self._metered_at)
                 self._region_retries.observe(samples, now)
             self._metered_at = now
 

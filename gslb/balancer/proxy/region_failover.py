@@ -36,7 +36,7 @@ from gslb.model import (
     Address,
     Decision,
     Destination,
-    PoolShare,
+    PoolSpillover,
     Region,
     RegionFailoverRule,
     Server,
@@ -50,8 +50,8 @@ from gslb.steering.decision_cache import DecisionCache
 from gslb.steering.geo.locate import Locator
 from gslb.steering.hashing import client_unit
 from gslb.steering.policies.fence import Fence
-from gslb.steering.restrictions import Restriction, is_restricted, without_waiting
-from gslb.steering.share import excess, is_beyond_outcome, share_of
+from gslb.steering.restrictions import Restriction, is_restricted, without_held
+from gslb.steering.traffic_weight import excess, spills_over, traffic_weight_of
 
 _REFUSE = RegionFailoverRule("refuse")
 
@@ -97,7 +97,7 @@ class RegionFailover:
         draining: Whether this region drains. Requests then go to another region, unless their
             session stays here.
         session_share: The share of the sessions that stay during a drain. See Status.
-        waits: Whether this region waits for a manual failback of any service.
+        is_held: Whether this region waits for a manual failback of any service.
     """
 
     def __init__(self, runtime: Runtime) -> None:
@@ -105,7 +105,7 @@ class RegionFailover:
         self.pools: Mapping[str, ProxyPool] = {}
         self.draining = False
         self.session_share = 1.0
-        self.waits = False
+        self.is_held = False
         self._secret = b""
         self._old_secrets: tuple[bytes, ...] = ()
         self._rule = _REFUSE
@@ -127,7 +127,7 @@ class RegionFailover:
         self.pools = pools
         self.draining = world.status.draining and bool(balancer.region_failover.services)
         self.session_share = world.status.session_share
-        self.waits = any(balancer.region in names for names in world.status.waiting.values())
+        self.is_held = any(balancer.region in names for names in world.status.held.values())
         self._world = world
         self._has_servers = None
 
@@ -253,16 +253,16 @@ class RegionFailover:
 
     # Waiting for a manual failback
 
-    def waits_as_a_whole(self) -> bool:
+    def is_held_as_a_whole(self) -> bool:
         """Whether the whole region waits, and has not served last for any service."""
-        if not self.waits or self.session_share:
+        if not self.is_held or self.session_share:
             return False
         assert self._world is not None
         services, status = self._world.plan.services, self._world.status
         here = self._runtime.balancer.region
         remaining = (
-            without_waiting(services[name], None, status)
-            for name in status.waiting.keys() & services.keys()
+            without_held(services[name], None, status)
+            for name in status.held.keys() & services.keys()
         )
         return not any(each is not None and here in each.regions for each in remaining)
 
@@ -271,7 +271,7 @@ class RegionFailover:
 
         An operator's drain lets sessions and late clients finish, so it counts only once they end.
         """
-        if not self.waits or exchange.is_signed_check or exchange.route.config.stays_in_region:
+        if not self.is_held or exchange.is_signed_check or exchange.route.config.stays_in_region:
             return False
         assert self._world is not None
         plan, status = self._world.plan, self._world.status
@@ -283,7 +283,7 @@ class RegionFailover:
         steered, named = self._find_service(exchange.host)
         # The region's own name may stand for several services, of which only some wait.
         is_for_all = not self.session_share or all(
-            here in status.waiting.get(name, ()) for name in self._rule.services
+            here in status.held.get(name, ()) for name in self._rule.services
         )
         service = plan.services.get(steered if steered and is_for_all else plan.service_of(host))
         if service is None:
@@ -298,7 +298,7 @@ class RegionFailover:
         permitted = self._permitted(exchange, steered, named=named) if steered else None
         fence = None if permitted is None else Restriction(permitted, Fence.name, "")
         service = service.with_claims(status.claims_for(host, service.name))
-        remaining = without_waiting(service, fence, status)
+        remaining = without_held(service, fence, status)
         return remaining is not None and here not in remaining.regions
 
     def _permitted(
@@ -346,7 +346,7 @@ class RegionFailover:
             others = others if permitted is None else others & permitted
 
         # A drained region gets the clients if no other is up, unless it waits for its failback.
-        others.difference_update(status.waiting.get(name, ()))
+        others.difference_update(status.held.get(name, ()))
         states = (status.of(name, other) for other in others)
         return all(health is not None and health.state is State.DOWN for health in states)
 
@@ -457,7 +457,7 @@ class RegionFailover:
         return Forward(pool, server, signed)
 
     def move(
-        self, exchange: HttpExchange, service: str, share: PoolShare, *, keeps_session: bool
+        self, exchange: HttpExchange, service: str, spillover: PoolSpillover, *, keeps_session: bool
     ) -> Forward | None:
         """Forward a request to the best region that takes its client as spillover, if there is one.
 
@@ -465,8 +465,8 @@ class RegionFailover:
 
         Args:
             exchange: The request.
-            service: The service that `share` is for; "" if it is unknown.
-            share: That of its pool. If it has no destinations, each other region takes the share
+            service: The service that `spillover` is for; "" if it is unknown.
+            spillover: That of its pool. If it has no destinations, each other region takes the share
                 of the clients that DNS gives it.
             keeps_session: Only this request leaves; its sticky session stays here.
         """
@@ -489,16 +489,16 @@ class RegionFailover:
         unit = client_unit(int(address), address.version)
         status = self._world.status
         key = status.spillover_key
-        destinations = share.destinations or dict.fromkeys(regions, Destination())
+        destinations = spillover.destinations or dict.fromkeys(regions, Destination())
         with_room = (
             name
             for name, destination in destinations.items()
-            if not is_beyond_outcome(destination.share, name, unit, key)
-            and excess(share_of(settings, name, status), name, unit, key) is None
+            if not spills_over(destination.weight, name, unit, key)
+            and excess(traffic_weight_of(settings, name, status), name, unit, key) is None
         )
         here = self._runtime.balancer.region
         limits = self._decisions.spillover_limits(steered_as, address, here)
-        takers = limits.destinations(with_room, is_outage=share.is_outage)
+        takers = limits.destinations(with_room, is_outage=spillover.is_outage)
         overflow = takers.intersection(settings.overflow.get(here, ()))
         for candidates in filter(None, (overflow, takers)):
             choice = self._choose_region(
@@ -717,7 +717,7 @@ class RegionFailover:
         status = self._world.status
         if self._has_servers is None:
             self._has_servers = has_servers(self._runtime.balancer, status)
-        return not (self._has_servers or choice.region.name in status.waiting.get(service, ()))
+        return not (self._has_servers or choice.region.name in status.held.get(service, ()))
 
 
 def may_be_sent_again(reason: str, request: UpstreamRequest) -> bool:

@@ -18,8 +18,8 @@ from http import HTTPStatus
 
 from gslb.balancer.proxy.connector import Connector
 from gslb.balancer.proxy.exchange import Forward, HttpExchange
-from gslb.balancer.proxy.outcome_meter import OutcomeMeter, network_of
 from gslb.balancer.proxy.region_failover import RegionFailover
+from gslb.balancer.proxy.request_meter import RequestMeter, network_of
 from gslb.balancer.proxy.response_writer import ResponseWriter
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.sticky import StickySessions
@@ -29,7 +29,7 @@ from gslb.balancer.region_retry_budget import RegionRetryBudget
 from gslb.balancer.routing.pool_services import PoolServices
 from gslb.common.metrics import REGION_RETRIES
 from gslb.common.telemetry import Counters
-from gslb.health.outcomes import OutcomeSample, Served
+from gslb.health.passive_checks import RequestSample, Served
 from gslb.http.paths import path_prefix
 from gslb.http.response_head import ResponseHead, bad_response
 from gslb.model import BuiltinLimit, Plan, Server, ServicePool, Spillover
@@ -48,7 +48,7 @@ class RegionRetries:
     def __init__(
         self,
         runtime: Runtime,
-        meter: OutcomeMeter,
+        meter: RequestMeter,
         sticky: StickySessions,
         failover: RegionFailover,
         connector: Connector,
@@ -77,7 +77,7 @@ class RegionRetries:
             for result in (REGION_RETRIES if plan.balancer.region else ())
         }
 
-    def observe(self, samples: Iterable[OutcomeSample], now: float) -> None:
+    def observe(self, samples: Iterable[RequestSample], now: float) -> None:
         """Let the budgets see the outcomes of the last second."""
         for sample in samples:
             key = sample.group.key
@@ -94,15 +94,15 @@ class RegionRetries:
             return
 
         now = self._runtime.clock()
-        share = self._meter.share_of(exchange)
+        spillover = self._meter.spillover_of(exchange)
         budget = self._budgets[key]
-        if is_hedge and not share.destinations and not budget.is_slow(now):
+        if is_hedge and not spillover.destinations and not budget.is_slow(now):
             return
         sources = network_of(exchange.address), path_prefix(exchange.target)
         if not budget.allows(sources, now):
             self._runtime.limit_log.reached(BuiltinLimit.REGION_RETRY_BUDGET, pool=key.pool)
             return
-        forward = self._failover.move(exchange, key.service, share, keeps_session=True)
+        forward = self._failover.move(exchange, key.service, spillover, keeps_session=True)
         if forward is None:
             return
 

@@ -24,10 +24,10 @@ from gslb.balancer.proxy.exchange import (
 )
 from gslb.balancer.proxy.limiter import Limiter
 from gslb.balancer.proxy.pool import ProxyPool
-from gslb.balancer.proxy.pool_shares import PoolShares
 from gslb.balancer.proxy.region_failover import RegionFailover
 from gslb.balancer.proxy.resources import ResourceGuard
 from gslb.balancer.proxy.runtime import RouteDeadlines, Runtime
+from gslb.balancer.proxy.spillover import SpilloverForwarder
 from gslb.balancer.proxy.sticky import StickySessions
 from gslb.balancer.routing.access import AccessControl
 from gslb.balancer.routing.actions import compile_actions
@@ -73,14 +73,14 @@ class Rules:
         sticky: StickySessions,
         failover: RegionFailover,
         guard: ResourceGuard,
-        shares: PoolShares,
+        spillover: SpilloverForwarder,
     ) -> None:
         self._runtime = runtime
         self._limiter = limiter
         self._sticky = sticky
         self._failover = failover
         self._guard = guard
-        self._shares = shares
+        self._spillover = spillover
         self.is_shedding = False
 
     def find(self, exchange: HttpExchange) -> CompiledRoute:
@@ -165,7 +165,7 @@ class Rules:
         ]
         # The pool of a split is known only later: see `_split`.
         if pools and not isinstance(config.action, Split):
-            shedding.append(self._shares.move)
+            shedding.append(self._spillover.move)
         rules = tuple(self._request_steps(route, pools, breaker))
         route.steps = *first, *rules
         route.shedding_steps = *first, *shedding, *rules
@@ -271,7 +271,7 @@ class Rules:
     ) -> Verdict | None:
         """Choose one of the route's pools, and apply its limits."""
         exchange.pool_chosen(self._sticky.choose_split_pool(split, exchange))
-        if (forward := self._shares.move(exchange)) is not None:
+        if (forward := self._spillover.move(exchange)) is not None:
             return forward
         for step in pool_steps.get(exchange.pool.name, ()):
             if (verdict := step(exchange)) is not None:

@@ -23,7 +23,7 @@ from gslb.config.schema.config import Config
 from gslb.control.cluster.members import Member, Members
 from gslb.control.health.address_monitor import AddressMonitor
 from gslb.control.health.models import SavedRegions
-from gslb.control.health.observed_shares import ObservedShares
+from gslb.control.health.observed_weights import ObservedWeights
 from gslb.control.health.probes import Probes, SendProbe
 from gslb.control.health.problems.addresses import address_problems
 from gslb.control.health.problems.observers import observers_differ
@@ -69,7 +69,7 @@ from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
 from gslb.steering.restrictions import follows_leader, groups_by_key
-from gslb.steering.share import ShareEvidence
+from gslb.steering.traffic_weight import WeightEvidence
 
 # How long a region counts as new at most. The limit is for a node that has lost its disk, and can't
 # tell an outage from an installation.
@@ -123,7 +123,7 @@ class RegionMonitor(Component):
         self.health = RegionHealth(context.node, ProbeOptions(), context.region, members.known)
         self.probes = Probes(self.record_probe, self._is_changing, probe=probe)
         self._outages = LostRegions()
-        self._shares = ObservedShares(self.health)
+        self._weights = ObservedWeights(self.health)
         self._losses = RegionLosses()
         self._unserved = UnservedServices()
         self.round_trips_s: dict[str, float] = {}
@@ -164,7 +164,7 @@ class RegionMonitor(Component):
         unprobed = {name for name in regions if home and home not in self.observers[name]}
         self.health.configure(tuple(regions), probe, region_options, unprobed)
         self.health.shared_hosts = shared_hosts(self._plans.config)
-        self._shares.configure(plan, external=rules.keys())
+        self._weights.configure(plan, external=rules.keys())
         self.addresses.reach.keep(regions)
         hosts = {name: urlsplit(region.url).hostname or "" for name, region in regions.items()}
         self._url_addresses = {name: host for name, host in hosts.items() if parse_address(host)}
@@ -254,7 +254,7 @@ class RegionMonitor(Component):
         if (
             targets.states[address] is State.UP
             and address in self.addresses.health.sets[name].deciding
-            and self._shares.record_probe(name, details, took_s, now)
+            and self._weights.record_probe(name, details, took_s, now)
         ):
             ok = True
             reason = f"{reason}; ignored, because the region seems to be overloaded"
@@ -359,7 +359,7 @@ class RegionMonitor(Component):
 
     def share_evidence(
         self, regions: Mapping[str, RegionStatus], now: float
-    ) -> dict[str, ShareEvidence]:
+    ) -> dict[str, WeightEvidence]:
         """Return what decides the share of each region, given the result of `evaluate`."""
         down = self.addresses.down()
         targets = {
@@ -368,7 +368,7 @@ class RegionMonitor(Component):
             )
             for name, one in self.addresses.health.sets.items()
         }
-        return self._shares.evidence(regions, targets, now)
+        return self._weights.evidence(regions, targets, now)
 
     def usable_addresses(self, regions: Mapping[str, RegionStatus]) -> dict[str, RegionAddresses]:
         """Return the part of `Status.addresses` for regions.
@@ -526,7 +526,7 @@ class RegionMonitor(Component):
             name: MonitoredRegion(
                 state=status.state,
                 reason=status.reason + self.addresses.omitted_text(name),
-                share=status.share,
+                traffic_weight=status.traffic_weight,
                 evidence=evidence.get(name, {}),
                 targets=self.addresses.states(name),
             )
@@ -548,7 +548,7 @@ class RegionMonitor(Component):
         put("gslb_suspect_observers", len(health.suspects))
         for name, region_status in regions.items():
             put("gslb_region_up", region_status.state is State.UP, region=name)
-            put("gslb_region_capacity_ratio", region_status.share.total, region=name)
+            put("gslb_region_capacity_ratio", region_status.traffic_weight.total, region=name)
             for state in State:
                 put(
                     "gslb_region_state",

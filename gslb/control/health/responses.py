@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Annotated
 
 from gslb.health.evidence import RegionEvidence
-from gslb.model import BreakerPhase, Share, ShareCause, State
+from gslb.model import BreakerPhase, SpilloverCause, State, TrafficWeight
 from gslb.model.keys import doc
 
 # Regions
@@ -19,7 +19,7 @@ class MonitoredRegion:
 
     state: State
     reason: str
-    share: Share
+    traffic_weight: TrafficWeight
     evidence: RegionEvidence
     targets: Annotated[
         Mapping[str, State], doc("the state of each address; unknown if no observer can check it")
@@ -62,22 +62,22 @@ class TargetNamesSection:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class PoolShareRow:
+class SpilloverRow:
     """A pool that sends clients of a service to other regions."""
 
     service: Annotated[str, doc("empty if it is unknown")]
     pool: str
     share: Annotated[float, doc("the share of the client networks that it keeps")]
-    dns_share: Annotated[float, doc("the share that DNS should send to the region")]
-    cause: ShareCause
+    dns_weight: Annotated[float, doc("the share that DNS should send to the region")]
+    cause: SpilloverCause
     reason: Annotated[str, doc("the evidence for the last cut of the share")]
 
 
 @dataclass(frozen=True, slots=True)
-class PoolSharesSection:
+class SpilloverSection:
     """Steering by outcomes at a region node."""
 
-    pool_shares: Sequence[PoolShareRow] = ()
+    pool_spillover: Sequence[SpilloverRow] = ()
 
 
 # Services

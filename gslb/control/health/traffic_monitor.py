@@ -14,7 +14,7 @@ from functools import partial
 from operator import sub
 
 from gslb.balancer.failed_requests import NEARLY_ALL, FailedRequest, common_path
-from gslb.balancer.region_outcomes import MEASURED_S, RegionOutcomes, summed_by
+from gslb.balancer.passive_health import MEASURED_S, PassiveHealth, summed_by
 from gslb.balancer.routing.pool_services import services_of_pools
 from gslb.balancer.server_stats import PoolCounters
 from gslb.control.health.problems.pools import (
@@ -49,7 +49,7 @@ from gslb.control.problems.traffic.summary import (
     TrafficSample,
     response_times,
 )
-from gslb.health.outcomes import OutcomeCounts, RequestGroup, Served
+from gslb.health.passive_checks import RequestCounts, RequestGroup, Served
 from gslb.http.client_address import parse_address
 from gslb.http.request import host_name
 from gslb.model import BreakerPhase, Plan, ServicePool, State
@@ -83,7 +83,7 @@ class TrafficMonitor(Component):
         context: NodeContext,
         plans: Plans,
         publisher: Publisher,
-        outcomes: RegionOutcomes,
+        passive_health: PassiveHealth,
         measure: Callable[[], RecentTraffic] | None,
         summarize: Callable[[float], TrafficSummary] | None = None,
     ) -> None:
@@ -93,14 +93,14 @@ class TrafficMonitor(Component):
             context: The identity and the clock of the node.
             plans: Provides the current Plan.
             publisher: Provides the current Status, and the workers' reports of failed requests.
-            outcomes: What the clients of the node have got.
+            passive_health: What the clients of the node have got.
             measure: Returns the recent counters (`Traffic.recent`); None at an edge.
             summarize: Returns the traffic summary (`ServerRegistry.summary`); None at an edge.
         """
         self._context = context
         self._plans = plans
         self._publisher = publisher
-        self._outcomes = outcomes
+        self._passive_health = passive_health
         self._recent_traffic = measure
         self._summarize = summarize
         self._samples = deque[Mapping[str, PoolCounters]](maxlen=3 * max(WINDOW_STEPS) + 1)
@@ -193,12 +193,12 @@ class TrafficMonitor(Component):
         yield from self._problems
         if self._summarize is not None:
             region = self._context.region
-            outcomes = self._outcomes
+            passive_health = self._passive_health
             rules = snapshot.rules
             yield from failing_pools(
-                region, outcomes, snapshot.now, rules, self.common_source, self.shared_fault
+                region, passive_health, snapshot.now, rules, self.common_source, self.shared_fault
             )
-            yield from slow_pools(region, self._summarize, outcomes, snapshot.now, rules)
+            yield from slow_pools(region, self._summarize, passive_health, snapshot.now, rules)
 
     # Services
 
@@ -207,14 +207,14 @@ class TrafficMonitor(Component):
         window_s = max(new.at - old.at, COMPARE_S)
         failing = {
             key: (counts.failed, counts.requests)
-            for key, counts in self._outcomes.delivered(now - window_s).items()
+            for key, counts in self._passive_health.delivered(now - window_s).items()
             if is_failing(counts.failed, counts.requests)
         }
-        recent = self._outcomes.delivered(now - COMPARE_S)
+        recent = self._passive_health.delivered(now - COMPARE_S)
         slow = {
             key: (counts.slow, counts.requests)
             for key, counts in recent.items()
-            if counts.slow and self._outcomes.is_slow(key, now)
+            if counts.slow and self._passive_health.is_slow(key, now)
         }
         rejecting = {}
         for name, current in new.pools.items():
@@ -227,10 +227,10 @@ class TrafficMonitor(Component):
 
         last = self._last_sample or old
         self._last_sample = new
-        total = OutcomeCounts.sum(recent.values())
+        total = RequestCounts.sum(recent.values())
         return TrafficReport(
             requests_per_s=round(total.requests / COMPARE_S, 3),
-            failed_share=round(total.failed_share, 5) if total.requests else None,
+            error_rate=round(total.error_rate, 5) if total.requests else None,
             times=list(response_times(last, new)),
             services=self._busiest_services(recent),
             failing=self._error_rows("failed", failing, window_s),
@@ -240,10 +240,10 @@ class TrafficMonitor(Component):
         )
 
     def _busiest_services(
-        self, recent: Mapping[ServicePool, OutcomeCounts]
+        self, recent: Mapping[ServicePool, RequestCounts]
     ) -> tuple[ServiceRate, ...]:
         rows = [
-            ServiceRate(name, round(total.requests / COMPARE_S, 2), round(total.failed_share, 4))
+            ServiceRate(name, round(total.requests / COMPARE_S, 2), round(total.error_rate, 4))
             for name, total in summed_by(self._label, recent).items()
             if total.requests
         ]
@@ -252,14 +252,14 @@ class TrafficMonitor(Component):
     def _moved_services(self, now: float) -> tuple[MovedService, ...]:
         """Return what the clients get that pools send away, the busiest services first."""
         # If several pools of a service move clients, the one that keeps the fewest speaks for it.
-        spills = sorted(self._outcomes.spills.items(), key=lambda item: -item[1].share)
+        spills = sorted(self._passive_health.spills.items(), key=lambda item: -item[1].share)
         by_service = {self._label(key): spill for key, spill in spills}
         if not by_service:
             return ()
 
         # The other pools of the service count, too, so that the move doesn't hide their failures.
-        own: dict[str, dict[RequestGroup, OutcomeCounts]] = {name: {} for name in by_service}
-        for group, counts in self._outcomes.counts(now - MEASURED_S).items():
+        own: dict[str, dict[RequestGroup, RequestCounts]] = {name: {} for name in by_service}
+        for group, counts in self._passive_health.counts(now - MEASURED_S).items():
             if group.served is not Served.AS_GUEST and self._label(group.key) in own:
                 own[self._label(group.key)][group] = counts
 
@@ -269,7 +269,7 @@ class TrafficMonitor(Component):
             for group, counts in own[service].items():
                 if group.region and counts.requests:
                     forwarded[group.region] += counts.requests
-            total = OutcomeCounts.sum(
+            total = RequestCounts.sum(
                 counts
                 for group, counts in own[service].items()
                 if group.served is not Served.RETRIED
@@ -277,7 +277,7 @@ class TrafficMonitor(Component):
             row = MovedService(
                 service,
                 spill.cause,
-                spill.dns_share,
+                spill.dns_weight,
                 total.requests / MEASURED_S,
                 total.failed / MEASURED_S,
                 {region: count / MEASURED_S for region, count in forwarded.most_common(ROWS_MAX)},
@@ -306,7 +306,7 @@ class TrafficMonitor(Component):
             FailingService(
                 service=self._label(key),
                 requests_per_s=round(requests / window_s, 1),
-                failed_share=round(count / max(count, requests), 4),
+                error_rate=round(count / max(count, requests), 4),
                 since_unix_s=since[key],
                 countries=self._countries(key.pool) if kind == "failed" else (),
             )

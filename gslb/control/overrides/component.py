@@ -37,7 +37,7 @@ from gslb.runtime.publisher import Publisher
 
 RECENT_CHANGES = 20  # see `_shared`
 
-_WAITS = "elsewhere, and it waits for a manual failback: run gslb undrain"
+_HELD = "elsewhere, and it waits for a manual failback: run gslb undrain"
 
 log = logging.getLogger("gslb.overrides")
 
@@ -105,11 +105,11 @@ class OverrideControl(Component):
         sessions_until_ms = 0
         if change.sessions_until_s is not None:
             sessions_until_ms = now_ms + int(change.sessions_until_s * 1000)
-        wait_stamp = None
+        hold_stamp = None
         replaced = self.overrides.entries.get((str(target), False))
         if replaced is not None and change.action in {"drain", "down"}:
-            wait_stamp = replaced.stamp if replaced.is_wait else replaced.wait_stamp
-        if wait_stamp is not None:
+            hold_stamp = replaced.stamp if replaced.is_hold else replaced.hold_stamp
+        if hold_stamp is not None:
             if expires_ms:
                 message = f"{target} waits for a manual failback, so this override must not expire"
                 raise ChangeRefused(message, 409, "for")
@@ -124,23 +124,23 @@ class OverrideControl(Component):
                 expires_ms=expires_ms,
                 broke_glass=bool(violation),
                 sessions_until_ms=sessions_until_ms,
-                wait_stamp=wait_stamp,
+                hold_stamp=hold_stamp,
             )
         except ValueError as error:
             raise ChangeRefused(str(error), 409, "target") from None
         self._emit_change(override, violation)
         if change.action == "auto":
-            self._end_waits_in(str(target), change.author)
+            self._release_holds_in(str(target), change.author)
         self._save()
         self._evaluate()  # the operator's override counts at once
 
-    def _end_waits_in(self, region: str, author: str) -> None:
+    def _release_holds_in(self, region: str, author: str) -> None:
         """End the waits of single services. A service's check often fails before its region does."""
         now_ms = self._context.now_ms()
-        for wait in self.overrides.states(now_ms):
-            if wait.is_wait and wait.parsed_target.region == region:
+        for hold in self.overrides.states(now_ms):
+            if hold.is_hold and hold.parsed_target.region == region:
                 removal = self.overrides.set(
-                    wait.target, "auto", reason="", author=author, now_ms=now_ms
+                    hold.target, "auto", reason="", author=author, now_ms=now_ms
                 )
                 self._emit_change(removal, "")
 
@@ -193,26 +193,26 @@ class OverrideControl(Component):
             self._save()
         return drained
 
-    def begin_waits(self, targets: Collection[str]) -> None:
+    def begin_holds(self, targets: Collection[str]) -> None:
         """Drain what has just lost its clients, and has a manual failback, at this edge only."""
         for target in targets:
             text = f"the clients of {target} are sent elsewhere until `gslb undrain`"
             self._set_failback_drain(
-                target, f"this edge sent its clients {_WAITS}", text, is_unconfirmed=True
+                target, f"this edge sent its clients {_HELD}", text, is_unconfirmed=True
             )
         if targets:
             self._save()
 
-    def settle_wait(self, wait: Override, *, is_confirmed: bool) -> None:
-        """Share a drain of `begin_waits` with all nodes, or withdraw it."""
+    def settle_hold(self, hold: Override, *, is_confirmed: bool) -> None:
+        """Share a drain of `begin_holds` with all nodes, or withdraw it."""
         if is_confirmed:
-            text = f"{wait.target} waits for its manual failback at all nodes"
-            self._set_failback_drain(wait.target, f"its clients were sent {_WAITS}", text)
+            text = f"{hold.target} waits for its manual failback at all nodes"
+            self._set_failback_drain(hold.target, f"its clients were sent {_HELD}", text)
         else:
-            text = f"{wait.target} gets its clients back, because only this edge had lost it"
-            emit(log, "failback", wait.target, "withdrawn", text, author=FAILBACK)
+            text = f"{hold.target} gets its clients back, because only this edge had lost it"
+            emit(log, "failback", hold.target, "withdrawn", text, author=FAILBACK)
             # A removal would spread. Instead, take up again what the drain has hidden.
-            del self.overrides.entries[wait.key]
+            del self.overrides.entries[hold.key]
             for member in self._members.known.values():
                 self._merge_from(member)
         self._save()
@@ -293,12 +293,12 @@ class OverrideControl(Component):
     def regions(self) -> dict[str, tuple[State, str]]:
         """Return the forced states by region, each with the reason and its author.
 
-        A wait for a manual failback is applied later, by `with_waits`.
+        A wait for a manual failback is applied later, by `with_holds`.
         """
         return {
             name: (STATES[override.action], override.text)
             for name, override in self._by_region().items()
-            if not override.is_wait
+            if not override.is_hold
         }
 
     def taken_out(self) -> set[str]:
@@ -384,7 +384,7 @@ class OverrideControl(Component):
         if override is None or override.action not in {"drain", "down"}:
             return ""
         # The self-report "draining" would end the alert about a region that has no servers yet.
-        return "" if override.is_wait and not has_servers else override.text
+        return "" if override.is_hold and not has_servers else override.text
 
     def sessions(self) -> tuple[float, float | None]:
         """Return how this region node treats its sticky sessions during a drain.

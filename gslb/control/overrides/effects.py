@@ -47,8 +47,8 @@ def overrides_by_server(
 
 def forced_services(overrides: Overrides, plan: Plan, now_ms: int) -> dict[str, RegionStatus]:
     """Return the states that overrides force, by `service@region` as in `Status.services`."""
-    # A wait for a manual failback is applied later, by `with_waits`.
-    states = (override for override in overrides.states(now_ms) if not override.is_wait)
+    # A wait for a manual failback is applied later, by `with_holds`.
+    states = (override for override in overrides.states(now_ms) if not override.is_hold)
     active = [override for override in states if override.parsed_target.service]
     if not active:
         return {}  # this runs four times a second, and there may be thousands of pairs
@@ -62,7 +62,7 @@ def forced_services(overrides: Overrides, plan: Plan, now_ms: int) -> dict[str, 
             if override is not None and None not in others:
                 reason = f"an override forces it for {service.name}: {override.text}"
                 status = RegionStatus(STATES[override.action], reason, forced=True)
-                if override.wait_stamp is not None:
+                if override.hold_stamp is not None:
                     status = replace(status, session_share=0.0)
                 statuses[service_key(service.name, region.name)] = status
     return statuses

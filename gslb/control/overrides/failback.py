@@ -42,7 +42,7 @@ def failback_drains(
         if not delay_s or math.isinf(delay_s):
             continue
         existing = overrides.entries.get((target, False))
-        is_kept = existing is not None and (existing.author != FAILBACK or existing.is_wait)
+        is_kept = existing is not None and (existing.author != FAILBACK or existing.is_hold)
         if existing is not None and is_kept and existing.is_active(now_ms):
             continue
         yield FailbackDrain(target, now_ms + int(delay_s * 1000))

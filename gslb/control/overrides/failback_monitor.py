@@ -17,13 +17,13 @@ from gslb.control.overrides.manual_failback import (
     Witness,
     expiring_pairs,
     has_manual_failback,
+    held_regions,
     is_confirmed,
     is_lost,
-    waiting_regions,
-    with_waits,
+    with_holds,
 )
 from gslb.control.overrides.models import HEALTH_CHANGED, SavedServing
-from gslb.control.overrides.problems import failback_pending, only_waiting_left
+from gslb.control.overrides.problems import failback_pending, only_held_left
 from gslb.control.plans.component import Plans
 from gslb.health.region_reports import FRESH_S, VIEW
 from gslb.health.region_view import RegionHealth
@@ -33,7 +33,7 @@ from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 
-START_WAIT_MAX_S = 10.0  # see `may_miss_waits`; the supervisor allows twice that for a start
+START_WAIT_MAX_S = 10.0  # see `may_miss_holds`; the supervisor allows twice that for a start
 _CLIENT_COUNTERS = ("gslb_dns_answers_by_region_total", "gslb_frontdoor_requests_total")
 
 
@@ -79,7 +79,7 @@ class FailbackMonitor(Component):
                 self._serving.adopt(service)
         self._automatic = plan.services.keys() - {service.name for service in self._services}
 
-    def may_miss_waits(self, started_at: float, now: float) -> bool:
+    def may_miss_holds(self, started_at: float, now: float) -> bool:
         """Whether an edge that has just started should listen to the others before it answers.
 
         Its saved state is from before it went away, perhaps together with the region.
@@ -119,7 +119,7 @@ class FailbackMonitor(Component):
             active = self._overrides.overrides.states(self._context.now_ms())
             targets = self._serving.observe(
                 self._services,
-                self._with_waiting(status),
+                self._with_held(status),
                 now,
                 is_isolated=self._regions.isolated,
                 expiring=expiring_pairs(self._services, active),
@@ -129,12 +129,12 @@ class FailbackMonitor(Component):
                 for target in targets
                 if self._may_be_own_fault(OverrideTarget.parse(target).region)
             }
-            self._overrides.begin_waits(targets)
-            self._settle_own_waits(status, now)
+            self._overrides.begin_holds(targets)
+            self._settle_own_holds(status, now)
             if self._serving.by_service != before:
                 saved = SavedServing(self._serving.by_service)
                 self._context.directory.save("serving", json_fields(saved))
-        return self._with_waiting(status)
+        return self._with_held(status)
 
     def _has_missed_changes(self, now: float) -> bool:
         """Return whether another edge had settled before this node started."""
@@ -167,19 +167,19 @@ class FailbackMonitor(Component):
     def _count_clients(self) -> int:
         return self._plans.series.total(self._context.scoreboard.counters, *_CLIENT_COUNTERS)
 
-    def _with_waiting(self, status: Status) -> Status:
+    def _with_held(self, status: Status) -> Status:
         services = self._plans.plan.services
         active = self._overrides.overrides.states(self._context.now_ms())
-        waiting = waiting_regions(services, active) if self._services else {}
-        return replace(with_waits(status, active, services.values()), waiting=waiting)
+        held = held_regions(services, active) if self._services else {}
+        return replace(with_holds(status, active, services.values()), held=held)
 
-    def _settle_own_waits(self, status: Status, now: float) -> None:
+    def _settle_own_holds(self, status: Status, now: float) -> None:
         """Share or withdraw the drains that only this edge has, as soon as it can tell."""
         active = self._overrides.overrides.states(self._context.now_ms())
-        waits = {wait.target: wait for wait in active if wait.is_unconfirmed}
-        self._unproven = {key: loss for key, loss in self._unproven.items() if key in waits}
-        for wait in waits.values():
-            target = OverrideTarget.parse(wait.target)
+        holds = {hold.target: hold for hold in active if hold.is_unconfirmed}
+        self._unproven = {key: loss for key, loss in self._unproven.items() if key in holds}
+        for hold in holds.values():
+            target = OverrideTarget.parse(hold.target)
             is_up = not is_lost(status.of(target.service, target.region))
             witnesses = [
                 _witness(member)
@@ -189,12 +189,12 @@ class FailbackMonitor(Component):
                 and HEALTH_CHANGED.name not in member.missing_since  # a Redis may withhold it
             ]
             is_over = is_up and self._members.knows_enough(now)
-            if not self._is_proven(wait.target, now):
+            if not self._is_proven(hold.target, now):
                 confirmed = False if is_over else None
             else:
-                confirmed = is_confirmed(wait.since_ms, witnesses, is_over=is_over)
+                confirmed = is_confirmed(hold.since_ms, witnesses, is_over=is_over)
             if confirmed is not None:
-                self._overrides.settle_wait(wait, is_confirmed=confirmed)
+                self._overrides.settle_hold(hold, is_confirmed=confirmed)
 
     def last_resort(self) -> dict[str, tuple[str, ...]]:
         """Return the entries of `Status.last_resort` that keep clients where they were."""
@@ -215,7 +215,7 @@ class FailbackMonitor(Component):
         if self._context.role == "edge":
             active = self._overrides.overrides.states(self._context.now_ms())
             yield from failback_pending(active, snapshot.status)
-            yield from only_waiting_left(self._services, active, snapshot.status)
+            yield from only_held_left(self._services, active, snapshot.status)
 
 
 def _witness(member: Member) -> Witness:

@@ -1,8 +1,8 @@
 """The rules of `failback: manual`: once a region's clients were sent elsewhere, it gets none.
 
 A region **waits** while it has a manual failback for a service, and an override drains it or forces
-it down. `Status.waiting` lists these regions, and no client gets one of them while there is a choice
-(see `without_waiting` in steering/restrictions.py).
+it down. `Status.held` lists these regions, and no client gets one of them while there is a choice
+(see `without_held` in steering/restrictions.py).
 
 An edge sets such a drain in the same evaluation in which it moves the clients, and not when the
 region recovers. By then, the edge may have restarted, or another one may have noticed first.
@@ -64,14 +64,14 @@ def is_lost(status: RegionStatus | None) -> bool:
 # The effects of waiting
 
 
-def waiting_regions(
+def held_regions(
     services: Mapping[str, Service], active: Sequence[Override]
 ) -> dict[str, tuple[str, ...]]:
-    """Return `Status.waiting`, given the active overrides of states."""
+    """Return `Status.held`, given the active overrides of states."""
     if not active:
         return {}
     index = OverrideIndex(active)
-    waiting = {}
+    held = {}
     for service in filter(has_manual_failback, services.values()):
         if service.home:
             continue
@@ -79,17 +79,17 @@ def waiting_regions(
         for region in service.regions:
             override = index.of_service(service.name, region.name)
             if override is not None and override.action != "up" and _is_manual(service, region):
-                stamps[region.name] = override.wait_stamp or override.stamp
+                stamps[region.name] = override.hold_stamp or override.stamp
         if stamps:
-            waiting[service.name] = tuple(sorted(stamps, key=stamps.__getitem__))
+            held[service.name] = tuple(sorted(stamps, key=stamps.__getitem__))
 
     # A region name follows the services behind it, if they agree.
     for service in services.values():
-        if service.users and all(user in waiting for user in service.users):
-            first, *others = (waiting[user] for user in service.users)
+        if service.users and all(user in held for user in service.users):
+            first, *others = (held[user] for user in service.users)
             if shared := tuple(name for name in first if all(name in each for each in others)):
-                waiting[service.name] = shared
-    return waiting
+                held[service.name] = shared
+    return held
 
 
 def expiring_pairs(services: Iterable[Service], active: Sequence[Override]) -> set[str]:
@@ -104,38 +104,38 @@ def expiring_pairs(services: Iterable[Service], active: Sequence[Override]) -> s
     return pairs
 
 
-def with_waits(status: Status, active: Iterable[Override], services: Iterable[Service]) -> Status:
+def with_holds(status: Status, active: Iterable[Override], services: Iterable[Service]) -> Status:
     """Apply the drains that edges have set to a Status that doesn't have them yet.
 
     Unlike an operator's drain, they don't hide that a region is down, because that must still page.
     """
-    waits = {override.target: override for override in active if override.is_wait}
-    if not waits:
+    holds = {override.target: override for override in active if override.is_hold}
+    if not holds:
         return status
 
-    def drained(health: RegionStatus, wait: Override) -> RegionStatus:
+    def drained(health: RegionStatus, hold: Override) -> RegionStatus:
         if health.state is State.DOWN:
             return replace(health, session_share=0.0)
-        reason = f"an override forces it: {wait.text}"
+        reason = f"an override forces it: {hold.text}"
         return RegionStatus(State.DRAINING, reason, forced=True, session_share=0.0)
 
     regions = {
-        name: drained(health, waits[name]) if name in waits and not health.forced else health
+        name: drained(health, holds[name]) if name in holds and not health.forced else health
         for name, health in status.regions.items()
     }
     by_pair = dict(status.services)
-    affected = {wait.parsed_target.region for wait in waits.values()}
+    affected = {hold.parsed_target.region for hold in holds.values()}
     for service in services:
         for region in (each for each in service.regions if each.name in affected):
             key = service_key(service.name, region.name)
             # A region name follows the services behind it, if all of them wait.
-            own = [waits.get(service_key(name, region.name)) for name in service.users]
-            wait = own[0] if own and None not in own else waits.get(key)
-            if wait is None and key in by_pair and not by_pair[key].forced:
-                wait = waits.get(region.name)
-            if wait is not None:
+            own = [holds.get(service_key(name, region.name)) for name in service.users]
+            hold = own[0] if own and None not in own else holds.get(key)
+            if hold is None and key in by_pair and not by_pair[key].forced:
+                hold = holds.get(region.name)
+            if hold is not None:
                 health = status.of(service.name, region.name) or RegionStatus(State.UNKNOWN)
-                by_pair[key] = drained(health, wait)
+                by_pair[key] = drained(health, hold)
     return replace(status, regions=regions, services=by_pair)
 
 
@@ -187,7 +187,7 @@ class ServingRegions:
 
         Args:
             services: Those with a manual failback, without region names.
-            status: With all overrides and `waiting`.
+            status: With all overrides and `held`.
             now: The time in seconds.
             is_isolated: This edge reaches no region, so the states are only the last known ones.
             expiring: The `service@region` whose override expires. They wait if they are lost then.
@@ -199,8 +199,8 @@ class ServingRegions:
         self.last_resort = {}
         targets = []
         for service in services:
-            waiting = status.waiting.get(service.name, ())
-            regions = [region for region in service.regions if region.name not in waiting]
+            held = status.held.get(service.name, ())
+            regions = [region for region in service.regions if region.name not in held]
             served = [region for region in regions if region.name in before.get(service.name, ())]
             lost = [region for region in served if is_lost(status.of(service.name, region.name))]
             takers = {} if is_isolated else _takers(service, regions, status)
@@ -230,7 +230,7 @@ class ServingRegions:
             had_clients = before.get(service.name, ())
             names += tuple(
                 name
-                for name in waiting
+                for name in held
                 if name in had_clients and service_key(service.name, name) in expiring
             )
             if names:
@@ -254,7 +254,11 @@ def _takers(service: Service, regions: Iterable[Region], status: Status) -> dict
         if each is not None and each.state is not State.DOWN and not is_lost(each)
     }
     pool = [region for region, each in usable.items() if each.state is not State.DRAINING]
-    pool = [region for region in pool if usable[region].share.weight.value] or pool or [*usable]
+    pool = (
+        [region for region in pool if usable[region].traffic_weight.weight.value]
+        or pool
+        or [*usable]
+    )
     takers: dict[Region, State] = {}
     groups = {frozenset(region.name for region in pool), *fenced_groups(service)}
     for chain, group in product((service.chain, *service.chains_by_location.values()), groups):

@@ -84,13 +84,13 @@ def failback_pending(active: Iterable[Override], status: Status) -> Iterator[Pro
     """Report what has recovered, and stays drained until an operator ends the drain."""
     for override in active:
         health = status.of(override.parsed_target.service, override.parsed_target.region)
-        if override.is_wait and (health is None or health.state is not State.DOWN):
+        if override.is_hold and (health is None or health.state is not State.DOWN):
             target = override.target
             text = f"{target} has recovered, and waits for a manual failback"
             yield Problem("override_stale", f"{target} failback", text)
 
 
-def only_waiting_left(
+def only_held_left(
     services: Iterable[Service], active: Sequence[Override], status: Status
 ) -> Iterator[Problem]:
     """Page if a region could serve but waits, and all other regions of a service wait or are down.
@@ -100,12 +100,12 @@ def only_waiting_left(
     index = OverrideIndex(active)
     affected: dict[str, list[str]] = {}
     for service in services:
-        waiting = status.waiting.get(service.name)
-        if not waiting or len(service.regions) < 2:
+        held = status.held.get(service.name)
+        if not held or len(service.regions) < 2:
             continue
         health = {region.name: status.of(service.name, region.name) for region in service.regions}
         usable = [name for name, each in health.items() if each and each.state is not State.DOWN]
-        if set(usable) <= set(waiting):
+        if set(usable) <= set(held):
             for name in usable:
                 override = index.of_service(service.name, name)
                 if override is not None:

@@ -21,7 +21,7 @@ from gslb.health.client_errors import (
     main_error,
     rise_of,
 )
-from gslb.health.outcomes import NETWORKS_MIN
+from gslb.health.passive_checks import NETWORKS_MIN
 from gslb.model import Client, ClientNetwork, Plan, Status
 from gslb.model.findings import ConfigFinding, is_accepted, unaccepted
 from gslb.steering.engine import decide, views

@@ -120,10 +120,12 @@ class AdminView:
             stale=status.stale,
             draining=status.draining,
             services={
-                key: ServiceStateSummary(service.state, service.reason, service.share)
+                key: ServiceStateSummary(service.state, service.reason, service.traffic_weight)
                 for key, service in status.services.items()
                 # Other services have the state of their region.
-                if service.forced or service.share.total < 1.0 or service.state is State.DOWN
+                if service.forced
+                or service.traffic_weight.total < 1.0
+                or service.state is State.DOWN
             },
             admin_socket=context.sockets.admin_path or None,
             processes=self._processes(),

@@ -189,7 +189,7 @@ def _cache_key(service: Service, *statuses: Status) -> Hashable:
         )
         if (
             has_states
-            or service.name in status.waiting
+            or service.name in status.held
             or not status.last_resort.keys().isdisjoint(keys)
         ):
             return service.name

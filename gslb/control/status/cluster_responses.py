@@ -45,7 +45,7 @@ class RequestStats:
     """The HTTP requests of one or more nodes."""
 
     requests_per_s: float | None
-    failed_share: Annotated[float | None, doc("the error rate, from 0 to 1")]
+    error_rate: Annotated[float | None, doc("the error rate, from 0 to 1")]
     p95_s: Annotated[float | None, doc("the 95th percentile of the response time")]
 
 
@@ -68,7 +68,7 @@ class ClusterRegion(RequestStats):
     reason: Annotated[str, doc("the reason for its state")] = ""
     forced: Annotated[bool, doc("an override sets its state")] = False
     weight: Annotated[float, doc("the share of its clients that it gets")] = 1.0
-    share_text: Annotated[str, doc("that share with the factors that lower it")] = ""
+    weight_text: Annotated[str, doc("that share with the factors that lower it")] = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -78,7 +78,7 @@ class ClusterServiceErrors:
     service: str
     where: Annotated[str, doc("the region, or those of its nodes that report this")]
     requests_per_s: float
-    failed_share: float
+    error_rate: float
     since_unix_s: float
     country: Annotated[str | None, doc("the origin of most failed requests, if there is one")]
 
@@ -88,7 +88,7 @@ class RequestRate:
     """The requests of a service."""
 
     requests_per_s: float
-    failed_share: float | None
+    error_rate: float | None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

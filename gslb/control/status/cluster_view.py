@@ -71,8 +71,8 @@ def _region_row(facts: ClusterFacts, name: str, region: RegionFacts) -> ClusterR
         state=status.state,
         reason=status.reason,
         forced=status.forced,
-        weight=status.share.total,
-        share_text=str(status.share),
+        weight=status.traffic_weight.total,
+        weight_text=str(status.traffic_weight),
         latitude=location.latitude,
         longitude=location.longitude,
         capacity=region.region.capacity or None,
@@ -88,13 +88,13 @@ def _request_stats(reports: Iterable[TrafficReport]) -> RequestStats:
     for traffic in reports:
         if traffic.requests_per_s is not None:
             rates.append(traffic.requests_per_s)
-            failed_per_s += traffic.requests_per_s * (traffic.failed_share or 0.0)
+            failed_per_s += traffic.requests_per_s * (traffic.error_rate or 0.0)
             if traffic.times is not None:
                 histograms.append(traffic.times)
     total = sum(rates)
     return RequestStats(
         requests_per_s=round(total, 3) if rates else None,
-        failed_share=failed_per_s / total if total else None,
+        error_rate=failed_per_s / total if total else None,
         p95_s=p95_of(merge(histograms)),
     )
 
@@ -143,7 +143,7 @@ def _busiest_services(facts: ClusterFacts) -> list[BusyService] | None:
 
 def _sum_rates(rates: Sequence[ServiceRate]) -> RequestRate:
     total = sum((rate.requests_per_s for rate in rates), 0.0)
-    failed = sum(rate.requests_per_s * rate.failed_share for rate in rates)
+    failed = sum(rate.requests_per_s * rate.error_rate for rate in rates)
     return RequestRate(round(total, 2), round(failed / total, 4) if total else None)
 
 
@@ -157,12 +157,12 @@ def moment_of(facts: ClusterFacts) -> Moment:
     return Moment(
         at_s=round(facts.now_s, 3),
         requests_per_s=stats.requests_per_s or 0.0,
-        failed_share=stats.failed_share,
+        error_rate=stats.error_rate,
         p95_s=stats.p95_s,
         regions={region: round(rate, 3) for region, rate in rates.items()},
         queries_per_s=_queries_per_s(facts),
         failures=tuple(
-            FailureRate(row.service, row.where, row.requests_per_s, row.failed_share)
+            FailureRate(row.service, row.where, row.requests_per_s, row.error_rate)
             for row in failing_clients(facts)[:FAILURES_MAX]
         ),
     )

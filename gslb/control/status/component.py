@@ -201,7 +201,7 @@ class ClusterMonitor(Component):
             override = self._overrides.of_region(name, self._context.now_ms())
             if (
                 override is not None
-                and override.is_wait
+                and override.is_hold
                 and health.evaluated.get(name) is State.DOWN
             ):
                 override = None  # the outage is what matters

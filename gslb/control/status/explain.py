@@ -45,8 +45,8 @@ from gslb.steering.geo.locate import Locator
 from gslb.steering.hashing import UNIT_BITS, client_unit
 from gslb.steering.policies.nearest import Nearest
 from gslb.steering.restrictions import follows_leader
-from gslb.steering.share import excess, is_beyond_outcome, share_of
 from gslb.steering.spillover import spillover_limits
+from gslb.steering.traffic_weight import excess, spills_over, traffic_weight_of
 
 # The answers to explain, with their address families.
 KINDS: tuple[tuple[str, int | None], ...] = (("A", 4), ("AAAA", 6), (FRONT_DOOR, None))
@@ -363,7 +363,7 @@ def _regions(
         region_status = status.regions.get(name, health)
         if service.name in status.leaders:  # only the leader check counts
             health = status.leaders[service.name].checks.get(name, health)
-        share = share_of(service, name, status)
+        traffic_weight = traffic_weight_of(service, name, status)
         distance_km = nearest.measure_km(client.location, region) if client.location else None
         rows.append(
             ExplainedRegion(
@@ -374,8 +374,8 @@ def _regions(
                 state=health.state,
                 votes_up=health.votes[0],
                 votes=health.votes[1],
-                share=share,
-                total_share=round(share.total, 4),
+                traffic_weight=traffic_weight,
+                total_weight=round(traffic_weight.total, 4),
                 reason=health.reason,
                 forced=health.forced,
                 region_state=region_status.state,
@@ -451,7 +451,7 @@ def _forwarded_to(
     key = steering.status.spillover_key
 
     def is_forwarded(row: ExplainedRegion) -> bool:
-        return is_beyond_outcome(row.share.outcome.value, row.name, unit, key)
+        return spills_over(row.traffic_weight.passive_health.value, row.name, unit, key)
 
     if not is_forwarded(region):
         return None
@@ -459,9 +459,9 @@ def _forwarded_to(
     with_room = [
         row.name
         for row in up
-        if not is_forwarded(row) and excess(row.share, row.name, unit, key) is None
+        if not is_forwarded(row) and excess(row.traffic_weight, row.name, unit, key) is None
     ]
     limits = spillover_limits(steering.service, steering.views, [row.name for row in up])
-    allowed = limits.destinations(with_room, is_outage=region.share.is_outage)
+    allowed = limits.destinations(with_room, is_outage=region.traffic_weight.is_outage)
     overflow = steering.service.overflow.get(region.name, ())
     return next((name for name in (*overflow, *with_room) if name in allowed), None)

@@ -19,8 +19,8 @@ from gslb.control.health.problems.pools import FAILING_SHARE
 from gslb.control.problems.traffic.models import FailingService, MovedService, TrafficReport
 from gslb.control.status.cluster_facts import ClusterFacts
 from gslb.control.status.cluster_responses import ClientImpact, ClusterServiceErrors, ImpactLevel
-from gslb.health.share_controller import DNS_ONLY_STEP
-from gslb.model import Service, ShareCause, State
+from gslb.health.spillover_controller import DNS_ONLY_STEP
+from gslb.model import Service, SpilloverCause, State
 from gslb.model.identifiers import NodeId, region_of_node
 from gslb.steering.restrictions import fenced_groups, follows_leader
 
@@ -56,9 +56,7 @@ def evident_impact(facts: ClusterFacts) -> ClientImpact | None:
         for errors in failing_services(facts)
         if (errors.service, NodeId.parse(errors.where).name) not in moved
     ]
-    worst_per_s = max(
-        (errors.requests_per_s * errors.failed_share for errors in failing), default=0
-    )
+    worst_per_s = max((errors.requests_per_s * errors.error_rate for errors in failing), default=0)
     if failing and not (moves and moves[0].failed_per_s >= worst_per_s):
         return _of_errors("page", failing, "fail")
     of_moves = _of_moves(facts, moves, others=len(failing)) if moves else None
@@ -154,7 +152,7 @@ def _summed_errors(
     for node, region, traffic in facts.traffic_reports():
         for row in rows_of(traffic):
             # The product of two tiny numbers can be 0, and it becomes a divisor.
-            if row.requests_per_s * row.failed_share:
+            if row.requests_per_s * row.error_rate:
                 by_service.setdefault((row.service, region), {})[node] = row
     running = Counter(
         node.region for node in facts.nodes.values() if node.is_reporting or node.is_lost
@@ -163,18 +161,18 @@ def _summed_errors(
     for (service, region), by_node in by_service.items():
         rows = by_node.values()
         requests_per_s = sum(row.requests_per_s for row in rows)
-        failed_per_s = sum(row.requests_per_s * row.failed_share for row in rows)
+        failed_per_s = sum(row.requests_per_s * row.error_rate for row in rows)
         services.append(
             ClusterServiceErrors(
                 service=service,
                 where=region if len(by_node) == running[region] else some_names(by_node),
                 requests_per_s=round(requests_per_s, 3),
-                failed_share=failed_per_s / requests_per_s,
+                error_rate=failed_per_s / requests_per_s,
                 since_unix_s=min(facts.now_s, *(row.since_unix_s or facts.now_s for row in rows)),
                 country=_main_country(rows, failed_per_s),
             )
         )
-    return sorted(services, key=lambda errors: -errors.requests_per_s * errors.failed_share)
+    return sorted(services, key=lambda errors: -errors.requests_per_s * errors.error_rate)
 
 
 def _main_country(rows: Collection[FailingService], failed_per_s: float) -> str | None:
@@ -182,7 +180,7 @@ def _main_country(rows: Collection[FailingService], failed_per_s: float) -> str 
     rates = defaultdict[str, float](float)
     for row in rows:
         for origin in row.countries:
-            rates[origin.country] += origin.share * row.requests_per_s * row.failed_share
+            rates[origin.country] += origin.share * row.requests_per_s * row.error_rate
     return next((country for country, rate in rates.items() if rate > failed_per_s / 2), None)
 
 
@@ -191,7 +189,7 @@ def _of_errors(
 ) -> ClientImpact:
     """Describe the worst errors like `www in eu-west: 4 % of the requests fail, mostly from GB`."""
     worst, *others = errors
-    share = "all" if worst.failed_share > 0.995 else f"{percent(worst.failed_share)} of the"
+    share = "all" if worst.error_rate > 0.995 else f"{percent(worst.error_rate)} of the"
     text = f"{worst.service} in {worst.where}: {share} requests {predicate}"
     if worst.country:
         text += f", mostly from {worst.country}"
@@ -218,7 +216,7 @@ class _Move:
     """
 
     region: str
-    cause: ShareCause
+    cause: SpilloverCause
     services: set[str] = field(default_factory=set)
     requests_per_s: float = 0.0
     failed_per_s: float = 0.0
@@ -227,7 +225,7 @@ class _Move:
 
     def add(self, row: MovedService) -> None:
         self.services.add(row.service)
-        self.requests_per_s += row.requests_per_s / max(row.dns_share, DNS_ONLY_STEP)
+        self.requests_per_s += row.requests_per_s / max(row.dns_weight, DNS_ONLY_STEP)
         self.failed_per_s += row.failed_per_s
         self.kept_per_s += max(0.0, row.requests_per_s - sum(row.forwarded_per_s.values()))
         self.destinations.update(row.forwarded_per_s)
@@ -258,13 +256,13 @@ def _of_moves(facts: ClusterFacts, moves: Sequence[_Move], others: int) -> Clien
         subject += f" for {some_names(move.services)}"
     destinations = move.destinations or _destinations_by_dns(facts, move.region)
     served = percent(1.0 - move.kept_per_s / move.requests_per_s)
-    failed_share = min(1.0, move.failed_per_s / move.requests_per_s)
-    failing = f"{percent(failed_share)} of requests fail" if failed_share else "no request fails"
+    error_rate = min(1.0, move.failed_per_s / move.requests_per_s)
+    failing = f"{percent(error_rate)} of requests fail" if error_rate else "no request fails"
     text = f"{subject}. {served} of its clients are served by {_named(destinations)}, and {failing}"
 
     if down := [name for name, region in facts.regions.items() if region.state is State.DOWN]:
         text = f"{_describe_failover(facts, set(down))}. {text}"
-    level: ImpactLevel = "page" if failed_share > FAILING_SHARE else "unknown"
+    level: ImpactLevel = "page" if error_rate > FAILING_SHARE else "unknown"
     return ClientImpact(level=level, text=text, others=others + len(moves) - 1)
 
 
@@ -304,7 +302,11 @@ def _describe_failover(facts: ClusterFacts, down: AbstractSet[str]) -> str:
             continue
         for region in regions - down:
             status = facts.status.of(service.name, region)
-            if status is not None and status.state is State.UP and status.share.weight.value:
+            if (
+                status is not None
+                and status.state is State.UP
+                and status.traffic_weight.weight.value
+            ):
                 remaining.add(region)
     if not remaining:
         return text

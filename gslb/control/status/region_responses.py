@@ -25,7 +25,7 @@ class RegionServer:
     weight: float
     active_requests: int
     requests_per_s: float
-    failed_share: Annotated[
+    error_rate: Annotated[
         float | None, doc("the share of responses with a 5xx status, plus `no_response_share`")
     ]
     no_response_share: Annotated[

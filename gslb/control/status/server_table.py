@@ -26,7 +26,7 @@ class ServerRow(NamedTuple):
         check_age_s: The age of the last health check.
         since_s: How long the server has been in this state.
         active_requests: The number of requests in progress.
-        failed_share: The share of responses with a 5xx status, plus `no_response_share`.
+        error_rate: The share of responses with a 5xx status, plus `no_response_share`.
         no_response_share: The share of attempts without a complete response. Most of them are
             retried at another server.
     """
@@ -41,7 +41,7 @@ class ServerRow(NamedTuple):
     weight: Count | Quantity
     active_requests: Count
     requests_per_s: Quantity
-    failed_share: Quantity | None
+    error_rate: Quantity | None
     no_response_share: Quantity | None
     average_s: Quantity | None
     p95_s: Quantity | None
@@ -69,7 +69,7 @@ def table_of(rows: Iterable[ServerRow]) -> ServerRows:
 
 
 def _is_healthy(row: ServerRow) -> bool:
-    return row.state == "up" and not row.failed_share
+    return row.state == "up" and not row.error_rate
 
 
 def merge(region: str, tables: Mapping[str, ServerRows]) -> list[RegionServer]:
@@ -111,7 +111,7 @@ def search(servers: Iterable[RegionServer], text: str) -> list[RegionServer]:
         return f"{name} {server.address} {server.state}".lower()
 
     matches = [server for server in servers if term in searchable_text(server)]
-    return sorted(matches, key=lambda server: (server.state == "up", -(server.failed_share or 0.0)))
+    return sorted(matches, key=lambda server: (server.state == "up", -(server.error_rate or 0.0)))
 
 
 def _merged(region: str, rows: Mapping[str, ServerRow]) -> RegionServer:
@@ -139,7 +139,7 @@ def _merged(region: str, rows: Mapping[str, ServerRow]) -> RegionServer:
         weight=worst.weight,
         active_requests=sum(row.active_requests for row in rows.values()),
         requests_per_s=round(rate, 3),
-        failed_share=weighted_mean("failed_share"),
+        error_rate=weighted_mean("error_rate"),
         no_response_share=weighted_mean("no_response_share"),
         average_s=weighted_mean("average_s"),
         p95_s=max((row.p95_s for row in rows.values() if row.p95_s is not None), default=None),

@@ -370,7 +370,7 @@ def _rates(
     """Calculate the traffic of each server between two samples.
 
     Yields:
-        The server, and `(requests_per_s, failed_share, no_response_share, average_s)`.
+        The server, and `(requests_per_s, error_rate, no_response_share, average_s)`.
     """
     for pool, new in latest.items():
         old = before[pool].aligned(new) if pool in before else new

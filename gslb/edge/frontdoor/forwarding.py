@@ -234,7 +234,7 @@ class ForwardingRules(Rules):
 
     def __init__(self, proxy: ForwardingProxy) -> None:
         super().__init__(
-            proxy.runtime, proxy.limiter, proxy.sticky, proxy.failover, proxy.guard, proxy.shares
+            proxy.runtime, proxy.limiter, proxy.sticky, proxy.failover, proxy.guard, proxy.spillover
         )
         self._proxy = proxy
 

@@ -14,7 +14,7 @@ from gslb.node.worker.data_plane import DataPlane
 from gslb.node.worker.geo_locator import GeoLocator
 from gslb.node.worker.listeners import Listeners
 from gslb.runtime.context import NodeContext
-from gslb.runtime.messages import ClientOutcomes, Message, NewKeys, NewTables
+from gslb.runtime.messages import Message, NewKeys, NewTables, RequestSamples
 from gslb.runtime.shared_memory import Row
 
 
@@ -28,7 +28,7 @@ class FrontDoorPlane(DataPlane):
         self, context: NodeContext, index: int, row: Row, send: Callable[[Message], bool]
     ) -> None:
         self._control = ControlChannel(
-            send_client_outcomes=lambda samples, seconds: send(ClientOutcomes(samples, seconds))
+            send_request_samples=lambda samples, seconds: send(RequestSamples(samples, seconds))
         )
         self._row = row
         self._unix_s = context.unix_s

@@ -19,7 +19,6 @@ from gslb.node.worker.geo_locator import GeoLocator
 from gslb.node.worker.listeners import Listeners
 from gslb.runtime.context import NodeContext
 from gslb.runtime.messages import (
-    ClientOutcomes,
     FailedRequests,
     FoundSessions,
     Lease,
@@ -27,6 +26,7 @@ from gslb.runtime.messages import (
     Message,
     NewKeys,
     Outcomes,
+    RequestSamples,
     Sessions,
     UsedSessions,
     WantSessions,
@@ -84,7 +84,7 @@ class RegionPlane(DataPlane):
                 lambda: proxy.pools,
                 self._listeners.clients,
                 proxy.meter,
-                proxy.failover.waits_as_a_whole,
+                proxy.failover.is_held_as_a_whole,
             )
             # Its access rules must apply to the first connection.
             forwarder.swap(world.plan, Counters(self._row.cells, world.plan.counters))
@@ -114,7 +114,7 @@ class RegionPlane(DataPlane):
         send = self._send
         return ControlChannel(
             send_outcomes=lambda outcomes: send(Outcomes(outcomes)),
-            send_client_outcomes=lambda samples, seconds: send(ClientOutcomes(samples, seconds)),
+            send_request_samples=lambda samples, seconds: send(RequestSamples(samples, seconds)),
             send_failures=lambda failures: send(FailedRequests(failures)),
             send_usage=lambda usage: send(LimitUsage(usage)),
             send_sessions=lambda pool, entries: send(Sessions(pool, entries)),

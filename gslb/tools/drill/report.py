@@ -296,8 +296,8 @@ def _measure_forwarding(drill: Drill, measurements: DrillMeasurements) -> None:
     """Measure what the region's clients got while its servers failed, and when they returned."""
     during = [request for request in drill.requests if 0 <= request.at < drill.duration_s]
     later = [request for request in during if request.at >= REACTION_S]
-    measurements.failed_early = _failed_share([one for one in during if one.at < REACTION_S])
-    measurements.failed_later = _failed_share(later)
+    measurements.failed_early = _error_rate([one for one in during if one.at < REACTION_S])
+    measurements.failed_later = _error_rate(later)
     served = Counter(request.region for request in later if request.ok)
     measurements.served_by = {name: count / len(later) for name, count in served.most_common()}
 
@@ -306,7 +306,7 @@ def _measure_forwarding(drill: Drill, measurements: DrillMeasurements) -> None:
     measurements.recovered_s = return_time_s(drill.region, drill.requests, drill.duration_s)
 
 
-def _failed_share(requests: Sequence[DrillRequest]) -> float | None:
+def _error_rate(requests: Sequence[DrillRequest]) -> float | None:
     return sum(not request.ok for request in requests) / len(requests) if requests else None
 
 

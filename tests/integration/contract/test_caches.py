@@ -13,7 +13,7 @@ from gslb.balancer.algorithms.ip_hash import octets_of
 from gslb.balancer.algorithms.round_robin import RoundRobin
 from gslb.balancer.limits.rate import LimitKey
 from gslb.balancer.pool import PoolState
-from gslb.balancer.proxy.outcome_meter import network_of
+from gslb.balancer.proxy.request_meter import network_of
 from gslb.balancer.sessions.session import unseal
 from gslb.balancer.sessions.stickiness import ENTRIES_MAX, StickTable
 from gslb.edge.dns.answers import heads
@@ -108,7 +108,7 @@ BY_CLIENTS = {
     ),
     "gslb.balancer.algorithms.ip_hash._octets_of_ipv6": lambda n: octets_of(ipv6(n)),
     "gslb.edge.dns.wire.pack_address": lambda n: pack_address(ipv6(n).decode()),
-    "gslb.balancer.proxy.outcome_meter.network_of": lambda n: network_of(ipv6(n)),
+    "gslb.balancer.proxy.request_meter.network_of": lambda n: network_of(ipv6(n)),
     "gslb.http.client_address.client_key": lambda n: client_key(ipv6(n)),
     "gslb.http.client_address._parse_address": addresses,
     "gslb.edge.dns.answers.heads": lambda n: heads(n, n, n, n),

@@ -125,7 +125,7 @@ GUARDS = [
     Guard(
         6,
         "gslb/steering/engine.py",
-        "candidates = _permitted(candidates, not_waiting, notes)",
+        "candidates = _permitted(candidates, not_held, notes)",
         "pass",
         "tests/unit/steering/test_engine.py",
     ),
@@ -299,15 +299,15 @@ GUARDS = [
     ),
     Guard(
         20,
-        "gslb/health/share_controller.py",
+        "gslb/health/spillover_controller.py",
         "is_better = _exceeds(before, moved, errors) and not _fails_more(moved, before)",
         "is_better = True",
-        "tests/unit/health/test_share_controller.py",
+        "tests/unit/health/test_spillover_controller.py",
     ),
     Guard(
         20,
-        "gslb/steering/share.py",
-        "if service.is_active_passive and share.weight.value > 0.0:",
+        "gslb/steering/traffic_weight.py",
+        "if service.is_active_passive and traffic_weight.weight.value > 0.0:",
         "if False:",
         "tests/unit/steering/test_engine.py",
     ),
@@ -348,10 +348,10 @@ GUARDS = [
     ),
     Guard(
         24,
-        "gslb/health/share_controller.py",
+        "gslb/health/spillover_controller.py",
         "if evidence.needs_outage and not self.is_outage:",
         "if False:",
-        "tests/unit/health/test_share_controller.py",
+        "tests/unit/health/test_spillover_controller.py",
     ),
 ]
 

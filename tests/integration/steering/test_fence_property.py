@@ -30,7 +30,7 @@ from gslb.model import RegionAddresses, RegionStatus, State, Status, Sticky, Wor
 from gslb.steering.geo.locate import Locator
 from gslb.steering.restrictions import group_key
 from tests.support.counters import local_counters
-from tests.support.shares import share_with
+from tests.support.traffic_weights import traffic_weight_with
 
 REGIONS = ("r1", "r2", "r3", "r4")
 ANYWHERE = (*REGIONS, "r99")  # the last one stands for the fallback address
@@ -169,7 +169,7 @@ def random_status(random, plan, generation):
         return RegionStatus(
             random.choice((State.UP, State.UP, State.DOWN, *State)),
             forced=random.random() < 0.3,
-            share=share_with(health=random.choice((1.0, 1.0, 0.5, 0.0))),
+            traffic_weight=traffic_weight_with(health=random.choice((1.0, 1.0, 0.5, 0.0))),
             session_share=random.choice((1.0, 1.0, 0.0)),
         )
 

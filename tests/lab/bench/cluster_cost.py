@@ -190,7 +190,7 @@ class Cluster:
             busiest = self.services[:20]
             values["traffic"] = {
                 "requests_per_s": round(random.uniform(500, 5000), 3),
-                "failed_share": round(random.random() / 1000, 5),
+                "error_rate": round(random.random() / 1000, 5),
                 "times": [20, *(random.randrange(1000) for _ in range(60))],
                 "services": [[name, round(random.uniform(1, 200), 2), 0.0] for name in busiest],
             }

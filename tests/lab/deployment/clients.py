@@ -39,7 +39,7 @@ class Request:
     is_slow: bool = False  # it was served, but the response began after SLOW_S
 
 
-def failed_share(requests: Sequence[Request]) -> float:
+def error_rate(requests: Sequence[Request]) -> float:
     assert requests, "there were no requests"
     return sum(bool(request.failure) for request in requests) / len(requests)
 
@@ -52,7 +52,7 @@ def summary(requests: Sequence[Request]) -> str:
         slow = sum(request.is_slow for request in own) / len(own)
         outcomes = Counter(request.failure or f"by {request.served_by}" for request in own)
         counts = ", ".join(f"{count} {outcome}" for outcome, count in outcomes.most_common())
-        lines.append(f"near {city}: {failed_share(own):.1%} failed, {slow:.1%} slow ({counts})")
+        lines.append(f"near {city}: {error_rate(own):.1%} failed, {slow:.1%} slow ({counts})")
     return "\n".join(lines)
 
 

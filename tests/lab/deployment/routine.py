@@ -17,7 +17,7 @@ from pathlib import Path
 from gslb import __version__
 from tests.lab.deployment.application import BROKEN_PATH
 from tests.lab.deployment.attacker import Attacker
-from tests.lab.deployment.clients import Clients, failed_share, summary
+from tests.lab.deployment.clients import Clients, error_rate, summary
 from tests.lab.deployment.deployment import DOMAIN, WAIT_S, Deployment, log
 from tests.lab.deployment.monitor import Monitor
 from tests.lab.deployment.scenario import CURL, FAILURES, afterwards
@@ -371,7 +371,7 @@ class Routine:
         broken_s = max(times_s) - min(times_s)
         remark = (
             f"undone after {broken_s:.1f} s, apply failed after {apply_s:.0f} s, {len(failed)} of "
-            f"{len(requests)} requests failed ({failed_share(requests):.1%})"
+            f"{len(requests)} requests failed ({error_rate(requests):.1%})"
         )
         assert broken_s <= UNDONE_MAX_S, remark
         self._wait_until_quiet()

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from tests.lab.deployment.clients import Clients, Request, failed_share, summary
+from tests.lab.deployment.clients import Clients, Request, error_rate, summary
 from tests.lab.deployment.deployment import DOMAIN, WAIT_S, Deployment, log
 from tests.lab.deployment.monitor import Answer, Monitor
 from tests.lab.deployment.sites import Site
@@ -281,7 +281,7 @@ class Scenario:
         clients = Clients(self._deployment, rates)
         with clients.running():
             self._watch(clients, LOAD_BEFORE_S)
-            assert failed_share(clients.requests) < FAILED_SHARE_MAX, "failures before the fault"
+            assert error_rate(clients.requests) < FAILED_SHARE_MAX, "failures before the fault"
             yield clients
 
     def _measure_fault(self, clients: Clients, sites: Sequence[Site]) -> str:
@@ -298,7 +298,7 @@ class Scenario:
 
         def failed(from_s: float, to_s: float) -> float:
             requests = (one for one in clients.requests if from_s <= one.started_s < to_s)
-            return failed_share([one for one in requests if one.site in sites])
+            return error_rate([one for one in requests if one.site in sites])
 
         sent = sum(started_s <= request.started_s < ended_s for request in clients.requests)
         planned = sum(clients.rates.values()) * (ended_s - started_s)
@@ -320,7 +320,7 @@ class Scenario:
             latest = self._watch(clients, REPORT_INTERVAL_S)
             at_home = sum(request.served_by == request.site.city for request in latest)
             if at_home >= RETURNED_SHARE_MIN * len(latest):
-                failed = failed_share(clients.finished_since(started_s))
+                failed = error_rate(clients.finished_since(started_s))
                 return f"clients return within {elapsed_s:.0f} s, and {failed:.1%} fail meanwhile"
         raise AssertionError(f"clients haven't returned after {WAIT_S:g} s")
 

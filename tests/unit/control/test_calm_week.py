@@ -16,7 +16,7 @@ import pytest
 
 from gslb.balancer.algorithms.round_robin import RoundRobin
 from gslb.balancer.failed_requests import FailedRequest
-from gslb.balancer.region_outcomes import RegionOutcomes
+from gslb.balancer.passive_health import PassiveHealth
 from gslb.balancer.server_stats import PoolCounters
 from gslb.common.metrics import TIMES
 from gslb.config.compile.plan import alert_rules
@@ -32,8 +32,8 @@ from gslb.control.health.traffic_monitor import TrafficMonitor
 from gslb.control.overrides.problems import forgotten_overrides
 from gslb.control.problems import component as problem_list
 from gslb.control.problems.traffic.summary import PoolSample, TrafficSample, summary
-from gslb.health.outcomes import OutcomeCounts, OutcomeSample, RequestGroup
 from gslb.health.overrides import Overrides
+from gslb.health.passive_checks import RequestCounts, RequestGroup, RequestSample
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.region_view import RegionHealth
 from gslb.model import Balancer, Location, Plan, Pool, Region, Route, Server, Service, State, Status
@@ -187,9 +187,9 @@ class RegionNode:
         context = SimpleNamespace(
             role="region", node=f"{name}/a", region=name, unix_s=lambda: shop.now
         )
-        self.outcomes = RegionOutcomes()
+        self.passive_health = PassiveHealth()
         self.traffic = TrafficMonitor(
-            context, self.plans, self.publisher, self.outcomes, None, self.summary
+            context, self.plans, self.publisher, self.passive_health, None, self.summary
         )
         self.servers = ServerMonitor(self.publisher, AgentMonitor())
         self.configure(replaced=False)
@@ -228,7 +228,7 @@ class RegionNode:
             "shop", 1, REGION_PLANS, SERVICES, {}, balancer=Balancer(self.name, routes, pools)
         )
         self.traffic.configure(self.plans.plan)
-        self.outcomes.configure(self.plans.plan, {})
+        self.passive_health.configure(self.plans.plan, {})
 
     def gone_since(self, server, number, at):
         """When a server stopped last: (how long ago, for how long)."""
@@ -320,10 +320,10 @@ class RegionNode:
         }
         for pool, sample in pools.items():
             old = self.samples[-1].pools[pool] if self.samples else PoolSample()
-            counts = OutcomeCounts(sample.requests - old.requests, 0, sample.failed - old.failed)
+            counts = RequestCounts(sample.requests - old.requests, 0, sample.failed - old.failed)
             group = RequestGroup(f"{pool}.example.com", pool)
-            self.outcomes.add(1, [OutcomeSample(group, counts, 0, ())], STEP, self.shop.now)
-            self.outcomes.windows[group].expire(self.shop.now)
+            self.passive_health.add(1, [RequestSample(group, counts, 0, ())], STEP, self.shop.now)
+            self.passive_health.windows[group].expire(self.shop.now)
         self.samples.append(TrafficSample(self.shop.now, pools))
         servers = {}
         for pool, pool_plan in self.plans.plan.balancer.pools.items():

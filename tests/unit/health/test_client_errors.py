@@ -11,7 +11,7 @@ from gslb.health.client_errors import (
     main_error,
     rise_of,
 )
-from gslb.health.outcomes import SAMPLED_MAX, VOTES_S, Served, Vote, VoteTally
+from gslb.health.passive_checks import SAMPLED_MAX, VOTES_S, Served, Vote, VoteTally
 from tests.support.client_votes import levels, random_votes, sample, votes
 
 

@@ -5,13 +5,13 @@ import random
 import pytest
 
 from gslb.health.outage import OUTAGE_S, OutageDetector
-from gslb.health.outcomes import OutcomeWindow, RequestGroup, VoteTally
+from gslb.health.passive_checks import RequestGroup, SampleWindow, VoteTally
 
 
 def first_outage_s(errors, *, requests_per_s=30, networks=60, scanners=0, is_slow=False):
     """Return the first second with an outage, or None. `errors` has the error rate of each second."""
     chance = random.Random(1)
-    window = OutcomeWindow()
+    window = SampleWindow()
     detector = OutageDetector()
     for now, error_rate in enumerate(errors):
         tally = VoteTally()

@@ -478,9 +478,9 @@ def test_a_failback_of_a_wildcard_is_not_one_of_the_names_below_it():
 
 def test_only_a_drain_by_failback_without_an_end_is_a_wait_and_it_keeps_no_sessions():
     wait = replace(with_override().active(NOW)[0], author="failback")
-    assert (wait.is_wait, wait.session_share(NOW)) == (True, 0.0)
+    assert (wait.is_hold, wait.session_share(NOW)) == (True, 0.0)
     for change in ({"author": "ada"}, {"action": "auto"}, {"expires_ms": NOW + 1}):
-        assert not replace(wait, **change).is_wait
+        assert not replace(wait, **change).is_hold
 
 
 def test_the_overrides_of_one_region_leave_room_for_the_wait_of_another():
@@ -488,5 +488,5 @@ def test_the_overrides_of_one_region_leave_room_for_the_wait_of_another():
     for number in range(OVERRIDES_MAX):
         overrides.set(f"us/web/s{number}", "drain", reason="", author="ada", now_ms=1)
     overrides.set("eu", "drain", reason="", author="failback", now_ms=2)
-    assert overrides.of_region("eu", 2).is_wait
+    assert overrides.of_region("eu", 2).is_hold
     assert len(overrides.active(2)) == OVERRIDES_MAX

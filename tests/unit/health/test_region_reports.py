@@ -12,14 +12,15 @@ from gslb.health.region_reports import (
     mean_of_nodes,
     pool_reports,
 )
-from gslb.model import PoolShare, ServicePool, ShareCause
+from gslb.model import PoolSpillover, ServicePool, SpilloverCause
 
 
 def test_the_worst_pools_come_first_and_fit_into_a_probe():
-    shares = {
-        ServicePool(f"{n}.example.com", "web"): PoolShare(0.5, share=n / 300) for n in range(300)
+    weights = {
+        ServicePool(f"{n}.example.com", "web"): PoolSpillover(0.5, weight=n / 300)
+        for n in range(300)
     }
-    reports = pool_reports(shares)
+    reports = pool_reports(weights)
     assert POOLS.parse(json.loads(json.dumps(reports))) == tuple(reports)
     fitting = for_probes(reports)
     assert [report.service for report in fitting[:2]] == ["0.example.com", "1.example.com"]
@@ -28,15 +29,15 @@ def test_the_worst_pools_come_first_and_fit_into_a_probe():
 
 
 def test_a_trial_and_an_unknown_service_are_not_reported_as_moves():
-    shares = {
-        ServicePool("www", "web"): PoolShare(0.5, share=0.8, is_trial=True),
-        ServicePool("", "web"): PoolShare(0.5, share=0.1),
+    weights = {
+        ServicePool("www", "web"): PoolSpillover(0.5, weight=0.8, is_trial=True),
+        ServicePool("", "web"): PoolSpillover(0.5, weight=0.1),
     }
-    assert [(report.service, report.share) for report in pool_reports(shares)] == [("www", 1.0)]
+    assert [(report.service, report.weight) for report in pool_reports(weights)] == [("www", 1.0)]
 
 
 def test_one_node_of_a_region_moves_only_its_part_of_the_clients():
-    sick = PoolReport("www", "web", 1.0, 0.0, 0.25, ShareCause.SLOW, 0.6, True)
+    sick = PoolReport("www", "web", 1.0, 0.0, 0.25, SpilloverCause.SLOW, 0.6, True)
     [mean] = mean_of_nodes([[sick, sick], [], []])["www"]
-    assert (mean.score, mean.failed, mean.share) == pytest.approx((1 / 3, 0.2, 2 / 3))
-    assert (mean.dns_share, mean.cause, mean.is_outage) == (0.75, ShareCause.SLOW, True)
+    assert (mean.score, mean.failed, mean.weight) == pytest.approx((1 / 3, 0.2, 2 / 3))
+    assert (mean.dns_weight, mean.cause, mean.is_outage) == (0.75, SpilloverCause.SLOW, True)

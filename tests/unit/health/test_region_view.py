@@ -18,7 +18,7 @@ from gslb.health.region_view import (
     parse_self_report,
 )
 from gslb.health.uptimes import GOOD_S
-from gslb.model import ShareCause, State
+from gslb.model import SpilloverCause, State
 from tests.support.votes import hear_votes
 
 NAMES = ("eu", "us", "ap")
@@ -504,7 +504,7 @@ def test_the_mean_of_the_nodes_replaces_the_fraction_in_a_probe():
 
 def test_the_pools_that_a_node_reports_expire_if_a_newer_value_never_arrives():
     regions = healthy()
-    pool = PoolReport("www", "web", 1.0, 0.5, 0.75, ShareCause.SLOW, 0.0, False)
+    pool = PoolReport("www", "web", 1.0, 0.5, 0.75, SpilloverCause.SLOW, 0.0, False)
     report = {"region": "eu", "state": "up", POOLS.name: json.loads(json.dumps([pool]))}
     hear_votes(regions, "eu/a", report, 10)
     assert regions.pool_reports(10) == {"eu": {"www": [pool]}}

@@ -9,8 +9,8 @@ from gslb.model.steering import ClaimReadiness, RegionClaim
 from gslb.steering.claims import status_for_claims
 from gslb.steering.engine import decide, views
 from gslb.steering.policies.fence import Fence
-from gslb.steering.share import share_of
-from tests.support.shares import share_with
+from gslb.steering.traffic_weight import traffic_weight_of
+from tests.support.traffic_weights import traffic_weight_with
 
 BERLIN = Location(52.5, 13.4, country="DE")
 REGIONS = (
@@ -66,7 +66,9 @@ def test_sessions_see_a_region_without_the_name_as_down():
 def test_an_override_and_the_share_of_a_claim_apply_to_its_name():
     claims = RegionClaim("a", forced=State.DOWN), RegionClaim("b", share=0.5)
     service = Service("*.test", REGIONS, (), takes_claims=True).with_claims(claims)
-    regions = dict.fromkeys("ab", RegionStatus(State.UP, share=share_with(slow_start=0.5)))
+    regions = dict.fromkeys(
+        "ab", RegionStatus(State.UP, traffic_weight=traffic_weight_with(slow_start=0.5))
+    )
     status = status_for_claims(service, Status(regions=regions))
     assert status.of("*.test", "a") == RegionStatus(State.DOWN, "", forced=True)
-    assert share_of(service, "b", status).total == 0.25
+    assert traffic_weight_of(service, "b", status).total == 0.25

@@ -35,7 +35,7 @@ from gslb.steering.policies.leader import Leader
 from gslb.steering.policies.limit import Limit
 from gslb.steering.policies.nearest import Nearest
 from gslb.steering.policies.weighted import Weighted
-from tests.support.shares import share_with
+from tests.support.traffic_weights import traffic_weight_with
 
 EU = Region(
     "eu", Location(53, -6, "IE", "EU"), ("192.0.2.1", "192.0.2.2"), ("2001:db8::1",), "http://eu"
@@ -474,7 +474,13 @@ statuses = st.dictionaries(
         st.text(max_size=3),
         st.booleans(),
         st.none() | st.floats(),
-        st.sampled_from([share_with(), share_with(health=0.25), share_with(outcome=0.25)]),
+        st.sampled_from(
+            [
+                traffic_weight_with(),
+                traffic_weight_with(health=0.25),
+                traffic_weight_with(passive_health=0.25),
+            ]
+        ),
     ),
 ).map(lambda regions: Status(regions=regions))
 services = st.builds(
@@ -601,7 +607,7 @@ def test_steering_key_tracks_region_state_but_ignores_reason_text() -> None:
 
 def sharing(share: float) -> Status:
     return status(
-        eu=RegionStatus(State.UP, "told", share=share_with(slow_start=share)),
+        eu=RegionStatus(State.UP, "told", traffic_weight=traffic_weight_with(slow_start=share)),
         us=State.UP,
         ap=State.UP,
     )
@@ -636,14 +642,16 @@ def test_partial_share_uses_the_client_hash_and_appears_in_the_trace() -> None:
 
 def test_reduced_share_keeps_clients_if_no_other_region_can_take_them() -> None:
     only = status(
-        eu=RegionStatus(State.UP, "told", share=share_with(slow_start=0.25)),
+        eu=RegionStatus(State.UP, "told", traffic_weight=traffic_weight_with(slow_start=0.25)),
         us=State.DOWN,
         ap=State.DOWN,
     )
     assert all(names(decide(unit=unit, cluster_status=only)) == ["eu"] for unit in range(50))
     everywhere = Status(
         regions={
-            name: RegionStatus(State.UP, "told", share=share_with(slow_start=0.25))
+            name: RegionStatus(
+                State.UP, "told", traffic_weight=traffic_weight_with(slow_start=0.25)
+            )
             for name in ("eu", "us", "ap")
         }
     )
@@ -654,7 +662,9 @@ def test_reduced_share_keeps_clients_if_no_other_region_can_take_them() -> None:
 def test_an_active_passive_service_is_never_split(weight: float, region: str) -> None:
     service = replace(SERVICE, is_active_passive=True)
     weighted = status(
-        eu=RegionStatus(State.UP, share=share_with(weight=weight)), us=State.UP, ap=State.UP
+        eu=RegionStatus(State.UP, traffic_weight=traffic_weight_with(weight=weight)),
+        us=State.UP,
+        ap=State.UP,
     )
     decisions = [decide(service, unit=unit, cluster_status=weighted) for unit in range(50)]
     assert {names(decision)[0] for decision in decisions} == {region}
@@ -708,15 +718,19 @@ def test_the_overflow_of_a_region_goes_where_the_service_says() -> None:
     assert notes[-2:] == [("eu", False), ("us", True)]
     for state, region in (
         (State.DOWN, "ap"),
-        (RegionStatus(State.UP, share=share_with(slow_start=0.0)), "ap"),
+        (RegionStatus(State.UP, traffic_weight=traffic_weight_with(slow_start=0.0)), "ap"),
         (State.UNKNOWN, "ap"),
     ):
         cluster_status = status(
-            eu=RegionStatus(State.UP, share=share_with(slow_start=0.5)), us=state, ap=State.UP
+            eu=RegionStatus(State.UP, traffic_weight=traffic_weight_with(slow_start=0.5)),
+            us=state,
+            ap=State.UP,
         )
         assert names(decide(service, unit=left, cluster_status=cluster_status)) == [region]
     cluster_status = status(
-        eu=RegionStatus(State.UP, share=share_with(slow_start=0.5)), us=State.DOWN, ap=State.DOWN
+        eu=RegionStatus(State.UP, traffic_weight=traffic_weight_with(slow_start=0.5)),
+        us=State.DOWN,
+        ap=State.DOWN,
     )
     assert names(decide(service, unit=left, cluster_status=cluster_status)) == ["eu"], (
         "it has nowhere else to go"
@@ -740,7 +754,9 @@ def test_overflow_of_several_answers() -> None:
 def test_an_overflow_region_of_unknown_state_takes_no_clients():
     service = replace(SERVICE, chain=(Limit(),), overflow={"eu": ("us", "ap")})
     cluster_status = status(
-        eu=RegionStatus(State.UP, share=share_with(slow_start=0.0)), us=State.UNKNOWN, ap=State.UP
+        eu=RegionStatus(State.UP, traffic_weight=traffic_weight_with(slow_start=0.0)),
+        us=State.UNKNOWN,
+        ap=State.UP,
     )
     assert names(decide(service, cluster_status=cluster_status)) == ["ap"]
 
@@ -775,7 +791,7 @@ def test_internal_clients_get_internal_addresses_of_the_families_that_there_are(
     [
         (State.UP, "us"),
         (State.UNKNOWN, "us"),
-        (RegionStatus(State.UP, share=share_with(slow_start=0.25)), "us"),
+        (RegionStatus(State.UP, traffic_weight=traffic_weight_with(slow_start=0.25)), "us"),
         (State.DRAINING, "eu"),
         (State.DOWN, "eu"),
     ],
@@ -894,30 +910,30 @@ def test_ipv4_only_service_never_answers_with_ipv6():
 # Manual failback
 
 
-def waiting(*names: str, **states: State) -> Status:
-    return replace(status(**states), waiting={SERVICE.name: names})
+def held(*names: str, **states: State) -> Status:
+    return replace(status(**states), held={SERVICE.name: names})
 
 
 @pytest.mark.parametrize("when_all_down", WhenAllDown)
 def test_a_region_that_waits_gets_no_clients_even_if_all_others_are_down(when_all_down):
     service = replace(SERVICE, when_all_down=when_all_down, fallback=("192.0.2.9",))
-    states = waiting("eu", "ap", eu=State.DRAINING, us=State.DOWN, ap=State.DRAINING)
+    states = held("eu", "ap", eu=State.DRAINING, us=State.DOWN, ap=State.DRAINING)
     assert decide(service, cluster_status=states).regions == (US,)
     assert decide(service, cluster_status=states, last_good=("eu",)).regions == (US,)
 
 
 def test_if_all_regions_wait_the_one_that_served_last_keeps_the_clients():
-    states = waiting("eu", "ap", "us", eu=State.DRAINING, us=State.DOWN, ap=State.DRAINING)
+    states = held("eu", "ap", "us", eu=State.DRAINING, us=State.DOWN, ap=State.DRAINING)
     assert decide(cluster_status=states).regions == (US,)
 
 
 def test_a_region_that_waits_is_not_answered_for_a_family_that_the_others_lack():
-    states = waiting("eu", "us", eu=State.DRAINING, us=State.DRAINING, ap=State.UP)
+    states = held("eu", "us", eu=State.DRAINING, us=State.DRAINING, ap=State.UP)
     assert decide(cluster_status=states, family=6).outcome == "restricted"
 
 
 def test_a_region_that_waits_keeps_the_clients_that_a_fence_confines_to_it():
     service = replace(SERVICE, chain=(Fence(countries={"DE": ("eu",)}), Nearest()))
-    states = waiting("eu", eu=State.DRAINING, us=State.DOWN, ap=State.DOWN)
+    states = held("eu", eu=State.DRAINING, us=State.DOWN, ap=State.DOWN)
     assert decide(service, cluster_status=states).regions == (EU,)
     assert decide(service, TOKYO, cluster_status=states).regions == (AP,)

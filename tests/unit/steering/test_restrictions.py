@@ -26,7 +26,7 @@ from gslb.steering.engine import decide, views
 from gslb.steering.policies.failover import Failover
 from gslb.steering.policies.fence import Fence
 from gslb.steering.restrictions import groups_by_key, with_fences_of
-from tests.support.shares import share_with
+from tests.support.traffic_weights import traffic_weight_with
 
 NAMES = ("us", "west", "north")
 REGIONS = tuple(
@@ -35,7 +35,7 @@ REGIONS = tuple(
 SERVICE = Service("www.test", REGIONS, (Fence(countries={"DE": ("north", "west")}), Failover()))
 GERMAN, AMERICAN = (ClientNetwork(Location(0, 0, country)) for country in ("DE", "US"))
 DOWN = RegionStatus(State.DOWN)
-FULL = RegionStatus(State.UP, share=share_with(slow_start=0.0))
+FULL = RegionStatus(State.UP, traffic_weight=traffic_weight_with(slow_start=0.0))
 
 
 def status(**regions):
@@ -144,12 +144,12 @@ def test_the_name_of_a_region_leads_there_if_the_fence_of_any_service_permits_it
 
 
 @pytest.mark.parametrize(
-    ("waiting", "expected"), [(("us",), "west"), (("west", "north", "us"), "north")]
+    ("held", "expected"), [(("us",), "west"), (("west", "north", "us"), "north")]
 )
-def test_a_region_outside_the_fence_that_waits_for_its_failback_gets_no_client(waiting, expected):
-    assert answer(SERVICE, replace(status(), waiting={SERVICE.name: waiting})) == [expected]
+def test_a_region_outside_the_fence_that_waits_for_its_failback_gets_no_client(held, expected):
+    assert answer(SERVICE, replace(status(), held={SERVICE.name: held})) == [expected]
 
 
 def test_if_all_regions_that_claim_a_name_wait_the_one_that_served_last_keeps_it():
     service = replace(SERVICE, takes_claims=True).with_claims((RegionClaim("west"),))
-    assert answer(service, replace(status(), waiting={SERVICE.name: ("west",)})) == ["west"]
+    assert answer(service, replace(status(), held={SERVICE.name: ("west",)})) == ["west"]

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from gslb.balancer.breakers.outcomes import Outcome
 from gslb.balancer.failed_requests import FailureCounts
 from gslb.balancer.limits.rate import Usage
-from gslb.health.outcomes import OutcomeSample
+from gslb.health.passive_checks import RequestSample
 
 
 def _unreachable(*_: object) -> bool:
@@ -23,7 +23,7 @@ class ControlChannel:
 
     Attributes:
         send_outcomes: Reports the results of requests, for circuit breakers.
-        send_client_outcomes: Reports what clients have got, and in how many seconds.
+        send_request_samples: Reports what clients have got, and in how many seconds.
         send_failures: Reports failed requests by server, path and client.
         send_usage: Reports the requests that shared rate limits have admitted.
         send_sessions: Reports the new and changed sessions of a pool.
@@ -32,7 +32,7 @@ class ControlChannel:
     """
 
     send_outcomes: Callable[[tuple[Outcome, ...]], bool] = _unreachable
-    send_client_outcomes: Callable[[tuple[OutcomeSample, ...], float], bool] = _unreachable
+    send_request_samples: Callable[[tuple[RequestSample, ...], float], bool] = _unreachable
     send_failures: Callable[[FailureCounts], bool] = _unreachable
     send_usage: Callable[[tuple[Usage, ...]], bool] = _unreachable
     send_sessions: Callable[[str, tuple[tuple[bytes, str], ...]], bool] = _unreachable

@@ -15,8 +15,8 @@ from collections.abc import Callable, Mapping
 
 from gslb.balancer.own_address import HostPort
 from gslb.balancer.proxy.connector import refuse_admin
-from gslb.balancer.proxy.outcome_meter import OutcomeMeter
 from gslb.balancer.proxy.pool import ProxyPool
+from gslb.balancer.proxy.request_meter import RequestMeter
 from gslb.balancer.proxy.tcp.relay import Relay
 from gslb.balancer.server_stats import TOOK_US
 from gslb.common.limit_log import LimitLog
@@ -54,7 +54,7 @@ class Forwarder:
         self,
         pools: Callable[[], Mapping[str, ProxyPool]],
         clients: ClientConnections,
-        meter: OutcomeMeter,
+        meter: RequestMeter,
         is_closed: Callable[[], bool] = lambda: False,
     ) -> None:
         self.is_closed = is_closed

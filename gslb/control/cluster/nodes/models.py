@@ -9,7 +9,7 @@ from typing import Annotated, Literal
 from pydantic import StringConstraints
 
 from gslb.common.report_fields import Entries, Name, ReportField, declare_field
-from gslb.model import Share, State
+from gslb.model import State, TrafficWeight
 from gslb.model.keys import doc
 from gslb.runtime.old_worker_table import OldWorker
 
@@ -39,7 +39,7 @@ class ServiceStateSummary:
 
     state: State
     reason: str
-    share: Share
+    traffic_weight: TrafficWeight
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

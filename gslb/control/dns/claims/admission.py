@@ -15,7 +15,7 @@ from gslb.edge.dns.zones import EMPTY, Zones
 from gslb.model import Plan, Service
 from gslb.model.steering import ClaimReadiness, Claims, NamespacesByName, RegionClaim
 from gslb.model.types import host_name
-from gslb.steering.share import OUTAGE_BELOW, health_share
+from gslb.steering.traffic_weight import OUTAGE_BELOW, health_factor
 
 # In a signed zone, each label below the wildcard costs two names with all their signatures.
 LABELS_MAX = 3
@@ -198,7 +198,7 @@ def _readiness(ready: int, backends_down: int) -> ClaimReadiness:
 
 
 def _share(ready: int, total: int) -> float:
-    return health_share(ready / total) if 0 < ready < total * OUTAGE_BELOW else 1.0
+    return health_factor(ready / total) if 0 < ready < total * OUTAGE_BELOW else 1.0
 
 
 @lru_cache(maxsize=CLAIMS_CACHED)

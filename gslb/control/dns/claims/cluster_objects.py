@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from gslb.control.dns.claims.models import Backend, Claim
 from gslb.kubernetes.objects import OPAQUE, EndpointSlice, HostSource
-from gslb.steering.share import OUTAGE_BELOW
+from gslb.steering.traffic_weight import OUTAGE_BELOW
 
 _READY = Backend(1, 1)
 _UNREADY = Backend(0, 0)

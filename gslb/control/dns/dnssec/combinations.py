@@ -49,7 +49,7 @@ def health_for_combinations(
         regions=_without_details(status.regions),
         services=_without_details(status.services),
         last_resort=status.last_resort,
-        waiting=status.waiting,
+        held=status.held,
         addresses=addresses,
         leaders={
             name: Leadership(leader.region, "", _without_details(leader.checks))
@@ -61,7 +61,9 @@ def health_for_combinations(
 
 def _without_details(states: Mapping[str, RegionStatus]) -> dict[str, RegionStatus]:
     return {
-        name: RegionStatus(health.state, forced=health.forced, share=health.share.for_steering())
+        name: RegionStatus(
+            health.state, forced=health.forced, traffic_weight=health.traffic_weight.for_steering()
+        )
         for name, health in states.items()
     }
 
@@ -120,7 +122,7 @@ class LimitedAnswers:
         """Return a value that is equal for services whose clients get the same addresses."""
         status = self._status
         health = tuple(status.of(service.name, region.name) for region in service.regions)
-        special = status.leaders, status.last_resort, status.waiting
+        special = status.leaders, status.last_resort, status.held
         is_special = any(service.name in by_service for by_service in special)
         return repr(service if is_special else replace(service, name="", urls={})), health
 

@@ -274,7 +274,7 @@ class UpdateControl(Component):
             inputs.aliases,
             is_isolated,
             self._transfers.started_s,
-            inputs.waiting,
+            inputs.held,
         )
         if report == self._transfers:
             return False

@@ -7,12 +7,12 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 
 from gslb.balancer.failed_requests import NEARLY_ALL
-from gslb.balancer.region_outcomes import RegionOutcomes
+from gslb.balancer.passive_health import PassiveHealth
 from gslb.config.schema.alerts import RulesSection
 from gslb.control.health.problems.servers import BAD_MIN
 from gslb.control.problems.traffic.models import RequestStatistics, TrafficSummary
 from gslb.control.problems.traffic.summary import PERCENTILES
-from gslb.health.outcomes import COUNTED_S, OutcomeCounts, has_few_sources
+from gslb.health.passive_checks import COUNTED_S, RequestCounts, has_few_sources
 from gslb.model import Spillover
 from gslb.model.problems import Problem
 
@@ -39,7 +39,7 @@ SPILLOVER_HINTS = {
 
 def failing_pools(
     region: str,
-    outcomes: RegionOutcomes,
+    passive_health: PassiveHealth,
     now: float,
     rules: RulesSection,
     common_source: Callable[[str], str],
@@ -49,30 +49,30 @@ def failing_pools(
 
     Args:
         region: The region of this node.
-        outcomes: What its clients have got.
+        passive_health: What its clients have got.
         now: Monotonic seconds.
         rules: The thresholds.
         common_source: Describes what nearly all failed requests to a pool share, or returns "".
         common_fault: Describes how all servers of a pool fail alike, or returns "".
     """
     rule = rules.error_rate
-    recent: Mapping[str, OutcomeCounts] = {}  # rarely needed, and costly with many pools
-    for pool, counts in outcomes.delivered_by_pool(now - COUNTED_S).items():
-        if counts.failed_share <= rule.above:
+    recent: Mapping[str, RequestCounts] = {}  # rarely needed, and costly with many pools
+    for pool, counts in passive_health.delivered_by_pool(now - COUNTED_S).items():
+        if counts.error_rate <= rule.above:
             continue
         if not is_significant(counts.failed, counts.requests / COUNTED_S, rule.requests):
             continue
-        text = f"{counts.failed_share:.1%} of the requests to pool {pool} fail at {{nodes}}"
+        text = f"{counts.error_rate:.1%} of the requests to pool {pool} fail at {{nodes}}"
         if source := common_source(pool):
             text += f", nearly all of them {source}"
         if fault := common_fault(pool):
             text += f"; {fault}"
         elif counts.slow >= NEARLY_ALL * counts.failed:
-            hint = SPILLOVER_HINTS[outcomes.spillover_of(pool)]
+            hint = SPILLOVER_HINTS[passive_health.spillover_of(pool)]
             text += f"; requests wait longer than timeouts.slow; {hint}"
-        recent = recent or outcomes.delivered_by_pool(now - RECENT_S)
-        share = recent[pool].failed_share
-        votes = outcomes.votes_of_pool(pool, now - RECENT_S, now)
+        recent = recent or passive_health.delivered_by_pool(now - RECENT_S)
+        share = recent[pool].error_rate
+        votes = passive_health.votes_of_pool(pool, now - RECENT_S, now)
         if share > rule.above and has_few_sources(votes, share, rule.above):
             text += "; these are the errors of a few client networks, or abandoned long polls"
             yield Problem("error_rate", f"{region}/{pool}", text, "ticket")
@@ -83,7 +83,7 @@ def failing_pools(
 def slow_pools(
     region: str,
     summarize: Callable[[float], TrafficSummary],
-    outcomes: RegionOutcomes,
+    passive_health: PassiveHealth,
     now: float,
     rules: RulesSection,
 ) -> Iterator[Problem]:
@@ -98,11 +98,11 @@ def slow_pools(
             percentile = rules.latency.percentile
             latency_s = getattr(traffic, percentile)
             text = f"pool {pool} is slow at {{nodes}}: {percentile} is {latency_s:.2f} s"
-            if outcomes.long_poll_share(pool, now) > 1.0 - dict(PERCENTILES)[percentile]:
+            if passive_health.long_poll_share(pool, now) > 1.0 - dict(PERCENTILES)[percentile]:
                 text += ", because one URL is always slow, as with long polling"
                 yield Problem("latency", f"{region}/{pool}", text, "ticket")
                 continue
-            text += f"; {SPILLOVER_HINTS[outcomes.spillover_of(pool)]}"
+            text += f"; {SPILLOVER_HINTS[passive_health.spillover_of(pool)]}"
             recent = recent or summarize(RECENT_S)
             is_current = (getattr(recent.pools[pool], percentile) or 0.0) > rules.latency.above
             yield _problem("latency", f"{region}/{pool}", text, is_current=is_current)

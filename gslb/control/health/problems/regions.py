@@ -96,7 +96,7 @@ def cluster_capacity_short(
         weight = region.capacity if has_capacities else 1.0
         total += weight
         if not is_down:
-            available += weight * region_status.share.total
+            available += weight * region_status.traffic_weight.total
     if total and available < threshold * total:
         text = f"only {available / total:.0%} of the regions' capacity can take clients"
         yield Problem("capacity_short", "cluster", text, "page")

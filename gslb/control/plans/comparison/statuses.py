@@ -52,7 +52,9 @@ def after_override(
         if action.startswith(WEIGHT):
             percent = action.removeprefix(WEIGHT)
             weight = 1.0 if percent == "auto" else min(1.0, float(percent) / 100)
-            return replace(current, share=replace(current.share, weight=Factor(weight)))
+            return replace(
+                current, traffic_weight=replace(current.traffic_weight, weight=Factor(weight))
+            )
         if action == "auto":
             return replace(current, state=by_health(region), forced=False)
         return replace(current, state=STATES[action], forced=True)
@@ -69,25 +71,25 @@ def after_override(
             base = services.get(pair) or regions.get(region)
             if base is not None:
                 services[pair] = overridden(base, region)
-    waiting = status.waiting
+    held = status.held
     if action in {"auto", "up"}:
-        waiting = {
+        held = {
             service: tuple(
                 name
                 for name in names
                 if not (matches(pattern, name) or matches(pattern, service_key(service, name)))
             )
-            for service, names in waiting.items()
+            for service, names in held.items()
         }
-    return replace(status, regions=regions, services=services, waiting=waiting)
+    return replace(status, regions=regions, services=services, held=held)
 
 
 def destinations(status: Status) -> tuple[object, ...]:
     """Return the parts of a Status that decide where clients go, without texts and times."""
     leaders = {service: leader.region for service, leader in status.leaders.items()}
     states = _states(status.regions), _states(status.services)
-    return *states, status.last_resort, status.waiting, leaders
+    return *states, status.last_resort, status.held, leaders
 
 
 def _states(statuses: Mapping[str, RegionStatus]) -> Mapping[str, Hashable]:
-    return {name: (status.state, status.share.in_dns) for name, status in statuses.items()}
+    return {name: (status.state, status.traffic_weight.in_dns) for name, status in statuses.items()}

@@ -23,7 +23,7 @@ from gslb.common.report_fields import (
     declare_field,
 )
 from gslb.control.problems.traffic.latency import BUCKETS, is_histogram
-from gslb.model import ShareCause
+from gslb.model import SpilloverCause
 from gslb.model.keys import FromText, doc
 
 ROWS_MAX = 10  # failing services, and their countries
@@ -68,7 +68,7 @@ class ServiceRate:
 
     service: Label
     requests_per_s: Quantity
-    failed_share: Share
+    error_rate: Share
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,7 +85,7 @@ class FailingService:
 
     service: Label
     requests_per_s: Quantity
-    failed_share: Share
+    error_rate: Share
     since_unix_s: UnixSeconds
     countries: Annotated[tuple[Row[CountryShare], ...], Entries(ROWS_MAX)]
 
@@ -97,13 +97,13 @@ class MovedService:
     The rates are those of the requests that come to this node, wherever they are served.
 
     Attributes:
-        dns_share: The share of the clients that DNS still sends here.
+        dns_weight: The share of the clients that DNS still sends here.
         forwarded_per_s: By the region that has served them.
     """
 
     service: Label
-    cause: Annotated[ShareCause, FromText(ShareCause)]
-    dns_share: Share
+    cause: Annotated[SpilloverCause, FromText(SpilloverCause)]
+    dns_weight: Share
     requests_per_s: Quantity
     failed_per_s: Quantity
     forwarded_per_s: Annotated[Mapping[Name, Quantity], Entries(ROWS_MAX)]
@@ -118,12 +118,12 @@ class TrafficReport:
         services: The busiest services.
         failing: The services whose requests fail here.
         client_errors: The services with more 4xx responses than usual.
-        slow: The services with many slow requests. `failed_share` is the share of those.
+        slow: The services with many slow requests. `error_rate` is the share of those.
         moved: The services whose clients are sent to other regions.
     """
 
     requests_per_s: OrDefault[Quantity | None] = None
-    failed_share: OrDefault[Share | None] = None
+    error_rate: OrDefault[Share | None] = None
     times: OrDefault[ReportedHistogram | None] = None
     services: OrDefault[Annotated[tuple[Row[ServiceRate], ...], Entries(SERVICES_MAX)] | None] = (
         None

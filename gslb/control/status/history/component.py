@@ -143,7 +143,7 @@ class History(Component):
         with contextlib.suppress(DatabaseUnavailable):
             found += await self._in_thread(self._database.moments, from_s, to_s, step_s)
         # Keep the worst moment of each step, as the database does.
-        found.sort(key=lambda moment: moment.failed_share or 0.0)
+        found.sort(key=lambda moment: moment.error_rate or 0.0)
         worst = {moment.at_s // step_s: moment for moment in found}
         return [worst[step] for step in sorted(worst)]
 

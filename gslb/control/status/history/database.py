@@ -30,7 +30,7 @@ ORDER BY at_s DESC
 """
 # SQLite takes `data` from the row that has the maximum.
 _READ_TRAFFIC = """
-SELECT data, max(failed_share) FROM traffic WHERE at_s BETWEEN ? AND ?
+SELECT data, max(error_rate) FROM traffic WHERE at_s BETWEEN ? AND ?
 GROUP BY CAST(at_s / ? AS INTEGER)
 """
 
@@ -46,7 +46,7 @@ CREATE TABLE events (
     UNIQUE (node, tick_us)
 );
 CREATE INDEX events_by_time ON events (at_s);
-CREATE TABLE traffic (at_s REAL UNIQUE, failed_share REAL, data TEXT);
+CREATE TABLE traffic (at_s REAL UNIQUE, error_rate REAL, data TEXT);
 """
     version = 1
     durable = False
@@ -65,7 +65,7 @@ CREATE TABLE traffic (at_s REAL UNIQUE, failed_share REAL, data TEXT);
             for moment in moments:
                 connection.execute(
                     "INSERT OR IGNORE INTO traffic VALUES (?, ?, ?)",
-                    (moment.at_s, moment.failed_share, dumps(moment)),
+                    (moment.at_s, moment.error_rate, dumps(moment)),
                 )
             connection.execute(_TRIM_EVENTS, (EVENTS_MAX,))
             connection.execute(_TRIM_TRAFFIC, (MOMENTS_MAX,))

@@ -139,7 +139,7 @@ class TimelineResponse:
     to_unix_s: float
     times: Annotated[Sequence[float], doc("the Unix time of each point, oldest first")]
     requests_per_s: Sequence[float]
-    failed_share: Sequence[float | None]
+    error_rate: Sequence[float | None]
     p95_s: Sequence[float | None]
     queries_per_s: Annotated[Sequence[float | None], doc("the DNS queries of all edges")]
     regions: Annotated[Mapping[str, Sequence[float | None]], doc("requests a second, by region")]

@@ -21,7 +21,7 @@ class FailureRate:
     service: str
     where: str
     requests_per_s: float
-    failed_share: float
+    error_rate: float
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +36,7 @@ class Moment:
 
     at_s: float
     requests_per_s: float
-    failed_share: float | None
+    error_rate: float | None
     p95_s: float | None
     regions: Mapping[str, float]
     queries_per_s: float | None = None
@@ -51,7 +51,7 @@ def time_series(moments: Sequence[Moment], from_s: float, to_s: float) -> Timeli
         to_unix_s=to_s,
         times=[moment.at_s for moment in moments],
         requests_per_s=[moment.requests_per_s for moment in moments],
-        failed_share=[moment.failed_share for moment in moments],
+        error_rate=[moment.error_rate for moment in moments],
         p95_s=[moment.p95_s for moment in moments],
         queries_per_s=[moment.queries_per_s for moment in moments],
         regions={name: [moment.regions.get(name) for moment in moments] for name in names},
@@ -72,7 +72,7 @@ def period_traffic(moments: Sequence[Moment], subject: str) -> PeriodTraffic:
         for times in _periods(by_time):
             samples = [by_time[at_s] for at_s in times]
             requests = sum(sample.requests_per_s for sample in samples)
-            failed = sum(sample.requests_per_s * sample.failed_share for sample in samples)
+            failed = sum(sample.requests_per_s * sample.error_rate for sample in samples)
             impacts.append(
                 ServiceImpact(
                     service=service,

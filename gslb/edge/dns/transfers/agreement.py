@@ -60,7 +60,7 @@ class TransferReport:
     aliases: Annotated[Mapping[_Key, _Target], Entries(TARGETS_MAX)]
     is_isolated: StrictBool
     started_s: Count
-    waiting: Annotated[
+    held: Annotated[
         Mapping[_Key, Annotated[tuple[_Key, ...], MaxLen(REGIONS_MAX)]], Entries(STATES_MAX)
     ] = field(default_factory=dict)
 
@@ -79,4 +79,4 @@ def agreed(reports: Sequence[TransferReport]) -> TransferInputs:
         for name, target in report.aliases.items():
             if name not in aliases or (aliases[name].is_stale and not target.is_stale):
                 aliases[name] = target
-    return TransferInputs(reports[0].states, addresses, aliases, reports[0].waiting)
+    return TransferInputs(reports[0].states, addresses, aliases, reports[0].held)

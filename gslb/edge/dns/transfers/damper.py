@@ -49,13 +49,13 @@ class TransferInputs:
         states: The regions that are down or draining, by `region` or `service@region`.
         addresses: By region, if they differ from the Plan's; never empty.
         aliases: The targets of ALIAS records that have addresses.
-        waiting: As in the Status. It needs no delay, because only an operator ends a wait.
+        held: As in the Status. It needs no delay, because only an operator ends a wait.
     """
 
     states: Mapping[str, State] = field(default_factory=dict)
     addresses: Mapping[str, RegionAddresses] = field(default_factory=dict)
     aliases: Mapping[str, AliasTarget] = field(default_factory=dict)
-    waiting: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    held: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
 
 
 class Damper:
@@ -95,7 +95,7 @@ class Damper:
             self._damped_states(status, now),
             self._addresses.apply(previous.addresses, addresses, now),
             self._aliases.apply(previous.aliases, aliases, now, self._find_rotating(aliases, now)),
-            status.waiting,
+            status.held,
         )
 
     def _find_rotating(self, aliases: Mapping[str, AliasTarget], now: float) -> set[str]:

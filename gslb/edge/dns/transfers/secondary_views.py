@@ -125,10 +125,10 @@ class SecondaryViews:
             digest = zlib.crc32(
                 b"".join(name + texts[claims[name]] for name in sorted(claims)), digest
             )
-        names = sorted(inputs.waiting.keys() & {service.name for service in services})
-        waiting = {name: inputs.waiting[name] for name in names}
-        if waiting:
-            digest = zlib.crc32(repr(waiting).encode(), digest)
+        names = sorted(inputs.held.keys() & {service.name for service in services})
+        held = {name: inputs.held[name] for name in names}
+        if held:
+            digest = zlib.crc32(repr(held).encode(), digest)
         return SecondaryView(
             self._generation,
             digest,
@@ -137,7 +137,7 @@ class SecondaryViews:
             records,
             service_names,
             claims=claims,
-            waiting=waiting,
+            held=held,
         )
 
     def _claims_in(self, zone: Zone, aliased: Mapping[bytes, Service]) -> dict[bytes, Claims]:

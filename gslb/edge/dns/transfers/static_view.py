@@ -40,9 +40,7 @@ def status_of(view: SecondaryView) -> Status:
             services[key] = RegionStatus(state)
         else:
             regions[key] = RegionStatus(state)
-    return Status(
-        regions=regions, services=services, addresses=view.addresses, waiting=view.waiting
-    )
+    return Status(regions=regions, services=services, addresses=view.addresses, held=view.held)
 
 
 def static_sets(

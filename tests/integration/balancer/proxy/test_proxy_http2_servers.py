@@ -11,7 +11,7 @@ from h2.errors import ErrorCodes
 
 from gslb.balancer.proxy.http2 import connection
 from gslb.balancer.proxy.http2.connection import RESETS_MAX, ServerConnection
-from gslb.health.outcomes import Score
+from gslb.health.passive_checks import Score
 from gslb.http.http2 import codec, multiplexer
 from gslb.model import BreakerRule, Connections, Retries
 from tests.support import sandbox
@@ -501,7 +501,7 @@ async def test_the_status_of_a_call_is_its_outcome(
     server = await backend(failing(status, with_message=with_message))
     running = await http2(pool(server, breaker=BreakerRule(max_open=1.0, failures=2)))
     samples = []
-    running.proxy._send_client_outcomes = lambda taken, _: samples.extend(taken)
+    running.proxy._send_request_samples = lambda taken, _: samples.extend(taken)
     async with Http2Client(running.port) as client:
         for _ in range(2):
             reply = await unary(client)

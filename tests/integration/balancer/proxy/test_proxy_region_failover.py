@@ -352,8 +352,8 @@ async def test_a_drained_region_gets_requests_only_if_this_one_is_out_too(two, d
     here.proxy.swap(World(here.plan, down("web/web-1", generation=1, **drain)))
     assert parsed(await talk(here.port, GET)).whole == b"us-east!"
 
-    waiting = {"www.example.com": ("us-east", "ap-south")}
-    here.proxy.swap(World(here.plan, down("web/web-1", generation=2, waiting=waiting, **drain)))
+    held = {"www.example.com": ("us-east", "ap-south")}
+    here.proxy.swap(World(here.plan, down("web/web-1", generation=2, held=held, **drain)))
     assert parsed(await talk(here.port, GET)).status == 503
 
 

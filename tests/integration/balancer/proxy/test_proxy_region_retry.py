@@ -8,19 +8,19 @@ from typing import NamedTuple
 
 import pytest
 
-from gslb.balancer.proxy.pool_shares import EVIDENCE_EVERY
+from gslb.balancer.proxy.spillover import EVIDENCE_EVERY
 from gslb.balancer.region_retry_budget import LOSSES_MAX
 from gslb.http.listeners.http2_connection import Http2Connection
 from gslb.model import (
     Destination,
-    PoolShare,
+    PoolSpillover,
     RegionStatus,
     RequestLogRule,
     Route,
     ServerTls,
     ServicePool,
-    ShareCause,
     Spillover,
+    SpilloverCause,
     State,
     Status,
     Timeouts,
@@ -39,7 +39,7 @@ from tests.support.proxy_harness import (
     until,
 )
 from tests.support.region_failover_plans import BOTH_UP, GET, region_plan
-from tests.support.shares import share_with
+from tests.support.traffic_weights import traffic_weight_with
 
 pytestmark = pytest.mark.quick_clock
 
@@ -152,7 +152,9 @@ async def test_it_does_not_wait_for_a_region_that_hangs(two, backend):
 
 async def test_a_region_of_weight_0_gets_no_retries(two):
     regions = await two()
-    status = Status(regions={"us-east": RegionStatus(State.UP, share=share_with(weight=0.0))})
+    status = Status(
+        regions={"us-east": RegionStatus(State.UP, traffic_weight=traffic_weight_with(weight=0.0))}
+    )
     regions.here.proxy.swap(World(regions.here.plan, status))
     assert await regions.get() == (500, b"here")
     assert not regions.there.heads
@@ -251,8 +253,8 @@ async def test_a_client_that_leaves_meanwhile_leaves_nothing_behind(two, backend
 
 
 def begin_incident(regions):
-    share = PoolShare(share=1.0, destinations={"us-east": Destination()})
-    status = Status(regions=BOTH_UP, pool_shares={ServicePool("www.example.com", "web"): share})
+    share = PoolSpillover(weight=1.0, destinations={"us-east": Destination()})
+    status = Status(regions=BOTH_UP, pool_spillover={ServicePool("www.example.com", "web"): share})
     regions.here.proxy.swap(World(regions.here.plan, status))
 
 
@@ -285,12 +287,12 @@ async def test_the_local_response_wins_if_it_comes_first(two, backend):
 
 @pytest.mark.parametrize(
     ("cause", "staying"),
-    [(ShareCause.ERRORS, 1), (ShareCause.RETURNING, 0), (ShareCause.CAPACITY, 0)],
+    [(SpilloverCause.ERRORS, 1), (SpilloverCause.RETURNING, 0), (SpilloverCause.CAPACITY, 0)],
 )
 async def test_requests_of_moved_clients_stay_as_evidence_only_during_a_fault(two, cause, staying):
     regions = await two()
-    share = PoolShare(share=0.0, cause=cause, destinations={"us-east": Destination()})
-    status = Status(regions=BOTH_UP, pool_shares={ServicePool("www.example.com", "web"): share})
+    share = PoolSpillover(weight=0.0, cause=cause, destinations={"us-east": Destination()})
+    status = Status(regions=BOTH_UP, pool_spillover={ServicePool("www.example.com", "web"): share})
     regions.here.proxy.swap(World(regions.here.plan, status))
     for _ in range(EVIDENCE_EVERY):
         await regions.get()

@@ -31,7 +31,7 @@ from tests.support.config_files import changed, loaded
 from tests.support.counters import local_counters
 from tests.support.members import hear
 from tests.support.node_clock import clock_fields
-from tests.support.shares import share_with
+from tests.support.traffic_weights import traffic_weight_with
 
 DB = "www.example.com"
 LEADER = "steering: [leader]\n    families: together\n    check: {type: http, path: /primary, rise: 2, rise_max: 2}"
@@ -172,7 +172,9 @@ def test_neither_the_state_of_its_region_nor_an_override_moves_the_name_to_a_sta
 ):
     edge = start()
     edge.regions = {
-        "west": RegionStatus(state, forced=forced, share=share_with(slow_start=0.0)),
+        "west": RegionStatus(
+            state, forced=forced, traffic_weight=traffic_weight_with(slow_start=0.0)
+        ),
         "east": RegionStatus(State.UP, forced=True),
     }
     assert (edge.sees(west=True, east=False).answer, edge.alerts) == ("west", [])

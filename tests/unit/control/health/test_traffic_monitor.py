@@ -5,11 +5,11 @@ from types import SimpleNamespace
 
 from gslb.balancer.algorithms.round_robin import RoundRobin
 from gslb.balancer.failed_requests import FailedRequest
-from gslb.balancer.region_outcomes import RegionOutcomes
+from gslb.balancer.passive_health import PassiveHealth
 from gslb.balancer.server_stats import PoolCounters
 from gslb.control.health.traffic_monitor import COMPARE_S, TrafficMonitor
 from gslb.control.problems.traffic.summary import PoolSample, TrafficSample
-from gslb.health.outcomes import OutcomeCounts, OutcomeSample, RequestGroup
+from gslb.health.passive_checks import RequestCounts, RequestGroup, RequestSample
 from gslb.model import (
     Balancer,
     BreakerPhase,
@@ -49,8 +49,8 @@ class Node:
         )
         self.now, self.counts = time.monotonic(), [[0, 0, 0, 0, 0] for _ in IDS]
         context = SimpleNamespace(unix_s=lambda: 1000 * len(self.monitor._samples))
-        self.outcomes = RegionOutcomes()
-        self.monitor = TrafficMonitor(context, plans, self.publisher, self.outcomes, None)
+        self.passive_health = PassiveHealth()
+        self.monitor = TrafficMonitor(context, plans, self.publisher, self.passive_health, None)
         self.monitor.configure(plan)
 
     def go_on(self, requests=(100, 100, 100), failed=(0, 0, 30)):
@@ -65,8 +65,10 @@ class Node:
             TrafficSample(self.now - COMPARE_S, {"web": PoolSample()}),
             TrafficSample(self.now, {"web": done}),
         )
-        counts = OutcomeCounts(sum(requests), failed=sum(failed))
-        self.outcomes.add(1, [OutcomeSample(RequestGroup("", "web"), counts, 0, ())], 1.0, self.now)
+        counts = RequestCounts(sum(requests), failed=sum(failed))
+        self.passive_health.add(
+            1, [RequestSample(RequestGroup("", "web"), counts, 0, ())], 1.0, self.now
+        )
         self.monitor.compare(*samples, {"web": counters}, self.now)
         return [one.component for one in self.monitor.find_problems(snapshot())]
 

@@ -11,9 +11,9 @@ from gslb.control.overrides.manual_failback import (
     SELF_DRAIN_S,
     ServingRegions,
     Witness,
+    held_regions,
     is_confirmed,
-    waiting_regions,
-    with_waits,
+    with_holds,
 )
 from gslb.health.overrides import FAILBACK, Overrides
 from gslb.model import Location, Region, RegionStatus, Service, State, Status
@@ -118,22 +118,22 @@ def test_a_region_that_drains_by_itself_waits_unless_an_override_explains_it_soo
 
 
 def test_only_regions_with_a_manual_failback_wait_in_the_order_of_their_drains():
-    assert waiting_regions({"www": WWW}, drains("us", "www@eu")) == {"www": ("us", "eu")}
-    assert waiting_regions({"www": ONLY_EU}, drains("us", "eu", author="ada")) == {"www": ("eu",)}
+    assert held_regions({"www": WWW}, drains("us", "www@eu")) == {"www": ("us", "eu")}
+    assert held_regions({"www": ONLY_EU}, drains("us", "eu", author="ada")) == {"www": ("eu",)}
 
 
 def test_a_region_name_waits_only_if_all_services_behind_it_do():
     name = replace(WWW, name="eu.example", home="eu", users=("www", "api"))
     services = {"www": WWW, "api": replace(WWW, name="api"), name.name: name}
-    assert name.name not in waiting_regions(services, drains("www@eu"))
-    assert waiting_regions(services, drains("www@eu", "api@eu"))[name.name] == ("eu",)
+    assert name.name not in held_regions(services, drains("www@eu"))
+    assert held_regions(services, drains("www@eu", "api@eu"))[name.name] == ("eu",)
 
 
 @pytest.mark.parametrize("target", ["eu", "www@eu"])
 def test_a_wait_takes_all_sessions_and_does_not_hide_an_outage(target):
-    recovered = with_waits(status(), drains(target), [WWW]).of("www", "eu")
+    recovered = with_holds(status(), drains(target), [WWW]).of("www", "eu")
     assert (recovered.state, recovered.session_share) == (State.DRAINING, 0.0)
-    down = with_waits(status(eu=DOWN), drains(target), [WWW]).of("www", "eu")
+    down = with_holds(status(eu=DOWN), drains(target), [WWW]).of("www", "eu")
     assert (down.state, down.forced) == (State.DOWN, False)
 
 

@@ -76,13 +76,13 @@ def test_queries_and_requests_by_service_are_summed_over_the_nodes_that_answer()
     found = view(facts(nodes=nodes))
     assert found["totals"]["queries_per_s"] == 15.0
     www, api = found["busiest_services"]
-    assert (www["service"], www["requests_per_s"], www["failed_share"], api["service"]) == (
+    assert (www["service"], www["requests_per_s"], www["error_rate"], api["service"]) == (
         "www",
         40.0,
         0.1,
         "api",
     )
-    assert www["regions"]["eu-west"] == {"requests_per_s": 10.0, "failed_share": 0.4}
+    assert www["regions"]["eu-west"] == {"requests_per_s": 10.0, "error_rate": 0.4}
     assert view(facts())["totals"]["queries_per_s"] is None
 
 
@@ -115,7 +115,7 @@ def test_a_region_without_requests_for_a_service_has_zero():
     [www] = busiest(eu=[["www", 50.0, 0.0]], us=[])
     assert (www["is_partial"], www["regions"]["us"]) == (
         False,
-        {"requests_per_s": 0.0, "failed_share": None},
+        {"requests_per_s": 0.0, "error_rate": None},
     )
 
 
@@ -158,8 +158,7 @@ def test_an_invalid_report_causes_no_error(lie):
     assert len(node_table(facts(nodes=nodes))) == 3
     found = view(facts(nodes=nodes))
     assert all(
-        0 < one["failed_share"] <= 1 and 0 < one["since_unix_s"] <= NOW_S
-        for one in found["failing"]
+        0 < one["error_rate"] <= 1 and 0 < one["since_unix_s"] <= NOW_S for one in found["failing"]
     )
     assert found["nodes"] == {"reporting": 3, "expected": 3}
 

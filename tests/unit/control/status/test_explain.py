@@ -20,10 +20,10 @@ from gslb.model import (
     Region,
     RegionStatus,
     Service,
-    Share,
     Spillover,
     State,
     Status,
+    TrafficWeight,
     World,
 )
 from gslb.steering.geo.locate import Locator
@@ -283,10 +283,10 @@ def test_zones_are_compiled_once_for_each_plan():
 MADRID = RegionStatus(
     State.UP,
     votes=(3, 3),
-    share=Share(
+    traffic_weight=TrafficWeight(
         weight=Factor(0.5, "canary"),
         health=Factor(0.7, "50 % healthy"),
-        outcome=Factor(0.75, "pool web fails requests"),
+        passive_health=Factor(0.75, "pool web fails requests"),
     ),
 )
 

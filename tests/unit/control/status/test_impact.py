@@ -87,7 +87,7 @@ def test_failing_requests_are_summed_over_the_nodes_of_a_region_the_worst_servic
     }
     found = view(facts(nodes=nodes))
     assert [one["service"] for one in found["failing"]] == ["www", "api"]
-    assert found["failing"][0]["failed_share"] == pytest.approx(0.07)
+    assert found["failing"][0]["error_rate"] == pytest.approx(0.07)
     assert found["impact"]["since_unix_s"] == FAILS[3]
     assert found["impact"]["text"] == "www in eu-west: 7 % of the requests fail, mostly from IE"
     assert found["impact"]["others"] == 1
@@ -225,7 +225,7 @@ def test_slow_requests_are_an_impact():
 
 
 @pytest.mark.parametrize(
-    ("dns_share", "failed_per_s", "ending", "level"),
+    ("dns_weight", "failed_per_s", "ending", "level"),
     [
         (1.0, 2.0, "96 % of its clients are served by us-east, and 2 % of requests fail", "page"),
         (0.5, 2.0, "98 % of its clients are served by us-east, and 1 % of requests fail", "page"),
@@ -233,9 +233,9 @@ def test_slow_requests_are_an_impact():
     ],
 )
 def test_the_headline_has_both_views_of_a_region_that_sends_its_clients_away(
-    dns_share, failed_per_s, ending, level
+    dns_weight, failed_per_s, ending, level
 ):
-    moved = [["service-0", "slow", dns_share, 100.0, failed_per_s, {"us-east": 96.0}]]
+    moved = [["service-0", "slow", dns_weight, 100.0, failed_per_s, {"us-east": 96.0}]]
     given = with_traffic(moved=moved, failing=[["service-0", 50.0, 0.9, NOW_S, []]])
     assert impact(**given) == ([f"eu-west is slow. {ending}"], level, False)
     assert impact(**given | {"services": services(2)})[0][0].startswith(

@@ -69,10 +69,10 @@ def test_text_of_others_has_no_control_characters():
 
 def test_nodes_share_the_requests_of_a_server_and_may_see_it_differently():
     half = ROW._replace(
-        active_requests=1, requests_per_s=30.0, failed_share=0.1, state="down", reason="refused"
+        active_requests=1, requests_per_s=30.0, error_rate=0.1, state="down", reason="refused"
     )
     [one] = merge("eu", {"eu/a": table_of([ROW]), "eu/b": table_of([half])})
-    assert (one.active_requests, one.requests_per_s, one.failed_share) == (
+    assert (one.active_requests, one.requests_per_s, one.error_rate) == (
         4,
         40.0,
         pytest.approx(0.075),
@@ -95,7 +95,7 @@ def test_a_slow_server_is_not_averaged_away():
 def test_a_search_finds_names_addresses_and_states_and_puts_unhealthy_servers_first():
     servers = (
         ROW,
-        ROW._replace(server="web-2", failed_share=0.5),
+        ROW._replace(server="web-2", error_rate=0.5),
         ROW._replace(server="web-3", state="down"),
     )
     rows = merge("eu", {"eu/a": table_of(servers)})

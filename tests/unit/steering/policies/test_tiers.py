@@ -15,7 +15,7 @@ from gslb.model import (
 )
 from gslb.steering import engine
 from gslb.steering.policies.tiers import Tiers
-from tests.support.shares import share_with
+from tests.support.traffic_weights import traffic_weight_with
 
 REGIONS = {
     name: Region(name, Location(0, 0), ("192.0.2.1",), (), "")
@@ -67,7 +67,10 @@ def test_clients_of_an_overloaded_region_stay_in_its_group() -> None:
     service = Service("any", tuple(REGIONS.values()), (Tiers(GROUPS, min_up=2),))
     status = Status(
         regions={
-            name: RegionStatus(State.UP, share=share_with(slow_start=0.25 if name == "a1" else 1.0))
+            name: RegionStatus(
+                State.UP,
+                traffic_weight=traffic_weight_with(slow_start=0.25 if name == "a1" else 1.0),
+            )
             for name in REGIONS
         }
     )

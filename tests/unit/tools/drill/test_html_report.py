@@ -52,8 +52,8 @@ def content(observations):
 def test_the_curves_are_the_requests_of_the_drills_clients():
     line = content(seen())["timeline"]
     at = line["times"].index(BEGAN_S + 1.5)
-    assert (line["failed_share"][at], line["regions"]["us"][at]) == (1.0, 0)
-    assert (line["failed_share"][at + 1], line["regions"]["us"][at + 1]) == (0.0, 10)
+    assert (line["error_rate"][at], line["regions"]["us"][at]) == (1.0, 0)
+    assert (line["error_rate"][at + 1], line["regions"]["us"][at + 1]) == (0.0, 10)
     assert set(line["requests_per_s"]) == {10}
 
 

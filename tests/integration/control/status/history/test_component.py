@@ -63,7 +63,7 @@ async def test_old_traffic_is_deleted_and_a_long_step_shows_a_short_outage(histo
     for at_s in range(0, 300, 5):
         history.add_moment(Moment(at_s, 1.0, 0.5 if at_s == 235 else 0.0, None, {}))
     await history._save()
-    assert [moment.failed_share for moment in await history.moments(0, 300, 100)] == [0.0, 0.5]
+    assert [moment.error_rate for moment in await history.moments(0, 300, 100)] == [0.0, 0.5]
 
 
 async def test_traffic_waits_for_a_full_batch_unless_requests_fail(history):

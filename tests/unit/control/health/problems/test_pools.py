@@ -2,7 +2,7 @@
 
 import pytest
 
-from gslb.balancer.region_outcomes import RegionOutcomes
+from gslb.balancer.passive_health import PassiveHealth
 from gslb.config.schema.alerts import RulesSection
 from gslb.control.health.problems.pools import (
     failing_pools,
@@ -11,7 +11,7 @@ from gslb.control.health.problems.pools import (
     slow_pools,
 )
 from gslb.control.problems.traffic.models import RequestStatistics, TrafficSummary
-from gslb.health.outcomes import OutcomeCounts, OutcomeSample, RequestGroup
+from gslb.health.passive_checks import RequestCounts, RequestGroup, RequestSample
 from gslb.model import Spillover
 from tests.support.region_failover_plans import region_plan
 
@@ -52,7 +52,7 @@ def summary(**figures):
 
 def outcomes_of_west(spillover):
     plan = region_plan("west", [], {"east": 1}, spillover=spillover)
-    outcomes = RegionOutcomes()
+    outcomes = PassiveHealth()
     outcomes.configure(plan, {})
     return outcomes
 
@@ -66,8 +66,8 @@ def problems(minute, recent, spillover=Spillover.OUTAGE):
         web = traffic.pools["web"]
         requests = round(web.requests_per_second * duration_s)
         failed = 0 if web.success_rate is None else round(requests * (1 - web.success_rate))
-        counts = OutcomeCounts(requests, failed=failed)
-        outcomes.add(1, [OutcomeSample(RequestGroup(WWW, "web"), counts, 0, ())], duration_s, at_s)
+        counts = RequestCounts(requests, failed=failed)
+        outcomes.add(1, [RequestSample(RequestGroup(WWW, "web"), counts, 0, ())], duration_s, at_s)
 
     rules = RulesSection()
     yield from failing_pools("eu", outcomes, 60, rules, lambda _: "for /cart", lambda _: "")

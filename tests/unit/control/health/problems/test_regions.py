@@ -18,7 +18,7 @@ from gslb.model import (
     State,
     Status,
 )
-from tests.support.shares import share_with
+from tests.support.traffic_weights import traffic_weight_with
 
 
 def test_a_region_that_starts_with_the_edge_is_not_lost():
@@ -43,7 +43,7 @@ def test_a_region_that_starts_with_the_edge_is_not_lost():
     [
         (RegionStatus(State.UP), False),
         (RegionStatus(State.DOWN), True),
-        (RegionStatus(State.UP, share=share_with(slow_start=0.1)), True),
+        (RegionStatus(State.UP, traffic_weight=traffic_weight_with(slow_start=0.1)), True),
         (RegionStatus(State.DOWN, forced=True), False),
         (RegionStatus(State.DRAINING), False),
     ],

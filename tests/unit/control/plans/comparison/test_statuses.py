@@ -31,8 +31,8 @@ def test_after_the_end_of_an_override_health_decides():
 
 
 def test_a_weight_changes_the_share():
-    assert overridden("eu-west", "weight:25").regions["eu-west"].share.total == 0.25
-    assert overridden("eu-west", "weight:auto").regions["eu-west"].share.total == 1.0
+    assert overridden("eu-west", "weight:25").regions["eu-west"].traffic_weight.total == 0.25
+    assert overridden("eu-west", "weight:auto").regions["eu-west"].traffic_weight.total == 1.0
 
 
 def test_an_override_for_a_service_leaves_the_region_to_the_others():

@@ -8,7 +8,7 @@ from gslb.steering.geo.locate import Locator
 from gslb.steering.hashing import client_unit
 from gslb.steering.policies.cidr import Cidr
 from gslb.steering.policies.failover import Failover
-from tests.support.shares import share_with
+from tests.support.traffic_weights import traffic_weight_with
 
 REGIONS = {
     name: Region(
@@ -38,7 +38,8 @@ def moves(before, after, recent=None):
         return Status(
             regions={
                 name: RegionStatus(
-                    State.UP if share else State.DOWN, share=share_with(slow_start=share or 1.0)
+                    State.UP if share else State.DOWN,
+                    traffic_weight=traffic_weight_with(slow_start=share or 1.0),
                 )
                 for name, share in known.items()
             }

@@ -15,16 +15,16 @@ def test_series_have_a_value_for_each_moment():
         "to_unix_s": 3.0,
         "times": [1.0, 2.0],
         "requests_per_s": [2.0, 0.0],
-        "failed_share": [0.1, None],
+        "error_rate": [0.1, None],
         "p95_s": [0.2, None],
         "queries_per_s": [None, None],
         "regions": {"eu": [2.0, None], "us": [None, 0.0]},
     }
 
 
-def moment(at_s, failed_share=0.0):
-    failures = (FailureRate("www", "eu/a", 10.0, failed_share),) if failed_share else ()
-    return Moment(at_s, 10.0, failed_share, 0.1, {"eu": 10.0}, failures=failures)
+def moment(at_s, error_rate=0.0):
+    failures = (FailureRate("www", "eu/a", 10.0, error_rate),) if error_rate else ()
+    return Moment(at_s, 10.0, error_rate, 0.1, {"eu": 10.0}, failures=failures)
 
 
 def test_separate_outages_are_listed_separately_and_the_worst_first():

@@ -78,8 +78,8 @@ def test_secondaries_do_not_get_a_region_that_waits_for_its_manual_failback():
     states = {"eu": State.DRAINING, "us": State.DOWN}
     inputs = TransferInputs(states, {"us": RegionAddresses(("192.0.2.2",))})
     digests = set()
-    for waiting, address in (({}, "192.0.2.1"), ({"www.b": ("eu",)}, "192.0.2.2")):
-        served = SecondaryViews(plan()).add_to({}, replace(inputs, waiting=waiting), {"cdn.net"})
+    for held, address in (({}, "192.0.2.1"), ({"www.b": ("eu",)}, "192.0.2.2")):
+        served = SecondaryViews(plan()).add_to({}, replace(inputs, held=held), {"cdn.net"})
         world = World(plan(), Status(updates=served))
         transfer = ZoneTransfer(world, "a", QUERY, parse_query(QUERY))
         assert socket.inet_aton(address) in b"".join(transfer.messages([]))

@@ -12,7 +12,7 @@ from gslb.model.keys import doc
 
 @dataclass(frozen=True, slots=True)
 class Factor:
-    """One factor of a Share."""
+    """One factor of a TrafficWeight."""
 
     value: Annotated[float, doc("from 0 to 1")] = 1.0
     reason: Annotated[str, doc("why it is below 1, or why it doesn't count")] = ""
@@ -23,14 +23,14 @@ class Factor:
 
 
 @dataclass(frozen=True, slots=True)
-class Share:
+class TrafficWeight:
     """The share of its clients that a region serves. It is the product of the four factors."""
 
     weight: Annotated[Factor, doc("by overrides")] = Factor()
     health: Annotated[Factor, doc("by the healthy servers or targets")] = Factor()
     slow_start: Annotated[Factor, doc("after an outage")] = Factor()
-    outcome: Annotated[Factor, doc("by errors, slowness and load")] = Factor()
-    dns_outcome: Annotated[
+    passive_health: Annotated[Factor, doc("by errors, slowness and load")] = Factor()
+    dns_passive_health: Annotated[
         float, doc("the outcome factor in DNS, which lags behind; the region forwards the rest")
     ] = 1.0
     is_outage: Annotated[
@@ -39,12 +39,19 @@ class Share:
 
     @property
     def total(self) -> float:
-        return self.weight.value * self.health.value * self.slow_start.value * self.outcome.value
+        return (
+            self.weight.value
+            * self.health.value
+            * self.slow_start.value
+            * self.passive_health.value
+        )
 
     @property
     def in_dns(self) -> float:
         """The share of its clients that DNS and the front door send to the region."""
-        return self.weight.value * self.health.value * self.slow_start.value * self.dns_outcome
+        return (
+            self.weight.value * self.health.value * self.slow_start.value * self.dns_passive_health
+        )
 
     @property
     def factors(self) -> dict[str, Factor]:
@@ -53,19 +60,19 @@ class Share:
             "weight": self.weight,
             "health": self.health,
             "slow start": self.slow_start,
-            "outcome": self.outcome,
+            "outcome": self.passive_health,
         }
 
-    def for_steering(self) -> Share:
+    def for_steering(self) -> TrafficWeight:
         """Return only what the answers of DNS and the front door depend on."""
-        if self is FULL_SHARE:
+        if self is FULL_WEIGHT:
             return self
-        return Share(
+        return TrafficWeight(
             Factor(self.weight.value),
             Factor(self.health.value),
             Factor(self.slow_start.value),
-            dns_outcome=self.dns_outcome,
-            is_outage=self.is_outage and self.dns_outcome < 1.0,
+            dns_passive_health=self.dns_passive_health,
+            is_outage=self.is_outage and self.dns_passive_health < 1.0,
         )
 
     def __str__(self) -> str:
@@ -73,10 +80,10 @@ class Share:
         return str(Factor(self.total, ", ".join(lowered)))
 
 
-FULL_SHARE = Share()
+FULL_WEIGHT = TrafficWeight()
 
 
-class ShareCause(StrEnum):
+class SpilloverCause(StrEnum):
     """Why a pool keeps only a share of its clients."""
 
     ERRORS = "errors"
@@ -91,10 +98,10 @@ class ShareCause(StrEnum):
 
 
 _PREDICATES = {
-    ShareCause.ERRORS: "fails requests",
-    ShareCause.SLOW: "is slow",
-    ShareCause.CAPACITY: "is at its capacity",
-    ShareCause.RETURNING: "is taking its clients back",
+    SpilloverCause.ERRORS: "fails requests",
+    SpilloverCause.SLOW: "is slow",
+    SpilloverCause.CAPACITY: "is at its capacity",
+    SpilloverCause.RETURNING: "is taking its clients back",
 }
 
 
@@ -114,23 +121,23 @@ class Destination(NamedTuple):
     """A region that gets clients of this one.
 
     Attributes:
-        share: The share of the client networks that it may get from here.
+        weight: The share of the client networks that it may get from here.
         round_trip_s: A request that is forwarded there is slow only after this much more time.
     """
 
-    share: float = 1.0
+    weight: float = 1.0
     round_trip_s: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)
-class PoolShare:
+class PoolSpillover:
     """How the clients of one service fare in one pool of this node, and what is done about it.
 
     Attributes:
         score: The mean share of bad outcomes of their networks, from 0 to 1.
         failed: The same if only failures count.
-        share: The share of the networks that the pool keeps.
-        dns_share: The share of the service's clients that DNS should send to the region.
+        weight: The share of the networks that the pool keeps.
+        dns_weight: The share of the service's clients that DNS should send to the region.
         is_outage: Whether clients may leave the regions of their rules; see steering/spillover.py.
         is_trial: It is not known yet whether they fare better elsewhere, so no session moves.
         trial_networks: If there are any, no other network is forwarded.
@@ -139,9 +146,9 @@ class PoolShare:
 
     score: float = 0.0
     failed: float = 0.0
-    share: float = 1.0
-    dns_share: float = 1.0
-    cause: ShareCause = ShareCause.ERRORS
+    weight: float = 1.0
+    dns_weight: float = 1.0
+    cause: SpilloverCause = SpilloverCause.ERRORS
     is_outage: bool = False
     is_trial: bool = False
     trial_networks: frozenset[int] = frozenset()

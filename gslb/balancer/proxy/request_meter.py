@@ -1,4 +1,4 @@
-"""Judges each request of a worker by what its client gets. See health/outcomes.py.
+"""Judges each request of a worker by what its client gets. See health/passive_checks.py.
 
 A request has one outcome, at the first of these events:
 
@@ -22,9 +22,9 @@ from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.reports.outcome_reporter import failure_kind_of
 from gslb.balancer.proxy.service_cells import HOST_MAX
 from gslb.balancer.routing.pool_services import PoolServices
-from gslb.health.outcomes import OutcomeCounts, OutcomeSample, RequestGroup, Served, VoteTally
+from gslb.health.passive_checks import RequestCounts, RequestGroup, RequestSample, Served, VoteTally
 from gslb.http.client_address import NOBODY, parse_address
-from gslb.model import Plan, PoolShare, ServicePool
+from gslb.model import Plan, PoolSpillover, ServicePool
 from gslb.steering.hashing import client_unit
 
 # A session may leave after this many failures in a row. A worker counts them for SESSIONS_MAX.
@@ -49,7 +49,7 @@ def network_of(address: bytes) -> int:
     return client_unit(int(client), client.version)
 
 
-class OutcomeMeter:
+class RequestMeter:
     """Counts the outcomes of one worker's requests, until `take` hands them over.
 
     Args:
@@ -58,7 +58,7 @@ class OutcomeMeter:
         workers: How many the node has.
 
     Attributes:
-        shares: `Status.pool_shares`. The proxy keeps it up to date.
+        pool_spillover: `Status.pool_spillover`. The proxy keeps it up to date.
     """
 
     def __init__(
@@ -67,7 +67,7 @@ class OutcomeMeter:
         self._workers = workers
         self._clock = clock
         self._session_of = session_of
-        self.shares: Mapping[ServicePool, PoolShare] = {}
+        self.pool_spillover: Mapping[ServicePool, PoolSpillover] = {}
         self._tallies = defaultdict[RequestGroup, VoteTally](VoteTally)
         # These are caches by pool and Host, for as long as the tallies last.
         self._keys: dict[tuple[ProxyPool, str], ServicePool] = {}
@@ -81,7 +81,7 @@ class OutcomeMeter:
         region = plan.regions.get(plan.balancer.region)
         self._capacity = region.capacity if region is not None else 0.0
 
-    def take(self) -> tuple[OutcomeSample, ...]:
+    def take(self) -> tuple[RequestSample, ...]:
         """Return the outcomes since the last call."""
         allowance = max(NETWORK_LOAD_MIN, NETWORK_LOAD_SHARE * self._capacity / self._workers)
         allowances = defaultdict[int, float](lambda: allowance) if self._capacity else None
@@ -94,11 +94,11 @@ class OutcomeMeter:
                 delivered[group.service].append(tally)
         for service, tallies in delivered.items():
             votes = VoteTally.joint_votes(tallies)
-            samples.append(OutcomeSample(_by_node(service), OutcomeCounts(), 0, votes))
+            samples.append(RequestSample(_by_node(service), RequestCounts(), 0, votes))
         self._tallies.clear()
         self._keys.clear()
         self._tallies_here.clear()
-        if not any(share.destinations for share in self.shares.values()):
+        if not any(spillover.destinations for spillover in self.pool_spillover.values()):
             self._session_failures.clear()
             self._refusals.clear()
         return tuple(samples)
@@ -148,7 +148,7 @@ class OutcomeMeter:
         """
         destination = self.key_of(exchange), exchange.forwarded_to
         is_refusal = head[9] == _CLIENT_ERROR and head[9:12] != _UNAUTHORIZED  # it asks for a login
-        if is_refusal and self.share_of(exchange).is_trial:
+        if is_refusal and self.spillover_of(exchange).is_trial:
             self._refusals[destination] += 1
         else:
             del self._refusals[destination]
@@ -180,7 +180,7 @@ class OutcomeMeter:
         if not _is_counted(exchange):
             return
         self._count_failure(exchange, is_seen=True)
-        if self.share_of(exchange).destinations and not exchange.forwarded_to:
+        if self.spillover_of(exchange).destinations and not exchange.forwarded_to:
             self._count_session_failure(self._session_of(exchange))
 
     def _count_failure(self, exchange: HttpExchange, *, is_seen: bool) -> None:
@@ -248,7 +248,7 @@ class OutcomeMeter:
             return False
 
         # Another region isn't blamed for its distance, or for the handshakes with which a trial begins.
-        destination = self.share_of(exchange).destinations.get(exchange.forwarded_to)
+        destination = self.spillover_of(exchange).destinations.get(exchange.forwarded_to)
         # If the connection fails, the request is served here, and `passed_on` counts that.
         is_unsent = exchange.is_moved and request.phase == CONNECTING
         sent_at = now if is_unsent else max(request.completed_at, request.connected_at)
@@ -275,8 +275,8 @@ class OutcomeMeter:
                 self._keys[pool, host] = key
         return key
 
-    def share_of(self, exchange: HttpExchange) -> PoolShare:
-        return self.shares.get(self.key_of(exchange)) or _ALL
+    def spillover_of(self, exchange: HttpExchange) -> PoolSpillover:
+        return self.pool_spillover.get(self.key_of(exchange)) or _ALL
 
     def _tally_of(self, exchange: HttpExchange) -> VoteTally:
         key = self.key_of(exchange)
@@ -314,7 +314,7 @@ class OutcomeMeter:
             del failures[next(iter(failures))]
 
 
-_ALL = PoolShare()
+_ALL = PoolSpillover()
 
 
 def _by_node(service: str) -> RequestGroup:

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from gslb.balancer.proxy.exchange import Forward, HttpExchange
-from gslb.balancer.proxy.outcome_meter import OutcomeMeter, network_of
 from gslb.balancer.proxy.region_failover import RegionFailover
+from gslb.balancer.proxy.request_meter import RequestMeter, network_of
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.sticky import StickySessions
-from gslb.model import ServicePool, ShareCause
-from gslb.steering.share import is_beyond_outcome
+from gslb.model import ServicePool, SpilloverCause
+from gslb.steering.traffic_weight import spills_over
 
 # One in so many requests stays although its network has left. They show when the pool has
 # recovered. If some networks stayed instead, all their requests would fail, and they might be too
@@ -16,10 +16,10 @@ from gslb.steering.share import is_beyond_outcome
 EVIDENCE_EVERY = 50
 # Without a fault, the networks that the pool keeps are evidence enough. A request that stays would
 # then only cost its user a login, if each region has its own.
-_FAULTS = frozenset({ShareCause.ERRORS, ShareCause.SLOW})
+_FAULTS = frozenset({SpilloverCause.ERRORS, SpilloverCause.SLOW})
 
 
-class PoolShares:
+class SpilloverForwarder:
     """The step that moves a request to another region, for one worker.
 
     Attributes:
@@ -29,7 +29,7 @@ class PoolShares:
     def __init__(
         self,
         runtime: Runtime,
-        meter: OutcomeMeter,
+        meter: RequestMeter,
         sticky: StickySessions,
         failover: RegionFailover,
     ) -> None:
@@ -42,12 +42,12 @@ class PoolShares:
         self._leaving: dict[ServicePool, int] = {}  # requests since the last one has stayed
 
     def update(self, spillover_key: int) -> None:
-        """Apply a change of `OutcomeMeter.shares`, or of `Status.spillover_key`."""
+        """Apply a change of `RequestMeter.pool_spillover`, or of `Status.spillover_key`."""
         self._key = spillover_key
         self._leaving = {
             key: self._leaving.get(key, 0)
-            for key, share in self._meter.shares.items()
-            if share.destinations
+            for key, spillover in self._meter.pool_spillover.items()
+            if spillover.destinations
         }
         self.is_moving = bool(self._leaving)
 
@@ -59,11 +59,11 @@ class PoolShares:
         if key not in self._leaving:
             return None
 
-        share = self._meter.shares[key]
+        spillover = self._meter.pool_spillover[key]
         network = network_of(exchange.address)
-        if not is_beyond_outcome(share.share, self._runtime.balancer.region, network, self._key):
+        if not spills_over(spillover.weight, self._runtime.balancer.region, network, self._key):
             return None
-        if share.trial_networks and network not in share.trial_networks:
+        if spillover.trial_networks and network not in spillover.trial_networks:
             return None
 
         # A login that is tied to its connection would be lost, like a session.
@@ -74,11 +74,14 @@ class PoolShares:
             return None
 
         self._leaving[key] += 1
-        if share.cause in _FAULTS and self._leaving[key] >= EVIDENCE_EVERY * share.dns_share:
+        if (
+            spillover.cause in _FAULTS
+            and self._leaving[key] >= EVIDENCE_EVERY * spillover.dns_weight
+        ):
             self._leaving[key] = 0
             return None
-        keeps_session = bool(session) and share.is_trial
-        forward = self._failover.move(exchange, key.service, share, keeps_session=keeps_session)
+        keeps_session = bool(session) and spillover.is_trial
+        forward = self._failover.move(exchange, key.service, spillover, keeps_session=keeps_session)
         if forward is not None:
             exchange.moved()
         return forward

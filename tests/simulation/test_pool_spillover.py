@@ -12,7 +12,7 @@ from tests.simulation.config_edits import remove_redis
 from tests.simulation.crowds import Crowd, locate_crowds, start_crowds
 from tests.simulation.helpers import explain, node_report, reload, share_cookie_key, start
 from tests.simulation.http_clients import Browser, client_at, request
-from tests.simulation.outcomes import between, failed_share, moved_share
+from tests.simulation.outcomes import between, error_rate, moved_share
 from tests.simulation.processes import clock
 from tests.simulation.programs import COST_S, FiniteServer
 from tests.simulation.trace import FENCED, NEAREST
@@ -71,7 +71,7 @@ def test_a_slow_region_is_left_and_says_so_and_its_clients_return(new_cluster):
     cluster.until(lambda: cluster.status().impact.text == "No client impact", 25, poll_s=1)
 
     set_servers(cluster, "dublin", delay_s=8)
-    assert failed_share(after(cluster, 25)) == 0
+    assert error_rate(after(cluster, 25)) == 0
     headline = cluster.status().impact.text
     assert headline.startswith(("dublin is slow. 9", "dublin is slow. 100 %"))
     assert " % of its clients are served by virginia, and " in headline
@@ -104,7 +104,7 @@ def test_two_nodes_move_their_clients_to_another_continent(new_cluster):
         set_servers(cluster, region, delay_s=1.8 - COST_S)
     visit(cluster, Crowd("dublin", 20, from_s=0))
     set_servers(cluster, "dublin", status=500)
-    assert failed_share(after(cluster, 30)) < 0.1
+    assert error_rate(after(cluster, 30)) < 0.1
 
 
 def test_one_failing_service_does_not_move_the_others_of_its_pool(new_cluster):
@@ -131,7 +131,7 @@ def test_a_split_moves_only_the_requests_for_its_failing_pool(new_cluster):
     visit(cluster, Crowd("dublin", 20, from_s=0))
     cluster.servers["dublin-web-2"].status = 500
     requests = after(cluster, 20)
-    assert failed_share(requests) < 0.05
+    assert error_rate(requests) < 0.05
     assert 0.4 < moved_share(requests) < 0.6
 
 
@@ -190,7 +190,7 @@ def test_requests_that_are_retried_count_as_served_but_the_fault_is_reported(new
     cluster = prepare(new_cluster, redis=True, service=ALWAYS)
     visit(cluster, Crowd("dublin", 10, from_s=0, networks=3))
     set_servers(cluster, "dublin", status=500)
-    assert failed_share(after(cluster, 0, for_s=35)) == 0
+    assert error_rate(after(cluster, 0, for_s=35)) == 0
     assert cluster.status().impact.text == (
         "dublin fails requests. 100 % of its clients are served by virginia, and no request fails"
     )
@@ -226,7 +226,7 @@ def test_an_idle_region_that_is_no_better_gets_only_a_trial(new_cluster, status)
     visit(cluster)
     set_servers(cluster, "dublin", status=500)
     requests = after(cluster, 25)
-    assert failed_share(requests) < 0.15
+    assert error_rate(requests) < 0.15
     assert served_by(requests) == {"mumbai"}
 
 
@@ -248,7 +248,7 @@ def test_a_request_is_served_here_if_the_other_region_cannot_take_it(new_cluster
     killed_s = clock.elapsed_s
     cluster.wait(15)
     requests = between(cluster.trace.requests, killed_s + 0.2)
-    assert (failed_share(requests), served_by(requests)) == (0, {"dublin"})
+    assert (error_rate(requests), served_by(requests)) == (0, {"dublin"})
 
 
 def test_a_request_that_comes_back_after_a_reload_takes_the_new_route(new_cluster):
@@ -282,7 +282,7 @@ def test_a_region_that_cannot_forward_moves_its_clients_by_dns(new_cluster):
     visit(cluster)
     set_servers(cluster, "dublin", status=500)
     requests = after(cluster, 50)
-    assert failed_share(requests) < 0.25
+    assert error_rate(requests) < 0.25
     assert all(each.served_by == each.by_dns for each in cluster.trace.requests)
 
 
@@ -292,7 +292,7 @@ def test_a_region_that_cannot_reach_the_others_moves_its_clients_by_dns(new_clus
     with cluster.partition("dublin", "virginia"):
         cluster.wait(10)
         set_servers(cluster, "dublin", status=500)
-        assert failed_share(after(cluster, 90)) < 0.25
+        assert error_rate(after(cluster, 90)) < 0.25
     assert cluster.logged("dublin", "no request could be forwarded")
 
 
@@ -303,7 +303,7 @@ def test_the_clients_of_a_route_that_is_never_forwarded_move_by_dns(new_cluster)
     cluster.file("dublin.yaml").update("balancer", listen=listen, routes=routes)
     visit(cluster)
     set_servers(cluster, "dublin", status=500)
-    assert failed_share(after(cluster, 90)) < 0.25
+    assert error_rate(after(cluster, 90)) < 0.25
 
 
 def test_a_tcp_pool_whose_connections_fail_moves_its_clients_by_dns(new_cluster):
@@ -314,9 +314,9 @@ def test_a_tcp_pool_whose_connections_fail_moves_its_clients_by_dns(new_cluster)
     file.update("balancer/pools/web", health="none")
     file.set("url", file.get()["url"] + ":8080")
     visit(cluster)
-    assert failed_share(after(cluster, 0)) == 0
+    assert error_rate(after(cluster, 0)) == 0
     cluster.kill(*cluster.topology.servers_of("dublin"))
-    assert failed_share(after(cluster, 50)) < 0.25
+    assert error_rate(after(cluster, 50)) < 0.25
 
 
 def test_a_capacity_is_an_upper_limit_that_one_network_cannot_exceed(new_cluster):
@@ -404,7 +404,7 @@ def test_a_region_in_which_every_client_has_a_session_is_left_too(new_cluster):
     visit(cluster, Crowd("dublin", 30, from_s=0, networks=30, keeps_cookies=True))
     cluster.wait(5)
     set_servers(cluster, "dublin", status=500)
-    assert failed_share(after(cluster, 35)) < 0.06
+    assert error_rate(after(cluster, 35)) < 0.06
 
 
 def test_a_request_with_a_forged_hop_field_has_no_vote(new_cluster):

@@ -4,16 +4,16 @@ from collections import defaultdict
 
 import pytest
 
-from gslb.health.outcomes import (
+from gslb.health.passive_checks import (
     PATHS_MAX,
     PRECISE_VOTES,
     SAMPLED_MAX,
     VOTES_S,
     WORKING_BALANCE,
-    OutcomeCounts,
-    OutcomeWindow,
     PathHistory,
+    RequestCounts,
     RequestGroup,
+    SampleWindow,
     Score,
     VoteTally,
     has_few_sources,
@@ -33,20 +33,20 @@ def sample(good=(), failed=(), path=b"/", bad_path=b"/", **options):
 
 def test_a_network_has_one_vote_however_many_requests_it_sends():
     taken = sample(good=range(1, 10), failed=[0] * 991)
-    assert taken.counts == OutcomeCounts(requests=1000, failed=991)
+    assert taken.counts == RequestCounts(requests=1000, failed=991)
     score = Score.of(taken.votes * 3)
     assert (score.bad, score.networks, score.bad_networks) == (pytest.approx(0.1), 10, 1)
 
 
 def test_a_slow_request_that_fails_later_is_one_bad_outcome():
-    window = OutcomeWindow()
+    window = SampleWindow()
     first, second = VoteTally(), VoteTally()
     first.add_slow(1, b"/")
     second.turn_failed(1, b"/", was_slow=True)
     window.add(first.sample(GROUP), 1.0)
     window.add(second.sample(GROUP), 2.0)
-    assert window.counts(0.0) == OutcomeCounts(requests=1, slow=1, failed=1)
-    assert window.counts(1.0).failed_share == 1.0
+    assert window.counts(0.0) == RequestCounts(requests=1, slow=1, failed=1)
+    assert window.counts(1.0).error_rate == 1.0
     assert window.score(2.0) == Score(
         bad=1.0, slow=1.0, failed=1.0, networks=1, bad_networks=1, failed_networks=1
     )
@@ -83,25 +83,25 @@ def test_a_score_is_the_mean_of_the_shares_of_the_networks():
 
 
 def test_a_score_leaves_out_the_samples_from_before_a_cut():
-    window = OutcomeWindow()
+    window = SampleWindow()
     window.add(sample(failed=[1]), 1.0)
     window.add(sample(good=[2]), 2.0)
     assert (window.score(2.0).bad, window.score(2.0, since=1.0).bad) == (0.5, 0.0)
-    assert window.counts(1.0) == OutcomeCounts(requests=1)
+    assert window.counts(1.0) == RequestCounts(requests=1)
 
 
 def test_a_request_that_is_passed_on_votes_but_is_not_counted_twice():
     tally = VoteTally()
     tally.add_passed_on(1, b"/")
     taken = tally.sample(GROUP)
-    assert (taken.counts, Score.of(taken.votes).failed) == (OutcomeCounts(), 1.0)
+    assert (taken.counts, Score.of(taken.votes).failed) == (RequestCounts(), 1.0)
 
 
 def test_a_sample_of_many_networks_is_small_and_representative():
     taken = sample(good=range(7000), failed=range(7000, 10_000))
     assert len(taken.votes) <= SAMPLED_MAX
     assert Score.of(taken.votes).bad == pytest.approx(0.3, abs=0.02)
-    assert taken.counts == OutcomeCounts(requests=10_000, failed=3000)
+    assert taken.counts == RequestCounts(requests=10_000, failed=3000)
 
 
 def test_one_network_adds_only_so_much_to_the_load():
@@ -170,7 +170,7 @@ def test_made_up_paths_displace_only_those_that_nobody_requests(is_requested, ig
 
 
 def test_abandoned_long_polls_are_counted_but_neither_move_clients_nor_page():
-    window = OutcomeWindow()
+    window = SampleWindow()
     window.ignored_paths = frozenset({b"/poll"})
     window.add(hanging(good=range(10), slow=range(5), abandoned=range(3, 8)), 1.0)
     assert (window.score(1.0).bad, window.counts(0.0).failed) == (0, 5)
@@ -178,7 +178,7 @@ def test_abandoned_long_polls_are_counted_but_neither_move_clients_nor_page():
 
 
 def test_the_timeouts_of_an_ignored_path_and_other_abandoned_requests_still_page():
-    window = OutcomeWindow()
+    window = SampleWindow()
     window.ignored_paths = frozenset({b"/poll"})
     timed_out = VoteTally()
     timed_out.turn_failed(1, b"/poll", was_slow=True)
@@ -215,7 +215,7 @@ def test_the_failures_of_a_few_networks_are_recognized(good, failed, share, expe
 
 
 def test_a_busy_pool_is_scored_by_its_last_seconds_and_a_quiet_one_by_minutes():
-    busy, quiet = OutcomeWindow(), OutcomeWindow()
+    busy, quiet = SampleWindow(), SampleWindow()
     for second in range(100):
         busy.add(sample(good=range(50)) if second < 98 else sample(failed=range(50)), second)
         busy.expire(second)

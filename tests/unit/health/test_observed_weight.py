@@ -1,13 +1,13 @@
 """What an observer makes of the probes of a region with another balancer.
 
-tests/simulation/test_observed_shares.py has whole clusters.
+tests/simulation/test_observed_weights.py has whole clusters.
 """
 
 import random
 
 import pytest
 
-from gslb.health.observed_share import OVERLOAD_S, REFUSAL_S, ObservedShare
+from gslb.health.observed_weight import OVERLOAD_S, REFUSAL_S, ObservedWeight
 from gslb.model import RegionStatus, State
 
 UP = RegionStatus(State.UP, "up")
@@ -18,25 +18,25 @@ class Observer:
     """Probes one region over TLS each second, which takes three round trips."""
 
     def __init__(self, round_trip_s=0.02):
-        self.share = ObservedShare()
+        self.observed = ObservedWeight()
         self.now = 0.0
         self.probe(5, round_trip_s=round_trip_s)
 
     def probe(self, count, wait_s=0.0, round_trip_s=0.02, other_is_fine=True):
         """Return the share after each of these probes, which all pass."""
-        shares = []
+        weights = []
         for _ in range(count):
             self.now += 1
-            self.share.record_pass(3 * round_trip_s + wait_s, round_trip_s, self.now)
-            self.share.update(
+            self.observed.record_pass(3 * round_trip_s + wait_s, round_trip_s, self.now)
+            self.observed.update(
                 UP, self.now, is_failing=False, other_is_up=True, other_is_fine=other_is_fine
             )
-            shares.append(self.share.share)
-        return shares
+            weights.append(self.observed.weight)
+        return weights
 
     def excuses(self, *, may_be_overload=True, has_replied=False):
         self.now += 1
-        return self.share.record_failure(
+        return self.observed.record_failure(
             self.now, may_be_overload=may_be_overload, has_replied=has_replied
         )
 
@@ -101,24 +101,24 @@ def test_nothing_but_503s_is_excused_only_for_a_few_seconds():
 
 def test_a_region_is_fine_only_with_fast_probes_and_all_its_clients():
     observer = Observer()
-    assert observer.share.is_fine
+    assert observer.observed.is_fine
     observer.probe(1, wait_s=0.6)
-    assert not observer.share.is_fine
+    assert not observer.observed.is_fine
     observer.probe(2, wait_s=0.6)
     observer.probe(1)
-    assert not observer.share.is_fine
+    assert not observer.observed.is_fine
 
 
 def test_slow_probes_in_quick_succession_move_nobody():
     observer = Observer()
     for now in (5.3, 5.6, 5.9):
-        observer.share.record_pass(0.7, 0.02, now)
-    observer.share.update(UP, now, is_failing=False, other_is_up=True, other_is_fine=True)
-    assert observer.share.share == 1.0
+        observer.observed.record_pass(0.7, 0.02, now)
+    observer.observed.update(UP, now, is_failing=False, other_is_up=True, other_is_fine=True)
+    assert observer.observed.weight == 1.0
 
 
 @pytest.mark.parametrize(
-    ("periods", "other_is_up", "share"),
+    ("periods", "other_is_up", "weight"),
     [
         ([(1, UP), (4, DOWN), (1, UP)], True, 0.1),
         ([(1, UP), (4, DOWN), (10, UP)], True, 0.25),
@@ -130,8 +130,8 @@ def test_slow_probes_in_quick_succession_move_nobody():
     ],
     ids=["outage", "later", "drained", "short outages", "new", "forced up", "the last one"],
 )
-def test_clients_return_gradually_after_an_outage(periods, other_is_up, share):
-    observed = ObservedShare()
+def test_clients_return_gradually_after_an_outage(periods, other_is_up, weight):
+    observed = ObservedWeight()
     statuses = [status for seconds, status in periods for _ in range(seconds)]
     for now, status in enumerate(statuses, 100):
         observed.update(
@@ -141,4 +141,4 @@ def test_clients_return_gradually_after_an_outage(periods, other_is_up, share):
             other_is_up=other_is_up or status is DOWN,
             other_is_fine=True,
         )
-    assert observed.share == share
+    assert observed.weight == weight

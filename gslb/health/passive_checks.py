@@ -1,10 +1,10 @@
 """Measures what a region's clients get. docs/concepts/outcomes.md has the design.
 
 Each worker counts its requests in a `VoteTally` for each `RequestGroup`, and sends control an
-`OutcomeSample` of it once a second. Control keeps the recent samples of all workers in an
-`OutcomeWindow`, which gives two kinds of results:
+`RequestSample` of it once a second. Control keeps the recent samples of all workers in an
+`SampleWindow`, which gives two kinds of results:
 
-- `OutcomeCounts` count requests. They are for people, who ask how many requests fail.
+- `RequestCounts` count requests. They are for people, who ask how many requests fail.
 - A `Score` counts client networks, with one vote for each. It is for decisions: whoever sends most
   of the requests must not be able to move everybody else.
 """
@@ -75,7 +75,7 @@ class RequestGroup(NamedTuple):
         return ServicePool(self.service, self.pool)
 
 
-class OutcomeCounts(NamedTuple):
+class RequestCounts(NamedTuple):
     """A number of requests. One that is slow and then fails counts as both."""
 
     requests: int = 0
@@ -83,11 +83,11 @@ class OutcomeCounts(NamedTuple):
     failed: int = 0
 
     @classmethod
-    def sum(cls, counts: Iterable[OutcomeCounts]) -> OutcomeCounts:
+    def sum(cls, counts: Iterable[RequestCounts]) -> RequestCounts:
         return cls(*map(sum, zip(*counts, strict=True)))
 
     @property
-    def failed_share(self) -> float:
+    def error_rate(self) -> float:
         # A slow request is counted before it fails, so a period may have only its failure.
         return self.failed / max(self.failed, self.requests, 1)
 
@@ -124,7 +124,7 @@ class Vote(NamedTuple):
         return self.bad - self.slow
 
 
-class OutcomeSample(NamedTuple):
+class RequestSample(NamedTuple):
     """The requests of one group at one worker, in about a second.
 
     Attributes:
@@ -134,7 +134,7 @@ class OutcomeSample(NamedTuple):
     """
 
     group: RequestGroup
-    counts: OutcomeCounts
+    counts: RequestCounts
     load: int
     votes: tuple[Vote, ...]
     networks_per_vote: int = 1
@@ -247,7 +247,7 @@ class VoteTally:
 
     def sample(
         self, group: RequestGroup, allowances: dict[int, float] | None = None
-    ) -> OutcomeSample:
+    ) -> RequestSample:
         """Summarize the tally.
 
         Args:
@@ -258,7 +258,7 @@ class VoteTally:
         tallies = self._networks.values()
         requests = sum(tally.requests for tally in tallies) - self._passed_on
         slow = sum(tally.slow for tally in tallies)
-        counts = OutcomeCounts(requests, slow, self._failed)
+        counts = RequestCounts(requests, slow, self._failed)
         load = 0.0
         if allowances is not None:
             for network, tally in self._networks.items():
@@ -268,7 +268,7 @@ class VoteTally:
 
         networks = self._networks
         votes = tuple(networks[network].vote(network) for network in _selection(networks))
-        return OutcomeSample(group, counts, round(load), votes, _stride(networks))
+        return RequestSample(group, counts, round(load), votes, _stride(networks))
 
 
 def _selection(networks: Collection[int]) -> Iterable[int]:
@@ -355,7 +355,7 @@ def _spread(shares: Collection[float], mean: float) -> float:
     return math.sqrt(max(0.0, mean_square - mean**2))
 
 
-def has_few_sources(votes: Iterable[Vote], failed_share: float, tolerated: float) -> bool:
+def has_few_sources(votes: Iterable[Vote], error_rate: float, tolerated: float) -> bool:
     """Whether a few networks account for the failures, while the others hardly have any.
 
     They must be far fewer than the networks that would have a failure if all requests had the same
@@ -363,16 +363,16 @@ def has_few_sources(votes: Iterable[Vote], failed_share: float, tolerated: float
 
     Args:
         votes: Those of some period. They may be a selection that lacks the few networks.
-        failed_share: The share of all requests of this period that have failed.
+        error_rate: The share of all requests of this period that have failed.
         tolerated: The share that may fail among the requests of the others.
     """
     merged = sorted(_by_network(votes), key=lambda vote: -vote.failed)
-    expected = sum(1.0 - (1.0 - failed_share) ** vote.requests for vote in merged)
+    expected = sum(1.0 - (1.0 - error_rate) ** vote.requests for vote in merged)
     sources = min(NETWORKS_MIN - 1, math.ceil(expected / 2) - 1)
     others = merged[sources:]
     failed = sum(vote.failed for vote in others)
     requests = sum(vote.requests for vote in others)
-    return sources > 0 and failed <= min(tolerated, failed_share / 3) * requests
+    return sources > 0 and failed <= min(tolerated, error_rate / 3) * requests
 
 
 def _by_network(votes: Iterable[Vote]) -> list[Vote]:
@@ -450,7 +450,7 @@ class PathHistory:
         return frozenset(worst if share <= IGNORED_SHARE_MAX else ())
 
 
-class OutcomeWindow:
+class SampleWindow:
     """The recent samples of one group, from all workers. Times are monotonic seconds.
 
     Attributes:
@@ -461,14 +461,14 @@ class OutcomeWindow:
     def __init__(self) -> None:
         self.ignored_paths: frozenset[bytes] = frozenset()
         self.networks_per_vote = 1
-        self._counts: deque[tuple[float, OutcomeCounts]] = deque()
+        self._counts: deque[tuple[float, RequestCounts]] = deque()
         self._votes: deque[tuple[float, tuple[Vote, ...]]] = deque()
         self._vote_count = 0
 
     def __bool__(self) -> bool:
         return bool(self._counts or self._votes)
 
-    def add(self, sample: OutcomeSample, now: float) -> None:
+    def add(self, sample: RequestSample, now: float) -> None:
         self.networks_per_vote = sample.networks_per_vote
         self._counts.append((now, sample.counts))
         self._votes.append((now, sample.votes))
@@ -486,9 +486,9 @@ class OutcomeWindow:
             self._votes.popleft()
             self._vote_count -= len(votes)
 
-    def counts(self, since: float) -> OutcomeCounts:
+    def counts(self, since: float) -> RequestCounts:
         """Return the requests in the samples that arrived after a time, within COUNTED_S."""
-        return OutcomeCounts.sum(counts for at, counts in self._counts if at > since)
+        return RequestCounts.sum(counts for at, counts in self._counts if at > since)
 
     def score(self, now: float, since: float = -math.inf, enough: int = RECENT_VOTES) -> Score:
         """Return the score of the `votes` for these arguments."""

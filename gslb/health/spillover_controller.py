@@ -31,8 +31,14 @@ from enum import Enum, auto
 from functools import partial
 
 from gslb.health.outage import OutageDetector
-from gslb.health.outcomes import NETWORKS_MIN, PRECISE_VOTES, RECENT_VOTES, OutcomeWindow, Score
-from gslb.model.shares import ShareCause
+from gslb.health.passive_checks import (
+    NETWORKS_MIN,
+    PRECISE_VOTES,
+    RECENT_VOTES,
+    SampleWindow,
+    Score,
+)
+from gslb.model.traffic_weights import SpilloverCause
 
 # What "clearly worse" means: by MARGIN, with bad outcomes from NETWORKS_MIN networks, and by a
 # number of standard errors. That is highest at the start, which is tested every second for every
@@ -120,8 +126,8 @@ class PoolEvidence:
         needs_outage: Whether the service has `spillover: outage`, and not `always`.
     """
 
-    here: OutcomeWindow
-    moved: Mapping[str, OutcomeWindow] = field(default_factory=dict)
+    here: SampleWindow
+    moved: Mapping[str, SampleWindow] = field(default_factory=dict)
     others: Mapping[str, Score] = field(default_factory=dict)
     load: float = 0.0
     dns_ttl_s: float = 0.0
@@ -137,12 +143,12 @@ class _OtherRegion:
     """What a controller remembers about a region that may take its clients.
 
     Attributes:
-        share: The share of the client networks that it may get from here.
+        weight: The share of the client networks that it may get from here.
         known: What our clients got when they last fared no better there.
         paused_until: Until then, it is expected to be as bad as that.
     """
 
-    share: float = 1.0
+    weight: float = 1.0
     cut_at: float = -math.inf
     known: Score = field(default_factory=Score)
     pause_s: float = 0.0
@@ -155,14 +161,14 @@ class _OtherRegion:
         self.known = known
 
 
-class ShareController:
+class SpilloverController:
     """Controls the share of one service and pool at one node. Call `update` once a second.
 
     Attributes:
         score: That of the clients that are served here.
         reported_score: What other regions are told about it.
-        share: The share of the client networks that are served here.
-        dns_share: The share that DNS should send here.
+        weight: The share of the client networks that are served here.
+        dns_weight: The share that DNS should send here.
         cause: Why the share is below 1.
         reason: The evidence for the last cut, or why all clients are kept again.
         is_outage: Whether the fault has been an outage at some time since clients began to leave.
@@ -175,9 +181,9 @@ class ShareController:
         self.phase = Phase.KEEPING
         self.score = Score()
         self.reported_score = Score()
-        self.share = 1.0
-        self.dns_share = 1.0
-        self.cause = ShareCause.ERRORS
+        self.weight = 1.0
+        self.dns_weight = 1.0
+        self.cause = SpilloverCause.ERRORS
         self.reason = ""
         self.is_outage = False
         self.trial_networks: frozenset[int] = frozenset()
@@ -192,16 +198,16 @@ class ShareController:
         self._cuts = 0  # in a row
         self._cut_at = -math.inf
         self._held_at = -math.inf  # when the share last couldn't rise
-        self._recent_shares: deque[tuple[float, float]] = deque()
+        self._recent_weights: deque[tuple[float, float]] = deque()
 
     @property
     def destinations(self) -> dict[str, float]:
-        """By region, the share of the networks beyond `share` that it may get."""
+        """By region, the share of the networks beyond `weight` that it may get."""
         if self.phase is Phase.KEEPING:
             return {}
-        return {name: other.share for name, other in self._others.items() if other.share}
+        return {name: other.weight for name, other in self._others.items() if other.weight}
 
-    def rest(self, here: OutcomeWindow, load: float, now: float) -> bool:
+    def rest(self, here: SampleWindow, load: float, now: float) -> bool:
         """Return whether all is well. This then replaces `update`, and needs less evidence."""
         if self.phase is not Phase.KEEPING or load > 1.0 or here.score(now).bad:
             return False
@@ -238,25 +244,25 @@ class ShareController:
         elif self.phase is Phase.TRYING:
             self._judge_trial(evidence, now)
 
-        previous_share = self.share
+        previous_weight = self.weight
         if self.phase is not Phase.TRYING:
             self.trial_networks = frozenset()
         if self.phase is Phase.MOVING:
             self._adjust_destinations(evidence, elapsed_s, now)
-            self._adjust_share(evidence, elapsed_s, now)
-        self._update_dns_share(evidence, now, is_rising=self.share > previous_share)
+            self._adjust_weight(evidence, elapsed_s, now)
+        self._update_dns_weight(evidence, now, is_rising=self.weight > previous_weight)
 
     def _begin(self, phase: Phase, destinations: Collection[str], now: float) -> None:
         self.phase = phase
         self._began_at = now
         self._held_at = now
         for name, other in self._others.items():
-            other.share = float(name in destinations)
+            other.weight = float(name in destinations)
 
     def _keep_all(self, reason: str) -> None:
         self.reason = reason
         self.phase = Phase.KEEPING
-        self.share = 1.0
+        self.weight = 1.0
         self._worse_since = math.inf
         self._cuts = 0
 
@@ -311,10 +317,10 @@ class ShareController:
     def _explain(self, score: Score, expected: Mapping[str, Score]) -> None:
         best = max(expected, key=lambda name: _gain(score, expected[name]))
         if score.is_mostly_failures:
-            self.cause = ShareCause.ERRORS
+            self.cause = SpilloverCause.ERRORS
             outcome, here, there = "failed", score.failed, expected[best].failed
         else:
-            self.cause = ShareCause.SLOW
+            self.cause = SpilloverCause.SLOW
             outcome, here, there = "were slow", score.bad, expected[best].bad
         self.reason = (
             f"{here:.0%} of the requests from {score.networks} networks {outcome}, "
@@ -418,15 +424,15 @@ class ShareController:
             other.known = Score()  # an earlier trial is refuted
         elif is_overdue or (was_reached and _is_as_bad(moved, before)):
             other.pause(_worst(before, _widespread_part(moved, moved)), now)
-            other.share = 0.0
+            other.weight = 0.0
 
     # MOVING
 
-    def _adjust_share(self, evidence: PoolEvidence, elapsed_s: float, now: float) -> None:
+    def _adjust_weight(self, evidence: PoolEvidence, elapsed_s: float, now: float) -> None:
         may_cut = _has_passed(STEP_S + evidence.dns_ttl_s, self._cut_at, now)
         if evidence.load > 1.0:
             if may_cut:
-                self.cause = ShareCause.CAPACITY
+                self.cause = SpilloverCause.CAPACITY
                 self.reason = f"the region was at {evidence.load:.0%} of its capacity"
                 self.is_outage = False
                 self._cut(1.0 - 1.0 / evidence.load, now)
@@ -445,19 +451,19 @@ class ShareController:
             self._cuts = min(CUTS_MAX, self._cuts + 1)
         elif evidence.load < RELAXED_LOAD and not self._find_worse(evidence, CUT_ERRORS, now):
             self._cuts = 0
-            self.share += RISE_PER_S * elapsed_s
-            if self.share >= 1.0:
+            self.weight += RISE_PER_S * elapsed_s
+            if self.weight >= 1.0:
                 self._keep_all(_RECOVERED)
-            elif self.cause is not ShareCause.CAPACITY and _has_passed(
+            elif self.cause is not SpilloverCause.CAPACITY and _has_passed(
                 RETURN_S, self._held_at, now
             ):
-                self.cause = ShareCause.RETURNING
+                self.cause = SpilloverCause.RETURNING
                 self.reason = _RECOVERED
             return
         self._held_at = now
 
     def _cut(self, cut: float, now: float) -> None:
-        self.share *= 1.0 - min(CUT_MAX, cut)
+        self.weight *= 1.0 - min(CUT_MAX, cut)
         self._cut_at = now
 
     def _adjust_destinations(self, evidence: PoolEvidence, elapsed_s: float, now: float) -> None:
@@ -468,7 +474,7 @@ class ShareController:
         places = (self.score, *expected.values())
         for name, other in self._others.items():
             there = expected[name]
-            window = evidence.moved.get(name, OutcomeWindow())
+            window = evidence.moved.get(name, SampleWindow())
             moved = window.score(now, max(other.cut_at, now - DESTINATION_S), PRECISE_VOTES)
             adds_failures = moved.failed_networks >= NETWORKS_MIN and _fails_more(
                 moved, evidence.here.score(now, enough=PRECISE_VOTES)
@@ -478,37 +484,37 @@ class ShareController:
                 place is there or place.failed >= MARGIN for place in places
             )
             if is_only_way_out or (there.bad < limit and not adds_failures):
-                other.share = min(1.0, other.share + RISE_PER_S * elapsed_s)
+                other.weight = min(1.0, other.weight + RISE_PER_S * elapsed_s)
             elif _has_passed(STEP_S, other.cut_at, now):
                 recent = window.score(now, max(other.cut_at, now - DESTINATION_S))
                 if adds_failures or recent.bad_networks >= TRIED_NETWORKS_MIN:
                     cut = max(DESTINATION_CUT_MIN, recent.failed - best)
-                    other.share *= 1.0 - min(CUT_MAX, cut)
+                    other.weight *= 1.0 - min(CUT_MAX, cut)
                     other.cut_at = now
                 if adds_failures and now >= other.paused_until:
                     other.pause(moved.failures, now)
 
     # DNS
 
-    def _update_dns_share(self, evidence: PoolEvidence, now: float, *, is_rising: bool) -> None:
+    def _update_dns_weight(self, evidence: PoolEvidence, now: float, *, is_rising: bool) -> None:
         if evidence.dns_ttl_s:
-            self.share = max(self.share, DNS_ONLY_STEP)
-            self.dns_share = _rounded_up(self.share, DNS_ONLY_STEP)
+            self.weight = max(self.weight, DNS_ONLY_STEP)
+            self.dns_weight = _rounded_up(self.weight, DNS_ONLY_STEP)
             return
 
-        recent = self._recent_shares
+        recent = self._recent_weights
         if self.phase is not Phase.MOVING:
             recent.clear()
-            self.dns_share = 1.0
+            self.dns_weight = 1.0
             return
         # DNS must not take the clients to a region that has no room for them.
         room = max(self.destinations.values(), default=0.0)
-        recent.append((now, 1.0 - room * (1.0 - self.share) if recent else 1.0))
+        recent.append((now, 1.0 - room * (1.0 - self.weight) if recent else 1.0))
         while recent[0][0] < now - DNS_LAG_S:
             recent.popleft()
-        lagging = _rounded_up(max(share for _, share in recent) + DNS_RESERVE, DNS_STEP)
+        lagging = _rounded_up(max(weight for _, weight in recent) + DNS_RESERVE, DNS_STEP)
         # DNS takes no more clients away while they are returning.
-        self.dns_share = max(self.dns_share, lagging) if is_rising else lagging
+        self.dns_weight = max(self.dns_weight, lagging) if is_rising else lagging
 
 
 # Comparing two scores
@@ -611,5 +617,5 @@ def _has_passed(duration_s: float, since: float, now: float) -> bool:
     return now - since > duration_s - 0.5
 
 
-def _rounded_up(share: float, step: float) -> float:
-    return min(1.0, round(math.ceil(round(share / step, 6)) * step, 2))
+def _rounded_up(weight: float, step: float) -> float:
+    return min(1.0, round(math.ceil(round(weight / step, 6)) * step, 2))

@@ -6,17 +6,17 @@ from collections.abc import Iterable, Iterator
 
 from gslb.common.text import some_names
 from gslb.control.health.problems.pools import SPILLOVER_HINTS
-from gslb.control.health.responses import PoolShareRow
-from gslb.model import ShareCause, Spillover
+from gslb.control.health.responses import SpilloverRow
+from gslb.model import Spillover, SpilloverCause
 from gslb.model.problems import Problem
 
 # A pool that keeps less is nearly as lost as a region that is down: the next failure hits clients.
 PAGES_BELOW = 0.5
 
 
-def moving_pools(region: str, rows: Iterable[PoolShareRow]) -> Iterator[Problem]:
+def moving_pools(region: str, rows: Iterable[SpilloverRow]) -> Iterator[Problem]:
     """Report each pool once, with the numbers of the service of which it keeps the least."""
-    by_pool: dict[str, list[PoolShareRow]] = {}
+    by_pool: dict[str, list[SpilloverRow]] = {}
     for row in rows:
         by_pool.setdefault(row.pool, []).append(row)
 
@@ -28,7 +28,10 @@ def moving_pools(region: str, rows: Iterable[PoolShareRow]) -> Iterator[Problem]
             f"{region} {worst.cause.predicate}: pool {pool} keeps {worst.share:.0%} of {clients} "
             f"at {{nodes}}; {worst.reason}"
         )
-        if worst.cause is ShareCause.SLOW:
+        if worst.cause is SpilloverCause.SLOW:
             text += f"; {SPILLOVER_HINTS[Spillover.ALWAYS]}"
-        pages = worst.share < PAGES_BELOW and worst.cause in {ShareCause.ERRORS, ShareCause.SLOW}
+        pages = worst.share < PAGES_BELOW and worst.cause in {
+            SpilloverCause.ERRORS,
+            SpilloverCause.SLOW,
+        }
         yield Problem("region_degraded", f"{region}/{pool}", text, "page" if pages else "")

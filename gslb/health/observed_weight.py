@@ -1,7 +1,7 @@
 """The share of its clients that an observer gives a region, apart from what the region reports.
 
 It is lowered for two reasons, and then rises one step at a time. The first makes it the slow start
-factor of steering/share.py, and the second the outcome factor.
+factor of steering/traffic_weight.py, and the second the outcome factor.
 
 - The region was down. Its caches are cold, so all its clients at once might take it down again.
 - The region has another balancer, which sends no self-report, and its probes have become slow.
@@ -20,7 +20,7 @@ from enum import Enum, auto
 
 from gslb.model import RegionStatus, State
 
-SHARES = (0.1, 0.25, 0.4, 0.55, 0.7, 0.85, 1.0)
+WEIGHTS = (0.1, 0.25, 0.4, 0.55, 0.7, 0.85, 1.0)
 RISE_S = 10.0  # between two steps up, so that a return takes a minute
 CUT_S = 5.0  # between two steps down
 # After a shorter outage, most clients still have the region's address, and a gradual return would
@@ -51,7 +51,7 @@ OVERLOAD_S = 30.0
 # balancer without servers doesn't.
 REFUSAL_S = 5.0
 
-_FULL = len(SHARES) - 1
+_FULL = len(WEIGHTS) - 1
 
 
 class Cause(Enum):
@@ -62,10 +62,10 @@ class Cause(Enum):
 
 
 @dataclass(slots=True)
-class ObservedShare:
+class ObservedWeight:
     """One observer's share for one region.
 
-    Call `update` with each new status of the region, and then read `share`. If it has another
+    Call `update` with each new status of the region, and then read `weight`. If it has another
     balancer, also pass in the results of its probes.
 
     Attributes:
@@ -168,6 +168,6 @@ class ObservedShare:
             self._changed_at = now
 
     @property
-    def share(self) -> float:
+    def weight(self) -> float:
         """The share of its clients that the region gets."""
-        return SHARES[self._step]
+        return WEIGHTS[self._step]

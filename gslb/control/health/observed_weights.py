@@ -1,23 +1,23 @@
-"""Collects the evidence for the shares of regions. See steering/share.py."""
+"""Collects the evidence for the shares of regions. See steering/traffic_weight.py."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
-from gslb.health.observed_share import Cause, ObservedShare
+from gslb.health.observed_weight import Cause, ObservedWeight
 from gslb.health.probing.probes import ProbeResult
-from gslb.health.region_reports import worst_outcome
+from gslb.health.region_reports import passive_health_factor
 from gslb.health.region_view import RegionHealth
 from gslb.model import Factor, Plan, RegionStatus, Spillover, State
-from gslb.steering.share import OUTAGE_BELOW, OutcomeFactor, ShareEvidence
+from gslb.steering.traffic_weight import OUTAGE_BELOW, PassiveHealthFactor, WeightEvidence
 
 
-class ObservedShares:
-    """The part of RegionMonitor that collects the inputs of steering/share.py."""
+class ObservedWeights:
+    """The part of RegionMonitor that collects the inputs of steering/traffic_weight.py."""
 
     def __init__(self, health: RegionHealth) -> None:
         self._health = health
-        self._shares: dict[str, ObservedShare] = {}
+        self._weights: dict[str, ObservedWeight] = {}
         self._external: Collection[str] = ()
         # The regions of services without spillover. A share can't relieve them of these clients, so
         # their failed probes are never excused as overload.
@@ -37,7 +37,7 @@ class ObservedShares:
                 self._unrelieved |= regions
             else:
                 groups.add(regions)
-        self._shares = {name: self._shares.get(name) or ObservedShare() for name in names}
+        self._weights = {name: self._weights.get(name) or ObservedWeight() for name in names}
         self._alternatives = {
             name: {other for group in groups if name in group for other in group} - {name}
             for name in names
@@ -50,16 +50,16 @@ class ObservedShares:
         if result is None or name not in self._external:
             return False
         if result.ok:
-            self._shares[name].record_pass(took_s, result.round_trip_s, now)
+            self._weights[name].record_pass(took_s, result.round_trip_s, now)
             return False
         may_be_overload = result.may_be_overload and name not in self._unrelieved
-        return self._shares[name].record_failure(
+        return self._weights[name].record_failure(
             now, may_be_overload=may_be_overload, has_replied=result.excerpt is not None
         )
 
     def evidence(
         self, statuses: Mapping[str, RegionStatus], targets: Mapping[str, float], now: float
-    ) -> dict[str, ShareEvidence]:
+    ) -> dict[str, WeightEvidence]:
         """Take the steps that are due, and return the evidence about each region.
 
         Args:
@@ -75,12 +75,14 @@ class ObservedShares:
         if not health.isolated:
             healthy |= {name: targets[name] for name in self._external if name in targets}
             up = {name for name, status in statuses.items() if status.state is State.UP}
-        fine = {name for name in up if healthy[name] >= OUTAGE_BELOW and self._shares[name].is_fine}
+        fine = {
+            name for name in up if healthy[name] >= OUTAGE_BELOW and self._weights[name].is_fine
+        }
         reports = health.pool_reports(now)
 
         evidence = {}
         for name, status in statuses.items():
-            observed = self._shares[name]
+            observed = self._weights[name]
             observed.was_up |= name in health.restored
             observed.update(
                 status,
@@ -89,13 +91,21 @@ class ObservedShares:
                 other_is_up=not up.isdisjoint(self._alternatives[name]),
                 other_is_fine=not fine.isdisjoint(self._alternatives[name]),
             )
-            by_probes = OutcomeFactor(Factor(observed.share, "slow checks"), observed.share, False)
-            by_pools = {one: worst_outcome(rows) for one, rows in reports.get(name, {}).items()}
-            evidence[name] = ShareEvidence(
+            by_probes = PassiveHealthFactor(
+                Factor(observed.weight, "slow checks"), observed.weight, False
+            )
+            by_pools = {
+                one: passive_health_factor(rows) for one, rows in reports.get(name, {}).items()
+            }
+            evidence[name] = WeightEvidence(
                 healthy[name],
-                slow_start=observed.share if observed.cause is Cause.RETURNING else 1.0,
-                outcome=by_probes if observed.cause is Cause.OVERLOADED else None,
-                outcomes={one: outcome for one, outcome in by_pools.items() if outcome is not None},
+                slow_start=observed.weight if observed.cause is Cause.RETURNING else 1.0,
+                passive_health=by_probes if observed.cause is Cause.OVERLOADED else None,
+                by_service={
+                    one: passive_health
+                    for one, passive_health in by_pools.items()
+                    if passive_health is not None
+                },
             )
         return evidence
 

@@ -1,10 +1,10 @@
 """The words with which events and the status describe a share."""
 
-from gslb.model.shares import ServicePool, ShareCause
+from gslb.model.traffic_weights import ServicePool, SpilloverCause
 
 
 def test_every_cause_has_its_own_predicate():
-    assert len({cause.predicate for cause in ShareCause}) == len(ShareCause)
+    assert len({cause.predicate for cause in SpilloverCause}) == len(SpilloverCause)
 
 
 def test_requests_without_a_known_service_are_named_by_their_pool():

@@ -75,7 +75,7 @@ def test_clients_return_over_a_minute_and_the_edges_agree(new_cluster, host):
     cluster = started(new_cluster(edge_count=2), *["dublin"] * (host != "dublin"))
     outage(cluster, host)
     cluster.wait(2)
-    assert "slow start 10 %" in dublin(cluster).share_text
+    assert "slow start 10 %" in dublin(cluster).weight_text
     assert "after an outage" in str(explain(cluster, BERLIN))
     first, second = (
         [dns_region(cluster, subnet, edge=edge) for subnet in GERMANY]
@@ -177,7 +177,7 @@ def test_an_overloaded_region_loses_clients_in_steps_and_stays_up(external):
     balancer.statuses["/health"] = 503
     assert shares(external, 3)[-1] == 0.55
     balancer.delay_s = 0.0
-    assert "slow checks" in dublin(external).share_text
+    assert "slow checks" in dublin(external).weight_text
     assert "slow checks" in str(explain(external, BERLIN))
     balancer.statuses["/health"] = 200
     external.wait(2)

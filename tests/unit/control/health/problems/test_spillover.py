@@ -2,14 +2,14 @@
 
 import pytest
 
-from gslb.control.health.problems.outcomes import moving_pools
-from gslb.control.health.responses import PoolShareRow
-from gslb.model import ShareCause
+from gslb.control.health.problems.spillover import moving_pools
+from gslb.control.health.responses import SpilloverRow
+from gslb.model import SpilloverCause
 
 
-def row(service, share, cause=ShareCause.SLOW):
-    return PoolShareRow(
-        service=service, pool="web", share=share, dns_share=1.0, cause=cause, reason="the evidence"
+def row(service, share, cause=SpilloverCause.SLOW):
+    return SpilloverRow(
+        service=service, pool="web", share=share, dns_weight=1.0, cause=cause, reason="the evidence"
     )
 
 
@@ -24,7 +24,11 @@ def test_a_pool_is_reported_once_with_its_worst_service():
 
 @pytest.mark.parametrize(
     ("share", "cause", "level"),
-    [(0.8, ShareCause.SLOW, ""), (0.4, ShareCause.ERRORS, "page"), (0.4, ShareCause.CAPACITY, "")],
+    [
+        (0.8, SpilloverCause.SLOW, ""),
+        (0.4, SpilloverCause.ERRORS, "page"),
+        (0.4, SpilloverCause.CAPACITY, ""),
+    ],
 )
 def test_it_pages_if_a_fault_has_driven_most_clients_away(share, cause, level):
     assert [problem.level for problem in moving_pools("eu", [row("www", share, cause)])] == [level]

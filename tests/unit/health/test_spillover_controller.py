@@ -7,16 +7,16 @@ from itertools import pairwise
 import pytest
 
 from gslb.health.outage import OUTAGE_S
-from gslb.health.outcomes import (
-    OutcomeCounts,
-    OutcomeSample,
-    OutcomeWindow,
+from gslb.health.passive_checks import (
+    RequestCounts,
     RequestGroup,
+    RequestSample,
+    SampleWindow,
     Score,
     Vote,
     VoteTally,
 )
-from gslb.health.share_controller import (
+from gslb.health.spillover_controller import (
     DNS_LAG_S,
     PAUSE_MAX_S,
     RETURN_S,
@@ -24,9 +24,9 @@ from gslb.health.share_controller import (
     TRIAL_S,
     Phase,
     PoolEvidence,
-    ShareController,
+    SpilloverController,
 )
-from gslb.model import ShareCause
+from gslb.model import SpilloverCause
 
 NETWORKS = 60
 HERE = ""
@@ -47,8 +47,8 @@ class Pool:
         self.errors = errors
         self.reported = reported or dict.fromkeys(errors.keys() - {HERE}, 0.0)
         self.evidence = evidence
-        self.controller = ShareController()
-        self.windows = defaultdict(OutcomeWindow)
+        self.controller = SpilloverController()
+        self.windows = defaultdict(SampleWindow)
         self.chance = random.Random(1)
         self.now = 0
         self.phases = []
@@ -78,37 +78,37 @@ class Pool:
         return controller
 
     def _region_of(self, network):
-        if network / NETWORKS < self.controller.share or self.chance.random() < 0.02:
+        if network / NETWORKS < self.controller.weight or self.chance.random() < 0.02:
             return HERE
         destinations = sorted(self.controller.destinations.items())
-        return next((name for name, share in destinations if network % 10 / 10 < share), HERE)
+        return next((name for name, weight in destinations if network % 10 / 10 < weight), HERE)
 
 
 @pytest.mark.parametrize(("errors", "within_s"), [(1.0, 10), (0.3, 30)])
 def test_clients_leave_after_a_trial_and_return_gradually(errors, within_s):
     pool = Pool({HERE: errors, "b": 0.0})
     controller = pool.run(within_s)
-    assert controller.share < 0.2
+    assert controller.weight < 0.2
     assert pool.phases.index(Phase.TRYING) < pool.phases.index(Phase.MOVING)
-    assert controller.cause is ShareCause.ERRORS
+    assert controller.cause is SpilloverCause.ERRORS
     assert controller.reason.endswith("failed, against 0% in b")
 
     pool.errors[HERE] = 0.0
-    assert pool.run(50).share < 0.7
+    assert pool.run(50).weight < 0.7
     assert pool.run(100).phase is Phase.KEEPING
 
 
 def test_dns_follows_after_a_minute_and_keeps_a_quarter():
     pool = Pool({HERE: 1.0, "b": 0.0})
-    assert pool.run(int(DNS_LAG_S)).dns_share == 1.0
-    assert pool.run(20).dns_share == 0.25
+    assert pool.run(int(DNS_LAG_S)).dns_weight == 1.0
+    assert pool.run(20).dns_weight == 0.25
 
 
 def test_dns_does_not_follow_a_fault_that_has_ended():
     pool = Pool({HERE: 1.0, "b": 0.0})
     pool.run(35)
     pool.errors[HERE] = 0.0
-    assert {pool.run(1).dns_share for _ in range(130)} == {1.0}
+    assert {pool.run(1).dns_weight for _ in range(130)} == {1.0}
     assert pool.controller.phase is Phase.KEEPING
 
 
@@ -130,13 +130,13 @@ def test_a_failed_trial_does_not_hide_a_worse_fault():
     pool = Pool({HERE: 0.3, "b": 0.3})
     assert pool.run(40).reason == "they fare no better elsewhere"
     pool.errors[HERE] = 1.0
-    assert pool.run(15).share < 0.2
+    assert pool.run(15).weight < 0.2
 
 
 def test_four_networks_that_fail_everywhere_do_not_prevent_a_move():
     pool = Pool({HERE: 0.3, "b": 0.0})
     pool.attackers = range(NETWORKS - 4, NETWORKS)
-    assert pool.run(60).share < 0.5
+    assert pool.run(60).weight < 0.5
 
 
 def test_a_third_of_the_networks_that_fail_everywhere_move_nobody():
@@ -167,7 +167,7 @@ def test_all_clients_are_kept_when_no_other_region_is_left():
     pool.run(20)
     pool.reported = {}
     controller = pool.run(1)
-    assert (controller.share, controller.dns_share, controller.destinations) == (1.0, 1.0, {})
+    assert (controller.weight, controller.dns_weight, controller.destinations) == (1.0, 1.0, {})
 
 
 @pytest.mark.parametrize(("errors", "moves"), [(0.1, False), (0.15, False), (0.25, True)])
@@ -180,7 +180,7 @@ def test_by_default_only_an_outage_starts_a_trial(errors, moves):
 
 def test_a_lower_error_rate_moves_clients_if_the_service_allows_it():
     controller = Pool({HERE: 0.1, "b": 0.0}).run(120)
-    assert (controller.share < 0.7, controller.is_outage) == (True, False)
+    assert (controller.weight < 0.7, controller.is_outage) == (True, False)
 
 
 @pytest.mark.parametrize("fault_s", range(3, 12))
@@ -188,22 +188,22 @@ def test_no_cut_comes_more_than_a_second_after_the_end_of_a_fault(fault_s):
     pool = Pool({HERE: 1.0, "b": 0.0})
     pool.run(fault_s)
     pool.errors[HERE] = 0.0
-    shares = [pool.run(1).share for _ in range(10)]
-    assert shares == sorted(shares)
+    weights = [pool.run(1).weight for _ in range(10)]
+    assert weights == sorted(weights)
 
 
 def test_a_moment_above_the_capacity_moves_nobody():
     pool = Pool({HERE: 0.0, "b": 0.0}, load=0.9)
     pool.run(5)
     pool.evidence["load"] = 1.25
-    assert pool.run(2).share == 1.0
-    assert (pool.run(1).share, pool.controller.cause) == (0.8, ShareCause.CAPACITY)
+    assert pool.run(2).weight == 1.0
+    assert (pool.run(1).weight, pool.controller.cause) == (0.8, SpilloverCause.CAPACITY)
 
 
-@pytest.mark.parametrize(("errors", "dns_share"), [(0.15, 1.0), (1.0, 0.1)])
-def test_without_forwarding_only_many_failures_move_clients(errors, dns_share):
+@pytest.mark.parametrize(("errors", "dns_weight"), [(0.15, 1.0), (1.0, 0.1)])
+def test_without_forwarding_only_many_failures_move_clients(errors, dns_weight):
     pool = Pool({HERE: errors, "b": 0.0}, dns_ttl_s=10.0)
-    assert pool.run(60).dns_share == dns_share
+    assert pool.run(60).dns_weight == dns_weight
     assert Phase.TRYING not in pool.phases
 
 
@@ -230,7 +230,7 @@ class Script:
 
     def __init__(self, **others):
         self.others = others or {"b": 0.0}
-        self.controller = ShareController()
+        self.controller = SpilloverController()
         self.now = 0
 
     def run(self, seconds, here, moved=None, **evidence):
@@ -249,9 +249,9 @@ class Script:
         return self
 
     def _window(self, own):
-        window = OutcomeWindow()
+        window = SampleWindow()
         window.add(
-            OutcomeSample(RequestGroup("www", "web"), OutcomeCounts(len(own)), 0, own), self.now
+            RequestSample(RequestGroup("www", "web"), RequestCounts(len(own)), 0, own), self.now
         )
         return window
 
@@ -283,9 +283,9 @@ def test_only_regions_that_are_clearly_better_are_tried(here, others, tried):
     assert list(Script(**others).run(5, here).destinations) == tried
 
 
-@pytest.mark.parametrize(("networks", "share"), [(10, 0.5), (40, 0.7), (400, 0.97)])
-def test_a_trial_moves_a_dozen_networks_but_at_most_half_of_all(networks, share):
-    assert Script().run(3, votes(networks, of=networks)).share == pytest.approx(share)
+@pytest.mark.parametrize(("networks", "weight"), [(10, 0.5), (40, 0.7), (400, 0.97)])
+def test_a_trial_moves_a_dozen_networks_but_at_most_half_of_all(networks, weight):
+    assert Script().run(3, votes(networks, of=networks)).weight == pytest.approx(weight)
 
 
 def test_no_further_network_joins_a_trial_that_has_a_dozen():
@@ -315,15 +315,15 @@ def test_a_trial_that_rules_have_kept_empty_gets_its_time_when_an_outage_begins(
 def test_by_default_slowness_starts_nothing_and_adds_nothing_to_a_move_for_capacity():
     script = Script()
     assert script.run(60, SLOW, needs_outage=True).phase is Phase.KEEPING
-    share = script.run(3, SLOW, needs_outage=True, load=2.0).share
-    assert script.run(10, SLOW, needs_outage=True).share > share == 0.5
+    weight = script.run(3, SLOW, needs_outage=True, load=2.0).weight
+    assert script.run(10, SLOW, needs_outage=True).weight > weight == 0.5
 
 
 def test_a_slow_region_gets_failing_clients_once_its_responses_have_proved_to_arrive():
     script = Script()
     assert script.run(int(SETTLE_S), FAILED, {"b": SLOW}).phase is Phase.TRYING
     controller = script.run(30, FAILED, {"b": SLOW})
-    assert (controller.share < 0.05, controller.destinations) == (True, {"b": 1.0})
+    assert (controller.weight < 0.05, controller.destinations) == (True, {"b": 1.0})
 
 
 def test_slow_successes_are_not_traded_for_failures():
@@ -336,17 +336,17 @@ def test_slow_successes_are_not_traded_for_failures():
 
 def test_slow_clients_are_taken_back_from_a_region_that_begins_to_fail_some():
     script = Script().move(SLOW)
-    share = script.controller.share
+    weight = script.controller.weight
     controller = script.run(20, SLOW, {"b": votes(5)})
     assert controller.destinations["b"] < 0.2
-    assert controller.share > share
+    assert controller.weight > weight
 
 
 @pytest.mark.parametrize(("left", "is_cut"), [(votes(3, of=3), True), (votes(1, of=1), False)])
 def test_the_last_few_networks_leave_too(left, is_cut):
     script = Script().move(FAILED)
-    before = script.controller.share
-    assert (script.run(2, left, {"b": GOOD}).share < before) is is_cut
+    before = script.controller.weight
+    assert (script.run(2, left, {"b": GOOD}).weight < before) is is_cut
 
 
 @pytest.mark.parametrize(("bad", "reported"), [(4, 0.0), (5, 0.5)])
@@ -390,7 +390,7 @@ def test_a_trial_in_which_nothing_can_be_forwarded_leaves_the_fault_to_dns_until
     script = Script()
     assert not script.run(int(TRIAL_S), FAILED).cannot_forward
     controller = script.run(int(OUTAGE_S) + 1, FAILED)
-    assert (controller.cannot_forward, controller.share) == (True, 1.0)
+    assert (controller.cannot_forward, controller.weight) == (True, 1.0)
     assert not script.run(1, GOOD).cannot_forward
 
 
@@ -398,70 +398,70 @@ def test_a_trial_ends_with_its_fault():
     script = Script()
     assert script.run(3, FAILED).phase is Phase.TRYING
     controller = script.run(1, GOOD, {"b": GOOD})
-    assert (controller.phase, controller.share) == (Phase.KEEPING, 1.0)
+    assert (controller.phase, controller.weight) == (Phase.KEEPING, 1.0)
 
 
 @pytest.mark.parametrize(
     ("here", "other", "cause", "cuts"),
     [
-        (FAILED, 0.0, ShareCause.ERRORS, [0.0, 0.75, 0.0, 0.75]),
-        (FAILED, 0.5, ShareCause.ERRORS, [0.0, 0.5, 0.0, 0.5]),
-        (SLOW, 0.0, ShareCause.SLOW, [0.0, 0.1, 0.0, 0.13]),
+        (FAILED, 0.0, SpilloverCause.ERRORS, [0.0, 0.75, 0.0, 0.75]),
+        (FAILED, 0.5, SpilloverCause.ERRORS, [0.0, 0.5, 0.0, 0.5]),
+        (SLOW, 0.0, SpilloverCause.SLOW, [0.0, 0.1, 0.0, 0.13]),
     ],
 )
 def test_cuts_come_every_other_second_and_are_small_for_slow_responses(here, other, cause, cuts):
     script = Script(b=other, c=1.0)
-    shares = [script.run(3, here).share]
-    shares += [script.run(1, here, {"b": GOOD}).share for _ in cuts]
-    assert [1 - after / before for before, after in pairwise(shares)] == pytest.approx(cuts)
+    weights = [script.run(3, here).weight]
+    weights += [script.run(1, here, {"b": GOOD}).weight for _ in cuts]
+    assert [1 - after / before for before, after in pairwise(weights)] == pytest.approx(cuts)
     assert script.controller.cause is cause
 
 
 def test_cuts_for_slow_responses_start_small_again_after_the_share_has_risen():
     script = Script().move(SLOW)
     script.run(10, SLOW)
-    before = script.run(2, GOOD).share
-    assert script.run(1, SLOW).share == pytest.approx(0.9 * before)
+    before = script.run(2, GOOD).weight
+    assert script.run(1, SLOW).weight == pytest.approx(0.9 * before)
 
 
 def test_dns_takes_no_more_clients_away_while_they_return():
     script = Script().move(FAILED)
     script.run(int(DNS_LAG_S) - 5, FAILED)
-    assert {script.run(1, GOOD).dns_share for _ in range(20)} == {1.0}
+    assert {script.run(1, GOOD).dns_weight for _ in range(20)} == {1.0}
 
 
 def test_without_forwarding_a_cut_waits_until_dns_has_carried_out_the_last_one():
     script = Script()
-    shares = [script.run(seconds, FAILED, dns_ttl_s=10.0).share for seconds in (3, 11, 1)]
-    assert shares == [0.25, 0.25, 0.1]
+    weights = [script.run(seconds, FAILED, dns_ttl_s=10.0).weight for seconds in (3, 11, 1)]
+    assert weights == [0.25, 0.25, 0.1]
 
 
 def test_clients_return_by_a_point_a_second():
     script = Script().move(FAILED)
-    before = script.controller.share
-    assert script.run(1, GOOD).share == pytest.approx(before + 0.01)
+    before = script.controller.weight
+    assert script.run(1, GOOD).weight == pytest.approx(before + 0.01)
 
 
 def test_clients_are_shown_as_returning_once_the_share_has_risen_for_a_while():
     script = Script().move(FAILED)
     script.run(20, FAILED)
-    assert script.run(int(RETURN_S) - 1, GOOD).cause is ShareCause.ERRORS
-    assert script.run(1, GOOD).cause is ShareCause.RETURNING
+    assert script.run(int(RETURN_S) - 1, GOOD).cause is SpilloverCause.ERRORS
+    assert script.run(1, GOOD).cause is SpilloverCause.RETURNING
 
 
 def test_a_region_above_its_capacity_sheds_in_steps_and_takes_clients_back_well_below_it():
     script = Script()
-    shares = [script.run(1, GOOD, load=2.0).share for _ in range(6)]
-    assert shares == [1.0, 1.0, 1.0, 0.5, 0.5, 0.25]
-    assert script.run(5, GOOD, load=0.97).share == 0.25
+    weights = [script.run(1, GOOD, load=2.0).weight for _ in range(6)]
+    assert weights == [1.0, 1.0, 1.0, 0.5, 0.5, 0.25]
+    assert script.run(5, GOOD, load=0.97).weight == 0.25
     controller = script.run(20, GOOD, load=0.9)
-    assert (controller.share, controller.cause) == (pytest.approx(0.45), ShareCause.CAPACITY)
+    assert (controller.weight, controller.cause) == (pytest.approx(0.45), SpilloverCause.CAPACITY)
 
 
 def test_a_destination_that_fails_loses_clients_in_steps_and_regains_them_slowly():
     script = Script().move(FAILED)
-    shares = [script.run(1, FAILED, {"b": FAILED}).destinations["b"] for _ in range(3)]
-    assert shares == pytest.approx([0.8, 0.8, 0.64])
+    weights = [script.run(1, FAILED, {"b": FAILED}).destinations["b"] for _ in range(3)]
+    assert weights == pytest.approx([0.8, 0.8, 0.64])
     assert script.run(10, FAILED, {"b": GOOD}).destinations["b"] == pytest.approx(0.74)
 
 
@@ -483,4 +483,4 @@ def test_a_destination_loses_clients_if_it_is_much_worse_or_as_overloaded(here, 
 
 def test_dns_takes_no_clients_to_a_region_that_has_no_room_for_them():
     script = Script().move(FAILED)
-    assert script.run(int(DNS_LAG_S) + 20, FAILED, {"b": FAILED}).dns_share == 1.0
+    assert script.run(int(DNS_LAG_S) + 20, FAILED, {"b": FAILED}).dns_weight == 1.0

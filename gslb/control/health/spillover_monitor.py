@@ -1,7 +1,7 @@
 """Steers by what clients get. docs/concepts/outcomes.md has the design.
 
 At a region node, this component collects the outcomes from the workers, and runs the controllers of
-balancer/region_outcomes.py. At every node, it applies the shares that other regions report.
+balancer/passive_health.py. At every node, it applies the shares that other regions report.
 """
 
 from __future__ import annotations
@@ -12,21 +12,21 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 
-from gslb.balancer.region_outcomes import ClusterEvidence, RegionOutcomes
+from gslb.balancer.passive_health import ClusterEvidence, PassiveHealth
 from gslb.common.events import emit
 from gslb.control.cluster.members import Members
-from gslb.control.health.problems.outcomes import moving_pools
+from gslb.control.health.problems.spillover import moving_pools
 from gslb.control.health.region_monitor import RegionMonitor
-from gslb.control.health.responses import PoolShareRow, PoolSharesSection
+from gslb.control.health.responses import SpilloverRow, SpilloverSection
 from gslb.control.plans.component import Plans
 from gslb.health.client_errors import DeliveredVotes
 from gslb.health.region_reports import POOLS, pool_reports
-from gslb.health.share_controller import Phase
-from gslb.model import Plan, PoolShare, ServicePool, Status
+from gslb.health.spillover_controller import Phase
+from gslb.model import Plan, PoolSpillover, ServicePool, Status
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
-from gslb.runtime.messages import ClientOutcomes
+from gslb.runtime.messages import RequestSamples
 from gslb.runtime.publisher import Publisher
 
 INTERVAL_S = 0.9  # evaluations come every 0.25 s or sooner, so this gives about a second
@@ -36,11 +36,11 @@ LOGGED_MAX = 20  # changes that are logged at a time; one line counts the rest
 log = logging.getLogger("gslb.control")
 
 
-class OutcomeMonitor(Component):
+class SpilloverMonitor(Component):
     """The evaluator calls `evaluate` for each new Status.
 
     Attributes:
-        outcomes: The measurement. It stays empty at an edge.
+        passive_health: The measurement. It stays empty at an edge.
         delivered: What the node has delivered itself, for the canary of a revision.
     """
 
@@ -56,25 +56,25 @@ class OutcomeMonitor(Component):
         self._plans = plans
         self._regions = regions
         self._members = members
-        self.outcomes = RegionOutcomes()
+        self.passive_health = PassiveHealth()
         self.delivered = DeliveredVotes()
-        self._shares: Mapping[ServicePool, PoolShare] = {}
+        self._pool_spillover: Mapping[ServicePool, PoolSpillover] = {}
         self._updated_at = 0.0
         # The phase and the share for DNS that were last logged, unless all clients are kept.
         self._logged: dict[ServicePool, tuple[Phase, float]] = {}
-        publisher.on(ClientOutcomes, self._receive)
+        publisher.on(RequestSamples, self._receive)
 
     def configure(self, plan: Plan) -> None:
         if plan.balancer is not None:
             config = self._plans.config
             pools = {region: balancer.pools.keys() for region, balancer in config.balancers.items()}
-            self.outcomes.configure(plan, pools)
+            self.passive_health.configure(plan, pools)
 
-    def _receive(self, slot: int, message: ClientOutcomes) -> None:
+    def _receive(self, slot: int, message: RequestSamples) -> None:
         now = time.monotonic()
         self.delivered.add(message.samples, now)
         if self._region:
-            self.outcomes.add(slot, message.samples, message.duration_s, now)
+            self.passive_health.add(slot, message.samples, message.duration_s, now)
 
     async def run(self) -> None:
         while True:
@@ -90,14 +90,14 @@ class OutcomeMonitor(Component):
             reports = self._regions.health.pool_reports(now)
             cluster = ClusterEvidence(status, reports, self._regions.round_trips_s, serving)
             old = self.report()
-            self._shares = self.outcomes.update(cluster, now)
+            self._pool_spillover = self.passive_health.update(cluster, now)
             self._log_changes()
             if self.report() != old:
                 self._members.own_changed.send()
-        return replace(status, pool_shares=self._shares)
+        return replace(status, pool_spillover=self._pool_spillover)
 
     def report(self) -> Mapping[str, object]:
-        reports = pool_reports(self._shares)
+        reports = pool_reports(self._pool_spillover)
         return {POOLS.name: [list(report) for report in reports]} if reports else {}
 
     # For operators
@@ -106,8 +106,8 @@ class OutcomeMonitor(Component):
         """Emit an event when a trial or a move begins or ends, and when DNS follows."""
         old = self._logged
         self._logged = {
-            key: (controller.phase, self._shares[key].dns_share)
-            for key, controller in self.outcomes.controllers.items()
+            key: (controller.phase, self._pool_spillover[key].dns_weight)
+            for key, controller in self.passive_health.controllers.items()
             if controller.phase is not Phase.KEEPING
         }
         changed = sorted({key for key, _ in old.items() ^ self._logged.items()})
@@ -119,7 +119,7 @@ class OutcomeMonitor(Component):
 
     def _log_change(self, key: ServicePool, previous_phase: Phase) -> None:
         clients = f"clients of {key.label}"
-        controller = self.outcomes.controllers.get(key)
+        controller = self.passive_health.controllers.get(key)
         reason = controller.reason if controller is not None else "it has no requests any more"
         level = logging.INFO
         if controller is None or controller.phase is Phase.KEEPING:
@@ -133,22 +133,22 @@ class OutcomeMonitor(Component):
             text = f"{self._region} {controller.cause.predicate}: {clients} move to other regions"
             level = logging.WARNING
         else:
-            state = f"{self._shares[key].dns_share:.2f}"
-            text = f"DNS sends {self._shares[key].dns_share:.0%} of the {clients} to {self._region}"
+            state = f"{self._pool_spillover[key].dns_weight:.2f}"
+            text = f"DNS sends {self._pool_spillover[key].dns_weight:.0%} of the {clients} to {self._region}"
         emit(log, "share", self._region, state, text, level=level, reason=reason, pool=key.pool)
 
-    def _rows(self) -> list[PoolShareRow]:
+    def _rows(self) -> list[SpilloverRow]:
         return [
-            PoolShareRow(service=key.service, pool=key.pool, **spill._asdict())
-            for key, spill in self.outcomes.spills.items()
+            SpilloverRow(service=key.service, pool=key.pool, **spill._asdict())
+            for key, spill in self.passive_health.spills.items()
         ]
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         del snapshot
         return moving_pools(self._region, self._rows())
 
-    def describe(self) -> PoolSharesSection:
-        return PoolSharesSection(self._rows())
+    def describe(self) -> SpilloverSection:
+        return SpilloverSection(self._rows())
 
     def gauge(self, put: Callable[..., None]) -> None:
         balancer = self._plans.plan.balancer

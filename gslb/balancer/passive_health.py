@@ -1,6 +1,6 @@
 """The outcomes of all workers of a region node, and the shares that follow from them.
 
-This module decides who may go where. health/share_controller.py decides how many do.
+This module decides who may go where. health/spillover_controller.py decides how many do.
 """
 
 from __future__ import annotations
@@ -13,29 +13,29 @@ from typing import NamedTuple
 
 from gslb.balancer.routing.pool_services import PoolServices
 from gslb.balancer.self_report import checked_capacity
-from gslb.health.outcomes import (
+from gslb.health.passive_checks import (
     COUNTED_S,
     NETWORKS_MIN,
     PRECISE_VOTES,
     RECENT_VOTES,
-    OutcomeCounts,
-    OutcomeSample,
-    OutcomeWindow,
     PathHistory,
+    RequestCounts,
     RequestGroup,
+    RequestSample,
+    SampleWindow,
     Score,
     Served,
     Vote,
 )
 from gslb.health.region_reports import PoolReport, RegionReports
-from gslb.health.share_controller import MARGIN, Phase, PoolEvidence, ShareController
+from gslb.health.spillover_controller import MARGIN, Phase, PoolEvidence, SpilloverController
 from gslb.model import (
     Destination,
     Plan,
-    PoolShare,
+    PoolSpillover,
     ServicePool,
-    ShareCause,
     Spillover,
+    SpilloverCause,
     State,
     Status,
 )
@@ -74,12 +74,12 @@ class Spill(NamedTuple):
 
     Attributes:
         share: The measured share of its requests that this node still serves. Those that DNS sends
-            elsewhere can't be counted, so `dns_share` stands for them.
+            elsewhere can't be counted, so `dns_weight` stands for them.
     """
 
     share: float
-    dns_share: float
-    cause: ShareCause
+    dns_weight: float
+    cause: SpilloverCause
     reason: str
 
 
@@ -103,7 +103,7 @@ class _Scope(NamedTuple):
     is_tcp: bool = False
 
 
-class RegionOutcomes:
+class PassiveHealth:
     """Keeps the recent outcomes of a node, and a controller for each service and pool with requests.
 
     Call `configure` with each Plan, `add` with each message of a worker, and `update` once a second.
@@ -114,8 +114,8 @@ class RegionOutcomes:
     """
 
     def __init__(self) -> None:
-        self.windows = defaultdict[RequestGroup, OutcomeWindow](OutcomeWindow)
-        self.controllers: dict[ServicePool, ShareController] = {}
+        self.windows = defaultdict[RequestGroup, SampleWindow](SampleWindow)
+        self.controllers: dict[ServicePool, SpilloverController] = {}
         self.spills: dict[ServicePool, Spill] = {}
         self._paths = defaultdict[ServicePool, PathHistory](PathHistory)
         # By worker: when its last messages came, with their load and duration.
@@ -137,7 +137,7 @@ class RegionOutcomes:
     # The measurement
 
     def add(
-        self, worker: int, samples: Iterable[OutcomeSample], duration_s: float, now: float
+        self, worker: int, samples: Iterable[RequestSample], duration_s: float, now: float
     ) -> None:
         load = 0
         for sample in samples:
@@ -149,24 +149,24 @@ class RegionOutcomes:
                 self._paths[sample.group.key].add(sample.votes)
         self._loads.setdefault(worker, deque(maxlen=LOAD_SAMPLES)).append((now, load, duration_s))
 
-    def counts(self, since: float) -> dict[RequestGroup, OutcomeCounts]:
+    def counts(self, since: float) -> dict[RequestGroup, RequestCounts]:
         """Return the requests of each group after a time, within the last minute."""
         return {group: window.counts(since) for group, window in self.windows.items()}
 
-    def delivered(self, since: float) -> dict[ServicePool, OutcomeCounts]:
+    def delivered(self, since: float) -> dict[ServicePool, RequestCounts]:
         """Like `counts`, for what this node's own servers have delivered, to whichever clients."""
-        by_key = defaultdict[ServicePool, list[OutcomeCounts]](list)
+        by_key = defaultdict[ServicePool, list[RequestCounts]](list)
         for group, window in self.windows.items():
             if group.served in _SERVED_HERE:
                 by_key[group.key].append(window.counts(since))
-        return {key: OutcomeCounts.sum(counts) for key, counts in by_key.items()}
+        return {key: RequestCounts.sum(counts) for key, counts in by_key.items()}
 
-    def delivered_by_pool(self, since: float) -> dict[str, OutcomeCounts]:
+    def delivered_by_pool(self, since: float) -> dict[str, RequestCounts]:
         return summed_by(lambda key: key.pool, self.delivered(since))
 
     def is_slow(self, key: ServicePool, now: float) -> bool:
         """Whether many clients of a pool wait too long."""
-        score = self.windows.get(RequestGroup(*key), OutcomeWindow()).score(
+        score = self.windows.get(RequestGroup(*key), SampleWindow()).score(
             now, enough=PRECISE_VOTES
         )
         return score.slow >= MARGIN and score.bad_networks >= NETWORKS_MIN
@@ -215,9 +215,9 @@ class RegionOutcomes:
 
     # The shares
 
-    def update(self, cluster: ClusterEvidence, now: float) -> dict[ServicePool, PoolShare]:
-        """Run all controllers, and return `Status.pool_shares`."""
-        windows = defaultdict[ServicePool, dict[RequestGroup, OutcomeWindow]](dict)
+    def update(self, cluster: ClusterEvidence, now: float) -> dict[ServicePool, PoolSpillover]:
+        """Run all controllers, and return `Status.pool_spillover`."""
+        windows = defaultdict[ServicePool, dict[RequestGroup, SampleWindow]](dict)
         for group, window in list(self.windows.items()):
             window.expire(now)
             if not window or group.pool not in self._balancer.pools:
@@ -227,7 +227,7 @@ class RegionOutcomes:
 
         # A pool whose clients have all left by DNS keeps its controller, so that they return.
         self.controllers = {
-            key: self.controllers.get(key) or ShareController()
+            key: self.controllers.get(key) or SpilloverController()
             for key in sorted(windows.keys() | self.spills.keys())
             if key.pool in self._balancer.pools
         }
@@ -235,11 +235,11 @@ class RegionOutcomes:
             del self._paths[key]
 
         load = self._load(cluster, now)
-        shares = {}
+        pool_spillover = {}
         self.spills = {}
         for key, controller in self.controllers.items():
             own = windows[key]
-            here = own.get(RequestGroup(*key)) or OutcomeWindow()
+            here = own.get(RequestGroup(*key)) or SampleWindow()
             self._ignore_always_bad_paths(key, here, own.values(), now)
             if controller.rest(here, load, now):
                 continue
@@ -254,17 +254,19 @@ class RegionOutcomes:
             )
             controller.update(evidence, now)
 
-            share = self._share_of(key, scope, cluster, now)
-            if share.score or controller.phase is not Phase.KEEPING:
-                shares[key] = share
+            spillover = self._spillover_of(key, scope, cluster, now)
+            if spillover.score or controller.phase is not Phase.KEEPING:
+                pool_spillover[key] = spillover
                 if scope.is_tcp:
-                    shares |= {ServicePool(name, key.pool): share for name in scope.services}
-            if (spill := _measure_spill(controller, share.dns_share, own, now)) is not None:
+                    pool_spillover |= {
+                        ServicePool(name, key.pool): spillover for name in scope.services
+                    }
+            if (spill := _measure_spill(controller, spillover.dns_weight, own, now)) is not None:
                 self.spills[key] = spill
-        return shares
+        return pool_spillover
 
     def _ignore_always_bad_paths(
-        self, key: ServicePool, here: OutcomeWindow, windows: Iterable[OutcomeWindow], now: float
+        self, key: ServicePool, here: SampleWindow, windows: Iterable[SampleWindow], now: float
     ) -> None:
         """Let the same paths be ignored wherever a pool's requests are served, for a fair comparison."""
         paths = here.ignored_paths
@@ -282,7 +284,10 @@ class RegionOutcomes:
         scores = {}
         for region in scope.regions:
             statuses = [cluster.status.of(service, region) for service in scope.services]
-            if all(one and one.state is State.UP and one.share.weight.value for one in statuses):
+            if all(
+                one and one.state is State.UP and one.traffic_weight.weight.value
+                for one in statuses
+            ):
                 reports = self._counterparts(key.pool, scope, region, cluster)
                 scores[region] = Score(
                     bad=max((report.score for report in reports), default=0.0),
@@ -300,29 +305,29 @@ class RegionOutcomes:
             return [report for report in reports if report.pool == pool]
         return reports
 
-    def _share_of(
+    def _spillover_of(
         self, key: ServicePool, scope: _Scope, cluster: ClusterEvidence, now: float
-    ) -> PoolShare:
+    ) -> PoolSpillover:
         controller = self.controllers[key]
         destinations = {}
-        dns_share = controller.dns_share
+        dns_weight = controller.dns_weight
         if _forwards(scope, controller):
-            for region, share in controller.destinations.items():
+            for region, weight in controller.destinations.items():
                 # It has no room for the networks that it sends away itself.
                 reports = self._counterparts(key.pool, scope, region, cluster)
-                room = min((report.share for report in reports), default=1.0)
+                room = min((report.weight for report in reports), default=1.0)
                 round_trip_s = cluster.round_trips_s.get(region, ROUND_TRIP_S)
-                destinations[region] = Destination(round(share * room, 2), round_trip_s)
+                destinations[region] = Destination(round(weight * room, 2), round_trip_s)
         # A minor pool must not move its whole service, unless the region never forwards.
-        if scope.can_forward and dns_share < 1.0 and not self._is_major(key, now):
-            dns_share = 1.0
+        if scope.can_forward and dns_weight < 1.0 and not self._is_major(key, now):
+            dns_weight = 1.0
         is_trial = controller.phase is Phase.TRYING
-        kept = controller.share if _forwards(scope, controller) else dns_share
-        return PoolShare(
+        kept = controller.weight if _forwards(scope, controller) else dns_weight
+        return PoolSpillover(
             score=_in_steps(controller.reported_score.bad),
             failed=_in_steps(controller.reported_score.failed),
-            share=kept if is_trial else round(kept, 2),
-            dns_share=dns_share,
+            weight=kept if is_trial else round(kept, 2),
+            dns_weight=dns_weight,
             cause=controller.cause,
             is_outage=controller.is_outage,
             is_trial=is_trial,
@@ -384,19 +389,19 @@ class RegionOutcomes:
 
 
 def summed_by(
-    name_of: Callable[[ServicePool], str], counts: Mapping[ServicePool, OutcomeCounts]
-) -> dict[str, OutcomeCounts]:
+    name_of: Callable[[ServicePool], str], counts: Mapping[ServicePool, RequestCounts]
+) -> dict[str, RequestCounts]:
     """Add up the counts whose keys have the same name."""
-    by_name: dict[str, list[OutcomeCounts]] = {}
+    by_name: dict[str, list[RequestCounts]] = {}
     for key, own in counts.items():
         by_name.setdefault(name_of(key), []).append(own)
-    return {name: OutcomeCounts.sum(parts) for name, parts in by_name.items()}
+    return {name: RequestCounts.sum(parts) for name, parts in by_name.items()}
 
 
 def _measure_spill(
-    controller: ShareController,
-    dns_share: float,
-    windows: Mapping[RequestGroup, OutcomeWindow],
+    controller: SpilloverController,
+    dns_weight: float,
+    windows: Mapping[RequestGroup, SampleWindow],
     now: float,
 ) -> Spill | None:
     """Return where the recent requests of a service and pool were served, if that is news."""
@@ -408,18 +413,18 @@ def _measure_spill(
     kept = max(0, requests[Served.HERE] - retried) / total if total else 1.0
 
     if controller.phase is Phase.MOVING:
-        return Spill(round(kept * dns_share, 2), dns_share, controller.cause, controller.reason)
+        return Spill(round(kept * dns_weight, 2), dns_weight, controller.cause, controller.reason)
     if retried < max(RETRIED_MIN, MARGIN * total):
         return None
     score = controller.score
-    cause = ShareCause.ERRORS if score.is_mostly_failures else ShareCause.SLOW
+    cause = SpilloverCause.ERRORS if score.is_mostly_failures else SpilloverCause.SLOW
     kept = max(kept, 1.0 - score.bad)  # one busy client isn't most of the clients
-    return Spill(round(kept, 2), dns_share, cause, "other regions answer retries of the others")
+    return Spill(round(kept, 2), dns_weight, cause, "other regions answer retries of the others")
 
 
 def _in_steps(score: float) -> float:
     return round(round(score / SCORE_STEP) * SCORE_STEP, 2)
 
 
-def _forwards(scope: _Scope, controller: ShareController) -> bool:
+def _forwards(scope: _Scope, controller: SpilloverController) -> bool:
     return scope.can_forward and not controller.cannot_forward

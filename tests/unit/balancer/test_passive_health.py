@@ -1,0 +1,115 @@
+"""Who may go where. tests/simulation/test_pool_spillover.py has this with real proxies."""
+
+import pytest
+
+from gslb.balancer.passive_health import ClusterEvidence, PassiveHealth
+from gslb.config.compile.plan import compile_plan
+from gslb.health.passive_checks import VOTES_S, RequestGroup, Served, VoteTally
+from gslb.health.region_reports import PoolReport
+from gslb.model import RegionStatus, ServicePool, SpilloverCause, State, Status
+from tests.support.config_files import loaded
+from tests.support.traffic_weights import traffic_weight_with
+
+WWW = "www.example.com"
+KEY = ServicePool(WWW, "web")
+UP = Status(regions={"east": RegionStatus(State.UP)})
+
+
+@pytest.fixture
+def passive_health(tmp_path):
+    passive_health = PassiveHealth()
+    plan = compile_plan(loaded(tmp_path), generation=1, region="west", geo=None)
+    passive_health.configure(plan, pools={"east": ["web", "polls"]})
+    return passive_health
+
+
+def sample(group, requests, *, fails):
+    tally = VoteTally()
+    for network in range(requests):
+        if fails:
+            tally.add_failure(network, b"/")
+        else:
+            tally.add_good(network, b"/")
+    return tally.sample(group)
+
+
+def run(passive_health, cluster, seconds=20, other_requests=0):
+    """Let the pool fail every request, and the other region serve all that it gets."""
+    shares = {}
+    for second in range(1, seconds + 1):
+        samples = [
+            sample(RequestGroup(*KEY), 20, fails=True),
+            sample(RequestGroup(WWW, "api"), other_requests, fails=False),
+        ]
+        if KEY in shares and shares[KEY].destinations:
+            samples.append(sample(RequestGroup(*KEY, Served.MOVED, "east"), 10, fails=False))
+        passive_health.add(1, samples, 1.0, second)
+        shares = passive_health.update(cluster, second)
+    return shares[KEY]
+
+
+def reporting(pool, score=0.0, share=1.0):
+    report = PoolReport(WWW, pool, score, share, 1.0, SpilloverCause.ERRORS, score, False)
+    return ClusterEvidence(UP, {"east": {WWW: [report]}}, round_trips_s={"east": 0.1})
+
+
+@pytest.mark.parametrize(("pool", "moves"), [("web", False), ("polls", True)])
+def test_a_pool_is_compared_with_the_one_of_its_name(passive_health, pool, moves):
+    assert (run(passive_health, reporting(pool, score=1.0)).weight < 1.0) is moves
+
+
+def test_a_destination_gets_only_the_networks_that_it_has_room_for(passive_health):
+    assert run(passive_health, reporting("web", share=0.4)).destinations == {"east": (0.4, 0.1)}
+
+
+@pytest.mark.parametrize(
+    "status",
+    [
+        Status(regions={"east": RegionStatus(State.DRAINING)}),
+        Status(
+            regions={"east": RegionStatus(State.UP, traffic_weight=traffic_weight_with(weight=0.0))}
+        ),
+        Status(regions=UP.regions, services={f"{WWW}@east": RegionStatus(State.DOWN)}),
+        Status(regions=UP.regions, draining=True),
+    ],
+    ids=["drained", "no weight", "service down", "this region drains"],
+)
+def test_nobody_moves_without_a_region_that_takes_clients(passive_health, status):
+    share = run(passive_health, ClusterEvidence(status))
+    assert (share.score, share.weight) == (1.0, 1.0)
+
+
+@pytest.mark.parametrize(("other_requests", "dns_weight"), [(0, 0.25), (500, 1.0)])
+def test_dns_does_not_follow_a_minor_pool(passive_health, other_requests, dns_weight):
+    assert run(passive_health, ClusterEvidence(UP), 90, other_requests).dns_weight == dns_weight
+
+
+def test_the_reported_share_is_measured(passive_health):
+    """A third of the requests are forwarded, whatever the controller wants."""
+    assert run(passive_health, ClusterEvidence(UP), 30).weight < 0.05
+    assert passive_health.spills[KEY].share == 0.67
+
+
+def test_the_retries_of_one_busy_client_are_not_those_of_most_clients(passive_health):
+    here, retried = VoteTally(), VoteTally()
+    for _ in range(20):
+        here.add_failure(0, b"/", is_seen=False)
+        retried.add_good(0, b"")
+    for network in range(1, 10):
+        here.add_good(network, b"/")
+    group = RequestGroup(*KEY, Served.RETRIED, "east")
+    passive_health.add(1, [here.sample(RequestGroup(*KEY)), retried.sample(group)], 1.0, 1)
+    passive_health.update(ClusterEvidence(UP), 1)
+    assert passive_health.spills[KEY].share == 0.9
+
+
+def test_nothing_is_left_of_a_pool_without_requests(passive_health):
+    run(passive_health, ClusterEvidence(UP))
+    for second in range(21, int(3 * VOTES_S)):
+        shares = passive_health.update(ClusterEvidence(UP), second)
+    assert (shares, passive_health.windows, passive_health.controllers, passive_health.spills) == (
+        {},
+        {},
+        {},
+        {},
+    )
