@@ -502,7 +502,7 @@ _ALL = (
         each=_per_adaptive_limit,
     ),
     Metric(
-        "gslb_http_loop_lag_microseconds",
+        "gslb_http_loop_lag_seconds",
         "gauge",
         "How long requests wait for CPU time, summed over workers.",
         each=_on_proxy,

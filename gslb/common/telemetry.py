@@ -346,8 +346,10 @@ def _metric_family(metric: Metric, series: Iterable[tuple[Labels, list[float]]])
 
     kind = core.CounterMetricFamily if metric.kind == "counter" else core.GaugeMetricFamily
     family = kind(metric.name, metric.help, labels=metric.labels)
+    # Prometheus expects seconds. A worker's cells are integers, so they count microseconds.
+    scale = MICROSECONDS if metric.by == "worker" and "_seconds" in metric.name else 1
     for labels, (value,) in series:
-        family.add_metric(labels, value)
+        family.add_metric(labels, value / scale)
     return family
 
 

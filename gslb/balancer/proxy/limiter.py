@@ -230,7 +230,7 @@ class Limiter:
             for name in names
             for reason in LIMITED
         }
-        self._lag_cell = counters.index("gslb_http_loop_lag_microseconds")
+        self._lag_cell = counters.index("gslb_http_loop_lag_seconds")
 
     # Steps
 

@@ -2,6 +2,7 @@
 
 import pickle
 import re
+import subprocess
 from array import array
 from dataclasses import replace
 from pathlib import Path
@@ -72,6 +73,28 @@ def test_names_follow_the_rules_of_prometheus(metric):
         assert re.fullmatch(r"[a-z][a-z0-9_]*", label)
         assert label not in {"le", "quantile", "instance", "job"}
     assert not metric.values or metric.labels
+
+
+@pytest.mark.needs("promtool")
+def test_promtool_accepts_all_metrics_of_edges_and_regions():
+    series = SeriesTable()
+    gauges = Gauges()
+    for metric in METRICS.values():
+        labels = dict.fromkeys(metric.labels, "a")
+        if metric.by == "control":
+            gauges.set(metric.name, 1, **labels)
+        else:
+            series.slots["\t".join((metric.name, *labels.values()))] = 0
+    text = Collector(lambda: [cells()], series, gauges).render().decode()
+    assert text.count("# TYPE") == sum(metric.exported for metric in METRICS.values())
+    subprocess.run(["promtool", "check", "metrics"], input=text, text=True, check=True)
+
+
+def test_the_microseconds_of_workers_are_exported_as_seconds():
+    series = SeriesTable()
+    counters = Counters(cells(), series.assign(region_plan("web")))
+    counters.add(counters.index("gslb_http_loop_lag_seconds"), 1500)
+    assert scraped(counters.cells, series=series)["gslb_http_loop_lag_seconds", ()] == 0.0015
 
 
 def test_the_reference_is_what_the_definitions_say():
