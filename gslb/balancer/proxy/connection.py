@@ -67,7 +67,15 @@ class Connection(ClientSide):
         listener_address: The address of its listener, as it is configured.
     """
 
-    __slots__ = ("_deferred_at", "_host", "_host_name", "_shared", "_suffix", "handler")
+    __slots__ = (
+        "_deferred_at",
+        "_has_pipelined",
+        "_host",
+        "_host_name",
+        "_shared",
+        "_suffix",
+        "handler",
+    )
 
     def __init__(
         self,
@@ -78,6 +86,7 @@ class Connection(ClientSide):
     ) -> None:
         super().__init__(shared.runtime, scheme, source, listener_address)
         self._shared = shared
+        self._has_pipelined = False
 
         # `_suffix` holds the forwarding fields that are appended to plain heads. It is valid as
         # long as the Host field equals `_host`.
@@ -347,6 +356,15 @@ class Connection(ClientSide):
         else:
             self._buffer_rest(rest)
 
+    def _next_request(self) -> None:
+        self._has_pipelined = self._uses_pipelining()
+        super()._next_request()
+
+    def _uses_pipelining(self) -> bool:
+        """Whether the client has ever sent a request before it had the previous response."""
+        # Some clients send an empty line after a body (RFC 9112 §2.2).
+        return self._has_pipelined or (not self.request.body_left and bool(self._buffer.strip()))
+
     # Slow and departed clients
 
     def pause_writing(self) -> None:
@@ -389,7 +407,7 @@ class Connection(ClientSide):
                 self.abort()  # our close_notify would make an early response look complete
             return False
 
-        if is_close_notify:
+        if is_close_notify or self._has_pipelined:
             self.socket.pause(PIPELINED)
             self.request.became_last()
         else:
@@ -401,7 +419,13 @@ class Connection(ClientSide):
 
         The two look the same. nginx ends the request at once. The delay lets servers get the
         requests of clients that send and close ("fire and forget").
+
+        A client that pipelines often half-closes after its last request, so it gets all its
+        responses. If it has really left, its host resets the connection at the first of them.
         """
+        if self._uses_pipelining() and not self.socket.take_error():
+            return
+
         self.deadline = self.runtime.now + LEAVE_S
         self.socket.pause(CLIENT_LEFT)
         self.request.became_last()

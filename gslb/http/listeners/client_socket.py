@@ -11,6 +11,7 @@ from gslb.http.proxy_protocol import ConnectionAddresses
 from gslb.http.socket_reader import (
     LONG_READ_BYTES,
     SocketReader,
+    open_socket,
     set_socket_option,
     unacknowledged_bytes,
 )
@@ -65,6 +66,11 @@ class ClientSocket(SocketReader):
     def has_send_window(self) -> bool:
         """For an HTTP/2 stream, whether flow control allows more of the response to be sent."""
         return bool(self.transport.get_extra_info("send_window"))
+
+    def take_error(self) -> bool:
+        """Return whether the connection has failed, as by a reset. The kernel reports it once."""
+        sock = open_socket(self.transport)
+        return sock is None or bool(sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR))
 
     def go_away(self) -> None:
         """Tell an HTTP/2 client to reconnect. "Connection: close" would end only one stream."""

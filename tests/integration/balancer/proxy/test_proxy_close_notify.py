@@ -71,9 +71,17 @@ async def test_a_slow_and_large_response_arrives_whole(connect, version):
     assert parsed(await client.read(ALL)).whole == LARGE
 
 
-async def test_all_pipelined_requests_are_answered(connect):
-    client = await connect()
+@pytest.mark.parametrize("sends_fin", [False, True])
+async def test_all_pipelined_requests_are_answered(connect, sends_fin):
+    async def slow(backend, reader, writer):
+        while await read_head(reader):
+            await asyncio.sleep(2 * LEAVE_S)
+            writer.write(OK)
+
+    client = await connect(slow)
     await client.send(client.encrypt(GET * 3) + client.close_notify())
+    if sends_fin:
+        client.sock.shutdown(socket.SHUT_WR)
     assert (await client.read(ALL)).count(OK[:12]) == 3
 
 

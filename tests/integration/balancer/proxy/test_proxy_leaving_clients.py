@@ -10,15 +10,17 @@ from dataclasses import replace
 
 import pytest
 
+from gslb.balancer.proxy.connection import LEAVE_S
 from gslb.balancer.proxy.phases import QUEUED
 from gslb.balancer.proxy.upstream_request import SLOW_SERVER
-from gslb.model import Queue
+from gslb.model import Queue, Timeouts
 from tests.support.proxy_harness import (
     OK,
     one_response,
     open_listener,
     plan_of,
     pool_of,
+    read_body,
     read_head,
     until,
 )
@@ -72,10 +74,10 @@ async def deaf(backend, reader, writer):
 
 
 @pytest.mark.parametrize(
-    "sent", [GET, GET * 2, GET + b"\r\n", GET.replace(b"/", b"/begin", 1), POST + b"begins"]
+    "sent", [GET, GET + b"\r\n", GET.replace(b"/", b"/begin", 1), POST + b"begins"]
 )
 async def test_the_server_of_a_client_that_leaves_is_notified(sent, start, backend, connect):
-    """After its next request, or an empty line, nobody reads the client's connection."""
+    """After an empty line, nobody reads the client's connection."""
     server = await backend(slow_query)
     running = await start(plan_of(replace(pool_of([server]), buffer=False)))
     _, writer = await connect(running)
@@ -101,7 +103,7 @@ async def test_an_upload_that_its_server_does_not_read(start, backend, connect):
     await until(lambda: running.proxy.pools["web"].connections["web-1"].open == 0)
 
 
-@pytest.mark.parametrize(("sent", "count"), [(GET, 3), (GET * 2, 3), (POST + b"begins", 1)])
+@pytest.mark.parametrize(("sent", "count"), [(GET, 3), (GET + b"\r\n", 3), (POST + b"begins", 1)])
 async def test_it_leaves_the_queue(sent, count, start, backend, connect):
     server = await backend(slow_query)
     pool = replace(pool_of([server], max_connections=1), buffer=False, queue=Queue(10, 30.0))
@@ -178,3 +180,45 @@ async def test_a_server_gets_the_request_of_a_client_that_does_not_wait(start, b
         writer.close()
         await until(lambda count=count: len(server.heads) == count)
     assert server.connections == 1
+
+
+@pytest.mark.parametrize(("count", "delay_s"), [(100, 0.01), (3, 2 * LEAVE_S)])
+@pytest.mark.parametrize("sent", [GET, POST.replace(b"50000000", b"1") + b"a"], ids=["GET", "POST"])
+async def test_pipelined_requests_before_a_half_close_are_all_answered(
+    sent, count, delay_s, start, backend
+):
+    async def slow(backend, reader, writer):
+        while True:
+            await read_body(reader, await read_head(reader))
+            await asyncio.sleep(delay_s)
+            writer.write(OK)
+
+    running = await start(plan_of(pool_of([await backend(slow)])))
+    reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
+    writer.write(sent * count)
+    writer.write_eof()
+    assert (await reader.read()).count(OK[:12]) == count
+    writer.close()
+
+
+@pytest.mark.parametrize("count", [2, 5])
+async def test_the_pipeline_of_a_client_that_has_left_ends_after_one_response(
+    count, start, backend, connect
+):
+    has_left = asyncio.Event()
+
+    async def answers_once(backend, reader, writer):
+        backend.heads.append(await read_head(reader))
+        await has_left.wait()
+        writer.write(OK)
+        await reader.read()
+
+    server = await backend(answers_once)
+    running = await start(plan_of(pool_of([server]), timeouts=Timeouts(first_byte_s=86_400)))
+    _, writer = await connect(running)
+    writer.write(GET * count)
+    await until(lambda: server.heads != [])
+    leave(writer)
+    await writer.wait_closed()
+    has_left.set()
+    await until(lambda: running.proxy.active == 0)
