@@ -10,6 +10,7 @@ from enum import Enum, unique
 # Settings of the host, not of gslb's configuration.
 OPEN_FILES = "LimitNOFILE"  # systemd's name for `ulimit -n`
 LOCAL_PORT_RANGE = "net.ipv4.ip_local_port_range"
+LISTEN_BACKLOG = "net.core.somaxconn"
 SOCKET_OPTION_MEMORY = "net.core.optmem_max"
 NO_KEY = "none"  # for a limit that only abuse reaches, or that adapts by itself
 
@@ -77,6 +78,14 @@ class BuiltinLimit(Enum):
     SERVER_SLOTS = (
         "a pool has too few free slots: requests wait or are refused, and stalled ones are closed",
         "balancer.pools.NAME.servers.max_connections",
+        "",
+    )
+    SERVER_BACKLOG = (
+        (
+            "the listen backlog of a server's Unix socket is full, so connections wait: raise it in "
+            "the server, and check the host's limit"
+        ),
+        LISTEN_BACKLOG,
         "",
     )
     SNI_CONNECTIONS = (

@@ -33,6 +33,7 @@ from gslb.common.distance import SYN_RETRANSMISSION_S, travel_allowance_s
 from gslb.common.limit_log import LimitLog
 from gslb.common.logs import is_repeat
 from gslb.common.nat import local_address
+from gslb.common.server_streams import connect_unix
 from gslb.errors import HttpError
 from gslb.http.listeners.tls_handshake import TlsHandshake
 from gslb.http.proxy_protocol import ConnectionAddresses, encode
@@ -313,7 +314,9 @@ class Connector:
             sock = await self._connect_to_any_address(addresses, connections.port)
             transport, _ = await loop.create_connection(lambda: initial_protocol, sock=sock)
         elif path := unix_path(connections.host):
-            transport, _ = await loop.create_unix_connection(lambda: initial_protocol, path)
+            transport, _ = await loop.create_unix_connection(
+                lambda: initial_protocol, sock=await self._connect_unix(dial, path)
+            )
         else:
             transport, _ = await loop.create_connection(
                 lambda: initial_protocol, connections.host, connections.port
@@ -346,6 +349,21 @@ class Connector:
         hosts = addresses or (connections.host,)
         local = local_address(self._runtime.own_host, hosts[0], connections.port)
         return (local, *hosts) if local else addresses
+
+    async def _connect_unix(self, dial: _Dial, path: str) -> socket.socket:
+        """Connect to a Unix socket as soon as its backlog has room. Raises OSError."""
+        server = dial.connections.host
+        on_full = partial(
+            self._runtime.limit_log.reached, BuiltinLimit.SERVER_BACKLOG, server=server
+        )
+        sock = await connect_unix(path, on_full)
+
+        # A synchronous server would wait for a request on this connection, and neglect its backlog.
+        # With HTTP/2, other requests may be waiting for the same connection.
+        if dial.is_abandoned and not dial.connections.http2:
+            sock.close()
+            raise ConnectionAbortedError
+        return sock
 
     async def _connect_to_any_address(self, addresses: Iterable[str], port: int) -> socket.socket:
         """Connect to the first address that accepts. Raises OSError.

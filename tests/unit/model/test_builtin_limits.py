@@ -7,6 +7,7 @@ import pytest
 from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.region import RegionFile
 from gslb.model.builtin_limits import (
+    LISTEN_BACKLOG,
     LOCAL_PORT_RANGE,
     NO_KEY,
     OPEN_FILES,
@@ -37,7 +38,7 @@ def exists(file: type, key: str) -> bool:
 @pytest.mark.parametrize("limit", BuiltinLimit)
 def test_builtin_limit_names_existing_config_keys(limit):
     assert limit.region_key or limit.edge_key
-    assert limit.region_key in ("", NO_KEY, OPEN_FILES, LOCAL_PORT_RANGE) or exists(
+    assert limit.region_key in ("", NO_KEY, OPEN_FILES, LOCAL_PORT_RANGE, LISTEN_BACKLOG) or exists(
         ClusterFile if limit.region_key.startswith("services.") else RegionFile, limit.region_key
     )
     assert limit.edge_key in (

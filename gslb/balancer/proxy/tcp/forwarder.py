@@ -12,14 +12,18 @@ import asyncio
 import socket
 import time
 from collections.abc import Callable, Mapping
+from functools import partial
+
+from aiohappyeyeballs import start_connection
 
 from gslb.balancer.own_address import HostPort
-from gslb.balancer.proxy.connector import refuse_admin
+from gslb.balancer.proxy.connector import NEXT_ADDRESS_S, refuse_admin
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.request_meter import RequestMeter
 from gslb.balancer.proxy.tcp.relay import Relay
 from gslb.balancer.server_stats import TOOK_US
 from gslb.common.limit_log import LimitLog
+from gslb.common.server_streams import connect_unix
 from gslb.common.telemetry import MICROSECONDS, Counters
 from gslb.http.client_address import NOBODY, parse_address
 from gslb.http.listeners.acceptor import ListeningSocket
@@ -287,20 +291,7 @@ class TcpSession:
 
         try:
             async with asyncio.timeout(timeout_s):
-                if path := unix_path(server.host):
-                    sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
-                    # This never waits. `sock_connect` would mistake a full backlog for a success.
-                    sock.connect(path)
-                else:
-                    candidates = await forwarder.loop.getaddrinfo(
-                        server.host, server.port, type=socket.SOCK_STREAM
-                    )
-                    family, kind, protocol, _, address = candidates[0]
-                    sock = socket.socket(family, kind, protocol)
-                    sock.setblocking(False)
-                    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                    await forwarder.loop.sock_connect(sock, address)
-
+                sock = await self._open_socket(server)
                 refuse_admin(server.host, sock, forwarder.admins)
                 header = self._proxy_header()
                 if header:
@@ -320,6 +311,22 @@ class TcpSession:
         if sock is not None:
             sock.close()
         return None, reason
+
+    async def _open_socket(self, server: Server) -> socket.socket:
+        """Connect to a Unix socket, or to the first of the server's addresses that accepts."""
+        forwarder = self._forwarder
+        if path := unix_path(server.host):
+            on_full = partial(
+                forwarder.limit_log.reached, BuiltinLimit.SERVER_BACKLOG, server=server.host
+            )
+            return await connect_unix(path, on_full)
+
+        candidates = await forwarder.loop.getaddrinfo(
+            server.host, server.port, type=socket.SOCK_STREAM
+        )
+        sock = await start_connection(candidates, happy_eyeballs_delay=NEXT_ADDRESS_S)
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        return sock
 
     def _proxy_header(self) -> bytes:
         """Return the PROXY header for the server; b"" if it expects none."""

@@ -138,6 +138,19 @@ async def on_socket() -> AsyncIterator[Callable[..., Awaitable[Server]]]:
 
 
 @pytest.fixture
+def full_socket() -> Iterator[tuple[Server, socket.socket]]:
+    """A server on a Unix socket whose backlog is full, and its listening socket."""
+    with tempfile.TemporaryDirectory() as folder, socket.socket(socket.AF_UNIX) as listening:
+        path = f"{folder}/full.sock"
+        listening.bind(path)
+        listening.listen(0)
+        listening.setblocking(False)
+        with socket.socket(socket.AF_UNIX) as client:
+            client.connect(path)
+        yield Server("full", f"unix:{path}", 0), listening
+
+
+@pytest.fixture
 async def cluster(tmp_path, backend):
     """An edge and three regions, which `run` starts; ended with the test."""
     new_cluster = Cluster(tmp_path, backend)

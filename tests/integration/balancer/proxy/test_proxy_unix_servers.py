@@ -1,11 +1,13 @@
 """HTTP servers on Unix sockets."""
 
+import asyncio
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from gslb.model import Mirror, Route, ServerTls, Sticky
+from gslb.common.server_streams import open_connection
+from gslb.model import Connections, Mirror, Route, ServerTls, Sticky, Timeouts
 from gslb.model.server_address import unix_path
 from tests.support.http2_server import serving
 from tests.support.proxy_harness import Backend, parsed, plan_of, pool_of, talk, until
@@ -59,3 +61,49 @@ async def test_a_link_does_not_lead_to_the_admin_api(start, on_socket, name, sta
     link.symlink_to(name)
     running = await start(plan_of(pool_at(replace(server, host=f"unix:{link}"))))
     assert (await post(running)).status == status
+
+
+async def serve_one(listening) -> bytes:
+    """Serves one connection as a synchronous server does, and returns its request."""
+    loop = asyncio.get_running_loop()
+    sock, _ = await loop.sock_accept(listening)
+    with sock:
+        if request := await loop.sock_recv(sock, 4096):
+            sock.sendall(b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 0\r\n\r\n")
+    return request
+
+
+async def test_a_burst_waits_for_room_in_the_backlog(start, full_socket, caplog):
+    server, listening = full_socket
+    running = await start(plan_of(pool_at(server), timeouts=Timeouts()))
+    burst = asyncio.gather(*(post(running) for _ in range(20)))
+    await until(lambda: "listen backlog" in caplog.text)
+    for _ in range(1 + 20):
+        await serve_one(listening)
+    assert [response.status for response in await burst] == [200] * 20
+
+
+async def test_the_connect_timeout_ends_the_wait_for_the_backlog(start, full_socket):
+    server, _ = full_socket
+    running = await start(plan_of(pool_at(server), timeouts=Timeouts(connect_s=0.05)))
+    assert (await post(running)).getheader("X-Gslb-Error") == "connect_timeout"
+
+
+async def test_a_request_that_moves_on_leaves_no_idle_connection(start, full_socket, on_socket):
+    server, listening = full_socket
+    pool = pool_at(
+        server,
+        await on_socket(Backend()),
+        connections=Connections(slow_s=0.01, idle_timeout_s=3600),
+    )
+    running = await start(plan_of(pool, timeouts=Timeouts(connect_s=60)))
+    assert [(await post(running)).status for _ in range(2)] == [200] * 2
+    assert [await serve_one(listening) for _ in range(2)] == [b"", b""]
+
+
+async def test_checks_and_mirrors_wait_for_the_backlog(full_socket):
+    server, listening = full_socket
+    (_, writer), _ = await asyncio.gather(open_connection(server.host, 0), serve_one(listening))
+    writer.write(b"check")
+    assert await serve_one(listening) == b"check"
+    writer.close()

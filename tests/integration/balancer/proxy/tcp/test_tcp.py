@@ -579,3 +579,28 @@ async def test_a_server_on_a_unix_socket(start, on_socket):
         writer.write_eof()
         assert await reader.read() == data
         writer.close()
+
+
+async def test_a_connection_waits_for_the_backlog_of_a_unix_socket(start, full_socket, caplog):
+    full, listening = full_socket
+    reader, writer = await connect(await start(replace(pool_of([]), servers=(full,))))
+    await until(lambda: "listen backlog" in caplog.text)
+    listening.accept()[0].close()
+    sock, _ = await asyncio.get_running_loop().sock_accept(listening)
+    with sock:
+        sock.sendall(b"hello")
+    assert await reader.read() == b"hello"
+    writer.close()
+
+
+async def test_all_addresses_of_a_host_name_are_tried(start, server, monkeypatch):
+    async def resolve(_loop, name, port, **_):
+        hosts = ["127.0.0.2", "127.0.0.1"] if name == "app" else [name]
+        return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (host, port)) for host in hosts]
+
+    pool = pool_of([(await server()).port])
+    running = await start(replace(pool, servers=(replace(pool.servers[0], host="app"),)))
+    monkeypatch.setattr(type(running.forwarder.loop), "getaddrinfo", resolve)
+    reader, writer = await connect(running)
+    assert await whole(reader, writer, b"hello") == b"hello"
+    writer.close()
