@@ -26,7 +26,7 @@ from gslb.common.limit_log import LimitLog
 from gslb.common.server_streams import connect_unix
 from gslb.common.telemetry import MICROSECONDS, Counters
 from gslb.http.client_address import NOBODY, parse_address
-from gslb.http.listeners.acceptor import ListeningSocket
+from gslb.http.listeners.acceptor import ListeningSocket, enable_keepalive
 from gslb.http.listeners.client_connections import ClientConnections
 from gslb.http.listeners.proxy_protocol_acceptor import ProxyProtocolAcceptor
 from gslb.http.proxy_protocol import ConnectionAddresses, encode
@@ -326,6 +326,7 @@ class TcpSession:
         )
         sock = await start_connection(candidates, happy_eyeballs_delay=NEXT_ADDRESS_S)
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        enable_keepalive(sock)
         return sock
 
     def _proxy_header(self) -> bytes:

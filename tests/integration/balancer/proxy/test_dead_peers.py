@@ -1,7 +1,8 @@
-"""The kernel ends connections to a region that has vanished, but not to one that is slow."""
+"""The kernel ends connections to a host that has vanished, but not to one that is slow."""
 
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -55,3 +56,50 @@ def test_only_the_connections_to_a_silent_host_end():
     command = ["unshare", "--net", sys.executable, "-c", PROGRAM]
     done = subprocess.run(command, capture_output=True, check=False, timeout=60)
     assert done.stdout == b"waiting sending 2\n", done.stderr
+
+
+# Two clients that only listen: one of a TCP listener, and one of a WebSocket.
+SUBSCRIBERS = r"""
+import asyncio, contextlib, socket, subprocess, uvloop
+from dataclasses import replace
+from gslb.balancer.proxy.proxy import Proxy
+from gslb.balancer.proxy.tcp.forwarder import Forwarder
+from gslb.http.listeners import acceptor
+from gslb.model import Listener
+from gslb.runtime.sockets import open_socket
+from tests.support.counters import local_counters
+from tests.support.proxy_harness import Backend, plan_of, pool_of, read_head
+
+acceptor.KEEPALIVE = dict.fromkeys(acceptor.KEEPALIVE, 1)
+UPGRADE = b"Connection: upgrade\r\nUpgrade: websocket\r\n\r\n"
+
+async def main():
+    subprocess.run("ip link set lo up", shell=True, check=True)
+    server = await Backend(reply=b"HTTP/1.1 101 OK\r\n" + UPGRADE).start(9000)
+    listener = Listener("127.0.0.1:8001", pool="web")
+    plan = replace(plan_of(pool_of([server])), listeners=(listener,))
+    counters = local_counters(plan)
+    proxy = Proxy(plan, counters)
+    await asyncio.get_running_loop().create_server(proxy.protocol, "127.0.0.1", 8000)
+    forwarder = Forwarder(lambda: proxy.pools, proxy.runtime.clients, proxy.meter)
+    forwarder.open(open_socket("127.0.0.1", 8001, socket.SOCK_STREAM), listener, 1.0)
+    forwarder.swap(plan, counters)
+
+    clients = [await asyncio.open_connection("127.0.0.1", port) for port in (8000, 8001)]
+    for reader, writer in clients:
+        writer.write(b"GET / HTTP/1.1\r\nHost: a\r\n" + UPGRADE)
+        assert b" 101 " in await read_head(reader)
+    drop = "table ip t { chain c { type filter hook input priority 0; tcp sport 9000 drop; }; }"
+    subprocess.run(["nft", drop], check=True)
+    for reader, _ in clients:
+        with contextlib.suppress(ConnectionResetError):
+            await reader.read()
+
+uvloop.run(main())
+"""
+
+
+@pytest.mark.needs("namespaces", "unshare", "ip", "nft")
+def test_silent_clients_learn_that_their_server_has_vanished():
+    command = ["unshare", "--net", sys.executable, "-c", SUBSCRIBERS]
+    subprocess.run(command, cwd=Path(__file__).parents[4], check=True, timeout=60)
