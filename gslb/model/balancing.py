@@ -18,6 +18,7 @@ from gslb.model.keys import IN_FILES, FromText, Hint, Internal, NullIs, WrittenA
 from gslb.model.limits import Limits
 from gslb.model.listeners import ServerTls
 from gslb.model.routes import SLOW_DOC, ErrorPage, HeadEdits, Route, RouteTimeouts
+from gslb.model.server_address import network_host
 from gslb.model.steering import Service, below, closest
 from gslb.model.types import (
     FAILBACK_DELAY,
@@ -33,7 +34,7 @@ from gslb.model.types import (
     ShortTime,
     parse_failback,
 )
-from gslb.model.units import Size, SizeRange, unescaped
+from gslb.model.units import Size, SizeRange, host_port, unescaped
 
 RetryKind = Literal["connect", "reset", "timeout"]
 RETRY_KINDS = get_args(RetryKind)
@@ -355,6 +356,7 @@ class Pool:
         zone_share: While this share of the zone's servers is available, only they are used.
         body_bytes_max: The largest request body, or 0 for the limit of the balancer.
         close_on_down: Whether the active connections to a server end when it is marked down.
+        auto_host_rewrite: Whether each server gets its own name as the Host.
     """
 
     name: str
@@ -384,6 +386,7 @@ class Pool:
     timeouts: RouteTimeouts = field(default_factory=RouteTimeouts)
     body_bytes_max: int = 0
     close_on_down: bool = False
+    auto_host_rewrite: bool = False
 
     @property
     def wants_reports(self) -> bool:
@@ -407,6 +410,14 @@ class Pool:
         if server.protocol == "https":
             return self.tls or _DEFAULT_TLS
         return None if server.protocol == "http" else self.tls
+
+    def host_for(self, server: Server) -> str:
+        """Return the Host for a server of this pool, or "" to keep that of the request."""
+        if not self.auto_host_rewrite:
+            return ""
+        default_port = 80 if self.tls_to(server) is None else 443
+        authority = host_port(network_host(server.host), server.port or default_port)
+        return authority.removesuffix(f":{default_port}")
 
 
 @dataclass(frozen=True, slots=True)

@@ -82,7 +82,7 @@ LOADS_INTERVAL_S = 1.0
 
 # The arguments of ServerConnections.
 _ConnectionsKey = tuple[
-    str, int, ServerTls | None, str, bool, Connections, tuple[str, ...], UpstreamProtocol
+    str, int, ServerTls | None, str, bool, Connections, tuple[str, ...], UpstreamProtocol, bytes
 ]
 
 
@@ -337,10 +337,11 @@ class Proxy:
         protocol, alternative = protocols_of(pool)
         for server in pool.servers:
             address = (server.host, server.port, pool.tls_to(server), *settings, server.addresses)
-            connections[server.id] = self._connections_for((*address, protocol), in_use)
+            host_field = pool.host_for(server).encode()
+            connections[server.id] = self._connections_for((*address, protocol, host_field), in_use)
             if alternative is not None:
                 connections[server.id].alternative = self._connections_for(
-                    (*address, alternative), in_use
+                    (*address, alternative, host_field), in_use
                 )
 
         counters = self._counters(plan)

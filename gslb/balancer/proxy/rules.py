@@ -383,10 +383,11 @@ def _rewrite_location(location: LocationRewrite, exchange: HttpExchange, head: b
     server = exchange.request.server
     assert server is not None
 
-    # A server may refer to itself by its address, or by the route's `host`.
-    scheme = "http" if exchange.pool.state.pool.tls_to(server) is None else "https"
+    # A server may refer to itself by its address, or by the Host that it got.
+    pool = exchange.pool.state.pool
+    scheme = "http" if pool.tls_to(server) is None else "https"
     address = host_port(server.host, server.port)
-    host = exchange.route.config.forward_host or address
+    host = pool.host_for(server) or exchange.route.config.forward_host or address
     return location.apply(head, exchange.host, (f"{scheme}://{address}", f"{scheme}://{host}"))
 
 

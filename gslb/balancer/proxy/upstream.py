@@ -27,6 +27,7 @@ from gslb.balancer.proxy.phases import (
 from gslb.balancer.proxy.protocols import UpstreamProtocol, needs_alternative
 from gslb.balancer.proxy.response_writer import ResponseWriter
 from gslb.balancer.proxy.runtime import Deadlines, Runtime
+from gslb.balancer.routing.rewrite import with_host
 from gslb.balancer.selection.load_report import FIELD
 from gslb.errors import HttpError
 from gslb.http.chunked import ChunkedBody
@@ -220,6 +221,7 @@ class ServerConnections:
         rule: The pool's settings for connections.
         addresses: See `Server.addresses`.
         protocol: The version of HTTP. With HTTP/2, each Upstream is a stream.
+        host_field: Replaces the Host of each request, unless it is empty.
 
     Attributes:
         server_name: The name for TLS (SNI), which the server's certificate must have.
@@ -246,6 +248,7 @@ class ServerConnections:
         "alternative",
         "handshakes",
         "host",
+        "host_field",
         "http2",
         "http2_missing_until",
         "idle",
@@ -280,10 +283,12 @@ class ServerConnections:
         rule: Connections,
         addresses: tuple[str, ...] = (),
         protocol: UpstreamProtocol = UpstreamProtocol.HTTP1,
+        host_field: bytes = b"",
     ) -> None:
         # The server and its settings.
         self.host = host
         self.port = port
+        self.host_field = host_field
         self.tls = tls
         self.server_name = (tls.server_name if tls is not None else "") or network_host(host)
         self.parent: ServerConnections | None = None
@@ -847,3 +852,15 @@ class ReportingUpstream(Upstream):
             head = replace(parse_response(data) or head, close=head.close)
 
         super()._forward_head(request, data, head)
+
+
+class HostRewritingUpstream(ReportingUpstream):
+    """A connection to a server that gets its own name as the Host (`auto_host_rewrite`).
+
+    The request keeps its message, because a retry may take it to another server or region.
+    """
+
+    __slots__ = ()
+
+    def write(self, message: bytes, *, may_wait: bool) -> None:
+        super().write(with_host(message, self.connections.host_field), may_wait=may_wait)

@@ -270,6 +270,11 @@ class TargetRewrite:
 # A request
 
 
+def with_host(message: bytes, host: bytes) -> bytes:
+    """Replace the Host of a request that is ready to be forwarded, and so has exactly one."""
+    return _HOST_LINE.sub(lambda _: b"\r\nHost: " + host, message, count=1)
+
+
 class RequestRewrite:
     """All changes that one route makes to requests. An empty `host` keeps the client's Host."""
 
@@ -278,7 +283,7 @@ class RequestRewrite:
     def __init__(self, target: TargetRewrite | None, host: str, edits: HeaderEdits | None) -> None:
         self._target = target
         self._edits = edits
-        self._host = b"\r\nHost: " + host.encode("ascii") if host else b""
+        self._host = host.encode("ascii")
         self.has_variables = edits is not None and edits.has_variables
 
     def apply(self, sent: bytes, target: bytes, request: Request | None = None) -> bytes:
@@ -299,7 +304,7 @@ class RequestRewrite:
             start = head.index(b" ") + 1
             head = head[:start] + self._target.of(target) + head[start + len(target) :]
         if self._host:
-            head = _HOST_LINE.sub(lambda _: self._host, head, count=1)
+            head = with_host(head, self._host)
         if self._edits is not None:
             head = self._edits.apply(head, request)
         return head + sent[end:]

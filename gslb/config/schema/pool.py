@@ -248,6 +248,13 @@ class PoolSection(Section):
     tls: ServerTls | None = Field(
         None, description="HTTPS to the servers, also for health checks; default: HTTP"
     )
+    auto_host_rewrite: bool = Field(
+        False,
+        description=(
+            "send each server its own `host` as the Host field, instead of the client's or the "
+            "route's: see docs/howto/servers.md"
+        ),
+    )
     http2: bool = Field(
         False,
         description=(
@@ -330,6 +337,14 @@ class PoolSection(Section):
                 "of many"
             )
             raise refusal(message, "remove proxy_protocol: X-Forwarded-For names the client")
+        return self
+
+    @model_validator(mode="after")
+    def _has_one_source_of_names(self) -> PoolSection:
+        if self.auto_host_rewrite and self.tls is not None and self.tls.sni_from_host:
+            message = "the handshake would name the client's host, and the request the server's"
+            remedy = "remove sni_from_host and server_name from tls: each server gets its own name"
+            raise refusal_at(("auto_host_rewrite",), message, remedy)
         return self
 
     @model_validator(mode="after")

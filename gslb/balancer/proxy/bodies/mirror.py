@@ -14,7 +14,7 @@ from gslb.balancer.proxy.connector import refuse_admin
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.sni import server_name_for
 from gslb.balancer.proxy.upstream import ServerConnections
-from gslb.balancer.routing.rewrite import HeaderEdits
+from gslb.balancer.routing.rewrite import HeaderEdits, with_host
 from gslb.common.metrics import MIRRORED
 from gslb.common.server_streams import open_connection
 from gslb.common.telemetry import Cells, Counters
@@ -85,6 +85,8 @@ class Mirrors:
         self, pool: ProxyPool, server: Server, connections: ServerConnections, request: bytes
     ) -> None:
         """Send one copy on a new connection, and read and discard the response."""
+        if connections.host_field:
+            request = with_host(request, connections.host_field)
         tls = connections.tls
         transport = None
         first_data = b""
