@@ -26,11 +26,11 @@ from gslb.model.types import (
     CookieName,
     Count,
     Domain,
-    HostName,
     KubernetesService,
     LongTime,
     Percentage,
     Resolver,
+    SearchName,
     ShortTime,
     parse_failback,
 )
@@ -250,7 +250,7 @@ class Discovery:
     """Servers from DNS or Kubernetes. They stay if a lookup fails: see docs/howto/servers.md."""
 
     name: Annotated[
-        HostName, NullIs(""), doc("the full DNS name; for SRV like `_http._tcp.app.example.com`")
+        SearchName, NullIs(""), doc("the DNS name; for SRV like `_http._tcp.app.example.com`")
     ] = ""
     kind: Annotated[
         Literal["A", "AAAA", "SRV"],

@@ -118,6 +118,11 @@ def host_name(text: str) -> str:
     return name
 
 
+def _search_name(text: str) -> str:
+    """Normalize a DNS name, but keep a trailing dot, which rules out search domains."""
+    return host_name(text) + ("." if text.endswith(".") else "")
+
+
 def server_host(text: str) -> str:
     """Normalize an IP address or a host name, neither of which may have a port."""
     try:
@@ -188,6 +193,7 @@ KubernetesService = Annotated[
     ),
 ]
 HostName = Annotated[str, AfterValidator(host_name), Hint("DNS name")]
+SearchName = Annotated[str, AfterValidator(_search_name), Hint("DNS name")]
 ServerHost = Annotated[str, AfterValidator(server_host), Hint("IP address or host name")]
 
 

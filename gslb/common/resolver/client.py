@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import itertools
+import re
 import secrets
 import socket
 from collections.abc import Sequence
@@ -10,29 +13,70 @@ from pathlib import Path
 
 from gslb.common.resolver.dns_query import DnsReply, UnusableReply, encode_query, parse_reply
 from gslb.errors import GslbError
+from gslb.model.types import host_name
 
 TRY_S = 2.0  # the timeout of one query to one resolver
 ROUNDS = 2  # rounds of queries to all resolvers
 UDP_BYTES_MAX = 4096  # larger than the payload size that we advertise
 SYSTEM_MAX = 3  # resolv.conf(5): MAXNS
+RESOLV_CONF = Path("/etc/resolv.conf")
 
 
 class NoReply(GslbError):
     """No resolver sent a usable reply."""
 
 
-def system_resolvers(file: Path = Path("/etc/resolv.conf")) -> list[tuple[str, int]]:
-    """Return this machine's resolvers, or [] if the file can't be read."""
+def _system_settings(*keywords: str) -> list[list[str]]:
+    """Return the values of each line in resolv.conf that has one of these keywords."""
     try:
-        lines = file.read_text(errors="replace").splitlines()
+        text = RESOLV_CONF.read_text(errors="replace")
     except OSError:
         return []
-    resolvers = []
-    for line in lines:
-        words = line.split()
-        if len(words) > 1 and words[0] == "nameserver":
-            resolvers.append((words[1], 53))
-    return resolvers[:SYSTEM_MAX]
+    lines = (re.split("[#;]", line)[0].split() for line in text.splitlines())
+    return [words[1:] for words in lines if len(words) > 1 and words[0] in keywords]
+
+
+def system_resolvers() -> list[tuple[str, int]]:
+    """Return this machine's resolvers, or [] if resolv.conf can't be read."""
+    return [(values[0], 53) for values in _system_settings("nameserver")][:SYSTEM_MAX]
+
+
+def search_names(name: str) -> list[str]:
+    """Return the full names that a name may stand for, in the order of resolv.conf(5)."""
+    search_lists = _system_settings("search", "domain")
+    if name.endswith(".") or not search_lists:
+        return [name]
+
+    expanded = []
+    for domain in search_lists[-1]:
+        with contextlib.suppress(ValueError):  # the domain is ".", or the name gets too long
+            expanded.append(host_name(f"{name}.{domain}"))
+
+    ndots = 1
+    for option in itertools.chain(*_system_settings("options")):
+        if match := re.fullmatch("ndots:([0-9]{1,2})", option):
+            ndots = int(match[1])
+    return [name, *expanded] if name.count(".") >= ndots else [*expanded, name]
+
+
+async def search(resolvers: Sequence[tuple[str, int]], names: Sequence[str], kind: str) -> DnsReply:
+    """Return the reply for the first of `search_names` that has addresses or SRV records.
+
+    Raises:
+        NoReply: If a lookup fails. The next name may be that of another application, so it isn't
+            tried, except after a single label: many resolvers refuse those.
+    """
+    *others, last = names
+    for name in others:
+        try:
+            reply = await lookup(resolvers, name, kind)
+        except NoReply:
+            if "." in name:
+                raise
+        else:
+            if reply.addresses or reply.targets:
+                return reply
+    return await lookup(resolvers, last, kind)
 
 
 async def lookup(resolvers: Sequence[tuple[str, int]], name: str, kind: str) -> DnsReply:

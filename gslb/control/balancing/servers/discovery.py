@@ -15,7 +15,7 @@ from functools import partial
 
 from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject, from_json, to_json
-from gslb.common.resolver.client import NoReply, lookup, system_resolvers
+from gslb.common.resolver.client import NoReply, lookup, search, search_names, system_resolvers
 from gslb.common.tasks import keep_running
 from gslb.common.text import counted
 from gslb.control.balancing.servers.dns_records import servers_at_addresses, servers_at_targets
@@ -300,7 +300,8 @@ async def resolve(rule: Discovery) -> tuple[tuple[Server, ...], float]:
     if rule.kubernetes:
         return await _list_pods(rule), 0.0
     resolvers = list(rule.resolvers) or system_resolvers()
-    reply = await lookup(resolvers, rule.name, rule.kind)
+    names = [rule.name] if rule.resolvers else search_names(rule.name)
+    reply = await search(resolvers, names, rule.kind)
     if rule.kind != "SRV":
         return servers_at_addresses(reply.addresses, rule.port), reply.ttl_s
     addresses: dict[str, tuple[str, ...]] = {}

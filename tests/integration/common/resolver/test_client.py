@@ -2,11 +2,14 @@
 
 import dns.rcode
 import pytest
+from pydantic import TypeAdapter
 
 from gslb.common.resolver import client as resolver
-from gslb.common.resolver.client import NoReply, lookup, system_resolvers
+from gslb.common.resolver.client import NoReply, lookup, search, search_names, system_resolvers
+from gslb.control.balancing.servers import discovery
 from gslb.control.balancing.servers.discovery import resolve
 from gslb.model import Discovery
+from gslb.model.types import SearchName
 from tests.support.dns_server import DnsServer
 from tests.support.sandbox import patience
 
@@ -85,10 +88,51 @@ async def test_srv_record_with_root_target_yields_no_servers(names):
     assert (await resolve(rule))[0] == ()
 
 
-def test_the_systems_resolvers(tmp_path):
-    file = tmp_path / "resolv.conf"
-    file.write_text(
+@pytest.fixture
+def resolv_conf(tmp_path, monkeypatch):
+    monkeypatch.setattr(resolver, "RESOLV_CONF", tmp_path / "resolv.conf")
+    return resolver.RESOLV_CONF
+
+
+def test_the_systems_resolvers(resolv_conf):
+    assert system_resolvers() == []
+    resolv_conf.write_text(
         "# x\nsearch a\nnameserver 10.0.0.2\nnameserver\nnameserver 2001:db8::53 # y\noptions rotate\n"
     )
-    assert system_resolvers(file) == [("10.0.0.2", 53), ("2001:db8::53", 53)]
-    assert system_resolvers(tmp_path / "none") == []
+    assert system_resolvers() == [("10.0.0.2", 53), ("2001:db8::53", 53)]
+
+
+@pytest.mark.parametrize(
+    ("text", "name", "expected"),
+    [
+        ("", "app", "app"),
+        ("search a b. # c", "app", "app.a app.b app"),
+        ("search a", "app.shop", "app.shop app.shop.a"),
+        ("search a\noptions rotate ndots:5", "app.shop", "app.shop.a app.shop"),
+        ("search a\noptions ndots:0", "app", "app app.a"),
+        ("search a\ndomain b", "app", "app.b app"),
+        ("search .", "app", "app"),
+        ("search a", "App.", "app."),
+    ],
+)
+def test_search_domains_follow_resolv_conf(resolv_conf, text, name, expected):
+    resolv_conf.write_text(text)
+    assert search_names(TypeAdapter(SearchName).validate_python(name)) == expected.split()
+
+
+async def test_discovery_searches_only_with_the_systems_resolvers(names, resolv_conf, monkeypatch):
+    resolv_conf.write_text("search example.org example.com example.net")
+    monkeypatch.setattr(discovery, "system_resolvers", lambda: at(names))  # not on port 53
+    names.records[NAME, "A"] = 60, ["192.0.2.1"]
+    names.records["app.example.net", "A"] = 60, ["192.0.2.2"]
+    for name in ("app", f"{NAME}."):
+        [server], _ = await resolve(Discovery(name, port=80))
+        assert server.host == "192.0.2.1"
+    assert (await resolve(Discovery("app", port=80, resolvers=tuple(at(names)))))[0] == ()
+
+
+async def test_a_failure_ends_the_search_except_for_a_single_label(names):
+    names.rcode = dns.rcode.SERVFAIL
+    with pytest.raises(NoReply):
+        await search(at(names), ["app", "app.staging", "app.production"], "A")
+    assert {name for name, _, _ in names.queries} == {"app", "app.staging"}
