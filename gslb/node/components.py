@@ -18,6 +18,7 @@ from gslb.control.balancing.limits.component import SharedLimits
 from gslb.control.balancing.servers.api import ServersApi
 from gslb.control.balancing.servers.component import ServerRegistry
 from gslb.control.balancing.servers.discovery import ServerDiscovery
+from gslb.control.balancing.servers.host_names import ServerHostNames
 from gslb.control.balancing.sessions.component import SessionSync
 from gslb.control.certificates.acme.challenges import DnsChallenges
 from gslb.control.certificates.acme.component import AutomaticCertificates
@@ -222,7 +223,7 @@ class Components:
                 ),
                 PrefixTables(self.plans, self._publisher, self._context.cache),
             ]
-        return [self._discovery, self._registry, self._scaler]
+        return [self._discovery, self._registry, self._scaler, ServerHostNames()]
 
     def _build_node_monitors(self) -> None:
         """Build the components that watch this node's processes and host, and the prober."""

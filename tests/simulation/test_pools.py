@@ -1,8 +1,11 @@
 """Which servers of a pool get requests: outlier ejection, panic mode, agents and discovery by DNS."""
 
+import socket
+
 import dns.rcode
 import pytest
 
+from gslb.control.balancing.servers import host_names
 from tests.simulation.applications import AGENT_PORT, Resolver, ServerWithAgent
 from tests.simulation.cluster import address
 from tests.simulation.config_edits import remove_redis
@@ -220,3 +223,21 @@ def test_the_only_pool_gets_no_http_requests_if_it_is_for_tcp(new_cluster):
     # Its servers still decide whether the region is up.
     cluster.kill("dublin-web-1")
     cluster.until(lambda: cluster.resolve() == ["virginia"], within_s=15)
+
+
+def test_a_host_that_gets_a_second_address_is_pointed_to_discover(cluster, monkeypatch):
+    addresses = [(socket.AF_INET, address(FIRST)), (socket.AF_INET6, "2001:db8::1")]
+
+    def getaddrinfo(_host, port, *_):
+        return [(family, socket.SOCK_STREAM, 0, "", (one, port)) for family, one in addresses]
+
+    monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
+    monkeypatch.setattr(host_names, "INTERVAL_S", 1)
+    cluster.file("dublin.yaml").update(POOL, servers=[{"host": "app", "port": HTTP_PORT}])
+    cluster.start("dublin", FIRST)
+    cluster.wait(3)
+    assert not cluster.logged("dublin", "the host app has")
+    addresses.append((socket.AF_INET, address(SECOND)))
+    cluster.wait(3)
+    [line] = cluster.logged("dublin", "the host app has 2 addresses")
+    assert f"discover: {{name: app, port: {HTTP_PORT}}}" in line

@@ -70,7 +70,9 @@ class ServerSection(Section):
     )
     host: Annotated[
         str, AfterValidator(_parse_host), Hint("IP address, host name or unix:path")
-    ] = Field(description="its address, host name or Unix socket")
+    ] = Field(
+        description="its address, host name or Unix socket; for a name with several addresses, use `discover`"
+    )
     port: Annotated[int, Ge(1), Le(PORT_MAX), NullIs(0)] = Field(
         0, description="its port; required, except for a Unix socket"
     )
