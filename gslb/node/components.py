@@ -40,6 +40,7 @@ from gslb.control.health.capacity import CapacityMonitor
 from gslb.control.health.leader_monitor import LeaderMonitor
 from gslb.control.health.name_servers import NameServerMonitor
 from gslb.control.health.prober_process import RemoteProber
+from gslb.control.health.probes import with_nat64
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.health.server_monitor import ServerMonitor
 from gslb.control.health.service_monitor import ServiceMonitor
@@ -247,11 +248,12 @@ class Components:
         publisher = self._publisher
         plans = self.plans
         probe = self.prober.probe
+        probe_region = with_nat64(probe, lambda: self.regions.names.nat64_prefix)
 
         self.regions = RegionMonitor(
-            context, plans, publisher, self.members, self.view_changed.send, probe
+            context, plans, publisher, self.members, self.view_changed.send, probe_region
         )
-        self.services = ServiceMonitor(context, plans, self.regions, self.members, probe)
+        self.services = ServiceMonitor(context, plans, self.regions, self.members, probe_region)
         self.claims = ClaimSync(
             context,
             plans,

@@ -9,6 +9,7 @@ import re
 import secrets
 import socket
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 
 from gslb.common.resolver.dns_query import DnsReply, UnusableReply, encode_query, parse_reply
@@ -119,7 +120,7 @@ async def _query(host: str, port: int, name: str, kind: str) -> DnsReply:
         reply = parse_reply(await _query_over_tcp(host, port, wire), name, kind, query_id)
         if reply.truncated:
             raise UnusableReply("it is truncated over TCP, too")
-    return reply
+    return replace(reply, resolver=(host, port))
 
 
 async def _query_over_tcp(host: str, port: int, message: bytes) -> bytes:

@@ -78,6 +78,7 @@ class DnsReply:
         records: The data of the DS or DNSKEY records.
         signers: The key tags of the signatures of the records. They aren't verified.
         nameservers: The targets of the NS records, in an answer or a referral.
+        resolver: The address and port of its sender.
     """
 
     addresses: tuple[str, ...] = ()
@@ -91,6 +92,7 @@ class DnsReply:
     signers: frozenset[int] = frozenset()
     nameservers: frozenset[str] = frozenset()
     is_authoritative: bool = field(default=False, compare=False)
+    resolver: tuple[str, int] = field(default=("", 0), compare=False)
 
 
 class UnusableReply(ValueError):

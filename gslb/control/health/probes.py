@@ -6,10 +6,14 @@ import math
 import random
 import time
 from collections.abc import Callable, Hashable
+from dataclasses import replace
+from ipaddress import IPv4Address, IPv6Network
 from typing import Protocol
 
+from gslb.common.resolver.dns64 import synthesize
 from gslb.health.probing.probes import ProbeResult, ProbeTarget
 from gslb.health.probing.runner import ProbeRunner, name_of
+from gslb.http.client_address import parse_address
 from gslb.runtime.component import Component
 
 
@@ -17,6 +21,27 @@ class SendProbe(Protocol):
     """Sends one probe: the method `probe` of Prober or RemoteProber."""
 
     async def __call__(self, target: ProbeTarget) -> ProbeResult: ...
+
+
+def with_nat64(probe: SendProbe, get_prefix: Callable[[], IPv6Network | None]) -> SendProbe:
+    """Let a host without a route to an IPv4 address probe it through its NAT64 gateway.
+
+    This must cover all regions and services. Once one IPv4 address answers, the node takes the
+    failures of the others for real (health/targets.py).
+    """
+
+    async def send(target: ProbeTarget) -> ProbeResult:
+        result = await probe(target)
+        if not result.lacks_route or (prefix := get_prefix()) is None:
+            return result
+        translated = tuple(
+            str(synthesize(prefix, str(address)))
+            for address in map(parse_address, target.addresses or (target.host,))
+            if isinstance(address, IPv4Address)
+        )
+        return await probe(replace(target, addresses=translated)) if translated else result
+
+    return send
 
 
 class Probes(Component):

@@ -10,12 +10,14 @@ import ipaddress
 import logging
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import replace
 from functools import partial
 from urllib.parse import urlsplit
 
 from gslb.balancer.own_address import is_loopback, is_own_address
 from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject, json_fields
+from gslb.common.resolver import dns64
 from gslb.common.resolver.client import NoReply, lookup, system_resolvers
 from gslb.common.resolver.dns_query import DnsReply
 from gslb.common.resolver.names import ADDRESSES_MAX, ResolvedName, renewed, restored
@@ -60,6 +62,7 @@ class TargetNames(Component):
         self._unused_names: dict[str, ResolvedName] = {}
         self._saved_at = 0.0
         self.known: dict[str, ResolvedName] = {}  # results for the names of the current Plan
+        self.nat64_prefix: ipaddress.IPv6Network | None = None  # known if a resolver does DNS64
         context.directory.restore("targets", self._restore)
 
     def _restore(self, saved: JsonObject) -> None:
@@ -131,7 +134,7 @@ class TargetNames(Component):
             The results of these lookups alone, without addresses from earlier ones.
         """
         results = {}
-        all_replies = await asyncio.gather(*(_look_up(name, config, plan) for name in names))
+        all_replies = await asyncio.gather(*(self._look_up(name, config, plan) for name in names))
         for name, replies in zip(names, all_replies, strict=True):
             results[name] = renewed(ResolvedName(), replies, time.time())
             cache = self.known if name in self.known else self._unused_names
@@ -155,7 +158,7 @@ class TargetNames(Component):
     async def _keep_resolving(self, name: str) -> None:
         """Resolve one name repeatedly, and log and save the changes of its addresses."""
         while True:
-            replies = await _look_up(name, self._plans.config, self._plans.plan)
+            replies = await self._look_up(name, self._plans.config, self._plans.plan)
             previous = self.known[name]
             current = renewed(previous, replies, time.time())
             self.known[name] = current
@@ -174,6 +177,38 @@ class TargetNames(Component):
                 self._save()
             self._on_lookup(name)
             await asyncio.sleep(RETRY_S if current.problem else min(current.ttl_s, PAUSE_MAX_S))
+
+    async def _look_up(self, name: str, config: Config, plan: Plan) -> dict[str, DnsReply | str]:
+        ipv4, ipv6 = await asyncio.gather(
+            _query(name, "A", config, plan), _query(name, "AAAA", config, plan)
+        )
+        if isinstance(ipv6, DnsReply) and ipv6.addresses:
+            ipv6 = await self._without_synthesized(ipv6, ipv4)
+        return {"A": ipv4, "AAAA": ipv6}
+
+    async def _without_synthesized(self, ipv6: DnsReply, ipv4: DnsReply | str) -> DnsReply | str:
+        """Remove the records of DNS64 from a reply. In doubt, return an error message."""
+        prefixes = set()
+        try:
+            # Ask the same resolver, because the others may not do DNS64.
+            reply = await lookup([ipv6.resolver], dns64.IPV4_ONLY_NAME, "AAAA")
+            prefixes = dns64.find_prefixes(reply.addresses, dns64.IPV4_ONLY_ADDRESSES)
+        except NoReply as error:
+            # Internal resolvers often refuse that name, which matters only for suspicious records.
+            if isinstance(ipv4, str):
+                return ipv4
+            unknown = dns64.native_addresses(ipv6.addresses, ())
+            if dns64.find_prefixes(unknown[:ADDRESSES_MAX], ipv4.addresses[:ADDRESSES_MAX]):
+                return (
+                    "its AAAA records may come from DNS64: let the resolver answer for "
+                    f"{dns64.IPV4_ONLY_NAME}, or set probe.resolvers ({error})"
+                )
+
+        if prefixes:
+            self.nat64_prefix = min(prefixes)
+        elif ipaddress.IPv6Address(ipv6.addresses[0]) in dns64.WELL_KNOWN_PREFIX:
+            self.nat64_prefix = self.nat64_prefix or dns64.WELL_KNOWN_PREFIX
+        return replace(ipv6, addresses=dns64.native_addresses(ipv6.addresses, prefixes))
 
     def _save(self) -> None:
         self._saved_at = time.monotonic()
@@ -276,13 +311,6 @@ class TargetNames(Component):
     def gauge(self, put: Callable[..., None]) -> None:
         for name, resolved in self.known.items():
             put("gslb_target_resolved", not resolved.problem, target=name)
-
-
-async def _look_up(name: str, config: Config, plan: Plan) -> dict[str, DnsReply | str]:
-    ipv4, ipv6 = await asyncio.gather(
-        _query(name, "A", config, plan), _query(name, "AAAA", config, plan)
-    )
-    return {"A": ipv4, "AAAA": ipv6}
 
 
 async def _query(name: str, kind: str, config: Config, plan: Plan) -> DnsReply | str:
