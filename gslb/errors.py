@@ -117,6 +117,15 @@ class StateLocked(StateError):
     """Another node holds the state directory."""
 
 
+class RedisUrlError(GslbError):
+    """The URL of a Redis is invalid."""
+
+    def __init__(self, problem: str, remedy: str) -> None:
+        super().__init__(f"{problem}: {remedy}")
+        self.problem = problem
+        self.remedy = remedy
+
+
 class StoreUnavailable(StateError):
     """The shared store doesn't respond. The caller continues with the state that it has."""
 

@@ -14,7 +14,7 @@ import re
 from collections.abc import Callable
 from pathlib import Path
 from typing import Annotated, Any, Literal, Protocol, TypedDict, cast
-from urllib.parse import parse_qs, quote, unquote_plus, urlsplit
+from urllib.parse import quote, unquote_plus, urlsplit
 
 from annotated_types import Ge, Le, MaxLen, MinLen
 from pydantic import (
@@ -27,8 +27,9 @@ from pydantic import (
 )
 from pydantic_core import PydanticCustomError
 
-from gslb.errors import SECRET_PERMISSIONS
+from gslb.errors import SECRET_PERMISSIONS, RedisUrlError
 from gslb.model.keys import FromText, Hint, TextLike, WrittenAs, fitting, refusal
+from gslb.model.redis_url import parse_redis_url
 from gslb.model.units import (
     Duration,
     DurationRange,
@@ -380,40 +381,13 @@ def _hook_url(text: str) -> str:
     return text
 
 
-REDIS_URL = re.compile(
-    r"unix://[^?#]*/[^?#]+.*"
-    r"|rediss?://[^/?#]+(/[^@?#]*)?(\?[^#]*)?"
-    r"|redis\+sentinel://[^/?#]+/[^/?#]+(/\d+)?(\?[^#]*)?"
-    r"|redis\+cluster://[^/?#]+(/0?)?(\?[^#]*)?"
-).fullmatch
-
-
 def _redis_url(text: str) -> str:
-    is_valid = len(text) <= URL_MAX and REDIS_URL(text) is not None
+    if len(text) > URL_MAX:
+        raise refusal("this URL is too long", f"the limit is {URL_MAX} characters")
     try:
-        parts = urlsplit(text)
-        is_valid = is_valid and ("," in parts.netloc or parts.port != 0)
-    except ValueError:
-        is_valid = False
-    if not is_valid:
-        # Don't show the value: it may contain a password.
-        forms = (
-            "redis://127.0.0.1:6379/0, rediss://…, unix:///path, "
-            "redis+sentinel://host:26379,host:26379/NAME, "
-        )
-        encoded = (
-            "; user and password must be percent-encoded, such as %2F for /" if "@" in text else ""
-        )
-        remedy = f"write it as {forms}or redis+cluster://host:6379,host:6379{encoded}"
-        raise refusal("this is not the URL of a Redis", remedy)
-    for address in parse_qs(parts.query).get("ipv6", ()):
-        if parts.scheme != "rediss":
-            raise refusal("only a rediss:// URL takes the option ipv6", "remove the option")
-        try:
-            ipaddress.IPv6Address(address)
-        except ValueError:
-            remedy = "write it without brackets and port, such as ipv6=2001:db8::1"
-            raise refusal("the option ipv6 is not an IPv6 address", remedy) from None
+        parse_redis_url(text)
+    except RedisUrlError as error:
+        raise refusal(error.problem, error.remedy) from None
     return text
 
 

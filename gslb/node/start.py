@@ -25,6 +25,7 @@ from gslb.config.schema.config import Config
 from gslb.control.rollout.start_config import choose_start, keep_signed
 from gslb.errors import NodeError
 from gslb.model import Listener
+from gslb.model.redis_url import parse_redis_url
 from gslb.node.preload import preload
 from gslb.node.supervisor.supervisor import Supervisor
 from gslb.runtime.context import (
@@ -81,6 +82,8 @@ def run_node(
         ConfigError, UnknownName, NodeError, StateError: The node can't start.
     """
     gc.disable()  # startup creates no garbage, and collections would take a tenth of its time
+    for url in redis:
+        parse_redis_url(url)  # these bypass the schema
     # These signals stay blocked until the node can handle them.
     signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGHUP, signal.SIGUSR2})
     inherited = unpack(os.environ)

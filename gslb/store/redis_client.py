@@ -1,256 +1,70 @@
-"""Creates the Redis client for a URL: a single server, a Sentinel group or a Redis Cluster.
-
-docs/concepts/state.md#the-shared-store describes the URLs.
-"""
+"""What all clients of a Redis share: timeouts, recovery from failures, and their explanation."""
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import re
-import socket
 import time
-from collections.abc import Awaitable, Mapping
-from dataclasses import dataclass
-from functools import partial
-from typing import Any, Final, TypedDict, TypeVar, cast
-from urllib.parse import parse_qsl, unquote, urlsplit
+from collections.abc import Awaitable
+from typing import TypeVar
 
-from aiohappyeyeballs import start_connection
-from redis.asyncio import Redis
-from redis.asyncio.cluster import ClusterNode, RedisCluster
-from redis.asyncio.connection import SSLConnection
-from redis.asyncio.retry import Retry
-from redis.asyncio.sentinel import Sentinel
-from redis.backoff import NoBackoff
 from redis.exceptions import TimeoutError as RedisTimeoutError
 
 from gslb.common.distance import RoundTrip, describe_timeout, travel_allowance_s
 from gslb.common.time_limit import TimeLimit
-from gslb.errors import StateError, StoreUnavailable
+from gslb.errors import StoreUnavailable
+from gslb.model.redis_url import parse_redis_url
+from gslb.store.redis_connection import HANDSHAKE_TIMEOUT_S, RedisConnector
 
-CONNECTIONS_MAX = 4
 # The limit for an exchange that has to connect first. With TLS, the login and loading a script, it
 # takes six round trips, and with Sentinels ten.
 CONNECT_TIMEOUT_S = 10.0
-# The part of it for TCP and TLS with one host, so that a dead Sentinel leaves time for the next.
-HANDSHAKE_TIMEOUT_S = 4.0
-SECOND_ADDRESS_S = 0.25  # the head start of a server's first address (RFC 8305 §5)
 CLOSE_TIMEOUT_S = 1.0
+ERROR_MAX_CHARACTERS = 300
 # The key of the index of session records, after the prefix (control/balancing/sessions/records.py).
 SESSIONS = "session"
-_SENTINEL = "redis+sentinel://"
-_CLUSTER = "redis+cluster://"
-_DEFAULT_PORTS = {_SENTINEL: 26_379, _CLUSTER: 6_379}
-_URL = re.compile(r"([\w+]+://)(?:[^@/?#]*@)?([^@?#]*)(?:\?.*)?", re.DOTALL)
-_TLS_OPTIONS: Final = ("ssl_ca_certs", "ssl_certfile", "ssl_keyfile")
-# Maps a part of an error message from Redis to an explanation for the operator. A Redis that
-# refuses a login or a write is still reachable.
-_REFUSALS = {
-    "used memory > 'maxmemory'": "is full: raise its `maxmemory`",
-    "read only replica": (
-        "is read-only, a replica: `state.redis` needs its master, or its Sentinels"
+# Maps a pattern in an error's class or message to an explanation for the operator. Each begins with
+# "is" or "refuses", which tells control/cluster/sync/problems.py that the server is reachable.
+_EXPLANATIONS = {
+    re.compile("used memory > 'maxmemory'"): "is full: raise its `maxmemory`",
+    re.compile("read only replica"): (
+        "is read-only, a replica: unless a failover is in progress, put its master or its "
+        "Sentinels into the URL"
     ),
-    "uthenticat": "refuses the login: correct the password in `state.redis`",
-    "username-password": "refuses the login: correct the password in `state.redis`",
-    "MISCONF": "refuses to write, since it can't save to its disk: look at its log",
+    re.compile("uthenticat|username-password"): (
+        "refuses the login: correct the password in the URL"
+    ),
+    re.compile("NoPermissionError|no permissions|user executing the script"): (
+        "refuses a command: give its user the permissions in docs/concepts/state.md"
+    ),
+    re.compile("MISCONF"): "refuses to write, since it can't save to its disk: look at its log",
+    re.compile("CrossSlotError|not allowed in cluster mode"): (
+        "is a Redis Cluster: write redis+cluster://"
+    ),
+    re.compile("MovedError|AskError|TryAgainError"): (
+        "is redirecting to another node of its Cluster: only a redis+cluster:// URL follows it"
+    ),
+    re.compile("cluster support disabled"): "is not a Redis Cluster: write redis://",
+    re.compile("unknown command .SENTINEL"): (
+        "is not a Sentinel: write redis://, or the Sentinels' ports"
+    ),
+    re.compile("unknown command .(EVALSHA|SELECT|CLUSTER)"): (
+        "is a Sentinel, or lacks a command: for a Sentinel, write redis+sentinel://host:port/NAME"
+    ),
+    re.compile("mismatch, certificate"): (
+        "is using a certificate for another name: put that name into the URL, or add "
+        "ssl_check_hostname=false"
+    ),
+    re.compile("self.signed certificate|unable to get local issuer"): (
+        "is using a certificate of an unknown CA: name that CA in the URL with ssl_ca_certs=FILE"
+    ),
+    re.compile("WRONG_VERSION_NUMBER|RECORD_LAYER_FAILURE"): (
+        "is not using TLS: write its TLS port, or redis://"
+    ),
 }
-_REMEDY = (
-    "write redis://127.0.0.1:6379/0, rediss://…, unix:///path, redis+sentinel://…/NAME "
-    "or redis+cluster://…"
-)
+_HANG_UP = re.compile("reset by peer|closed by server|Connection lost|Broken pipe|_ALERT_")
 
 T = TypeVar("T")
-
-
-# Keyword arguments of redis-py's clients.
-class _ConnectionOptions(TypedDict):
-    socket_timeout: None
-    socket_connect_timeout: float
-    protocol: int
-    driver_info: None
-
-
-class _TlsOptions(TypedDict, total=False):
-    ssl: bool
-    ssl_ca_certs: str
-    ssl_certfile: str
-    ssl_keyfile: str
-
-
-class _Login(TypedDict, total=False):
-    username: str | None
-    password: str | None
-
-
-@dataclass(frozen=True, slots=True)
-class _MultiHostUrl:
-    """The parts of the URL of a Sentinel group or a Redis Cluster."""
-
-    hosts: list[tuple[str, int]]
-    path: list[str]
-    tls: _TlsOptions
-    login: _Login
-    sentinel_login: dict[str, str]
-
-
-def kind_of(url: str) -> str:
-    """Return the kind of a URL: "single", "sentinel" or "cluster"."""
-    if url.startswith(_SENTINEL):
-        return "sentinel"
-    if url.startswith(_CLUSTER):
-        return "cluster"
-    return "single"
-
-
-def connect(url: str) -> Redis:
-    """Return a client that connects on first use.
-
-    Raises:
-        StateError: The URL is invalid.
-    """
-    kind = kind_of(url)
-    try:
-        if kind == "sentinel":
-            return _sentinel_client(url)
-        if kind == "cluster":
-            return _cluster_client(url)
-        return _single_client(url)
-    except (ValueError, TypeError) as error:
-        reason = "user and password must be percent-encoded" if public(url) == "?" else str(error)
-        # The original exception may contain a password.
-        raise StateError(f"{public(url)!r} is not a Redis URL: {reason}") from None
-
-
-def _connection_options() -> _ConnectionOptions:
-    return {
-        # The callers have a timeout. That of redis-py can lose cancellations before Python 3.12.
-        "socket_timeout": None,
-        "socket_connect_timeout": HANDSHAKE_TIMEOUT_S,
-        # The options of RESP3 and CLIENT SETINFO would each cost a round trip.
-        "protocol": 2,
-        "driver_info": None,
-    }
-
-
-def _no_retry() -> Retry:
-    return Retry(NoBackoff(), 0)  # control/cluster/sync/endpoint.py retries
-
-
-def _single_client(url: str) -> Redis:
-    if not url.startswith(("redis://", "rediss://", "unix://")):
-        raise StateError(f"{public(url)!r} is not a Redis URL: {_REMEDY}")
-    client = Redis.from_url(
-        url, max_connections=CONNECTIONS_MAX, retry=_no_retry(), **_connection_options()
-    )
-    if client.connection_pool.connection_class is SSLConnection:
-        client.connection_pool.connection_class = _TlsConnection
-    return client
-
-
-class _TlsConnection(SSLConnection):
-    """Uses the current certificate files whenever it connects, and not those of its first time.
-
-    The option `ipv6` of the URL is a second address of the server. All nodes have the same URL,
-    and each uses the address that it can reach (RFC 8305). With two URLs instead, a node would
-    take them for two servers, and report one as unreachable.
-    """
-
-    def __init__(self, ipv6: str = "", **options: Any) -> None:
-        super().__init__(**options)
-        self._ipv6 = ipv6
-        self._socket: socket.socket | None = None  # connected to either address
-
-    async def _connect(self) -> None:
-        if not self._ipv6:
-            await super()._connect()
-            return
-        resolve = partial(asyncio.get_running_loop().getaddrinfo, type=socket.SOCK_STREAM)
-        async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
-            addresses = [
-                *await resolve(self.host, self.port),
-                *await resolve(self._ipv6, self.port),
-            ]
-            self._socket = await start_connection(addresses, happy_eyeballs_delay=SECOND_ADDRESS_S)
-            try:
-                await super()._connect()
-            except BaseException:
-                self._socket.close()  # no transport owns it if the files can't be read
-                raise
-
-    def _connection_arguments(self) -> Mapping[str, object]:
-        # While this reference exists, redis-py reuses the context, unless its files have changed.
-        _previous, self.ssl_context.context = self.ssl_context.context, None
-        arguments = super()._connection_arguments()
-        if self._socket is None:
-            return arguments
-        return {"sock": self._socket, "server_hostname": self.host, "ssl": arguments["ssl"]}
-
-
-def _split_url(url: str, scheme: str) -> _MultiHostUrl:
-    """Parse a URL with this scheme, or raise ValueError."""
-    parts = urlsplit(url)
-    secret, _, hosts = parts.netloc.rpartition("@")
-    user, _, password = secret.partition(":")
-    addresses = []
-    for netloc in hosts.split(","):
-        address = urlsplit(f"//{netloc}")
-        port = address.port or _DEFAULT_PORTS[scheme]
-        if not address.hostname:
-            raise ValueError("a host is missing")
-        addresses.append((address.hostname, port))
-    query = dict(parse_qsl(parts.query))
-    unknown = query.keys() - {"ssl", "sentinel_username", "sentinel_password", *_TLS_OPTIONS}
-    if unknown:
-        raise ValueError(f"unknown option {min(unknown)}")
-    tls: _TlsOptions = {}
-    for option in _TLS_OPTIONS:
-        if option in query:
-            tls[option] = query[option]
-    if query.get("ssl") == "true" or tls:
-        tls["ssl"] = True
-    login: _Login = {}
-    if secret:
-        login = {"username": unquote(user) or None, "password": unquote(password) or None}
-    sentinel_login = {
-        key.removeprefix("sentinel_"): value
-        for key, value in query.items()
-        if key.startswith("sentinel_")
-    }
-    path = [part for part in parts.path.split("/") if part]
-    return _MultiHostUrl(addresses, path, tls, login, sentinel_login)
-
-
-def _sentinel_client(url: str) -> Redis:
-    parts = _split_url(url, _SENTINEL)
-    path = parts.path
-    if not path or len(path) > 2 or not (len(path) == 1 or path[1].isdigit()):
-        raise ValueError("after the Sentinels comes the name of their master: /NAME, or /NAME/0")
-    options = _connection_options()
-    sentinel = Sentinel(
-        parts.hosts,
-        sentinel_kwargs={"retry": _no_retry(), **options, **parts.tls, **parts.sentinel_login},
-        retry=_no_retry(),
-        **options,
-        **parts.tls,
-        **parts.login,
-    )
-    database = int(path[1]) if len(path) == 2 else 0
-    return cast("Redis", sentinel.master_for(path[0], db=database, max_connections=CONNECTIONS_MAX))
-
-
-def _cluster_client(url: str) -> Redis:
-    parts = _split_url(url, _CLUSTER)
-    if parts.path and parts.path != ["0"]:
-        raise ValueError("a Redis Cluster has no databases")
-    cluster = RedisCluster(
-        startup_nodes=[ClusterNode(host, port) for host, port in parts.hosts],
-        max_connections=CONNECTIONS_MAX,
-        **_connection_options(),
-        **parts.tls,
-        **parts.login,
-    )
-    return cast("Redis", cluster)  # it has all the methods of Redis that gslb uses
 
 
 class RedisEndpoint:
@@ -272,17 +86,25 @@ class RedisEndpoint:
             url: The address of Redis.
             cluster: The name of the gslb cluster, which is part of each key.
             timeout_s: The time limit of one exchange with a nearby Redis that is connected.
-
-        Raises:
-            StateError: The URL is invalid.
         """
-        self.endpoint = public(url)
-        self.kind = kind_of(url)
+        parsed = parse_redis_url(url)
+        self.endpoint = parsed.public
+        self.kind = parsed.kind
+        self._uses_tls = parsed.tls is not None
         # In a Redis Cluster, all keys of a script must be in one hash slot.
         self._prefix = f"gslb:{{{cluster}}}" if self.kind == "cluster" else f"gslb:{cluster}"
         self._timeout_s = timeout_s
-        self._client = connect(url)
+        self._connector = RedisConnector(parsed, self._prefix)
+        self._client = self._connector.client
         self.round_trip = RoundTrip()
+
+    def reconnect(self) -> None:
+        """Make the next exchanges resolve and discover the server again.
+
+        Every failure leads to this. After a failover, the former master may keep its connections
+        open, and the error with which it then answers differs between providers.
+        """
+        self._connector.generation += 1
 
     async def _with_timeout(self, exchange: Awaitable[T]) -> T:
         """Await an exchange, with a timeout for this Redis's distance. Raises StoreUnavailable."""
@@ -314,34 +136,32 @@ class RedisEndpoint:
         try:
             async with TimeLimit(timeout_s):
                 return await exchange
-        except TimeoutError:
-            within = describe_timeout(limit, timeout_s, self.round_trip.seconds)
-            raise StoreUnavailable(f"{self.endpoint} does not respond {within}") from None
-        except RedisTimeoutError:
-            within = describe_timeout(
-                "handshake timeout", HANDSHAKE_TIMEOUT_S, self.round_trip.seconds
-            )
-            raise StoreUnavailable(f"{self.endpoint} does not respond {within}") from None
         except Exception as error:
-            text = " ".join(str(error).split()) or type(error).__name__
-            refusal = next((meaning for part, meaning in _REFUSALS.items() if part in text), "")
-            raise StoreUnavailable(
-                f"{self.endpoint} {refusal or f'fails: {text[:200]}'}"
-            ) from error
+            self.reconnect()
+            reason = self._explain(error, limit, timeout_s)
+            raise StoreUnavailable(f"{self.endpoint} {reason}") from error
+
+    def _explain(self, error: Exception, limit: str, timeout_s: float) -> str:
+        round_trip_s = self.round_trip.seconds
+        if isinstance(error, TimeoutError):
+            return f"does not respond {describe_timeout(limit, timeout_s, round_trip_s)}"
+        if isinstance(error, RedisTimeoutError):
+            within = describe_timeout("handshake timeout", HANDSHAKE_TIMEOUT_S, round_trip_s)
+            # A port without TLS takes the handshake for the start of a command, and waits.
+            hint = ": if it is reachable, check that this is its TLS port" if self._uses_tls else ""
+            return f"does not respond {within}{hint}"
+
+        text = " ".join(str(error)[:ERROR_MAX_CHARACTERS].split()) or type(error).__name__
+        for pattern, explanation in _EXPLANATIONS.items():
+            if pattern.search(f"{type(error).__name__} {text}"):
+                return explanation
+        if round_trip_s is None and _HANG_UP.search(text):
+            if self._uses_tls:
+                return f"fails: {text} (if it requires a client certificate, check ssl_certfile)"
+            return f"fails: {text} (if it requires TLS, write rediss:// or add ssl=true)"
+        return f"fails: {text}"
 
     async def close(self) -> None:
-        """Close the connections, also to the Sentinels. Any that hang end with the process."""
-        manager = getattr(getattr(self._client, "connection_pool", None), "sentinel_manager", None)
-        sentinels = getattr(manager, "sentinels", ())
+        """Close the connections. Any that hang end with the process."""
         with contextlib.suppress(StoreUnavailable):
-            await self._within(
-                CLOSE_TIMEOUT_S,
-                "close timeout",
-                asyncio.gather(self._client.aclose(), *(client.aclose() for client in sentinels)),
-            )
-
-
-def public(url: str) -> str:
-    """Return `url` without credentials and options, for logs; "?" if it is ambiguous."""
-    match = _URL.fullmatch(url)
-    return match[1] + match[2] if match else "?"
+            await self._within(CLOSE_TIMEOUT_S, "close timeout", self._client.aclose())

@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import json
-import re
 import time
 import tracemalloc
 
@@ -16,7 +15,7 @@ from gslb.control.balancing.sessions.records import RedisSessions, SessionRecord
 from gslb.control.balancing.sessions.store import SessionStore
 from gslb.control.cluster.sync.endpoint import FAREWELL_MAX_S
 from gslb.control.cluster.sync.store_sync import LocalNode, StoreSync
-from gslb.errors import StateError, StoreUnavailable
+from gslb.errors import StoreUnavailable
 from gslb.model import RateLimit
 from gslb.store.directory import INCARNATION_MAX
 from gslb.store.encoding import HEARTBEAT_MAX_BYTES, Heartbeat, ValueKey, cursor, encode_heartbeat
@@ -136,23 +135,6 @@ async def test_the_huge_heartbeats_of_a_stranger_are_not_fetched(store, raw):
 
 
 # Failures
-
-
-async def test_urls_that_cannot_be_are_refused_without_their_password():
-    for url in (
-        "http://:secret@host",
-        "redis://:secret@host:port",
-        "redis://[::1:secret@",
-        "",
-        "redis",
-        "host:6379",
-        "redis://:secret@host/0?socket_timeout=x",
-        "redis://:sec/ret@host:x",
-        "redis://h:x?password=secret@1",
-    ):
-        with pytest.raises(StateError) as caught:
-            RedisStore(url, "test")
-        assert not re.search("sec|ret@", str(caught.value))
 
 
 @pytest.mark.needs("redis-server")

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import itertools
 import signal
+import socket
 from pathlib import Path
 
 import pytest
@@ -13,18 +14,18 @@ from gslb.control.balancing.limits import redis as limits
 from gslb.control.balancing.limits.redis import RedisLimits
 from gslb.control.balancing.sessions import records as session_records
 from gslb.control.balancing.sessions.records import RedisSessions, SessionRecord
-from gslb.errors import StateError, StoreUnavailable
+from gslb.errors import StoreUnavailable
 from gslb.model import RateLimit
 from gslb.store.encoding import ValueKey, cursor
 from gslb.store.redis import RedisStore, Round
-from gslb.store.redis_client import connect, kind_of, public
+from gslb.tools.init.redis_files import PERMISSIONS
 from tests.support.certificates import Authority
 from tests.support.redis_server import SIGNER
 from tests.support.redis_topologies import RedisServers, cluster, sentinels
-from tests.support.sandbox import free_port
-from tests.support.steady_loop import QUICK
+from tests.support.sandbox import free_port, until
 
 PATIENT_S = 20.0  # in place of 0.5 s: the machine may be busy
+ACL = f"user gslb on >pass%word {PERMISSIONS}"
 
 
 @pytest.fixture(autouse=True)
@@ -57,6 +58,10 @@ async def works(url):
     assert await store.download(key) == b"large"
     await store.exchange(report(writes={key: b""}))
     assert await store.download(key) == b""
+    async with contextlib.aclosing(store.notifications()) as notifications:
+        assert await anext(notifications) == []
+        await store.exchange(report())
+        assert await anext(notifications) == [("edge-1", report().heartbeat)]
     await store.close()
     counts = RedisLimits(url, "example", "eu")
     limit = RateLimit("api", "client_ip", 10, 1.0, 10)
@@ -81,6 +86,14 @@ async def exchange(store, sequence):
     await store.exchange(report(sequence))
     reply = await store.exchange(Round("edge-2"))
     assert reply.heartbeats == [("edge-1", report(sequence).heartbeat)]
+
+
+async def failure_of(url):
+    store = patient_store(url)
+    with pytest.raises(StoreUnavailable) as error:
+        await store.exchange(report())
+    await store.close()
+    return str(error.value)
 
 
 async def until_it_works(store, sequences):
@@ -123,7 +136,6 @@ async def is_told_of_the_loss_in_one_way(servers, url):
     await used[1].add(asks, 1, 0.0)
     await used[2].write([SessionRecord("web", "a", "eu", "web-1", 1, 61)])
     servers.stop()
-    asyncio.get_running_loop().speed = QUICK  # redis-py pauses between its tries
     for store, counts, sessions in (used, fresh):
         for _ in range(2):
             with pytest.raises(StoreUnavailable):
@@ -134,9 +146,8 @@ async def is_told_of_the_loss_in_one_way(servers, url):
                 await counts.add(asks, 1, 0.0)
             with pytest.raises(StoreUnavailable):
                 await sessions.write([SessionRecord("web", "a", "eu", "web-1", 1, 61)])
-            if store.kind != "cluster":
-                with pytest.raises(StoreUnavailable):
-                    await anext(store.notifications())
+            with pytest.raises(StoreUnavailable):
+                await anext(store.notifications())
         await store.close()
         await counts.close()
         await sessions.close()
@@ -173,13 +184,89 @@ async def test_a_cluster_keeps_our_keys_together_through_a_freeze_and_its_loss(t
         await is_told_of_the_loss_in_one_way(servers, url)
 
 
-# TLS and ACL
+@pytest.fixture
+def servers(tmp_path):
+    servers = RedisServers(tmp_path)
+    yield servers
+    servers.stop()
 
-ACL = (
-    "user gslb on >pass%word ~gslb:* &gslb:* -@all +@connection +get +set +getrange +del +zadd +zrem +zrevrange "
-    "+zremrangebyscore +pexpire +pttl +type +strlen +time +evalsha +eval +script|load +publish +subscribe "
-    "+unsubscribe"
-)
+
+@pytest.mark.needs("redis-cli", "redis-server")
+async def test_a_name_is_resolved_again_when_its_server_has_become_a_replica(servers, monkeypatch):
+    old, new = (servers.start(name, free_port()) for name in ("old", "new"))
+    ports = {"primary.test": old}
+
+    async def resolve(name, port, **options):
+        return socket.getaddrinfo("127.0.0.1", ports.get(name, port), **options)
+
+    monkeypatch.setattr(asyncio.get_running_loop(), "getaddrinfo", resolve)
+    store = patient_store("redis://primary.test")
+    await asyncio.gather(exchange(store, 1), exchange(store, 1))  # opens two connections
+    servers.ask(old, "replicaof", "127.0.0.1", str(new))
+    ports["primary.test"] = new
+    with pytest.raises(StoreUnavailable, match="is read-only"):
+        await exchange(store, 2)
+    await asyncio.gather(exchange(store, 3), exchange(store, 3))
+    await store.close()
+
+
+@pytest.mark.needs("redis-server")
+async def test_a_frozen_or_outdated_sentinel_is_passed_over(servers, monkeypatch):
+    monkeypatch.setattr("gslb.store.redis_connection.HANDSHAKE_TIMEOUT_S", 0.3)
+    frozen = servers.start("frozen", free_port(), sentinel=True)
+    servers.signal(signal.SIGSTOP)
+    master = servers.start("master", free_port())
+    outdated, current = (
+        servers.start(name, free_port(), f"sentinel monitor m 127.0.0.1 {port} 2", sentinel=True)
+        for name, port in (("outdated", free_port()), ("current", master))
+    )
+    for first in (frozen, outdated):
+        store = patient_store(f"redis+sentinel://127.0.0.1:{first},127.0.0.1:{current}/m")
+        await until_it_works(store, itertools.count(1))
+        await store.close()
+
+
+@pytest.mark.needs("redis-cli", "redis-server")
+async def test_an_acl_user_follows_a_cluster_whose_only_configured_node_dies(servers):
+    bus = free_port()
+    lines = "cluster-enabled yes", "repl-diskless-sync-delay 0", "repl-ping-replica-period 1", ACL
+    old = servers.start("old", free_port(), f"cluster-port {bus}", *lines)
+    new = servers.start("new", free_port(), f"cluster-port {free_port()}", *lines)
+    servers.ask(old, "cluster", "addslotsrange", "0", "16383")
+    servers.ask(new, "cluster", "meet", "127.0.0.1", str(old), str(bus))
+    master = servers.ask(old, "cluster", "myid")
+    until(lambda: servers.ask(new, "cluster", "replicate", master) == "OK", 60, "they have met")
+    until(lambda: str(new) in servers.ask(old, "cluster", "slots").split(), 60, "it replicates")
+
+    store = patient_store(f"redis+cluster://gslb:pass%25word@127.0.0.1:{old}")
+    sequences = itertools.count(1)
+    await until_it_works(store, sequences)
+    for port in (old, new):
+        assert "redis+cluster://" in await failure_of(f"redis://127.0.0.1:{port}")
+    servers.kill("old")
+    servers.ask(new, "cluster", "failover", "takeover")
+    await until_it_works(store, sequences)
+    await store.close()
+
+
+@pytest.mark.needs("redis-server")
+async def test_a_url_of_the_wrong_kind_gets_a_remedy(servers, monkeypatch):
+    single = servers.start("single", free_port(), f"{ACL} -time")
+    sentinel = servers.start("sentinel", free_port(), sentinel=True)
+    remedies = {
+        f"redis+cluster://127.0.0.1:{single}": "is not a Redis Cluster",
+        f"redis+sentinel://127.0.0.1:{single}/m": "is not a Sentinel",
+        f"redis://gslb:pass%25word@127.0.0.1:{single}": "give its user the permissions",
+        f"redis://127.0.0.1:{sentinel}": "write redis+sentinel://",
+        f"redis+sentinel://127.0.0.1:{sentinel}/m": "correct the name",
+    }
+    for url, remedy in remedies.items():
+        assert remedy in await failure_of(url)
+    monkeypatch.setattr("gslb.store.redis_connection.HANDSHAKE_TIMEOUT_S", 0.2)
+    assert "its TLS port" in await failure_of(f"rediss://127.0.0.1:{single}")
+
+
+# TLS and ACL
 
 
 @pytest.fixture
@@ -225,50 +312,51 @@ async def test_over_tls_as_an_acl_user_who_may_do_just_what_is_needed(secure, mo
 
 
 @pytest.mark.needs("redis-server")
-async def test_without_the_authority_or_the_password_nothing_is_revealed(secure):
+async def test_a_failed_handshake_or_login_gets_a_remedy_and_reveals_nothing(secure):
     url, where = secure
-    for wrong_url in (
-        f"rediss://gslb:pass%25word@{where}/0",
-        url.replace("pass%25word", "guess"),
-        f"redis://{where}/0",
-    ):
-        store = RedisStore(wrong_url, "test")
-        with pytest.raises(StoreUnavailable) as error:
-            await store.exchange(report())
-        assert "word@" not in str(error.value)
-        assert "guess" not in str(error.value)
-        await store.close()
+    remedies = {
+        f"rediss://gslb:pass%25word@{where}/0": "ssl_ca_certs=FILE",
+        url.replace("pass%25word", "guess"): "correct the password",
+        url.partition("&")[0]: "check ssl_certfile",
+        url.replace("ssl_ca_certs=", "ssl_ca_certs=/nowhere"): "can't load the CAs in /nowhere",
+        f"redis://{where}/0": "write rediss://",
+    }
+    for wrong_url, remedy in remedies.items():
+        failure = await failure_of(wrong_url)
+        assert remedy in failure
+        assert "word@" not in failure
+        assert "guess" not in failure
+
+
+@pytest.mark.needs("redis-server")
+async def test_a_master_that_is_announced_by_address_needs_a_name_of_the_url(servers, tmp_path):
+    authority = Authority(tmp_path)
+
+    def start(name, *lines):
+        port = free_port()
+        issued = authority.issue(name)
+        files = f"tls-cert-file {issued.certificate}", f"tls-key-file {issued.key}"
+        tls = "port 0", f"tls-port {port}", "tls-auth-clients no", *files
+        return servers.start(str(port), port, *tls, *lines, sentinel=bool(lines))
+
+    port = start(
+        "localhost",
+        f"sentinel monitor ours 127.0.0.1 {start('localhost')} 2",
+        f"sentinel monitor other 127.0.0.1 {start('other.test')} 2",
+        "requirepass secret",
+    )
+    ours, other = (
+        f"redis+sentinel://localhost:{port}/{name}?sentinel_password=secret"
+        for name in ("ours", "other")
+    )
+    ca = f"ssl_ca_certs={authority.file}"
+    await works(f"{ours}&{ca}")
+    assert "ssl_check_hostname=false" in await failure_of(f"{other}&{ca}")
+    await works(f"{other}&{ca}&ssl_check_hostname=false")
+    assert "unknown CA" in await failure_of(f"{other}&ssl_check_hostname=false")
+    await works(f"{other.replace('?', '/1?')}&ssl_cert_reqs=none")  # in an empty database
 
 
 def test_the_acl_in_the_docs_is_the_one_that_is_tested():
     page = (Path(__file__).resolve().parents[3] / "docs/concepts/state.md").read_text()
     assert ACL.replace("pass%word", "PASSWORD") in " ".join(page.split())
-
-
-# URLs
-
-
-@pytest.mark.parametrize(
-    ("url", "message"),
-    [
-        ("redis+sentinel://a:1", "name of their master"),
-        ("redis+sentinel://a:1/gslb/x", "name of their master"),
-        ("redis+sentinel://a:x/gslb", "is not a Redis URL"),
-        ("redis+sentinel://a:1/gslb?colour=red", "unknown option colour"),
-        ("redis+cluster://a:1/3", "no databases"),
-        ("redis+cluster://u:secret@,b:1", "a host is missing"),
-        ("http://a:1", "is not a Redis URL"),
-    ],
-)
-def test_an_invalid_url_is_reported_without_its_password(url, message):
-    with pytest.raises(StateError, match=message) as error:
-        connect(url)
-    assert "secret" not in str(error.value)
-
-
-def test_what_is_shown_of_a_url():
-    assert (
-        public("redis+sentinel://user:secret@a:1,b:2/gslb/0?ssl=true")
-        == "redis+sentinel://a:1,b:2/gslb/0"
-    )
-    assert kind_of("unix:///run/redis.sock") == "single"

@@ -9,7 +9,8 @@ import pytest
 import redis
 
 from gslb.config.load import load
-from gslb.store.redis_client import connect
+from gslb.model.redis_url import parse_redis_url
+from gslb.store.redis_connection import RedisConnector
 from gslb.tools.init import redis_files
 from gslb.tools.init.folder import create_cluster
 from gslb.tools.init.host_folders import ClusterFolder, write_host_folder
@@ -40,6 +41,10 @@ def write_server_files(host, addresses):
 def is_listening(address):
     with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET) as client:
         return client.connect_ex((address, redis_files.PORT)) == 0
+
+
+def connect(url):
+    return RedisConnector(parse_redis_url(url), "gslb:test").client
 
 
 async def ping(url):

@@ -248,7 +248,7 @@ def test_redis_passwords_are_not_revealed(tmp_path):
     ("url", "message"),
     [
         ("rediss://192.0.2.1/0?ipv6=[2001:db8::1]", "the option ipv6 is not an IPv6 address"),
-        ("redis://192.0.2.1/0?ipv6=2001:db8::1", "only a rediss:// URL takes the option ipv6"),
+        ("redis+cluster://a?ipv6=2001:db8::1", "a redis+cluster:// URL has no option 'ipv6'"),
     ],
 )
 def test_the_second_address_of_a_redis_is_checked(tmp_path, url, message):

@@ -71,7 +71,7 @@ MISTAKES = [
         "  redis: []",
         '  redis:\n    - redis://127.0.0.1\n§    - "http://u:hunter2@h"',
         "not the URL of a Redis",
-        "redis://127.0.0.1:6379",
+        "redis://host:6379",
     ),
     (
         G,

@@ -23,7 +23,7 @@ from gslb.common.tasks import keep_running, run_once
 from gslb.control.balancing.limits.models import LimitsStatus, RateLimitStatus
 from gslb.control.cluster.members import Members
 from gslb.control.plans.component import Plans
-from gslb.errors import StateError, StoreUnavailable
+from gslb.errors import StoreUnavailable
 from gslb.model import Plan, RateLimit
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
@@ -96,11 +96,7 @@ class SharedLimits(Component):
         # This import takes 0.15 s, and many nodes don't need it.
         from gslb.control.balancing.limits.redis import RedisLimits  # noqa: PLC0415 - see above
 
-        try:
-            self._redis = RedisLimits(url, cluster, region)
-        except StateError as error:
-            log.error("limits are not shared: %s", error)
-            return
+        self._redis = RedisLimits(url, cluster, region)
         self._task = keep_running("sharing rate limits", partial(self._share, self._redis))
 
     # Counts

@@ -52,14 +52,13 @@ class RedisLimits(RedisEndpoint):
     """A client for the Redis that counts the shared rate limits of one region."""
 
     def __init__(self, url: str, cluster: str, region: str) -> None:
-        """Create the client. Raises StateError if the URL is invalid."""
         super().__init__(url, cluster, TIMEOUT_S)
         self._key_prefix = f"{self._prefix}:limit:{region}:".encode()
         self._script = self._client.register_script(_ADD_SCRIPT)
 
     async def ping(self) -> None:
         """Connect, and measure the round trip. Raises StoreUnavailable."""
-        # With a key, so that a Redis Cluster asks the node that has the counters.
+        # With a key, so that a node of a Redis Cluster refuses it if the counters have moved.
         await self._with_timeout(self._client.type(self._prefix))
 
     async def add(

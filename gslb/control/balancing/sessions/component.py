@@ -21,7 +21,7 @@ from gslb.balancer.sessions.stickiness import WAIT_MAX_S, StickTable
 from gslb.common.json_documents import JsonObject, from_json, json_fields
 from gslb.common.tasks import run_once
 from gslb.control.plans.component import Plans
-from gslb.errors import StateError, StoreUnavailable
+from gslb.errors import StoreUnavailable
 from gslb.model import Plan
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
@@ -126,8 +126,8 @@ class SessionSync(Component):
 
     def _open_store(
         self, urls: Sequence[str], signer: Signer, *, is_dedicated: bool
-    ) -> SessionStore | None:
-        """Open the store; return None if a URL is invalid.
+    ) -> SessionStore:
+        """Open the store.
 
         Args:
             urls: The Redis servers.
@@ -139,12 +139,8 @@ class SessionSync(Component):
         from gslb.control.balancing.sessions.store import SessionStore  # noqa: PLC0415 - see above
 
         records_max = OWN_MAX if is_dedicated else SHARED_MAX
-        try:
-            endpoints = [RedisSessions(url, signer, records_max=records_max) for url in urls]
-            return SessionStore(endpoints, self._all_records)
-        except StateError as error:
-            log.error("sessions are not recorded: %s", error)
-            return None
+        endpoints = [RedisSessions(url, signer, records_max=records_max) for url in urls]
+        return SessionStore(endpoints, self._all_records)
 
     def _update_tables(self, plan: Plan) -> None:
         """Make a table for each sticky pool of a Plan.

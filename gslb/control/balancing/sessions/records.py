@@ -89,9 +89,6 @@ class RedisSessions(RedisEndpoint):
         url: The URL of the Redis.
         signer: Signs and verifies the records.
         records_max: The limit for the records of all regions in this Redis.
-
-    Raises:
-        StateError: The URL is invalid.
     """
 
     def __init__(self, url: str, signer: Signer, *, records_max: int = SHARED_MAX) -> None:

@@ -36,7 +36,7 @@ class ReportSync(Component):
     """Connects the components to the shared store."""
 
     def __init__(self, context: NodeContext, plans: Plans, components: Sequence[Component]) -> None:
-        """`components` may grow until `run`. Raises StateError for an invalid Redis URL."""
+        """`components` may grow until `run`."""
         self._context = context
         self._components = components
         self._plans = plans

@@ -222,7 +222,7 @@ class StoreEndpoint:
     # The other connections
 
     async def _listen(self) -> None:
-        while self._store.kind != "cluster":  # its client can't subscribe
+        while True:
             failures = self._failures
             with contextlib.suppress(StoreUnavailable):
                 async with contextlib.aclosing(self._side_store.notifications()) as notifications:
@@ -281,6 +281,7 @@ class StoreEndpoint:
         self.up_since = None
         self._reason = reason
         self._failures += 1
+        self._side_store.reconnect()
         self._sync.after_exchange()
 
     def _record_success(self, now: float, *, was_emptied: bool) -> None:

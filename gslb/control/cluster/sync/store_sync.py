@@ -71,7 +71,7 @@ class StoreSync:
         duplicate_at: When another node was last found to use this node's name.
 
     Raises:
-        StateError: A URL is invalid, or there are too many.
+        StateError: There are too many URLs.
     """
 
     def __init__(self, urls: Sequence[str], signer: Signer, node: LocalNode) -> None:

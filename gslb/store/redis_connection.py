@@ -1,0 +1,214 @@
+"""Connects to the Redis server that has gslb's keys: a single server, or the current master.
+
+All keys are in one hash slot, so even a Redis Cluster is a single server for gslb. The three modes
+differ only in how that server is found, and each new connection finds it again.
+
+redis-py's clients for Sentinel and Cluster aren't used. They build their own TLS contexts, and
+without their socket timeouts (see `_Connection`), they never get past a host that is frozen.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import ssl
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+from aiohappyeyeballs import AddrInfoType, start_connection
+from redis.asyncio import Connection, ConnectionPool, Redis
+from redis.asyncio.retry import Retry
+from redis.backoff import NoBackoff
+from redis.crc import key_slot
+from redis.exceptions import RedisError
+
+from gslb.common.outbound import tls_context
+from gslb.common.time_limit import TimeLimit
+from gslb.model.redis_url import ParsedRedisUrl
+
+CONNECTIONS_MAX = 4
+# For TCP and TLS with one host, or for asking it, so that a dead Sentinel leaves time for the next.
+HANDSHAKE_TIMEOUT_S = 4.0
+SECOND_ADDRESS_S = 0.25  # the head start of a server's first address (RFC 8305 §5)
+KEEPALIVE_S = 30
+SHARD_NODES_MAX = 6  # that are remembered: a master and its replicas
+_IP_ADDRESS_MISMATCH = 64  # OpenSSL's X509_V_ERR_IP_ADDRESS_MISMATCH
+
+_Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+
+
+class RedisConnector:
+    """Opens the connections of one client.
+
+    Attributes:
+        client: It connects on first use.
+        generation: Connections of an earlier generation are replaced before their next use.
+    """
+
+    def __init__(self, url: ParsedRedisUrl, key_prefix: str) -> None:
+        self.generation = 0
+        self._url = url
+        self._slot = key_slot(key_prefix.encode())
+        # A Cluster's nodes for that slot. They can still be asked if the URL's only host has died.
+        self._shard: list[tuple[str, int]] = []
+        pool = ConnectionPool(
+            _Connection,
+            CONNECTIONS_MAX,
+            connector=self,
+            open_streams=self._open_master,
+            username=url.username,
+            password=url.password,
+            db=url.database,
+            protocol=2,  # the options of RESP3 would cost a round trip
+        )
+        self.client = Redis.from_pool(pool)
+
+    async def _open_master(self) -> _Streams:
+        url = self._url
+        if url.socket:
+            return await asyncio.open_unix_connection(url.socket)
+        if url.kind == "single":
+            return await self._open(*url.hosts[0])
+        return await self._open_announced(*await self._discover())
+
+    # Discovery
+
+    async def _discover(self) -> tuple[str, int]:
+        """Return the master's address according to the first host that knows it."""
+        hosts = list(dict.fromkeys([*self._url.hosts, *self._shard]))
+        # After a failure, another host is asked first, because this one's view may be outdated.
+        first = self.generation % len(hosts)
+        errors: list[Exception] = []
+        for host, port in hosts[first:] + hosts[:first]:
+            try:
+                async with TimeLimit(HANDSHAKE_TIMEOUT_S):
+                    if self._url.kind == "sentinel":
+                        return await self._ask_sentinel(host, port)
+                    return await self._ask_cluster_node(host, port)
+            except (RedisError, OSError) as error:
+                errors.append(error)
+        raise errors[0]
+
+    async def _ask_sentinel(self, host: str, port: int) -> tuple[str, int]:
+        url = self._url
+        command = "SENTINEL", "GET-MASTER-ADDR-BY-NAME", url.master
+        master = await self._ask(host, port, command, url.sentinel_username, url.sentinel_password)
+        if not master:
+            raise RedisError(f"{host} knows no master of this name: correct the name in the URL")
+        return master[0].decode(), int(master[1])
+
+    async def _ask_cluster_node(self, host: str, port: int) -> tuple[str, int]:
+        url = self._url
+        ranges = await self._ask(host, port, ("CLUSTER", "SLOTS"), url.username, url.password)
+        for first, last, *nodes in ranges:
+            if first <= self._slot <= last:
+                # The master comes first. An empty address stands for the host that was asked.
+                self._shard = [
+                    (node[0].decode() if node[0] else host, int(node[1]))
+                    for node in nodes[:SHARD_NODES_MAX]
+                ]
+                return self._shard[0]
+        raise RedisError(f"no node serves slot {self._slot}: run `redis-cli --cluster check`")
+
+    async def _ask(
+        self, host: str, port: int, command: tuple[str, ...], username: str, password: str
+    ) -> Any:
+        """Run one command on a connection of its own."""
+        open_host = self._open if (host, port) in self._url.hosts else self._open_announced
+        connection = _Connection(
+            self, partial(open_host, host, port), username=username, password=password, protocol=2
+        )
+        try:
+            await connection.connect()
+            await connection.send_command(*command)
+            return await connection.read_response()
+        finally:
+            await connection.disconnect(nowait=True)
+
+    # TCP and TLS
+
+    async def _open_announced(self, host: str, port: int) -> _Streams:
+        """Connect to a server that a Sentinel or a Cluster node has named.
+
+        By default, they announce IP addresses, which few certificates contain. A certificate for a
+        host in the URL is as good, since those hosts are trusted to choose the server.
+        """
+        try:
+            return await self._open(host, port)
+        except ssl.SSLCertVerificationError as error:
+            if error.verify_code == _IP_ADDRESS_MISMATCH:
+                for name in dict(self._url.hosts):
+                    with suppress(ssl.SSLCertVerificationError):
+                        return await self._open(host, port, name)
+            raise
+
+    async def _open(self, host: str, port: int, server_name: str = "") -> _Streams:
+        context = None
+        if tls := self._url.tls:
+            context = tls_context(
+                tls.ca,
+                tls.certificate,
+                tls.key,
+                verify=tls.verify,
+                check_hostname=tls.check_hostname,
+            )
+        async with TimeLimit(HANDSHAKE_TIMEOUT_S):
+            addresses = await self._resolve(host, port)
+            sock = await start_connection(addresses, happy_eyeballs_delay=SECOND_ADDRESS_S)
+            return await asyncio.open_connection(
+                sock=sock, ssl=context, server_hostname=(server_name or host) if context else None
+            )
+
+    async def _resolve(self, host: str, port: int) -> list[AddrInfoType]:
+        """Return the addresses to dial, in order of preference."""
+        loop = asyncio.get_running_loop()
+        addresses: list[AddrInfoType] = []
+        for name in filter(None, (host, self._url.ipv6)):
+            addresses += await loop.getaddrinfo(name, port, type=socket.SOCK_STREAM)
+        return addresses
+
+
+class _Connection(Connection):
+    """Speaks the protocol of Redis over the streams that a RedisConnector opens."""
+
+    def __init__(
+        self,
+        connector: RedisConnector,
+        open_streams: Callable[[], Awaitable[_Streams]],
+        **options: Any,
+    ) -> None:
+        super().__init__(
+            # The callers have a timeout. That of redis-py can lose cancellations before Python 3.12.
+            socket_timeout=None,
+            retry=Retry(NoBackoff(), 0),  # the callers retry, too
+            driver_info=None,  # CLIENT SETINFO would cost a round trip
+            **options,
+        )
+        self._connector = connector
+        self._open_streams = open_streams
+        self._generation = connector.generation
+
+    async def connect(self) -> None:
+        """Make sure that the connection is open. The pool calls this before each use."""
+        if self._generation != self._connector.generation:
+            self._generation = self._connector.generation
+            await self.disconnect(nowait=True)
+        await super().connect()
+
+    async def _connect(self) -> None:
+        self._reader, self._writer = await self._open_streams()
+        # Keeps the state of an idle connection in firewalls and NAT gateways.
+        sock = self._writer.get_extra_info("socket")
+        if sock.family != socket.AF_UNIX:
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_S)
+
+    async def disconnect(self, nowait: bool = False, *args: Any, **kwargs: Any) -> None:
+        if nowait and self._writer is not None:
+            self._writer.transport.abort()  # TLS would keep the socket until the server responds
+        await super().disconnect(nowait, *args, **kwargs)
+
+    def _host_error(self) -> str:
+        return "the server"  # in redis-py's messages, which follow the URL
