@@ -1,10 +1,13 @@
 """The keys and scripts for heartbeats and values in Redis (5 or later). All keys expire.
 
-    gslb:CLUSTER:node            the senders, scored by their expiry, so that reading needs no SCAN
-    gslb:CLUSTER:node:NODE       a heartbeat
+    gslb:CLUSTER:heartbeats      a hash with the heartbeat of each sender
+    gslb:CLUSTER:node            the senders, scored by the expiry of their heartbeats
     gslb:CLUSTER:node:NODE#NAME  the latest version of a value
 
 The channel `gslb:CLUSTER:node` carries urgent heartbeats, each after its sender and a space.
+
+A script may only use the keys that it declares, and some servers enforce that. The heartbeats share
+one key so that a node can read them without knowing, or sending, the names of all senders.
 """
 
 from __future__ import annotations
@@ -27,7 +30,7 @@ from gslb.store.encoding import (
     ValueKey,
     cursor,
 )
-from gslb.store.redis_client import CLOSE_TIMEOUT_S, CONNECT_TIMEOUT_S, SESSIONS, RedisEndpoint
+from gslb.store.redis_client import CLOSE_TIMEOUT_S, CONNECT_TIMEOUT_S, RedisEndpoint
 
 TIMEOUT_S = 1.5  # per round, plus the distance; TCP repeats a packet three times in 1.4 s
 TRANSFER_TIMEOUT_S = 30.0  # the largest value, from two servers at once, at 3 Mbit/s
@@ -41,13 +44,17 @@ SHED_MAX = 5000  # session records removed at once to make room for a heartbeat:
 TOO_LARGE = 1
 NO_ROOM = 2
 
-# See Round and RoundReply. A key of another type counts as missing. The heartbeat is the first write,
-# because a full Redis refuses only the first write of a script.
+# See Round and RoundReply. After the first two, KEYS has the values to write, to read and to renew.
+# For KEYS[n], ARGV[n + 5] is the data to write, or the cursor for reading.
+#
+# A key of another type counts as missing. The heartbeat is the first write, because a full Redis
+# refuses only the first write of a script.
 _ROUND_SCRIPT = f"""
-local index = KEYS[1]
-local node, heartbeat, notify, expected, cursors, renewals, write_count = unpack(ARGV, 1, 7)
-local own = index .. ':' .. node
-local first_read = 8 + 2 * tonumber(write_count)
+local index, hash = KEYS[1], KEYS[2]
+local node, heartbeat, notify, expected, cursors, write_count, read_count = unpack(ARGV, 1, 7)
+local first_read = 3 + tonumber(write_count)
+local first_renewal = first_read + tonumber(read_count)
+local now_s = tonumber(redis.call('TIME')[1])
 local function head(key, size)
     local data = redis.pcall('GETRANGE', key, 0, size - 1)
     return type(data) == 'string' and data or ''
@@ -56,28 +63,40 @@ local function sequence(data)
     local a, b, c, d = string.byte(data, 5, 8)
     return d and ((a * 256 + b) * 256 + c) * 256 + d or 0
 end
+local function senders(latest, earliest)
+    return redis.call('ZREVRANGEBYSCORE', index, latest, earliest, 'LIMIT', 0, {NODES_MAX})
+end
+local function forget(names)
+    if #names > 0 then
+        redis.call('HDEL', hash, unpack(names))
+        redis.call('ZREM', index, unpack(names))
+    end
+end
 
-local previous = head(own, {HEARTBEAT_MAX_BYTES})
+-- Without the index, the heartbeats in the hash would never expire.
+local types = redis.call('TYPE', index).ok .. ' ' .. redis.call('TYPE', hash).ok
+if types ~= 'zset hash' and types ~= 'none none' then redis.call('DEL', index, hash) end
+
+local previous = string.sub(redis.call('HMGET', hash, node)[1] or '', 1, {HEARTBEAT_MAX_BYTES})
 if string.sub(previous, 1, 8) == expected then previous = expected end
 if heartbeat ~= '' then
-    redis.call('SET', own, heartbeat, 'PX', {TTL_MS})
-    if redis.call('TYPE', index).ok ~= 'zset' then redis.call('DEL', index) end
-    local now_s = tonumber(redis.call('TIME')[1])
-    redis.call('ZREMRANGEBYSCORE', index, '-inf', now_s)
-    redis.call('ZREMRANGEBYSCORE', index, now_s + {2 * TTL_MS // 1000}, '+inf')
+    redis.call('HSET', hash, node, heartbeat)
     redis.call('ZADD', index, now_s + {TTL_MS // 1000}, node)
+    redis.call('PEXPIRE', hash, {TTL_MS})
     redis.call('PEXPIRE', index, {TTL_MS})
+    forget(senders(now_s, '-inf'))
+    forget(senders('+inf', now_s + {2 * TTL_MS // 1000}))
     if notify == '1' then redis.pcall('PUBLISH', index, node .. ' ' .. heartbeat) end
 end
 
-for at = 8, first_read - 1, 2 do
-    local key, data = index .. ':' .. ARGV[at], ARGV[at + 1]
+for at = 3, first_read - 1 do
+    local key, data = KEYS[at], ARGV[at + 5]
     if data == '' then redis.call('DEL', key) else redis.call('SET', key, data, 'PX', {TTL_MS}) end
 end
 local renewed = {{}}
-for name in string.gmatch(renewals, '%S+') do
-    redis.call('PEXPIRE', own .. '#' .. name, {TTL_MS})
-    renewed[#renewed + 1] = head(own .. '#' .. name, 8)
+for at = first_renewal, #KEYS do
+    redis.call('PEXPIRE', KEYS[at], {TTL_MS})
+    renewed[#renewed + 1] = head(KEYS[at], 8)
 end
 
 local wanted = {{}}
@@ -85,9 +104,11 @@ for at = 1, #cursors, 8 do
     wanted[string.sub(cursors, at, at + 3)] = sequence(string.sub(cursors, at, at + 7))
 end
 local heartbeats, room = {{}}, {ROUND_HEARTBEATS_BYTES}
-for _, name in ipairs(redis.call('ZREVRANGE', index, 0, {NODES_MAX - 1})) do
+local names = senders('+inf', now_s)
+local stored = #names > 0 and redis.call('HMGET', hash, unpack(names))
+for at, name in ipairs(names) do
     if name ~= node and #name <= {NODE_MAX} and room > 0 then
-        local data = head(index .. ':' .. name, {HEARTBEAT_MAX_BYTES + 1})
+        local data = string.sub(stored[at] or '', 1, {HEARTBEAT_MAX_BYTES + 1})
         if data ~= '' and sequence(data) >= (wanted[string.sub(data, 1, 4)] or 0) then
             heartbeats[#heartbeats + 1] = name .. ' ' .. data
             room = room - #data
@@ -96,8 +117,8 @@ for _, name in ipairs(redis.call('ZREVRANGE', index, 0, {NODES_MAX - 1})) do
 end
 
 local values, room = {{}}, {ROUND_VALUES_BYTES}
-for at = first_read, #ARGV, 2 do
-    local data, cursor = head(index .. ':' .. ARGV[at], {ROUND_VALUES_BYTES + 1}), ARGV[at + 1]
+for at = first_read, first_renewal - 1 do
+    local data, cursor = head(KEYS[at], {ROUND_VALUES_BYTES + 1}), ARGV[at + 5]
     if string.sub(data, 1, 4) ~= string.sub(cursor, 1, 4) or sequence(data) < sequence(cursor) then
         data = ''
     elseif #data > room then
@@ -108,17 +129,6 @@ for at = first_read, #ARGV, 2 do
     values[#values + 1] = data
 end
 return {{previous, renewed, heartbeats, values}}
-"""
-
-# Makes room in a full Redis, because heartbeats matter most. It removes session records.
-_SHED_SCRIPT = f"""
-if redis.call('TYPE', KEYS[1]).ok ~= 'zset' then return 0 end
-local keys = redis.call('ZREVRANGE', KEYS[1], 0, {SHED_MAX - 1})
-for _, key in ipairs(keys) do
-    redis.call('DEL', key)
-    redis.call('ZREM', KEYS[1], key)
-end
-return #keys
 """
 
 
@@ -173,44 +183,50 @@ class RedisStore(RedisEndpoint):
         self.full_at = -math.inf
         self._index = f"{self._prefix}:node"
         self._round_script = self._client.register_script(_ROUND_SCRIPT)
-        self._shed_script = self._client.register_script(_SHED_SCRIPT)
 
     async def exchange(self, request: Round) -> RoundReply:
         """Run one round, making room if Redis is full."""
         return await self._with_timeout(self._exchange(request))
 
     async def _exchange(self, request: Round) -> RoundReply:
+        keys = [
+            self._index,
+            f"{self._prefix}:heartbeats",
+            *(self._value_key(key.node, key.name) for key in (*request.writes, *request.reads)),
+            *(self._value_key(request.node, name) for name in request.renewals),
+        ]
         arguments: list[bytes | str | int] = [
             request.node,
             request.heartbeat,
             int(request.notify),
             request.expected,
             request.cursors,
-            " ".join(request.renewals),
             len(request.writes),
+            len(request.reads),
+            *request.writes.values(),
+            *(cursor(key.node, key.incarnation, version) for key, version in request.reads.items()),
         ]
-        for key, data in request.writes.items():
-            arguments += _suffix(key), data
-        for key, version in request.reads.items():
-            arguments += _suffix(key), cursor(key.node, key.incarnation, version)
         try:
-            reply = await self._round_script([self._index], arguments)
+            reply = await self._round_script(keys, arguments)
         except ResponseError as error:
             is_full = "maxmemory" in str(error)  # before Redis 7, a script hides the error's code
-            if not is_full or not await self._shed_script([f"{self._prefix}:{SESSIONS}"]):
+            if not is_full or not await self._remove_sessions(0, SHED_MAX):
                 raise
             self.full_at = time.monotonic()
-            reply = await self._round_script([self._index], arguments)
+            reply = await self._round_script(keys, arguments)
         return _parse_reply(request, reply)
+
+    def _value_key(self, node: str, name: str) -> str:
+        return f"{self._index}:{node}#{name}"
 
     async def upload(self, key: ValueKey, data: bytes) -> None:
         """Store a value that is too large for a round."""
-        write = self._client.set(f"{self._index}:{_suffix(key)}", data, px=TTL_MS)
+        write = self._client.set(self._value_key(key.node, key.name), data, px=TTL_MS)
         await self._within(TRANSFER_TIMEOUT_S, "transfer timeout", write)
 
     async def download(self, key: ValueKey) -> bytes:
         """Return a value that is too large for a round; b"" if it is missing."""
-        read = self._client.getrange(f"{self._index}:{_suffix(key)}", 0, VALUE_MAX_BYTES)
+        read = self._client.getrange(self._value_key(key.node, key.name), 0, VALUE_MAX_BYTES)
         data = await self._within(TRANSFER_TIMEOUT_S, "transfer timeout", read)
         return data if isinstance(data, bytes) else b""
 
@@ -233,10 +249,6 @@ class RedisStore(RedisEndpoint):
         finally:
             with contextlib.suppress(StoreUnavailable):
                 await self._within(CLOSE_TIMEOUT_S, "close timeout", subscription.aclose())
-
-
-def _suffix(key: ValueKey) -> str:
-    return f"{key.node}#{key.name}"
 
 
 def _split(message: bytes) -> tuple[str, bytes]:

@@ -6,7 +6,7 @@ import contextlib
 import re
 import time
 from collections.abc import Awaitable
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from redis.exceptions import TimeoutError as RedisTimeoutError
 
@@ -160,6 +160,20 @@ class RedisEndpoint:
                 return f"fails: {text} (if it requires a client certificate, check ssl_certfile)"
             return f"fails: {text} (if it requires TLS, write rediss:// or add ssl=true)"
         return f"fails: {text}"
+
+    async def _remove_sessions(self, keep: int, count_max: int) -> bool:
+        """Remove session records beyond the `keep` that expire last. Return whether there were any.
+
+        This is no script, because a script would have to declare the keys before it has read them.
+        """
+        index = f"{self._prefix}:{SESSIONS}"
+        keys: Any = await self._client.zrevrange(index, keep, keep + count_max - 1)
+        if keys:
+            async with self._client.pipeline(transaction=False) as pipeline:
+                pipeline.delete(*keys)
+                pipeline.zrem(index, *keys)
+                await pipeline.execute()
+        return bool(keys)
 
     async def close(self) -> None:
         """Close the connections. Any that hang end with the process."""

@@ -49,7 +49,7 @@ def test_control_stays_small_whatever_is_in_the_store(small):
             until(lambda: small.status()["store"][0]["up"], START_S, "the edge")
             first = control()
             before = peak_bytes(first)
-            client.mset({f"gslb:example:node:{node}": largest(node) for node in nodes})
+            client.hset("gslb:example:heartbeats", mapping={node: largest(node) for node in nodes})
             until(lambda: has_read_all(client), READ_S, "all reports are read")
             assert control() == first
             assert before + SHARE * (peak_bytes(first) - before) < CONTROL_MAX_BYTES

@@ -295,7 +295,9 @@ class Recorder:
         cluster.wait(1)
         store = cluster.programs["redis"].client()
         for key in sorted(map(bytes.decode, store.keys())):
-            if key.endswith(("edge-1", "edge-1#summary")) or ":session:" in key or ":limit:" in key:
+            if key.endswith(":heartbeats"):
+                recording.redis[f"{key} edge-1"] = b64encode(store.hget(key, "edge-1")).decode()
+            elif key.endswith("edge-1#summary") or ":session:" in key or ":limit:" in key:
                 recording.redis[key] = b64encode(store.get(key)).decode()
         cluster.stop(*RECORDED_NODES)
         for name in RECORDED_NODES:

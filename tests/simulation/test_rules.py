@@ -316,16 +316,16 @@ def test_13_an_old_report_that_is_written_again_changes_nothing(new_cluster):
     cluster = started(new_cluster())
     cluster.kill(*DUBLIN_SERVERS)
     until_answered(cluster, "virginia", within_s=10)
-    key = "gslb:simulated:node:dublin/a"
+    key = "gslb:simulated:heartbeats"
     store = cluster.programs["redis"]
-    without_servers = store.client().get(key)
+    without_servers = store.client().hget(key, "dublin/a")
     cluster.start(*DUBLIN_SERVERS)
     until_answered(cluster, "dublin", within_s=30)
     # Only the probes can contradict the old report, and they fail.
     with cluster.partition("dublin", "redis", "edge-1"):
         cluster.kill("edge-1")
         cluster.wait(1)
-        store.client().set(key, without_servers, keepttl=True)
+        store.client().hset(key, "dublin/a", without_servers)
         cluster.start("edge-1")
         cluster.until(cluster.resolve, within_s=5, poll_s=0.05)
         assert answered(cluster, 2) == {"dublin"}

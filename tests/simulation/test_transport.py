@@ -20,6 +20,7 @@ from tests.support.reports import full_payload
 
 WRITER = "virginia/a"
 OF_WRITER = f"gslb:simulated:node:{WRITER}"
+HEARTBEATS = "gslb:simulated:heartbeats"
 LARGE = random.Random(1).randbytes(50_000).hex()
 
 
@@ -62,8 +63,8 @@ def test_13_a_faulty_nearest_redis_hides_nothing_even_without_notifications(new_
     recorded = []
 
     def pass_on_late():
-        recorded.append(cluster.programs["redis-2"].client().get(OF_WRITER))
-        redis.set(OF_WRITER, recorded[max(len(recorded) // 2, len(recorded) - 80)])
+        recorded.append(cluster.programs["redis-2"].client().hget(HEARTBEATS, WRITER))
+        redis.hset(HEARTBEATS, WRITER, recorded[max(len(recorded) // 2, len(recorded) - 80)])
 
     def forge():
         for key in redis.keys(f"{OF_WRITER}#*"):

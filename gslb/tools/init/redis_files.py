@@ -33,7 +33,7 @@ CLIENT_KEY_FILE = "redis-client.key"
 PERMISSIONS = (  # as in docs/concepts/state.md
     "~gslb:* &gslb:* -@all +@connection +get +set +getrange +del +zadd +zrem +zrevrange "
     "+zremrangebyscore +pexpire +pttl +type +strlen +time +evalsha +eval +script|load +publish "
-    "+subscribe +unsubscribe +cluster|slots"
+    "+subscribe +unsubscribe +cluster|slots +hset +hmget +hdel +zrevrangebyscore"
 )
 # Nobody would remember to renew a certificate. This date means "no expiry" (RFC 5280 §4.1.2.5).
 VALID_UNTIL = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)

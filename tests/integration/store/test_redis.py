@@ -35,6 +35,7 @@ from tests.support.steady_loop import QUICK
 
 VIEW = {"regions": {"eu": "up"}}
 PREFIX = "gslb:test:"
+HEARTBEATS = f"{PREFIX}heartbeats"
 
 
 @pytest.fixture(scope="module")
@@ -85,8 +86,8 @@ async def assert_works(store, sequence=1):
 
 
 def plant(raw, node, data):
-    raw.zadd(f"{PREFIX}node", {node: raw.time()[0] + 2 * TTL_MS // 1000 - 1})
-    raw.set(f"{PREFIX}node:{node}", data)
+    expiry = {node: raw.time()[0] + 2 * TTL_MS // 1000 - 1}
+    raw.pipeline().zadd(f"{PREFIX}node", expiry).hset(HEARTBEATS, node, data).execute()
 
 
 # What lies in Redis
@@ -96,9 +97,49 @@ def plant(raw, node, data):
 async def test_every_key_has_the_cluster_prefix_and_a_ttl(store, raw):
     await store.exchange(report(writes={ValueKey("edge-1", 1, "a"): b"small"}))
     await store.upload(ValueKey("edge-1", 1, "b"), b"large")
-    ends = b"", b":edge-1", b":edge-1#a", b":edge-1#b"
-    assert sorted(raw.keys()) == [b"gslb:test:node" + end for end in ends]
+    ends = b"heartbeats", b"node", b"node:edge-1#a", b"node:edge-1#b"
+    assert sorted(raw.keys()) == [b"gslb:test:" + end for end in ends]
     assert all(0 < raw.pttl(key) <= TTL_MS for key in raw.scan_iter())
+
+
+@pytest.mark.needs("redis-server")
+async def test_a_heartbeat_expires_while_others_are_renewed(store, raw):
+    for node, expiry in (("old", 1), ("everlasting", 1 << 40)):
+        plant(raw, node, b"data")
+        raw.zadd(f"{PREFIX}node", {node: expiry})
+    await assert_works(store)
+    assert raw.hkeys(HEARTBEATS) == raw.zrange(f"{PREFIX}node", 0, -1) == [b"edge-1"]
+
+
+@pytest.mark.needs("redis-server")
+async def test_scripts_use_only_the_keys_that_they_declare(server, store, raw, patient_redis):
+    sessions = RedisSessions(server.url, SIGNER, records_max=1)
+    limits = RedisLimits(server.url, "test", "eu")
+    plant(raw, "edge-2", b"data")
+    writes, reads = {ValueKey("edge-1", 1, "a"): b"data"}, {ValueKey("edge-2", 1, "b"): 1}
+    limit = RateLimit("api", "client_ip", 10, 1.0, 10)
+    reader, writer = await asyncio.open_connection("127.0.0.1", server.port)
+    with contextlib.closing(writer):
+        writer.write(b"MONITOR\r\n")
+        await reader.readline()
+        await store.exchange(report(writes=writes, reads=reads, renewals=["c"]))
+        await sessions.write([session(1), session(2)])
+        await sessions.write([session(3)])
+        await sessions.read([("web", "1")], 1)
+        await limits.add([(limit, Usage("api", b"x", 0.0, 1))], 1, 0.0)
+        raw.echo("the end")
+        log = (await reader.readuntil(b"the end")).decode()
+    await sessions.close()
+    await limits.close()
+
+    assert " lua] " in log
+    declared = []
+    for line in log.splitlines():
+        words = line.rstrip('"').split('" "')
+        if words[0].endswith("EVALSHA"):
+            declared = words[3 : 3 + int(words[2])]
+        elif " lua] " in line:
+            assert {word for word in words if word.startswith(PREFIX)} <= {*declared}, line
 
 
 @pytest.mark.needs("redis-server")
@@ -120,8 +161,8 @@ async def test_a_round_returns_only_current_values_and_only_few_bytes_of_them(st
 
 @pytest.mark.needs("redis-server")
 async def test_keys_of_a_wrong_type_are_replaced(store, raw):
-    for end in ("", ":edge-1", ":edge-1#a"):
-        raw.lpush(f"{PREFIX}node{end}", "x")
+    for end in ("heartbeats", "node", "node:edge-1#a"):
+        raw.lpush(f"{PREFIX}{end}", "x")
     assert (await store.exchange(report(renewals=["a"]))).renewed == {"a": b""}
     await assert_works(store)
 
@@ -363,9 +404,9 @@ async def test_forged_moved_and_replayed_reports_in_redis_are_ignored(server, ra
     async with Node("edge-1", server.url) as first:
         async with Node("edge-2", server.url) as second:
             await news(first, "edge-2")
-            recorded = [raw.get(f"{PREFIX}node:edge-2")]
+            recorded = [raw.hget(HEARTBEATS, "edge-2")]
             while len(recorded) < 6:
-                if (value := raw.get(f"{PREFIX}node:edge-2")) not in {None, recorded[-1]}:
+                if (value := raw.hget(HEARTBEATS, "edge-2")) not in {None, recorded[-1]}:
                     recorded.append(value)
                 await asyncio.sleep(0.005)
             for number in range(20):

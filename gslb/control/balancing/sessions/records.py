@@ -20,10 +20,11 @@ TIMEOUT_S = 0.5  # per batch
 SHARED_MAX = 50_000  # records in a Redis that carries health, too: about 25 MB
 OWN_MAX = 1_000_000  # records in a Redis for sessions alone
 TRIM_MAX = 1000  # records that one batch removes: more than it adds
+TRIM_TIMEOUT_S = 5.0  # for two round trips with that many keys, at any distance
 RECORD_MAX_BYTES = 1024  # longer records are ignored
 
-# Writes records without overwriting newer ones. Beyond the limit, it then removes those that expire
-# first. SET is the first write, because a full Redis refuses only the first write of a script.
+# Writes records without overwriting newer ones, and returns 1 if there are more than the limit now.
+# SET is the first write, because a full Redis refuses only the first write of a script.
 _WRITE_SCRIPT = f"""
 local index, limit, last = KEYS[1], tonumber(ARGV[1]), 0
 for position = 2, #KEYS do
@@ -44,11 +45,7 @@ for position = 2, #KEYS do
     last = math.max(last, ttl_s)
 end
 if redis.call('PTTL', index) < last * 1000 then redis.call('PEXPIRE', index, last * 1000) end
-for _, key in ipairs(redis.call('ZREVRANGE', index, limit, limit + {TRIM_MAX - 1})) do
-    redis.call('DEL', key)
-    redis.call('ZREM', index, key)
-end
-return 0
+return #redis.call('ZREVRANGE', index, limit, limit)
 """
 
 # Like MGET, but returns '' for a value of another type, and truncates a value that is too long.
@@ -100,7 +97,7 @@ class RedisSessions(RedisEndpoint):
         self._read_script = self._client.register_script(_READ_SCRIPT)
 
     async def write(self, records: Sequence[SessionRecord]) -> None:
-        """Write a batch in one round trip. Raises StoreUnavailable."""
+        """Write a batch, and remove records beyond the limit. Raises StoreUnavailable."""
         keys = [self._index_key]
         arguments = [str(self._records_max).encode()]
         for record in records:
@@ -115,7 +112,9 @@ class RedisSessions(RedisEndpoint):
             keys.append(f"{self._index_key}:{name}")
             signed = self._signer.sign(f"{SESSIONS}:{name}", json.dumps(value).encode())
             arguments += [signed, str(ttl_s).encode(), str(record.at).encode()]
-        await self._with_timeout(self._write_script(keys, arguments))
+        if await self._with_timeout(self._write_script(keys, arguments)):
+            removal = self._remove_sessions(self._records_max, TRIM_MAX)
+            await self._within(TRIM_TIMEOUT_S, "trim timeout", removal)
 
     async def read(self, names: Sequence[tuple[str, str]], now: int) -> list[SessionRecord | None]:
         """Read records in one round trip.

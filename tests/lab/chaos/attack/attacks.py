@@ -202,7 +202,7 @@ def _notify(name: bytes, value: bytes) -> bytes:
 
 def _set(name: bytes, value: bytes) -> bytes:
     """Puts a value where nodes look for heartbeats, and sends it to them."""
-    stored = _redis(b"SET", _INDEX + b":" + name, value, b"EX", b"30")
+    stored = _redis(b"HSET", b"gslb:example:heartbeats", name, value)
     # Nodes remove an entry of the index if it expires too late.
     script = b"redis.call('ZADD', KEYS[1], redis.call('TIME')[1] + 20, ARGV[1])"
     return stored + _redis(b"EVAL", script, b"1", _INDEX, name) + _notify(name, value)
