@@ -29,8 +29,9 @@ USER 10001:10001
 WORKDIR /var/lib/gslb
 VOLUME /var/lib/gslb
 # 9470 is the admin address of the sample configurations here; set GSLB_HEALTH if yours differs.
+# The empty ProxyHandler ignores HTTP_PROXY, since a proxy can't reach the container's loopback.
 HEALTHCHECK --interval=5s --timeout=3s --start-period=10s --retries=3 \
-    CMD ["python", "-c", "import os, urllib.request as r; r.urlopen(os.environ['GSLB_HEALTH'], timeout=2)"]
+    CMD ["python", "-c", "import os, urllib.request as r; r.build_opener(r.ProxyHandler({})).open(os.environ['GSLB_HEALTH'], timeout=2)"]
 # The node stops its own workers, after draining them for 10 seconds.
 STOPSIGNAL SIGTERM
 # As PID 1, Python would miss a TERM while it starts, and leave the orphans of `exec` checks and hooks as zombies.

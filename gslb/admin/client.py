@@ -10,9 +10,8 @@ import os
 import socket
 import ssl
 import urllib.parse
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from contextlib import closing, suppress
-from functools import partial
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
 from pathlib import Path
@@ -28,6 +27,7 @@ from gslb.admin.responses import NodeVersion
 from gslb.balancer.own_address import is_loopback
 from gslb.common import logs
 from gslb.common.json_documents import JsonObject, from_json
+from gslb.common.outbound import tls_context
 from gslb.errors import GslbError
 from gslb.model import UNIX
 
@@ -170,13 +170,10 @@ def _request(
     data = json.dumps(body).encode() if isinstance(body, Mapping) else body
 
     secure = address.scheme == "https"
-    connection_class: Callable[..., HTTPConnection] = HTTPSConnection if secure else HTTPConnection
-    if secure and fingerprint:
-        connection_class = partial(_PinnedConnection, fingerprint)
     connected = False
     limit = f"{TIMEOUT_S:g} s (connect timeout)"
     try:
-        with closing(connection_class(address.netloc, timeout=TIMEOUT_S)) as connection:
+        with closing(_new_connection(address.netloc, fingerprint, secure=secure)) as connection:
             unix_connection = None
             if is_unix:
                 unix_connection = unix_socket.connect_to(Path(node.removeprefix(UNIX)), TIMEOUT_S)
@@ -239,6 +236,14 @@ def _refusal(url: str, status: int, document: JsonObject) -> NodeRefused:
         document["error"] = f"{UNAUTHORIZED_HELP}; {remedy}" if remedy else UNAUTHORIZED_HELP
     message = document.get("error", f"{url} returned status {status}")
     return NodeRefused(str(message), status, document)
+
+
+def _new_connection(host: str, fingerprint: str, *, secure: bool) -> HTTPConnection:
+    if not secure:
+        return HTTPConnection(host, timeout=TIMEOUT_S)
+    if fingerprint:
+        return _PinnedConnection(fingerprint, host, TIMEOUT_S)
+    return HTTPSConnection(host, timeout=TIMEOUT_S, context=tls_context(None))
 
 
 class _PinnedConnection(HTTPSConnection):

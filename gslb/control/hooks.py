@@ -10,14 +10,16 @@ import asyncio
 import contextlib
 import json
 import os
-import ssl
 import sys
+from base64 import b64encode
 from pathlib import Path
+from urllib.parse import unquote_to_bytes, urlsplit
 
 import aiohttp
 
 from gslb.common import json_documents
 from gslb.common.json_documents import JsonObject
+from gslb.common.outbound import proxy_for, tls_context
 from gslb.common.subprocesses import allow_unread_input, kill_process_group
 from gslb.errors import GslbError
 from gslb.model import Hook
@@ -82,18 +84,29 @@ async def call(
     return response
 
 
+def split_credentials(url: str) -> tuple[str, str]:
+    """Return a URL without `user:password@`, and those in Base64 (RFC 7617), or ""."""
+    parts = urlsplit(url)
+    if parts.username is None:
+        return url, ""
+    credentials = unquote_to_bytes(f"{parts.username}:{parts.password or ''}")
+    bare = parts._replace(netloc=parts.netloc.rpartition("@")[2])
+    return bare.geturl(), b64encode(credentials).decode()
+
+
 async def _post_webhook(hook: Hook, body: bytes) -> bytes:
     """Post `body` to the webhook, and return the body of its response."""
     headers = {"Content-Type": "application/json", "User-Agent": "gslb"}
-    if hook.token:
+    url, credentials = split_credentials(hook.webhook)
+    if credentials:
+        headers["Authorization"] = f"Basic {credentials}"
+    elif hook.token:
         headers["Authorization"] = f"Bearer {hook.token}"
     try:
-        tls = _trusting(hook.ca) if hook.ca else True
+        tls = tls_context(hook.ca) if urlsplit(url).scheme == "https" else True
         async with (
-            aiohttp.ClientSession() as session,
-            session.post(
-                hook.webhook, data=body, headers=headers, allow_redirects=False, ssl=tls
-            ) as reply,
+            aiohttp.ClientSession(proxy=proxy_for(url)) as session,
+            session.post(url, data=body, headers=headers, allow_redirects=False, ssl=tls) as reply,
         ):
             content = await reply.content.read(REPLY_MAX_BYTES + 1)
             while len(content) <= REPLY_MAX_BYTES:
@@ -109,6 +122,11 @@ async def _post_webhook(hook: Hook, body: bytes) -> bytes:
                     retry_after_s = min(float(retry_after), RETRY_AFTER_MAX_S)
                 raise HookFailed(text, retry_after_s=retry_after_s)
             return content
+    except aiohttp.ClientHttpProxyError as error:
+        remedy = "check HTTPS_PROXY, or add the host to NO_PROXY"
+        raise HookFailed(f"the proxy responds with status {error.status}: {remedy}") from None
+    except aiohttp.ClientProxyConnectionError as error:
+        raise HookFailed(f"can't connect to the proxy: {error}") from error
     except aiohttp.ClientConnectorError as error:
         raise HookFailed(f"can't connect: {error}") from error
     except (aiohttp.ClientResponseError, aiohttp.InvalidURL) as error:
@@ -170,10 +188,3 @@ async def _read_limited(stream: asyncio.StreamReader) -> bytes:
 
 def _excerpt(content: bytes) -> str:
     return content.decode("utf-8", "replace").strip()[:REASON_MAX_CHARACTERS]
-
-
-def _trusting(ca: str) -> ssl.SSLContext:
-    """Return a client context that trusts the root and intermediate certificates in a file."""
-    context = ssl.create_default_context(cafile=ca)
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-    return context

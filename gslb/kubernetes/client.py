@@ -21,6 +21,7 @@ from aiohttp.http import HttpProcessingError
 
 from gslb import __version__
 from gslb.common.json_documents import JsonObject
+from gslb.common.outbound import new_client_context
 from gslb.errors import KubernetesError
 from gslb.kubernetes.documents import parse_document
 from gslb.kubernetes.protobuf_events import LENGTH_BYTES, METADATA_TYPE, namespace_of
@@ -206,7 +207,7 @@ class KubernetesClient:
         """Read the token and the CA. The kubelet replaces both while the pod runs."""
         authority = (self._account / "ca.crt").read_text()
         if self._tls is None or authority != self.authority:
-            tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+            tls = new_client_context()
             tls.load_verify_locations(cadata=authority)
             self._tls = tls
             self.authority = authority

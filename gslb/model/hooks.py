@@ -9,7 +9,7 @@ from annotated_types import MaxLen, MinLen
 from pydantic import Strict
 
 from gslb.model.keys import NullIs, doc
-from gslb.model.types import FilePath, HookUrl, SecretText, ShortTime, Word
+from gslb.model.types import FilePath, SecretText, ShortTime, WebhookUrl, Word
 
 
 @dataclass(frozen=True, slots=True)
@@ -17,8 +17,8 @@ class Hook:
     """A webhook or a command that receives a JSON object."""
 
     webhook: Annotated[
-        HookUrl, NullIs(""), doc("URL that gets a POST request with a JSON body")
-    ] = ""
+        WebhookUrl, NullIs(""), doc("URL that gets a POST request with a JSON body")
+    ] = field(default="", repr=False)
     token: Annotated[SecretText, doc("sent in the field `Authorization: Bearer`")] = field(
         default="", repr=False
     )

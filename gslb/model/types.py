@@ -11,7 +11,7 @@ import base64
 import ipaddress
 import math
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Annotated, Any, Literal, Protocol, TypedDict, cast
 from urllib.parse import quote, unquote_plus, urlsplit
@@ -355,8 +355,8 @@ def _url_pattern(text: str) -> str:
     return url(text.replace("://*.", "://any.", 1)).replace("://any.", "://*.", 1)
 
 
-def _hook_url(text: str) -> str:
-    """Validate a URL with any path and query. Reject credentials, which would be exposed."""
+def _http_url(text: str) -> str:
+    """Validate a URL with any credentials, path and query."""
     try:
         parts = urlsplit(text)
         is_valid = (
@@ -367,18 +367,25 @@ def _hook_url(text: str) -> str:
         )
     except ValueError:
         is_valid = False
-    if (
-        not is_valid
-        or parts.username is not None
-        or parts.fragment
-        or not text.isascii()
-        or not text.isprintable()
-    ):
+    if not is_valid or parts.fragment or not text.isascii() or not text.isprintable():
         raise refusal(
-            f"{text!r} is not an http or https URL to call",
+            "this is not an http or https URL to call",
             "write it as https://scaler.example.com/hook",
         )
     return text
+
+
+def _hook_url(text: str, remedy: str = "remove user and password") -> str:
+    """Validate a URL that is written in the configuration, where credentials would be exposed."""
+    if urlsplit(_http_url(text)).username is not None:
+        raise refusal("a URL in the configuration must not contain credentials", remedy)
+    return text
+
+
+def check_one_login(urls: Iterable[str], token: str | None) -> None:
+    """Refuse a token beside basic authentication: a request has only one `Authorization`."""
+    if token and any(urlsplit(text).username is not None for text in urls):
+        raise refusal("there is a token, and the URL has credentials", "remove one of them")
 
 
 def _redis_url(text: str) -> str:
@@ -510,14 +517,18 @@ def _secret_url(value: object, info: ValidationInfo) -> str:
     """Read the URL of a webhook as a secret, since anyone who knows it can post there."""
     text = _read_secret(value, info)
     try:
-        return _hook_url(text) if context_of(info).has_secrets else text
-    except PydanticCustomError:  # its message would reveal the URL
+        return _http_url(text) if context_of(info).has_secrets else text
+    except PydanticCustomError:
         remedy = "copy it from the receiver, such as https://hooks.slack.com/services/…"
+        if "@" in text:
+            remedy = "user and password must be percent-encoded, such as %2F for /"
         raise refusal("this is not the URL of an incoming webhook", remedy) from None
 
 
 def _webhook_url(value: object, info: ValidationInfo) -> str:
-    return _hook_url(value) if isinstance(value, str) else _secret_url(value, info)
+    if isinstance(value, str):
+        return _hook_url(value, "put the URL into a file, and write {file: path} here")
+    return _secret_url(value, info)
 
 
 _REDIS_FILE = re.compile(r"([?&]ssl_(?:ca_certs|certfile|keyfile)=)([^&]+)")
@@ -536,7 +547,9 @@ def _redis_secret(value: object, info: ValidationInfo) -> object:
     return secret if context_of(info).has_secrets else f"redis://{secret[:NAME_MAX]}"
 
 
-class _SecretForm(TypedDict, total=False):
+class SecretForm(TypedDict, total=False):
+    """The source of a secret."""
+
     file: str
     env: str
 
@@ -548,17 +561,15 @@ Workers = Annotated[
     Hint("`auto` or number"),
 ]
 Word = Annotated[str, StringConstraints(max_length=4096, pattern=r"^[^\x00]*$")]  # of a command
-SecretText = Annotated[str, PlainValidator(_read_secret), WrittenAs(_SecretForm), Hint("secret")]
-Secret = Annotated[str | None, PlainValidator(_read_secret), WrittenAs(_SecretForm), Hint("secret")]
-SlackUrl = Annotated[
-    str | None, PlainValidator(_secret_url), WrittenAs(_SecretForm), Hint("secret")
-]
+SecretText = Annotated[str, PlainValidator(_read_secret), WrittenAs(SecretForm), Hint("secret")]
+Secret = Annotated[str | None, PlainValidator(_read_secret), WrittenAs(SecretForm), Hint("secret")]
+SlackUrl = Annotated[str | None, PlainValidator(_secret_url), WrittenAs(SecretForm), Hint("secret")]
 WebhookUrl = Annotated[
-    str, PlainValidator(_webhook_url), WrittenAs(str, _SecretForm), Hint("URL or secret")
+    str, PlainValidator(_webhook_url), WrittenAs(str, SecretForm), Hint("URL or secret")
 ]
-TsigSecret = Annotated[str, PlainValidator(_tsig_secret), WrittenAs(_SecretForm), Hint("secret")]
+TsigSecret = Annotated[str, PlainValidator(_tsig_secret), WrittenAs(SecretForm), Hint("secret")]
 _Keys = Annotated[
-    tuple[str, ...], WrittenAs(_SecretForm, list[_SecretForm]), Hint("secret, or a list of them")
+    tuple[str, ...], WrittenAs(SecretForm, list[SecretForm]), Hint("secret, or a list of them")
 ]
 Keys = Annotated[_Keys, PlainValidator(_read_keys)]
 ClusterKeys = Annotated[_Keys, PlainValidator(_cluster_keys)]
@@ -567,6 +578,6 @@ RedisUrl = Annotated[
     BeforeValidator(_redis_secret),
     AfterValidator(_redis_url),
     AfterValidator(_resolve_redis_files),
-    WrittenAs(str, _SecretForm),
+    WrittenAs(str, SecretForm),
     Hint("URL or secret"),
 ]

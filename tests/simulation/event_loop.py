@@ -186,6 +186,7 @@ def install() -> None:
     time.thread_time = lambda: 0.0
     socket.socket = SimulatedSocket
     os.environ["GSLB_DNS_LOOP"] = "python"  # the compiled loop needs real sockets
+    os.environ["no_proxy"] = "*"
     select.poll = SimulatedPoll
     _seed_everything_from_random()
     hash_by_creation(asyncio.BaseProtocol)

@@ -139,6 +139,8 @@ class Alertmanager:
     """A real one, which forgets a firing alert after `forgets_after`."""
 
     def __init__(self, folder: Path, forgets_after="5m"):
+        self.web_config = folder / "web.yaml"  # it is read again for each request
+        self.web_config.write_text("{}")
         (folder / "alertmanager.yaml").write_text(
             f"{{global: {{resolve_timeout: {forgets_after}}}, route: {{receiver: x}}, receivers: [{{name: x}}]}}"
         )
@@ -150,6 +152,7 @@ class Alertmanager:
                 f"--config.file={folder}/alertmanager.yaml",
                 f"--storage.path={folder}/am",
                 f"--web.listen-address=127.0.0.1:{port}",
+                f"--web.config.file={self.web_config}",
                 "--cluster.listen-address=",
             ],
             stdout=subprocess.DEVNULL,

@@ -70,6 +70,7 @@ PACKAGES = {  # Debian's package for each program
     "systemd-analyze": "systemd",
     "taskset": "util-linux",
     "tini": "tini",
+    "tinyproxy": "tinyproxy-bin",
     "traefik": "",  # Debian has none: `make test-all` installs it from conda-forge
     "unbound": "unbound",
     "unshare": "util-linux",

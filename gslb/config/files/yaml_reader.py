@@ -115,6 +115,8 @@ class Document:
     ) -> None:
         """Add a problem at a line. Beyond PROBLEMS_MAX, one last problem says there are more."""
         if len(self.problems) < PROBLEMS_MAX:
+            # Many messages quote the invalid value, and they end up in logs and alerts.
+            message, remedy = _without_credentials(message), _without_credentials(remedy)
             self.problems.append(ConfigProblem(self.file, line, dotted(path), message, remedy))
         elif len(self.problems) == PROBLEMS_MAX:
             message = f"there are more than {PROBLEMS_MAX} errors in this file"
@@ -408,3 +410,10 @@ class _Builder:
             number = float(text)
             return number if math.isfinite(number) else text
         return text
+
+
+def _without_credentials(text: str) -> str:
+    """Hide `user:password` in a URL, even if it has characters that should have been encoded."""
+    before, _, rest = text.partition("://")
+    credentials, _, after = rest.rpartition("@")
+    return f"{before}://…@{after}" if credentials else text

@@ -17,10 +17,12 @@ from gslb.model.types import (
     Name,
     PositiveShare,
     Secret,
+    SecretForm,
     ShortTime,
     SlackUrl,
     WebhookUrl,
     Word,
+    check_one_login,
 )
 from gslb.model.units import Share, ShareRange, format_duration
 
@@ -54,13 +56,13 @@ def _validate_mail_server(text: str) -> str:
 
 Mailbox = Annotated[str, AfterValidator(_validate_mailbox), Hint("mail address")]
 Alertmanagers = Annotated[
-    tuple[HookUrl, ...],
+    tuple[WebhookUrl, ...],
     Strict(False),
     MinLen(1),
     MaxLen(ALERTMANAGERS_MAX),
-    WrittenAs(str, list[str]),
-    Hint("URL, or a list of them"),
-    BeforeValidator(lambda value: (value,) if isinstance(value, str) else value),
+    WrittenAs(str, SecretForm, list[str | SecretForm]),
+    Hint("URL or secret, or a list of them"),
+    BeforeValidator(lambda value: (value,) if isinstance(value, str | dict) else value),
 ]
 
 
@@ -99,7 +101,7 @@ class ReceiverSection(Section):
     token: Secret = Field(None, repr=False, description="sent in the field `Authorization: Bearer`")
     ca: FilePath | None = Field(
         None,
-        description="PEM file of the CAs for verifying the webhook; default: the system's",
+        description="PEM file of the CAs for verifying the receiver; default: the system's",
     )
     exec: Annotated[tuple[Word, ...], MinLen(1), MaxLen(64)] | None = Field(
         None,
@@ -118,6 +120,7 @@ class ReceiverSection(Section):
     )
     alertmanager: Alertmanagers | None = Field(
         None,
+        repr=False,
         description=(
             "the URL of a Prometheus Alertmanager, such as `http://192.0.2.9:9093`; for a "
             "cluster, the URLs of all members"
@@ -140,6 +143,7 @@ class ReceiverSection(Section):
         if sum(channel is not None for channel in channels) != 1:
             remedy = "write one of webhook, exec, email, slack, pagerduty and alertmanager"
             raise refusal("a receiver needs exactly one way to send", remedy)
+        check_one_login(self.alertmanager or [self.webhook or ""], self.token)
         return self
 
 

@@ -39,7 +39,16 @@ from gslb.model.keys import Hint, NullIs, Section, WrittenAs, fields_of, refusal
 from gslb.model.listeners import ADMIN_SOCKET_PREFIX, UNIX_PATH_BYTES_MAX
 from gslb.model.routes import BodySize
 from gslb.model.server_address import unix_path
-from gslb.model.types import PORT_MAX, SERVER_ID, TOKEN, Name, Percentage, ServerId, server_host
+from gslb.model.types import (
+    PORT_MAX,
+    SERVER_ID,
+    TOKEN,
+    Name,
+    Percentage,
+    ServerId,
+    check_one_login,
+    server_host,
+)
 from gslb.model.units import host_port
 
 SERVERS_MAX = 100_000
@@ -190,6 +199,7 @@ def _check_scaling(rule: ScalingRule) -> ScalingRule:
     if bool(rule.driver.webhook) == bool(rule.driver.exec):
         remedy = "write one of webhook: URL and exec: [command, …]"
         raise refusal_at(("driver",), "a driver is a webhook or a command", remedy)
+    check_one_login([rule.driver.webhook], rule.driver.token)
     return rule
 
 

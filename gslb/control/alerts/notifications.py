@@ -6,21 +6,22 @@ import asyncio
 import logging
 import re
 import smtplib
-import ssl
 from base64 import b64encode
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from email.message import EmailMessage
 from functools import partial
 from pathlib import Path
+from urllib.parse import unquote, urlsplit
 
 from gslb.common import json_documents
 from gslb.common.json_documents import JsonObject
+from gslb.common.outbound import tls_context
 from gslb.common.tasks import SerialExecutor
 from gslb.config.schema.alerts import EmailSection, ReceiverSection
 from gslb.control.alerts import formats
 from gslb.control.alerts.models import Notification, ReceiverCounters
-from gslb.control.hooks import HookFailed, call
+from gslb.control.hooks import HookFailed, call, split_credentials
 from gslb.model import Hook
 
 TIMEOUT_S = 10.0  # of one attempt
@@ -142,7 +143,7 @@ class AlertReceiver:
             *(self._call(path, body) for path in paths), return_exceptions=True
         )
         errors = [
-            f"{url}: {result}"
+            f"{_origin(url)}: {result}"
             for url, result in zip(urls, results, strict=True)
             if isinstance(result, Exception)
         ]
@@ -153,7 +154,7 @@ class AlertReceiver:
     async def _mail(self, settings: EmailSection, notification: Notification) -> str:
         try:
             async with asyncio.timeout(TIMEOUT_S):
-                mail = partial(_mail, settings, notification)
+                mail = partial(_mail, settings, self.settings.ca, notification)
                 await asyncio.get_running_loop().run_in_executor(self._mailer, mail)
         except TimeoutError:
             raise HookFailed(f"timed out after {TIMEOUT_S:g} s") from None
@@ -167,11 +168,14 @@ class AlertReceiver:
         settings = self.settings
         # The parts after the host, one by one, because JSON may have escaped the slashes.
         slack = re.split("[/?&=]", settings.slack or "")[3:]
+        urls = settings.alertmanager or [settings.webhook or settings.slack or ""]
         for secret in (
             settings.token,
             settings.pagerduty,
             settings.email and settings.email.password,
             *slack,
+            *(split_credentials(url)[1] for url in urls),
+            *(unquote(urlsplit(url).password or "") for url in urls),
         ):
             if secret and len(secret) >= SECRET_MIN:
                 text = text.replace(secret, "…")
@@ -191,7 +195,13 @@ class AlertReceiver:
         )
 
 
-def _mail(settings: EmailSection, notification: Notification) -> None:
+def _origin(url: str) -> str:
+    """Return the scheme, host and port of a URL. The rest may be a secret."""
+    parts = urlsplit(url)
+    return f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}"
+
+
+def _mail(settings: EmailSection, ca: str | None, notification: Notification) -> None:
     """Send one email. Runs in a thread. Raises smtplib.SMTPException or OSError."""
     mail = EmailMessage()
     mail["Subject"] = f"[gslb {notification.cluster}] {notification.subject}"
@@ -204,13 +214,13 @@ def _mail(settings: EmailSection, notification: Notification) -> None:
     host = host.strip("[]")
     if settings.tls == "tls":
         server: smtplib.SMTP = smtplib.SMTP_SSL(
-            host, int(port), timeout=TIMEOUT_S, context=ssl.create_default_context()
+            host, int(port), timeout=TIMEOUT_S, context=tls_context(ca)
         )
     else:
         server = smtplib.SMTP(host, int(port), timeout=TIMEOUT_S)
     with server:
         if settings.tls == "starttls":
-            server.starttls(context=ssl.create_default_context())
+            server.starttls(context=tls_context(ca))
         if settings.user is not None:
             _log_in(server, settings.user, settings.password or "")
         server.send_message(mail)

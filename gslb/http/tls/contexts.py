@@ -37,6 +37,7 @@ from functools import lru_cache, partial
 from typing import Generic, TypeVar
 
 from gslb.common import linux
+from gslb.common.outbound import new_client_context
 from gslb.errors import TlsError
 from gslb.http.tls.client_hello import offers_tls_1_3
 from gslb.http.tls.material import CertificateInfo, CertifiedKey, TlsSecrets
@@ -227,8 +228,7 @@ def client_context(tls: ServerTls, keys: TlsSecrets, alpn: str = HTTP) -> ssl.SS
     Raises:
         TlsError: The client certificate is missing, or OpenSSL rejects it or the CAs.
     """
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.minimum_version = ssl.TLSVersion.TLSv1_2
+    context = new_client_context()
     context.set_alpn_protocols([alpn])
 
     if not tls.verify:

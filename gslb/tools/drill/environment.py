@@ -11,6 +11,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from gslb.balancer.own_address import is_loopback
+from gslb.common.outbound import new_client_context
 from gslb.common.text import some_names
 from gslb.config.compile.plan import NodeSettings, edge_settings
 from gslb.config.compile.region_names import direct_addresses
@@ -245,10 +246,10 @@ def make_environment(
     if len(regions) < 2:
         raise NodeError(f"{name} has no other region than {region}: no failover is possible")
     edge = edge_settings(config, edge_name or next(iter(config.edges), "edge-1"))
-    tls = ssl.create_default_context()
+    tls = new_client_context()
+    tls.load_default_certs()
     if Path(config.probe.ca).is_file():  # it may exist only on the hosts
         tls.load_verify_locations(config.probe.ca)
-        tls.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     if region_urls is None:
         region_urls = {
             member.name: _direct_url(plan, plan.services[name], member) for member in regions

@@ -104,6 +104,12 @@ async def hook():
     await serve.cleanup()
 
 
+async def test_credentials_in_the_url_are_sent_as_basic_authentication(hook, tmp_path):
+    await call(Hook(webhook=hook.url.replace("//", "//test:123%C2%A3@")), EVENT, tmp_path)
+    path, fields, _ = hook.told[0]
+    assert (path, fields["Authorization"]) == ("/scale?a=b", "Basic dGVzdDoxMjPCow==")  # RFC 7617
+
+
 async def test_a_webhook_gets_the_event_and_the_token(hook, tmp_path):
     hook.status, hook.text = 202, json.dumps({"servers": []})
     assert await call(Hook(webhook=hook.url, token="s3cret"), EVENT, tmp_path) == {"servers": []}

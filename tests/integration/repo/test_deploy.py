@@ -8,7 +8,9 @@ import re
 import shutil
 import subprocess
 import sys
+import threading
 from functools import cache
+from http.server import HTTPServer, SimpleHTTPRequestHandler
 from pathlib import Path
 
 import pytest
@@ -222,6 +224,20 @@ def test_the_image_runs_as_nobody_special():
     assert final.index("USER") < final.index("ENTRYPOINT")
     assert "HEALTHCHECK" in final
     assert 'ENTRYPOINT ["tini", "-s", "--", "gslb"]' in final
+
+
+@pytest.mark.parametrize(("path", "exit_code"), [("/", 0), ("/missing", 1)])
+def test_the_health_check_of_the_image_uses_no_proxy(path, exit_code):
+    _, *arguments = json.loads(re.search(r"HEALTHCHECK .*\n +CMD (.*)", DOCKERFILE)[1])
+    with HTTPServer(("127.0.0.1", 0), SimpleHTTPRequestHandler) as server:
+        threading.Thread(target=server.serve_forever, args=[0.01]).start()
+        environment = {
+            "GSLB_HEALTH": f"http://127.0.0.1:{server.server_port}{path}",
+            "http_proxy": "http://127.0.0.1:1",
+        }
+        check = subprocess.run([sys.executable, *arguments], env=environment, check=False)
+        server.shutdown()
+    assert check.returncode == exit_code
 
 
 def test_images_have_a_version():

@@ -613,3 +613,35 @@ def test_loading_asks_for_no_network_code():
     )
     assert "gslb.config.load" in done.stdout.split()
     assert {"aiohttp", "redis", "asyncio", "uvloop"} & set(done.stdout.split()) == set()
+
+
+def with_setting(setting):
+    return {"gslb.yaml": f"{FILES['gslb.yaml']}{setting}\n", "hook.url": "http://u:hunter2@h"}
+
+
+@pytest.mark.parametrize(
+    ("setting", "remedy"),
+    [
+        ('alerts: {receivers: {a: {webhook: "http://u:hunter2@h"}}}', "{file: path}"),
+        ('alerts: {receivers: {a: {alertmanager: "http://u:hunter2@h"}}}', "{file: path}"),
+        ('alerts: {receivers: {a: {webhook: "u:hunter2@h"}}}', "https://"),
+        (
+            "alerts: {receivers: {a: {webhook: {file: hook.url}, token: {file: hook.url}}}}",
+            "one of",
+        ),
+        ('acme: {directory: "https://u:hunter2@h"}', "remove user and password"),
+        ('admin: {url: "https://u:hunter2/@h"}', "https://"),
+    ],
+)
+def test_no_error_shows_the_password_of_a_url(tmp_path, setting, remedy):
+    [problem] = problems(tmp_path, with_setting(setting))
+    assert remedy in problem.remedy
+    assert "hunter2" not in str(problem)
+
+
+@pytest.mark.parametrize("kind", ["webhook", "alertmanager"])
+def test_a_secret_url_may_have_credentials(tmp_path, kind):
+    files = with_setting(f"alerts: {{receivers: {{a: {{{kind}: {{file: hook.url}}}}}}}}")
+    receiver = loaded(tmp_path, files).alerts.receivers["a"]
+    assert "http://u:hunter2@h" in getattr(receiver, kind)
+    assert "hunter2" not in repr(receiver)

@@ -23,6 +23,7 @@ alerts:
   receivers:
     ops: {webhook: "https://hooks.example.com", token: {env: HOOK_TOKEN}, ca: ca.pem}
     hook: {webhook: {file: hook.url}}
+    prometheus: {alertmanager: {file: alertmanager.url}}
     chat: {slack: {env: SLACK}}
     pager: {pagerduty: {file: pagerduty.key}}
     mail: {email: {server: "smtp.example.com:587", sender: a@example.com, to: [b@example.com], password: {env: MAIL}}}

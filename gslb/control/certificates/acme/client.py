@@ -7,7 +7,6 @@ progress. Only the edge that orders imports this module.
 from __future__ import annotations
 
 import base64
-import ssl
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -21,8 +20,10 @@ from acme import challenges, client, errors, messages
 from cryptography import x509
 from josepy import json_util, jwa, jwk
 from josepy.errors import Error as JoseError
+from requests.adapters import HTTPAdapter
 
 from gslb import __version__
+from gslb.common.outbound import proxy_for, tls_context
 from gslb.common.text import one_line, quoted
 from gslb.config.schema.acme import AcmeSection
 from gslb.control.certificates.acme.models import OrderError, RenewalWindow
@@ -50,6 +51,25 @@ class _NewOrder(messages.NewOrder):
     replaces: str | None = json_util.field("replaces", omitempty=True)
 
 
+class _OutboundAdapter(HTTPAdapter):
+    """Makes `requests` use the TLS context and the proxy of common/outbound.py."""
+
+    def __init__(self, ca: str | None) -> None:
+        super().__init__()
+        self._ca = ca
+
+    def send(self, request: Any, *args: Any, **kwargs: Any) -> requests.Response:
+        kwargs["proxies"] = {"https": proxy_for(request.url)}
+        return super().send(request, *args, **kwargs)
+
+    def build_connection_pool_key_attributes(self, *args: Any, **kwargs: Any) -> Any:
+        host, _ = super().build_connection_pool_key_attributes(*args, **kwargs)
+        return host, {"ssl_context": tls_context(self._ca)}
+
+    def cert_verify(self, *_: Any, **__: Any) -> None:
+        """Leave verification to the context. The base class would add the CAs of certifi to it."""
+
+
 class _Network(client.ClientNetwork):
     """Adds a size limit, more retries after a bad nonce, and access to the last response.
 
@@ -59,18 +79,17 @@ class _Network(client.ClientNetwork):
     """
 
     def __init__(self, key: str, settings: AcmeSection) -> None:
-        system = ssl.get_default_verify_paths()
-        trusted: Any = settings.ca or system.cafile or system.capath or True
         super().__init__(
             jwk.JWKEC.load(key.encode()),
             alg=jwa.ES256,
-            verify_ssl=trusted,
             user_agent=f"gslb/{__version__}",
             timeout=TIMEOUT_S,
         )
         self.status = 0
         self.retry_after_s = 0.0
         self.session.hooks["response"].append(self._read)
+        self.session.trust_env = False
+        self.session.mount("https://", _OutboundAdapter(settings.ca))
 
         # The CA chooses all other URLs, also by redirects. Without TLS, they could lead to a service
         # that trusts this host, such as a cloud's metadata. ACME requires HTTPS (RFC 8555 §6.1).

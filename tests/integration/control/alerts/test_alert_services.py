@@ -205,3 +205,14 @@ async def test_a_refusal_of_an_alertmanager_is_shown(notify, tmp_path):
         receiver = await notify([wrong], alertmanager=(manager.url,))
     assert receiver.failed == 1
     assert "HTTP status 400" in receiver.error
+
+
+@pytest.mark.needs("prometheus-alertmanager")
+async def test_an_alertmanager_may_require_basic_authentication(notify, tmp_path):
+    began, _ = messages(lost("eu-west", "down"))
+    bcrypt = "$2b$04$Ht4UZ/QikEzaAeE5LWCKY.b0VHk9ToJD.LVWB3gd7eTrXLmTuNdUy"
+    with Alertmanager(tmp_path) as manager:
+        manager.web_config.write_text(f"basic_auth_users: {{ada: {bcrypt}}}")
+        urls = [manager.url.replace("//", f"//ada:{word}@") for word in ("open%2Fsesame", "pw")]
+        receiver = await notify([began], alertmanager=urls)
+    assert (receiver.sent, receiver.error) == (1, f"{manager.url}: HTTP status 401 Unauthorized")

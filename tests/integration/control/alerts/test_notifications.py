@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import os
 import smtplib
 import ssl
 from dataclasses import replace
@@ -237,6 +238,13 @@ async def test_mail_is_sent_over_starttls_by_who_has_logged_in(mail, notify):
     )
     assert "Subject: [gslb example] firing: region_down eu-west" in text
     assert "firing (page): region eu-west is down: 2 of 3" in text
+
+
+async def test_a_mail_server_may_have_a_private_ca(mail, notify, monkeypatch):
+    ca = os.environ["SSL_CERT_FILE"]
+    monkeypatch.setenv("SSL_CERT_FILE", os.devnull)
+    assert "certificate verify failed" in (await notify(by_mail(mail.port))).error
+    assert (await notify(by_mail(mail.port).model_copy(update={"ca": ca}))).sent == 1
 
 
 async def test_a_password_may_have_characters_beyond_ascii(mail, notify):
