@@ -259,6 +259,13 @@ def listen_address(text: str) -> str:
         raise refusal(f"{text!r} is not an address to listen on", remedy) from None
     if bracketed != (address.version == 6) or "%" in host:
         raise refusal(f"{text!r} is not an address to listen on", remedy)
+    if address.is_multicast or (
+        address.version == 6 and (address.is_link_local or address.ipv4_mapped)
+    ):
+        raise refusal(
+            f"{text!r} is a multicast, link-local or IPv4-mapped address",
+            "write a plain IPv4 or IPv6 address",
+        )
     if not (port.isascii() and port.isdigit() and len(port) <= 5 and 1 <= int(port) <= PORT_MAX):
         raise refusal(f"{text!r} has no valid port", f"ports go from 1 to {PORT_MAX}")
     return f"[{address}]:{int(port)}" if bracketed else f"{address}:{int(port)}"
@@ -382,8 +389,10 @@ def _hook_url(text: str, remedy: str = "remove user and password") -> str:
     return text
 
 
-def check_one_login(urls: Iterable[str], token: str | None) -> None:
-    """Refuse a token beside basic authentication: a request has only one `Authorization`."""
+def check_authorization(urls: Iterable[str], token: str | None) -> None:
+    """Refuse a token that can't be sent to these URLs in the field `Authorization`."""
+    if token and not token.isprintable():
+        raise refusal("the token has a line break or a control character", "write it on one line")
     if token and any(urlsplit(text).username is not None for text in urls):
         raise refusal("there is a token, and the URL has credentials", "remove one of them")
 
@@ -453,6 +462,10 @@ def _read_secret(value: object, info: ValidationInfo) -> str:
             raise refusal(str(error), remedy) from None
     else:
         text = context.variable(source) or ""
+        try:
+            text.encode()
+        except UnicodeEncodeError:
+            raise refusal(f"the variable {source} is not UTF-8", "encode it in Base64") from None
     if not text.strip():
         if kind == "file":
             message = f"the file {source} is empty"

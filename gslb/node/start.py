@@ -52,7 +52,6 @@ from gslb.runtime.sockets import (
 if TYPE_CHECKING:
     from gslb.http.tls.contexts import TlsTerminator
 
-WORKERS_MAX = 64
 
 log = logging.getLogger("gslb.supervisor")
 
@@ -188,8 +187,6 @@ def _compile(context: NodeContext) -> None:
 def _check_start(options: NodeOptions, inherited: Inherited, config: Config) -> None:
     """Raise NodeError if the node can't serve with a configuration. No socket stays open."""
     settings = options.settings(config)
-    if settings.workers > WORKERS_MAX:
-        raise NodeError(f"workers: {settings.workers} is over the limit of {WORKERS_MAX}")
     if inherited.old_worker_table is not None and not settings.workers:
         raise NodeError("workers: 0 can't take over from workers: stop the node and start it again")
     dry_run = replace(inherited, dry_run=True)

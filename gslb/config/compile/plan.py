@@ -49,13 +49,13 @@ from gslb.model import (
     Zone,
 )
 from gslb.model.alerts import AlertRule
+from gslb.model.types import WORKERS_MAX
 from gslb.steering.geo.centroids import continent
 from gslb.steering.geo.cities import country_of
 from gslb.steering.restrictions import follows_leader
 
 SOA_TIMERS = "ttl", "refresh", "retry", "expire", "minimum"
 # `workers: auto` starts at most this many workers.
-CPU_WORKERS_MAX = 64
 # Only a restart can change these settings.
 FIXED = "state.redis", "state.directory", "secrets.dns_cookie", "log"
 
@@ -312,7 +312,7 @@ def _edge_section(config: Config, name: str | None) -> EdgeSection:
 
 
 def _worker_count(configured: int | str, cpu_count: int) -> int:
-    return configured if isinstance(configured, int) else max(1, min(cpu_count, CPU_WORKERS_MAX))
+    return configured if isinstance(configured, int) else max(1, min(cpu_count, WORKERS_MAX))
 
 
 # Regions and services

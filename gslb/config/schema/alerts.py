@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Annotated, Any, Literal
 
@@ -11,6 +12,7 @@ from pydantic import AfterValidator, BeforeValidator, Field, Strict, model_valid
 from gslb.model.alerts import RECEIVERS_MAX, AlertLevel, AlertRule
 from gslb.model.keys import Hint, Section, WrittenAs, doc, refusal
 from gslb.model.types import (
+    PORT_MAX,
     FilePath,
     HookUrl,
     LongTime,
@@ -22,9 +24,10 @@ from gslb.model.types import (
     SlackUrl,
     WebhookUrl,
     Word,
-    check_one_login,
+    check_authorization,
+    server_host,
 )
-from gslb.model.units import Share, ShareRange, format_duration
+from gslb.model.units import Share, ShareRange, format_duration, host_port, split_host_port
 
 RECIPIENTS_MAX = 32
 ALERTMANAGERS_MAX = 8
@@ -46,12 +49,11 @@ def _validate_mailbox(text: str) -> str:
 
 
 def _validate_mail_server(text: str) -> str:
-    host, colon, port = text.rpartition(":")
-    if not (colon and host and port.isdigit() and 0 < int(port) < 65_536):
-        raise refusal(
-            f"{text!r} is not a mail server", "write host:port, such as smtp.example.com:587"
-        )
-    return text
+    with suppress(ValueError):
+        host, port = split_host_port(text)
+        if 0 < port <= PORT_MAX:
+            return host_port(server_host(host), port)
+    raise refusal(f"{text!r} is not a mail server", "write host:port, such as smtp.example.com:587")
 
 
 Mailbox = Annotated[str, AfterValidator(_validate_mailbox), Hint("mail address")]
@@ -143,7 +145,7 @@ class ReceiverSection(Section):
         if sum(channel is not None for channel in channels) != 1:
             remedy = "write one of webhook, exec, email, slack, pagerduty and alertmanager"
             raise refusal("a receiver needs exactly one way to send", remedy)
-        check_one_login(self.alertmanager or [self.webhook or ""], self.token)
+        check_authorization(self.alertmanager or [self.webhook or ""], self.token)
         return self
 
 

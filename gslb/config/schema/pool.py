@@ -46,7 +46,7 @@ from gslb.model.types import (
     Name,
     Percentage,
     ServerId,
-    check_one_login,
+    check_authorization,
     server_host,
 )
 from gslb.model.units import host_port
@@ -199,7 +199,7 @@ def _check_scaling(rule: ScalingRule) -> ScalingRule:
     if bool(rule.driver.webhook) == bool(rule.driver.exec):
         remedy = "write one of webhook: URL and exec: [command, …]"
         raise refusal_at(("driver",), "a driver is a webhook or a command", remedy)
-    check_one_login([rule.driver.webhook], rule.driver.token)
+    check_authorization([rule.driver.webhook], rule.driver.token)
     return rule
 
 

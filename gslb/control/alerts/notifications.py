@@ -23,6 +23,7 @@ from gslb.control.alerts import formats
 from gslb.control.alerts.models import Notification, ReceiverCounters
 from gslb.control.hooks import HookFailed, call, split_credentials
 from gslb.model import Hook
+from gslb.model.units import split_host_port
 
 TIMEOUT_S = 10.0  # of one attempt
 QUEUE_MAX = 100  # waiting notifications; beyond it the oldest is dropped
@@ -210,14 +211,13 @@ def _mail(settings: EmailSection, ca: str | None, notification: Notification) ->
     lines = [formats.line(alert) for alert in notification.alerts]
     lines += ["", f"sent by {notification.node}", json_documents.dumps(notification, indent=1)]
     mail.set_content("\n".join(lines))
-    host, _, port = settings.server.rpartition(":")
-    host = host.strip("[]")
+    host, port = split_host_port(settings.server)
     if settings.tls == "tls":
         server: smtplib.SMTP = smtplib.SMTP_SSL(
-            host, int(port), timeout=TIMEOUT_S, context=tls_context(ca)
+            host, port, timeout=TIMEOUT_S, context=tls_context(ca)
         )
     else:
-        server = smtplib.SMTP(host, int(port), timeout=TIMEOUT_S)
+        server = smtplib.SMTP(host, port, timeout=TIMEOUT_S)
     with server:
         if settings.tls == "starttls":
             server.starttls(context=tls_context(ca))

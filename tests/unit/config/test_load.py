@@ -645,3 +645,23 @@ def test_a_secret_url_may_have_credentials(tmp_path, kind):
     receiver = loaded(tmp_path, files).alerts.receivers["a"]
     assert "http://u:hunter2@h" in getattr(receiver, kind)
     assert "hunter2" not in repr(receiver)
+
+
+@pytest.mark.parametrize(
+    ("setting", "message"),
+    [
+        ('edges: {a: {dns: {listen: ["[fe80::1]:53"]}}}', "link-local"),
+        ('edges: {a: {dns: {listen: ["[ff0e::1]:53"]}}}', "multicast"),
+        ('edges: {a: {frontdoor: {listen: ["[::ffff:192.0.2.1]:80"]}}}', "IPv4-mapped"),
+        ("secrets: {cookie: {env: BINARY}}", "not UTF-8"),
+        ('alerts: {receivers: {a: {webhook: "http://h", token: {env: LINES}}}}', "line break"),
+        (
+            'alerts: {receivers: {a: {email: {server: "smtp://h:25", sender: a@h, to: [a@h]}}}}',
+            "not a mail server",
+        ),
+    ],
+)
+def test_a_value_that_would_fail_at_the_node_is_refused(tmp_path, setting, message):
+    write(tmp_path, {"gslb.yaml": f"cluster: c\n{setting}\n"})
+    with pytest.raises(ConfigError, match=message):
+        load(tmp_path, environment={"BINARY": "\udcff", "LINES": "a\nb"})
