@@ -13,8 +13,7 @@ import socket
 from gslb.model.regions import OwnHost, is_private
 
 HAIRPIN_REMEDY = (
-    "a host behind NAT may not reach its own public address: enable hairpinning (NAT loopback) at "
-    "the router, or see docs/howto/deploy.md#behind-nat"
+    "this host's NAT may lack hairpinning: enable it, or see docs/howto/deploy.md#behind-nat"
 )
 _DISCARD_PORT = 9
 

@@ -50,6 +50,9 @@ class OwnHost:
     ports: frozenset[int] = frozenset()
 
 
+UNKNOWN_HOST = OwnHost()
+
+
 @dataclass(frozen=True, slots=True)
 class Location:
     """The location of a region or a client."""

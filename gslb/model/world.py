@@ -11,7 +11,7 @@ from gslb.model.breakers import BreakerState
 from gslb.model.dnssec import DynamicSignatures, StaticSignatures
 from gslb.model.forwarding import Forwarding
 from gslb.model.listeners import Listener
-from gslb.model.regions import Location, OwnHost, Region, RegionAddresses
+from gslb.model.regions import UNKNOWN_HOST, Location, OwnHost, Region, RegionAddresses
 from gslb.model.request_logs import RequestLogRule
 from gslb.model.steering import Claims, Service, State, below, closest
 from gslb.model.traffic_weights import FULL_WEIGHT, PoolSpillover, ServicePool, TrafficWeight
@@ -80,7 +80,7 @@ class Plan:
     session_records: bool = False
     session_cookies: Mapping[str, tuple[SessionCookie, ...]] = field(default_factory=dict)
     listeners: tuple[Listener, ...] = ()
-    own_host: OwnHost = field(default_factory=OwnHost)
+    own_host: OwnHost = UNKNOWN_HOST
     access_log: RequestLogRule | None = None
     query_log: RequestLogRule | None = None
     dns_rate_limit_bytes: int = 0

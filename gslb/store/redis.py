@@ -22,6 +22,7 @@ from typing import Any, NamedTuple
 from redis.exceptions import ResponseError
 
 from gslb.errors import StoreUnavailable
+from gslb.model.regions import UNKNOWN_HOST, OwnHost
 from gslb.store.encoding import (
     HEARTBEAT_MAX_BYTES,
     NODE_MAX,
@@ -178,8 +179,8 @@ class RedisStore(RedisEndpoint):
         full_at: When sessions were last removed to make room, on the monotonic clock.
     """
 
-    def __init__(self, url: str, cluster: str) -> None:
-        super().__init__(url, cluster, TIMEOUT_S)
+    def __init__(self, url: str, cluster: str, own_host: OwnHost = UNKNOWN_HOST) -> None:
+        super().__init__(url, cluster, TIMEOUT_S, own_host)
         self.full_at = -math.inf
         self._index = f"{self._prefix}:node"
         self._round_script = self._client.register_script(_ROUND_SCRIPT)

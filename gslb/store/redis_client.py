@@ -11,9 +11,11 @@ from typing import Any, TypeVar
 from redis.exceptions import TimeoutError as RedisTimeoutError
 
 from gslb.common.distance import RoundTrip, describe_timeout, travel_allowance_s
+from gslb.common.nat import HAIRPIN_REMEDY
 from gslb.common.time_limit import TimeLimit
 from gslb.errors import StoreUnavailable
 from gslb.model.redis_url import parse_redis_url
+from gslb.model.regions import UNKNOWN_HOST, OwnHost
 from gslb.store.redis_connection import HANDSHAKE_TIMEOUT_S, RedisConnector
 
 # The limit for an exchange that has to connect first. With TLS, the login and loading a script, it
@@ -79,13 +81,16 @@ class RedisEndpoint:
         round_trip: Measured by the exchanges. It has no samples while the client isn't connected.
     """
 
-    def __init__(self, url: str, cluster: str, timeout_s: float) -> None:
+    def __init__(
+        self, url: str, cluster: str, timeout_s: float, own_host: OwnHost = UNKNOWN_HOST
+    ) -> None:
         """Create the client.
 
         Args:
             url: The address of Redis.
             cluster: The name of the gslb cluster, which is part of each key.
             timeout_s: The time limit of one exchange with a nearby Redis that is connected.
+            own_host: The host of this node, on which Redis may run.
         """
         parsed = parse_redis_url(url)
         self.endpoint = parsed.public
@@ -94,7 +99,7 @@ class RedisEndpoint:
         # In a Redis Cluster, all keys of a script must be in one hash slot.
         self._prefix = f"gslb:{{{cluster}}}" if self.kind == "cluster" else f"gslb:{cluster}"
         self._timeout_s = timeout_s
-        self._connector = RedisConnector(parsed, self._prefix)
+        self._connector = RedisConnector(parsed, self._prefix, own_host)
         self._client = self._connector.client
         self.round_trip = RoundTrip()
 
@@ -149,6 +154,8 @@ class RedisEndpoint:
             within = describe_timeout("handshake timeout", HANDSHAKE_TIMEOUT_S, round_trip_s)
             # A port without TLS takes the handshake for the start of a command, and waits.
             hint = ": if it is reachable, check that this is its TLS port" if self._uses_tls else ""
+            if self._connector.is_behind_same_nat:
+                hint = f"; if it is running, {HAIRPIN_REMEDY}"
             return f"does not respond {within}{hint}"
 
         text = " ".join(str(error)[:ERROR_MAX_CHARACTERS].split()) or type(error).__name__

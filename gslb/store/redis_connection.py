@@ -24,9 +24,11 @@ from redis.backoff import NoBackoff
 from redis.crc import key_slot
 from redis.exceptions import RedisError
 
+from gslb.common.nat import local_address
 from gslb.common.outbound import tls_context
 from gslb.common.time_limit import TimeLimit
 from gslb.model.redis_url import ParsedRedisUrl
+from gslb.model.regions import OwnHost
 
 CONNECTIONS_MAX = 4
 # For TCP and TLS with one host, or for asking it, so that a dead Sentinel leaves time for the next.
@@ -45,10 +47,13 @@ class RedisConnector:
     Attributes:
         client: It connects on first use.
         generation: Connections of an earlier generation are replaced before their next use.
+        is_behind_same_nat: Whether the last server that was dialed has this host's public address.
     """
 
-    def __init__(self, url: ParsedRedisUrl, key_prefix: str) -> None:
+    def __init__(self, url: ParsedRedisUrl, key_prefix: str, own_host: OwnHost) -> None:
         self.generation = 0
+        self.is_behind_same_nat = False
+        self._own_host = own_host
         self._url = url
         self._slot = key_slot(key_prefix.encode())
         # A Cluster's nodes for that slot. They can still be asked if the URL's only host has died.
@@ -165,7 +170,9 @@ class RedisConnector:
         """Return the addresses to dial, in order of preference."""
         loop = asyncio.get_running_loop()
         addresses: list[AddrInfoType] = []
-        for name in filter(None, (host, self._url.ipv6)):
+        local = local_address(self._own_host, host, port)
+        self.is_behind_same_nat = local is not None
+        for name in filter(None, (local, host, self._url.ipv6)):
             addresses += await loop.getaddrinfo(name, port, type=socket.SOCK_STREAM)
         return addresses
 

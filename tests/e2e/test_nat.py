@@ -38,8 +38,13 @@ def region(name, listen, port):
         "workers": 0,
         "admin": f"127.0.0.1:{9000 + port}",
         "listen": [f"{listen}:{port}"],
-        "routes": [{"match": {}, "respond": {"body": name}}],
-        "pools": {"web": {"health": {"type": "tcp"}, "servers": [{"host": "127.0.0.1", "port": 6379}]}},
+        "routes": [
+            {"match": {"path": "/"}, "respond": {"body": name}},
+            {"match": {}, "pool": "web"},
+        ],
+        "pools": {
+            "web": {"health": {"type": "tcp"}, "servers": [{"host": "127.0.0.1", "port": 6379}]}
+        },
     }
     place = {"location": {"latitude": 50, "longitude": 8}, "addresses": [PUBLIC]}
     return json.dumps(
@@ -48,12 +53,12 @@ def region(name, listen, port):
 
 
 def get(url, **headers):
-    with urlopen(Request(url, headers=headers), timeout=10) as response:
+    with urlopen(Request(url, headers=headers), timeout=10) as response:  # noqa: S310 - the URLs are constants
         return response.read().decode()
 
 
 def nat_problems():
-    problems = json.loads(get("http://127.0.0.1:9470/v1/status"))["problems"]
+    problems = json.loads(get("http://127.0.0.1:9470/v1/cluster"))["problems"]
     return [problem["text"] for problem in problems if "hairpinning" in problem["text"]]
 
 
@@ -74,7 +79,7 @@ def test_a_node_reaches_its_own_host_or_names_nat_as_the_cause(tmp_path):
         with inside(network.namespace("host")):
             try:
                 # Only the first Redis can tell the edge that the hidden region runs.
-                until(lambda: len(nat_problems()) == 2, 90, "both problems")
+                until(lambda: len(nat_problems()) == 2, 60, "both problems")
                 of_region, of_store = sorted(nat_problems())
                 assert of_region.startswith("hidden has never answered edge-1")
                 assert f"{PUBLIC}:6380" in of_store

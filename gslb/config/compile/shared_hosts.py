@@ -14,7 +14,7 @@ from ipaddress import ip_address
 
 from gslb.config.schema.config import Config
 from gslb.model.listeners import Listener
-from gslb.model.regions import OwnHost, family_of, is_private
+from gslb.model.regions import UNKNOWN_HOST, OwnHost, family_of, is_private
 from gslb.model.units import split_host_port
 
 _NUMBERED_NAME_SERVER = re.compile(r"^ns(\d+)$")  # for `gslb init`, ns1 is edge-1
@@ -48,7 +48,7 @@ def own_host(config: Config, node: str | None, listeners: Iterable[Listener]) ->
         if name == node and family_of(address) == 4 and not is_private(address)
     } - {"0.0.0.0", "127.0.0.1"}
     if len(addresses) != 1:
-        return OwnHost()
+        return UNKNOWN_HOST
     ports = (listener.address.rpartition(":")[2] for listener in listeners)
     return OwnHost(addresses.pop(), frozenset(int(port) for port in ports if port.isdigit()))
 

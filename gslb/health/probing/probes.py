@@ -37,7 +37,7 @@ from gslb.http.request_head import CHUNKED
 from gslb.http.response_head import UNTIL_CLOSE, bad_response, parse_response
 from gslb.http.tls.material import CertificateInfo
 from gslb.model import ServerTls
-from gslb.model.regions import OwnHost
+from gslb.model.regions import UNKNOWN_HOST, OwnHost
 
 # At most this many commands run at once. The wait for a slot counts towards the timeout.
 COMMANDS_MAX = 16
@@ -102,7 +102,7 @@ class ProbeTarget:
     proxy_protocol: str = ""
     overlapping: bool = False
     addresses: tuple[str, ...] = ()
-    own_host: OwnHost = field(default_factory=OwnHost)
+    own_host: OwnHost = UNKNOWN_HOST
     inverted: bool = False
     token: str = field(default="", repr=False)
     signature: str = field(default="", repr=False)

@@ -26,6 +26,7 @@ from gslb.control.plans.component import Plans
 from gslb.errors import StoreUnavailable
 from gslb.model import Plan, RateLimit
 from gslb.model.problems import Problem
+from gslb.model.regions import OwnHost
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.runtime.messages import LimitUsage
@@ -82,7 +83,7 @@ class SharedLimits(Component):
             if redis is not None:
                 run_once("closing Redis", redis.close())
             if settings:
-                self._connect(*settings)
+                self._connect(*settings, plan.own_host)
 
     def _redis_url(self) -> str:
         """Return the URL of the Redis that counts this region's shared limits; "" for none."""
@@ -92,11 +93,11 @@ class SharedLimits(Component):
             return balancer.limits_redis
         return next(iter(config.state.redis), "")
 
-    def _connect(self, url: str, cluster: str, region: str) -> None:
+    def _connect(self, url: str, cluster: str, region: str, own_host: OwnHost) -> None:
         # This import takes 0.15 s, and many nodes don't need it.
         from gslb.control.balancing.limits.redis import RedisLimits  # noqa: PLC0415 - see above
 
-        self._redis = RedisLimits(url, cluster, region)
+        self._redis = RedisLimits(url, cluster, region, own_host)
         self._task = keep_running("sharing rate limits", partial(self._share, self._redis))
 
     # Counts

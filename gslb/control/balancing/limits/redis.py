@@ -12,6 +12,7 @@ from collections.abc import Sequence
 
 from gslb.balancer.limits.rate import Usage
 from gslb.model import RateLimit
+from gslb.model.regions import UNKNOWN_HOST, OwnHost
 from gslb.store.redis_client import RedisEndpoint
 
 TIMEOUT_S = 0.5  # per batch
@@ -51,8 +52,10 @@ return totals
 class RedisLimits(RedisEndpoint):
     """A client for the Redis that counts the shared rate limits of one region."""
 
-    def __init__(self, url: str, cluster: str, region: str) -> None:
-        super().__init__(url, cluster, TIMEOUT_S)
+    def __init__(
+        self, url: str, cluster: str, region: str, own_host: OwnHost = UNKNOWN_HOST
+    ) -> None:
+        super().__init__(url, cluster, TIMEOUT_S, own_host)
         self._key_prefix = f"{self._prefix}:limit:{region}:".encode()
         self._script = self._client.register_script(_ADD_SCRIPT)
 

@@ -13,6 +13,7 @@ import json
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from gslb.model.regions import UNKNOWN_HOST, OwnHost
 from gslb.store.redis_client import SESSIONS, RedisEndpoint
 from gslb.store.signatures import Signer
 
@@ -88,8 +89,15 @@ class RedisSessions(RedisEndpoint):
         records_max: The limit for the records of all regions in this Redis.
     """
 
-    def __init__(self, url: str, signer: Signer, *, records_max: int = SHARED_MAX) -> None:
-        super().__init__(url, signer.cluster, TIMEOUT_S)
+    def __init__(
+        self,
+        url: str,
+        signer: Signer,
+        *,
+        records_max: int = SHARED_MAX,
+        own_host: OwnHost = UNKNOWN_HOST,
+    ) -> None:
+        super().__init__(url, signer.cluster, TIMEOUT_S, own_host)
         self._index_key = f"{self._prefix}:{SESSIONS}"
         self._signer = signer
         self._records_max = records_max

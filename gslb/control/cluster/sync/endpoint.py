@@ -22,6 +22,7 @@ from gslb.control.cluster.sync.inbox import Inbox
 from gslb.control.cluster.sync.models import StoreEndpointStatus
 from gslb.control.cluster.sync.outbox import PRIORITIES, Outbox, is_urgent, priority
 from gslb.errors import StoreUnavailable
+from gslb.model.regions import OwnHost
 from gslb.store.encoding import CURSOR, NODES_MAX, Rejected, ValueKey
 from gslb.store.redis import NO_ROOM, ROUND_VALUES_BYTES, TOO_LARGE, RedisStore, Round, RoundReply
 
@@ -44,6 +45,7 @@ class Coordinator(Protocol):
     outbox: Outbox
     now_ms: Callable[[], int]
     bulk_uploads: asyncio.Semaphore
+    own_host: OwnHost
 
     def nearest(self) -> StoreEndpoint | None: ...
     def after_exchange(self) -> None: ...
@@ -70,9 +72,9 @@ class StoreEndpoint:
         self._sync = sync
         self._inbox = sync.inbox
         self._outbox = sync.outbox
-        self._store = RedisStore(url, cluster)
+        self._store = RedisStore(url, cluster, own_host=sync.own_host)
         # In a common pool, a transfer would take the open connection from the rounds.
-        self._side_store = RedisStore(url, cluster)
+        self._side_store = RedisStore(url, cluster, own_host=sync.own_host)
 
         self._reason = "not connected yet"
         self._failures = 0

@@ -23,6 +23,7 @@ from gslb.errors import StateError
 from gslb.health.region_reports import VIEW
 from gslb.model import State
 from gslb.model.identifiers import region_of_node
+from gslb.model.regions import UNKNOWN_HOST, OwnHost
 from gslb.store.directory import INCARNATION_MAX
 from gslb.store.encoding import Rejected, decode_heartbeat
 from gslb.store.replay import SENDER_S, ReplayGuard
@@ -60,6 +61,7 @@ class LocalNode:
     reads_values: bool = True
     raise_incarnation: Callable[[int], int] = lambda incarnation: incarnation + 1
     now_ms: Callable[[], int] = lambda: int(time.monotonic() * 1000)
+    own_host: OwnHost = UNKNOWN_HOST
 
 
 class StoreSync:
@@ -83,6 +85,7 @@ class StoreSync:
         self.inbox = Inbox(self.members, fields, signer, self.replays)
         self.outbox = Outbox(node.name, node.incarnation, signer, self.replays)
         self.now_ms = node.now_ms
+        self.own_host = node.own_host
         self.duplicate_at = -math.inf
         self.bulk_uploads = asyncio.Semaphore(BULK_UPLOADS_MAX)
         self._signer = signer
