@@ -281,7 +281,7 @@ def _previews(
     previews = [session.preview(url, bundle) for url in (urls if packed else urls[:1])]
     is_signed = not packed and manifest.digest != OWN_FILES
     if is_signed and any(digest_of(one.packed) != manifest.digest for one in previews):
-        raise GslbError("an edge has sent other texts than those that were signed")
+        raise GslbError("the files that an edge sent don't match their signature")
     return previews
 
 
@@ -410,9 +410,9 @@ def _failure(session: RolloutSession, commit: Commit) -> str:
     if not step.nodes:
         sentences.append("Nothing was changed.")
     elif lost:
-        sentences.append(f"Nothing was confirmed: all nodes go back within {LEASE_S:g} s.")
+        sentences.append(f"Nothing was confirmed: all nodes roll back within {LEASE_S:g} s.")
     elif stuck:
-        sentences.append(f"Nothing was confirmed, but {', '.join(stuck)} can't go back.")
+        sentences.append(f"Nothing was confirmed, but {', '.join(stuck)} can't roll back.")
     else:
         sentences.append(f"All nodes use {_version_name(step.parent)} again.")
 

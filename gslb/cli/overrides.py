@@ -454,10 +454,10 @@ def _describe_remote_drain(target: str, drains: Sequence[ActiveOverride]) -> str
         return f"{target}: resolvers may send clients for another {ends_in_s:.0f} s"
     if busy := {node for each in drains for node in each.busy_nodes or ()}:
         return f"{target}: clients or sessions remain at {some_names(sorted(busy))}"
-    text = f"{target}: resolvers send it no more clients"
+    text = f"{target}: cached DNS answers have expired"
     if all(each.busy_nodes is None for each in drains):
         return f"{text}. No gslb node reports from there: check its balancer for running requests"
-    return f"{text}, and its nodes have none left"
+    return f"{text}, and its nodes have no clients left"
 
 
 def _active_drains(urls: Mapping[str, AdminUrl], target: str) -> list[ActiveOverride]:

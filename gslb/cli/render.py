@@ -32,7 +32,16 @@ COLOURS = {
     "panic": "red",
 }
 EXPLAIN_WIDTH = 120  # two columns of sentences are hard to read if they are wider
-_MODEL_COLUMNS = "region", "allowed", "up", "weight", "health", "slow start", "outcome", "share"
+_MODEL_COLUMNS = (
+    "region",
+    "allowed",
+    "up",
+    "weight",
+    "health",
+    "slow start",
+    "passive health",
+    "total",
+)
 _ORDINALS = "first", "second", "third", "fourth", "fifth"
 _FRONT_DOOR_MODES = {
     "auto": "redirect for pages, else forward",

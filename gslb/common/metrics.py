@@ -560,7 +560,7 @@ _ALL = (
     _control(
         "gslb_region_capacity_ratio",
         "gauge",
-        "Share of its clients for which the region has capacity.",
+        "The region's traffic weight, from 0 to 1.",
         ("region",),
     ),
     _control(

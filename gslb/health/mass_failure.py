@@ -88,7 +88,7 @@ class MassFailureGuard:
             is_online = not others or any(other.answered_since(since) for other in others)
             if is_online or now - down_since >= self.hold_s:
                 continue
-            doubt = "no other region has answered since, so the probes may be at fault"
+            doubt = "no other region responds either, so the probes may be at fault"
             reason = f"{statuses[name].reason}; but {doubt}"
             # Don't alert at once: the next probes of the other regions may settle it.
             if now - down_since >= self.together_s:
@@ -96,7 +96,7 @@ class MassFailureGuard:
             result[name] = replace(
                 statuses[name],
                 state=self._previous_states[name],
-                reason=f"held: {reason}",
+                reason=f"failover delayed: {reason}",
                 changes_in_s=0.0,
             )
         self._previous_states = {name: status.state for name, status in result.items()}

@@ -214,7 +214,8 @@ class Override:
     @property
     def text(self) -> str:
         """The reason and the author, for display."""
-        return f"{quoted(self.reason) or 'no reason given'} ({quoted(self.author)})"
+        origin = f"set by {quoted(self.author)}"
+        return f"{quoted(self.reason)}, {origin}" if self.reason else origin
 
     def describe(self, now_ms: int, ttls: Mapping[str, float]) -> ActiveOverride:
         """Return the override for the admin API.

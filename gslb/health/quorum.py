@@ -167,7 +167,7 @@ def _by_quorum(views: Mapping[str, State], before: State | None) -> _Verdict | N
     verb = "sees" if len(down) == 1 else "see"
     if 2 * len(down) == len(views):
         state = State.DOWN if before is State.DOWN else State.UP
-        tie = f"the {len(views)} observers are tied, so it counts as {state.value}"
+        tie = f"the {len(views)} observers are tied, so it is considered {state.value}"
         return state, f"{tie}; {some_names(down)} {verb} it down"
     reason = f"{len(views) - len(down)} of {len(views)} observers see it up"
     if down:

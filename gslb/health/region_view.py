@@ -614,7 +614,7 @@ class RegionHealth:
             age_s = round(now - peer.heard_at, 3)
             note = " (stale)" if age_s > FRESH_S else ""
             if (peer.region or peer.node) in self.suspects:
-                note = " (suspect observer: not counted)"
+                note = " (ignored: this observer sees no region up)"
             for name, state in _view_of(peer).items():
                 if name in evidence:
                     evidence[name][f"view of {peer.node}"] = Evidence(state.value + note, age_s)

@@ -102,7 +102,7 @@ DNS_RESERVE = 0.2
 DNS_STEP = 0.25
 DNS_ONLY_STEP = 0.1  # also the lowest share, which stays as evidence
 
-_RECOVERED = "it does as well as the other regions"
+_RECOVERED = "it is no longer worse than the other regions"
 
 
 class Phase(Enum):
@@ -172,6 +172,7 @@ class SpilloverController:
         cause: Why the share is below 1.
         reason: The evidence for the last cut, or why all clients are kept again.
         is_outage: Whether the fault has been an outage at some time since clients began to leave.
+        trial_size: About how many client networks the last trial set out to forward.
         trial_networks: Once a trial has enough networks, these. No further ones join it.
         cannot_forward: No request of the last trial has reached another region, for example because
             its route needs the client's certificate. Only DNS is left, until all is well again.
@@ -186,6 +187,7 @@ class SpilloverController:
         self.cause = SpilloverCause.ERRORS
         self.reason = ""
         self.is_outage = False
+        self.trial_size = 0
         self.trial_networks: frozenset[int] = frozenset()
         self.cannot_forward = False
         self._outage = OutageDetector()
@@ -235,7 +237,7 @@ class SpilloverController:
             self._has_room_at = now
 
         if not evidence.others:
-            self._keep_all("no other region may take them")
+            self._keep_all("no other region is available for spillover")
         elif self.phase is not Phase.MOVING and _has_passed(START_S, self._has_room_at, now):
             self._cut_at = -math.inf
             self._begin(Phase.MOVING, evidence.others, now)
@@ -323,8 +325,8 @@ class SpilloverController:
             self.cause = SpilloverCause.SLOW
             outcome, here, there = "were slow", score.bad, expected[best].bad
         self.reason = (
-            f"{here:.0%} of the requests from {score.networks} networks {outcome}, "
-            f"against {there:.0%} in {best}"
+            f"{here:.0%} of the requests from {score.networks} client networks {outcome}, "
+            f"compared with {there:.0%} in {best}"
         )
 
     # KEEPING
@@ -354,6 +356,7 @@ class SpilloverController:
             self._before = worse
             networks = precise.networks * evidence.here.networks_per_vote
             self._cut(min(TRIAL_SHARE_MAX, _trial_size(worse) / networks), now)
+            self.trial_size = round((1.0 - self.weight) * networks)
 
     # TRYING
 
@@ -394,7 +397,7 @@ class SpilloverController:
             if moved.networks >= TRIED_NETWORKS_MIN:
                 self._judge_destination(name, moved, now, was_reached=name in reached)
         if not self.destinations:
-            self._keep_all("they fare no better elsewhere")
+            self._keep_all("the forwarded requests were no more successful")
 
         # The networks of a trial may have gone since, so one without a result is open to others again.
         networks = {vote.network for name in self.destinations for vote in votes.get(name, ())}

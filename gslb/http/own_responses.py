@@ -41,7 +41,7 @@ ERRORS = {
     ),
     "bad_response": (502, "the server's answer was not valid HTTP"),
     "no_healthy_server": (503, "no server of this pool is available"),
-    "failback_pending": (503, "this region waits for a manual failback"),
+    "failback_pending": (503, "this region is held for manual failback"),
     "servers_full": (503, "all servers of this pool are at their limit; try again"),
     "queue_full": (
         503,

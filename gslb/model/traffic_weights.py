@@ -60,7 +60,7 @@ class TrafficWeight:
             "weight": self.weight,
             "health": self.health,
             "slow start": self.slow_start,
-            "outcome": self.passive_health,
+            "passive health": self.passive_health,
         }
 
     def for_steering(self) -> TrafficWeight:

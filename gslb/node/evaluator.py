@@ -342,10 +342,10 @@ def _log_traffic_weight(region: str, old: TrafficWeight, new: TrafficWeight) -> 
     if not cause:
         text = f"region {region} gets all its clients again"
         if new.weight.value < 1.0:
-            text = f"only its weight lowers the share of region {region}"
+            text = f"region {region} has recovered, but an override still lowers its traffic weight"
         emit(log, "traffic", region, "restored", text, level=logging.INFO)
         return
-    text = f"region {region} gets only a share of its clients"
+    text = f"region {region} has a reduced traffic weight"
     level = logging.INFO if cause == "returning" else logging.WARNING
     emit(log, "traffic", region, cause, text, level=level, reason=str(new))
 

@@ -207,7 +207,7 @@ def decide(
     ):
         fallback = addresses_of_family(service.fallback, family)
         if fallback:
-            reason = "all are down: the fallback answers"
+            reason = "all regions are down: DNS returns the fallback addresses"
             notes.extend(
                 Note("answer", candidate.region.name, kept=False, reason=reason)
                 for candidate in candidates
@@ -491,7 +491,7 @@ def _run_chain(
             if index == 0:
                 notes.extend(result.notes)
             if not result.candidates:
-                reason = "it kept no region, so it is ignored"
+                reason = "the policy excludes all regions, so it is ignored"
                 notes.append(Note(policy.name, ranking[0].region.name, kept=True, reason=reason))
 
             # A policy that keeps no region is ignored, so that the answer is never empty.

@@ -85,7 +85,7 @@ def apply_rules(
             else:
                 notes.append(Note(policy, name, kept=False, reason=f"{title} does not list it"))
         return PolicyResult(tuple(ranked), tuple(notes))
-    reason = "no rule for this client has a region left: all are kept"
+    reason = "no region of this client's rules is available, so any region may serve it"
     return PolicyResult(
         candidates, tuple(Note(policy, name, kept=True, reason=reason) for name in by_name)
     )

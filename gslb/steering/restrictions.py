@@ -107,7 +107,7 @@ def without_held(
     if regions.isdisjoint(held):
         return None
     remaining = regions.difference(held) or [name for name in held if name in regions][-1:]
-    return Restriction(frozenset(remaining), "failback", "it waits for a manual failback")
+    return Restriction(frozenset(remaining), "failback", "it is held for manual failback")
 
 
 def _permitted_by_fence(

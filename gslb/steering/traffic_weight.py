@@ -36,7 +36,7 @@ HEALTH_STEPS = 20  # there are few, because each new share clears the cache of D
 OUTAGE_BELOW = 0.5
 
 _NO_SPILLOVER = "spillover: off"
-_NO_OUTAGE = "at most half are down"
+_NO_OUTAGE = "at least half of the servers are healthy"
 _NEVER_SPLIT = "a service with a manual failback is never split"
 
 

@@ -158,7 +158,7 @@ class BundleOperator(Operator):
             return step
 
         def apply_and_record(
-            plans: Plans, config: Config, loaded: LoadedRevision, *others: str
+            plans: Plans, config: Config, loaded: LoadedRevision, *others: str, **options: bool
         ) -> Any:
             texts = plans.revisions.active
             if loaded.version != plans.loaded.version:
@@ -171,7 +171,7 @@ class BundleOperator(Operator):
                     is_on_trial=loaded.credentials == "confirmed",
                 )
                 trace.used_bundles.append(use)
-            return apply_config(plans, config, loaded, *others)
+            return apply_config(plans, config, loaded, *others, **options)
 
         rollout.sign = sign_and_record
         Plans.apply = apply_and_record

@@ -105,7 +105,7 @@ def _may_move(scenario: LoadScenario, phase: Phase) -> bool:
 def healthy_cluster_stays_quiet(scenario: LoadScenario, trace: Trace) -> Iterator[str]:
     """Everyday errors start no trial, and page nobody."""
     if scenario.is_healthy:
-        yield from (line for line in trace.log if "tries whether" in line)
+        yield from (line for line in trace.log if "spillover trial" in line)
         yield from (str(one) for one in trace.notifications if one.level == "page")
 
 

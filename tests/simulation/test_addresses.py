@@ -72,7 +72,7 @@ def test_an_edge_that_loses_ipv6_keeps_its_answers_and_says_so(new_cluster):
     start(cluster)
     with cluster.broken_ipv6("edge-1"):
         stays(cluster, ["dublin", "dublin"])
-        assert "nor another IPv6 address" in problem_texts(cluster)["address_down", "page"]
+        assert "or any other IPv6 address" in problem_texts(cluster)["address_down", "page"]
     stays(cluster, ["dublin", "dublin"])
 
     with cluster.broken_ipv6("dublin"):

@@ -290,6 +290,8 @@ def test_after_a_killed_command_the_nodes_go_back_and_one_that_returns_takes_not
     cluster.wait(LEASE_S)
     assert versions(cluster) == {first}
     assert not cluster.logged("edge-2", "configuration is applied")[1:]
+    assert len(cluster.logged("dublin-a", "configuration is applied")) == 2
+    assert len(cluster.logged("dublin-a", "rolled back to the last confirmed")) == 1
     apply(cluster, 2)
     assert releases(cluster) == {"2"}
 
@@ -423,12 +425,12 @@ def kill_nodes_that_apply(cluster, monkeypatch, after_s=0):
     """Make each new configuration fatal for the nodes of regions."""
     apply_config = Plans.apply
 
-    async def apply_and_die(self, *arguments):
+    async def apply_and_die(self, *arguments, **options):
         host = current_process.get().host.name
         if host not in cluster.topology.edges:
             asyncio.get_running_loop().call_later(after_s, cluster.kill, host)
             await asyncio.sleep(0)
-        return await apply_config(self, *arguments)
+        return await apply_config(self, *arguments, **options)
 
     monkeypatch.setattr(Plans, "apply", apply_and_die)
 

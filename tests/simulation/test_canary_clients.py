@@ -97,7 +97,7 @@ def test_a_new_access_rule_is_undone_and_can_then_be_confirmed(new_cluster):
     assert versions(cluster) == first
     detail = result["nodes"]["dublin/a"]["detail"]
     assert f"{NEAREST}: 100% of the requests from " in detail
-    assert "were refused with a 4xx status, against 0% before" in detail
+    assert "were refused with a 4xx status, compared with 0% before" in detail
     assert cluster.logged("dublin", "were refused with a 4xx status")
 
     # The errors of that trial excuse none of the next.
@@ -155,7 +155,7 @@ def test_a_canary_with_too_few_clients_says_so_and_the_next_region_watches_its_o
     cluster = visit(prepare(new_cluster), replace(DUBLIN, networks=2), VIRGINIA)
     edit_routes(cluster, DENY)
     output = cluster.output(*apply_command(cluster), exit_code=1)
-    assert "dublin/a: passed: too few good requests to tell" in output
+    assert "dublin/a: passed: too few successful requests" in output
     assert "Failed on virginia/a." in output
     assert [cluster.get(region).status for region in ("dublin", "virginia")] == [200, 200]
 

@@ -375,7 +375,7 @@ def test_a_drain_is_not_done_while_a_name_has_no_other_region(new_cluster):
 
     virginia.claims = [claim(IN_BOTH)]
     cluster.wait(3)
-    assert "no more clients" in cluster.output("drain", "virginia", "--wait", "80s")
+    assert "DNS answers have expired" in cluster.output("drain", "virginia", "--wait", "80s")
 
 
 def test_a_drain_does_not_send_the_clients_of_a_name_back_to_a_drained_region(new_cluster):
@@ -634,4 +634,4 @@ def test_a_region_that_no_service_uses_can_be_drained_and_awaited(new_cluster):
     start(cluster)
     cluster.output("drain", unused)
     cluster.wait(20)  # longer than the TTL
-    assert "no more clients" in cluster.output("drain", unused, "--wait", "3s")
+    assert "DNS answers have expired" in cluster.output("drain", unused, "--wait", "3s")

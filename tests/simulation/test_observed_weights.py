@@ -154,7 +154,7 @@ def test_the_isolation_of_an_edge_is_no_outage(new_cluster, duration_s):
             cluster.wait(duration_s)
     cluster.wait(15)
     assert set(region_states(cluster).values()) == {"up"}
-    assert not cluster.logged("edge-1", "only a share")
+    assert not cluster.logged("edge-1", "reduced traffic weight")
 
 
 # Overload of an external region
@@ -258,7 +258,7 @@ def clients_of_dublin(cluster):
 def test_failed_targets_lower_the_share_until_they_return(new_cluster):
     cluster = with_one_of_three_targets(new_cluster)
     assert "45 % (33 % healthy)" in cluster.output("explain", NEAREST, "--client", BERLIN)
-    assert cluster.logged("edge-1", "region dublin gets only a share of its clients")
+    assert cluster.logged("edge-1", "region dublin has a reduced traffic weight")
     assert 0.25 <= clients_of_dublin(cluster) <= 0.75
 
     cluster.output("override", "force", "up", "dublin")

@@ -218,7 +218,7 @@ def test_a_share_must_agree_with_the_requests(share, violations):
 def test_an_untidy_cluster_must_not_try_or_page():
     scenario = replace(scenario_with({}), is_healthy=True)
     page = Notification(1.0, "madrid/a", "firing", "error_rate", "madrid/web", "")
-    for noise in ({"log": ["madrid tries whether"]}, {"notifications": [page]}):
+    for noise in ({"log": ["spillover trial"]}, {"notifications": [page]}):
         assert violated(scenario, replace(trace_with(), **noise)) == ["healthy_cluster_stays_quiet"]
 
 

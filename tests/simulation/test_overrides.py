@@ -52,7 +52,7 @@ def test_a_drain_is_obeyed_and_shown_everywhere_until_it_is_removed(new_cluster)
     assert dns_region(cluster) == redirect_region(cluster) == "virginia"
     author = f'"{client.operator()} for ada"'
     reason = region_status(cluster, "dublin")["reason"]
-    assert f'an override forces it: "new disks" ({author})' in reason
+    assert f'an override forces it: "new disks", set by {author}' in reason
     assert cluster.metric('gslb_overrides{action="drain"}') == 1
     [dublin] = (row for row in explain(cluster, "141.20.1.1")["regions"] if row["name"] == "dublin")
     assert any("new disks" in note["reason"] for note in dublin["notes"])

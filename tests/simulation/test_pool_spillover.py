@@ -76,8 +76,14 @@ def test_a_slow_region_is_left_and_says_so_and_its_clients_return(new_cluster):
     assert headline.startswith(("dublin is slow. 9", "dublin is slow. 100 %"))
     assert " % of its clients are served by virginia, and " in headline
     assert ("region_degraded", "dublin/web") in cluster.problems()
-    assert cluster.logged("dublin", f"dublin is slow: clients of {NEAREST} move to other regions")
-    assert "were slow, against 0% in virginia" in node_report(cluster, "dublin")
+    assert cluster.logged(
+        "dublin", f"dublin is slow: clients of {NEAREST} spill over to other regions"
+    )
+    trial = (
+        f"spillover trial: forwarding about 12 client networks of {NEAREST} from dublin to virginia"
+    )
+    assert cluster.logged("dublin", trial)
+    assert "were slow, compared with 0% in virginia" in node_report(cluster, "dublin")
     assert cluster.metric('gslb_pool_kept_ratio{pool="web"}', on="dublin") < 0.1
     explained = cluster.output("explain", NEAREST, "--client", "11.0.1.7")
     assert "(pool web is slow)" in explained
@@ -92,7 +98,7 @@ def test_a_slow_region_is_left_and_says_so_and_its_clients_return(new_cluster):
     set_servers(cluster, "dublin", delay_s=0)
     cluster.wait(70)
     assert cluster.status().impact.text.startswith("dublin is taking its clients back. ")
-    cluster.until(lambda: cluster.logged("dublin", "dublin keeps all clients"), 240, poll_s=5)
+    cluster.until(lambda: cluster.logged("dublin", "dublin serves all clients"), 240, poll_s=5)
     assert moved_share(after(cluster, 12)) == 0
     assert cluster.status().impact.text == "No client impact"
 
@@ -415,7 +421,7 @@ def test_a_request_with_a_forged_hop_field_has_no_vote(new_cluster):
         with client_at(f"11.0.{network}.7"):
             assert request(cluster, "dublin", **{"X-Gslb-Hop": "check"}).status == 500
         cluster.wait(0.1)
-    assert not cluster.logged("dublin", "tries whether")
+    assert not cluster.logged("dublin", "spillover trial")
 
 
 def test_only_the_probes_of_the_cluster_are_told_about_pools(new_cluster):

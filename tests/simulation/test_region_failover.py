@@ -123,7 +123,7 @@ def test_a_drain_at_an_edge_waits_for_the_websockets_of_the_region(new_cluster):
     assert "clients or sessions remain at dublin/" in waiting
     cluster.output("drain", "dublin", "--sessions-until", "1s")
     assert websocket.wait_for_close() == SERVICE_RESTART
-    assert "its nodes have none left" in cluster.output("drain", "dublin", "--wait", "30s")
+    assert "its nodes have no clients left" in cluster.output("drain", "dublin", "--wait", "30s")
 
 
 @pytest.mark.slow

@@ -97,7 +97,7 @@ def test_planned_work_of_all_kinds_is_accepted_and_sends_no_alert(new_cluster):
 @pytest.mark.slow
 def test_a_node_that_was_dead_during_a_rollback_ends_with_the_same_configuration(new_cluster):
     trace = play(new_cluster, Step(Action.ROLLBACK, "", 20, 5), Step(Action.KILL, "dublin", 23, 6))
-    assert any("rolls back the configuration" in line for line in trace.log)
+    assert any("a rollback of this node" in line for line in trace.log)
 
 
 @pytest.mark.slow

@@ -88,9 +88,7 @@ def test_a_drain_reports_the_logins_that_it_costs_and_waits_for_the_resolvers(cl
         "another balancer serves virginia"
     )
     assert "resolvers may send clients for another" in output
-    assert "resolvers send it no more clients" in cluster.output(
-        "drain", "virginia", "--wait", "20s"
-    )
+    assert "DNS answers have expired" in cluster.output("drain", "virginia", "--wait", "20s")
     assert dns_region(cluster, NEW_YORK) == "dublin"
     repeated = run_json(cluster, "drain", "virginia", "--reason", "a test")["edge-1"]
     assert (repeated["lost_logins"], repeated["overrides"][0]["action"]) == ([], "drain")

@@ -97,7 +97,7 @@ class RegionFailover:
         draining: Whether this region drains. Requests then go to another region, unless their
             session stays here.
         session_share: The share of the sessions that stay during a drain. See Status.
-        is_held: Whether this region waits for a manual failback of any service.
+        is_held: Whether this region is held for manual failback of any service.
     """
 
     def __init__(self, runtime: Runtime) -> None:

@@ -211,7 +211,7 @@ class RulesSection(Section):
         description=(
             "a service is down in a region that is up, or has no region for some clients. It pages "
             "if the service has at most one region left, a `fence` has none, or only regions that "
-            "wait for a manual `failback` are left"
+            "are held for manual `failback` are left"
         ),
     )
     no_leader: AlertRule = Field(
@@ -235,8 +235,8 @@ class RulesSection(Section):
     override_stale: AlertRule = Field(
         AlertRule(),
         description=(
-            "an override without an expiry is older than a day, or a recovered region waits for "
-            "its manual `failback`"
+            "an override without an expiry is older than a day, or a recovered region is held for "
+            "manual `failback`"
         ),
     )
     forced_up: AlertRule = Field(

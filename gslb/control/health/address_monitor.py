@@ -96,7 +96,7 @@ class AddressMonitor:
                 emit(log, "target", " ".join(key), "down", text, reason=status.reason)
         for key in sorted(self._logged - down):
             self._logged.remove(key)
-            text = f"address {key.address} of {owner_text(key.owner)} no longer counts as down"
+            text = f"address {key.address} of {owner_text(key.owner)} is no longer marked down"
             emit(log, "target", " ".join(key), "up", text, level=logging.INFO)
 
     def omitted_text(self, owner: str) -> str:

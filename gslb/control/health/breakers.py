@@ -97,7 +97,7 @@ class BreakerControl(Component):
             breakers.tick(of_pool(name, servers), now)
             if breakers.has_ignored_failures and not is_repeat("max_open", name):
                 log.info(
-                    "pool %s: failures open no further breaker",
+                    "pool %s: no further circuit breaker may open",
                     name,
                     extra={"key": f"balancer.pools.{name}.breaker.max_open"},
                 )

@@ -350,11 +350,17 @@ class RegionMonitor(Component):
         }
         held = self.health.mass_failure.held
         for name in held.keys() - held_before.keys():
-            text = f"region {name} keeps its state: all regions are failing at once"
+            text = f"region {name} is not marked down yet: all regions are failing at once"
             emit(log, "region", name, "held", text, level=logging.ERROR, reason=held[name])
         for name in held_before.keys() - held.keys():
             state = statuses[name].state.value
-            emit(log, "region", name, state, f"region {name} is no longer held: it is {state}")
+            emit(
+                log,
+                "region",
+                name,
+                state,
+                f"region {name} follows its health checks again: it is {state}",
+            )
         return statuses
 
     def share_evidence(

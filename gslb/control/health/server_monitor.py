@@ -261,7 +261,7 @@ class ServerMonitor(Component):
             return False
         if not is_repeat("busy_pool", pool):
             text = f"pool {pool}: busy, so servers that answer requests stay up"
-            reason = "most of its checks have to wait"
+            reason = "most of its health checks are slow"
             emit(log, "pool", pool, "busy", text, reason=reason)
         return True
 

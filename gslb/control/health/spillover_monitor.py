@@ -14,6 +14,7 @@ from dataclasses import replace
 
 from gslb.balancer.passive_health import ClusterEvidence, PassiveHealth
 from gslb.common.events import emit
+from gslb.common.text import counted, some_names
 from gslb.control.cluster.members import Members
 from gslb.control.health.problems.spillover import moving_pools
 from gslb.control.health.region_monitor import RegionMonitor
@@ -115,7 +116,7 @@ class SpilloverMonitor(Component):
             previous_phase, _ = old.get(key, (Phase.KEEPING, 1.0))
             self._log_change(key, previous_phase)
         if len(changed) > LOGGED_MAX:
-            log.warning("the shares of %d more services have changed", len(changed) - LOGGED_MAX)
+            log.warning("spillover has changed for %d more services", len(changed) - LOGGED_MAX)
 
     def _log_change(self, key: ServicePool, previous_phase: Phase) -> None:
         clients = f"clients of {key.label}"
@@ -124,13 +125,16 @@ class SpilloverMonitor(Component):
         level = logging.INFO
         if controller is None or controller.phase is Phase.KEEPING:
             state = "kept"
-            text = f"{self._region} keeps all {clients}"
+            text = f"{self._region} serves all {clients} again"
         elif controller.phase is Phase.TRYING:
             state = "trial"
-            text = f"{self._region} tries whether some {clients} fare better elsewhere"
+            text = (
+                f"spillover trial: forwarding about {counted(controller.trial_size, 'client network')} "
+                f"of {key.label} from {self._region} to {some_names(controller.destinations)}"
+            )
         elif previous_phase is not Phase.MOVING:
             state = "moved"
-            text = f"{self._region} {controller.cause.predicate}: {clients} move to other regions"
+            text = f"{self._region} {controller.cause.predicate}: {clients} spill over to other regions"
             level = logging.WARNING
         else:
             state = f"{self._pool_spillover[key].dns_weight:.2f}"

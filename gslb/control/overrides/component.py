@@ -37,7 +37,7 @@ from gslb.runtime.publisher import Publisher
 
 RECENT_CHANGES = 20  # see `_shared`
 
-_HELD = "elsewhere, and it waits for a manual failback: run gslb undrain"
+_HELD = "elsewhere, so it is held for manual failback: run gslb undrain"
 
 log = logging.getLogger("gslb.overrides")
 
@@ -111,7 +111,7 @@ class OverrideControl(Component):
             hold_stamp = replaced.stamp if replaced.is_hold else replaced.hold_stamp
         if hold_stamp is not None:
             if expires_ms:
-                message = f"{target} waits for a manual failback, so this override must not expire"
+                message = f"{target} is held for manual failback, so this override must not expire"
                 raise ChangeRefused(message, 409, "for")
             sessions_until_ms = now_ms  # they have left already
         try:
@@ -196,7 +196,7 @@ class OverrideControl(Component):
     def begin_holds(self, targets: Collection[str]) -> None:
         """Drain what has just lost its clients, and has a manual failback, at this edge only."""
         for target in targets:
-            text = f"the clients of {target} are sent elsewhere until `gslb undrain`"
+            text = f"{target} is held for manual failback: it gets no clients until `gslb undrain`"
             self._set_failback_drain(
                 target, f"this edge sent its clients {_HELD}", text, is_unconfirmed=True
             )
@@ -206,10 +206,10 @@ class OverrideControl(Component):
     def settle_hold(self, hold: Override, *, is_confirmed: bool) -> None:
         """Share a drain of `begin_holds` with all nodes, or withdraw it."""
         if is_confirmed:
-            text = f"{hold.target} waits for its manual failback at all nodes"
+            text = f"{hold.target} is held for manual failback at all nodes"
             self._set_failback_drain(hold.target, f"its clients were sent {_HELD}", text)
         else:
-            text = f"{hold.target} gets its clients back, because only this edge had lost it"
+            text = f"{hold.target} gets its clients back, because only this edge saw it down"
             emit(log, "failback", hold.target, "withdrawn", text, author=FAILBACK)
             # A removal would spread. Instead, take up again what the drain has hidden.
             del self.overrides.entries[hold.key]
@@ -238,7 +238,7 @@ class OverrideControl(Component):
                 is_unconfirmed=is_unconfirmed,
             )
         except ValueError as error:
-            text = f"{target} gets its clients back at once, despite its failback: {error}"
+            text = f"{target} gets its clients back at once, because `failback` can't be applied: {error}"
             emit(log, "failback", target, "refused", text, level=logging.ERROR)
             return False
         emit(log, "failback", target, "pending", text, author=FAILBACK, reason=reason)

@@ -116,7 +116,7 @@ def with_holds(status: Status, active: Iterable[Override], services: Iterable[Se
     def drained(health: RegionStatus, hold: Override) -> RegionStatus:
         if health.state is State.DOWN:
             return replace(health, session_share=0.0)
-        reason = f"an override forces it: {hold.text}"
+        reason = f"held for manual failback until `gslb undrain {hold.target}`"
         return RegionStatus(State.DRAINING, reason, forced=True, session_share=0.0)
 
     regions = {

@@ -86,7 +86,7 @@ def failback_pending(active: Iterable[Override], status: Status) -> Iterator[Pro
         health = status.of(override.parsed_target.service, override.parsed_target.region)
         if override.is_hold and (health is None or health.state is not State.DOWN):
             target = override.target
-            text = f"{target} has recovered, and waits for a manual failback"
+            text = f"{target} has recovered, but is held for manual failback"
             yield Problem("override_stale", f"{target} failback", text)
 
 
@@ -112,7 +112,7 @@ def only_held_left(
                     affected.setdefault(override.target, []).append(service.name)
     for target, names in affected.items():
         text = (
-            f"all regions of {some_names(names)} are down or wait for a manual failback, so clients "
+            f"all regions of {some_names(names)} are down or held for manual failback, so clients "
             f"stay with the one that served last; if the data of {target} is up to date, run: "
             f"gslb undrain {shlex.quote(target)}"
         )

@@ -370,7 +370,9 @@ class Plans(Component):
         """Open the GeoIP files of `config` as they are now, for the next Plan."""
         await asyncio.to_thread(self.geo.open, config.geo.database, config.geo.asn_database)
 
-    async def apply(self, config: Config, loaded: LoadedRevision, author: str = "") -> None:
+    async def apply(
+        self, config: Config, loaded: LoadedRevision, author: str, *, is_rollback: bool
+    ) -> None:
         """Apply `config`, which was made from `loaded`, for the operator `author` if known."""
         plan = self._compile(config)
         previous = self.config
@@ -385,12 +387,15 @@ class Plans(Component):
         if self.needs_restart and not self.revisions.restart:
             log.warning("stop and start the node to change %s", ", ".join(self.needs_restart))
         changed = await asyncio.to_thread(changed_settings, previous, config)
+        state, text = "applied", "the configuration is applied"
+        if is_rollback:
+            state, text = "restored", "rolled back to the last confirmed configuration"
         emit(
             log,
             "configuration",
             str(self._context.config_directory),
-            "applied",
-            "the configuration is applied",
+            state,
+            text,
             author=author,
             level=logging.INFO,
             reason=f"changed {some_names(changed)}" if changed else "no setting has changed",

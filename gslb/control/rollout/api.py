@@ -119,7 +119,7 @@ class RolloutApi(Component):
         manifest = manifest_of(sent.manifest)
         packed = sent.packed or self._bundles.held().get(signed_digest(sent))
         if not packed:
-            raise ChangeRefused("this node doesn't have these texts any more", 404)
+            raise ChangeRefused("this node no longer has the files of this version", 404)
         config, _ = await plans.read(Revision(sent.version, packed, sent.manifest))
 
         findings = credentials.credential_findings(plans.config, config)
@@ -163,14 +163,14 @@ class RolloutApi(Component):
         if pending is None or not pending.is_leased or pending.version == step.version:
             self._bundles.pass_on(step)
         if revisions.newest.version == step.version != before.newest.version:
-            self._log(step, "confirmed", "confirms")
+            self._log(step, "confirmed")
         elif revisions.highest == step.version != before.highest:
-            self._log(step, "sent", "applies")
+            self._log(step, "sent")
         return self._overview()
 
-    def _log(self, step: Revision, state: str, verb: str) -> None:
+    def _log(self, step: Revision, state: str) -> None:
         author = manifest_of(step.manifest).author
-        text = f"{author} {verb} the configuration {step.version}"
+        text = f"configuration {step.version} was {state} by {author}"
         directory = str(self._context.config_directory)
         emit(log, "configuration", directory, state, text, author=author, level=logging.INFO)
 

@@ -31,7 +31,7 @@ NO_REGION = (
     "No node of a region can try this change, which affects regions. To apply it without that, "
     "add --skip-canary."
 )
-TOO_FEW = "too few good requests to tell whether its clients fare worse"
+TOO_FEW = "too few successful requests to compare error rates"
 
 
 class HeardState(NamedTuple):
@@ -282,8 +282,8 @@ def _without_candidate(step: Manifest, state: ConfigurationState, waited_s: floa
         author = other.author or "an operator"
         return NodeProgress("failed", f"{author} is changing it to the version {other.version}")
     if state.highest < step.version:
-        return NodeProgress("failed", "this change doesn't reach it")
-    return NodeProgress("failed", "another change has come between")
+        return NodeProgress("failed", "it hasn't received this change")
+    return NodeProgress("failed", "this change conflicts with another one: apply again")
 
 
 def _after_confirmation(step: Manifest, state: ConfigurationState, waited_s: float) -> NodeProgress:
@@ -292,7 +292,7 @@ def _after_confirmation(step: Manifest, state: ConfigurationState, waited_s: flo
     if state.refused and step.version in {state.declined, state.confirmed}:
         return NodeProgress("failed", state.refused)
     if state.newest < step.version and waited_s > LEASE_S:
-        return NodeProgress("failed", "the confirmation doesn't reach it")
+        return NodeProgress("failed", "it hasn't received the confirmation")
     return NodeProgress("waiting")
 
 

@@ -487,7 +487,8 @@ class Rollout(Component):
             revisions = replace(revisions, restart="due")
         self.update(revisions)
         if is_new or is_reload or config != plans.config:
-            await plans.apply(config, wanted, candidate.author if candidate else "")
+            author = candidate.author if candidate else ""
+            await plans.apply(config, wanted, author, is_rollback=is_new and candidate is None)
         else:
             plans.set_loaded(wanted)
         self._members.own_changed.send()
@@ -546,7 +547,9 @@ class Rollout(Component):
             findings = credentials.credential_findings(self.plans.config, config)
             if listed := unaccepted(findings, accepted):
                 text = "; ".join(finding.text for finding in listed)
-                raise self._error(f"its operator hadn't seen this node's version: {text}")
+                raise self._error(
+                    f"the change was planned against another version than this node's: {text}"
+                )
         # A name that can't be resolved must not stop the way to a revision that has worked.
         is_new = candidate is not None and _is_untried(candidate)
         if (problems := await self._regions.names.resolve_new(config)) and is_new:
@@ -691,7 +694,7 @@ class Rollout(Component):
             config = await self.check_rollback(accepted)
             revisions = self.plans.revisions
             target = self.rollback_target()
-            text = f"{author or 'an operator'} rolls back the configuration of this node"
+            text = f"a rollback of this node was requested by {author or 'an operator'}"
             self._emit("rolled back", text, author=author)
             if revisions.on_trial and revisions.on_trial.is_leased:
                 self._end(revisions.on_trial, text)
@@ -753,7 +756,7 @@ class Rollout(Component):
         is_stuck = revisions.declined.version == revisions.newest.version
         is_late = snapshot.now - self._newest_since > CATCH_UP_MAX_S
         if (outdated := self.outdated(is_change=False)) and (is_stuck or is_late):
-            reason = refused or "no other node supplies it"
+            reason = refused or "it can't be fetched from any other node"
             yield Problem("config_refused", self._context.node, f"{outdated}: {reason}", "page")
         elif refused:
             text = f"the new configuration isn't in use at {{nodes}}: {refused}"

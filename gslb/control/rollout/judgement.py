@@ -122,7 +122,7 @@ def worse_services(
             error = main_error(vote for name in judged for vote in votes.get(name, ()))
             text = (
                 f"{rise.after:.0%} of the requests from {rise.networks} client networks {error}, "
-                f"against {rise.before:.0%} before"
+                f"compared with {rise.before:.0%} before"
             )
             yield _finding(service, text)
 

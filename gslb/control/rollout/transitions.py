@@ -22,7 +22,7 @@ from gslb.config.files.revisions import NOTHING, CandidateRevision, Declined, Re
 from gslb.config.files.texts import Revision
 
 LEASE_S = 30.0
-ABORTED = "the command has given up"
+ABORTED = "`gslb apply` was aborted"
 
 
 class CommitLease(NamedTuple):
@@ -126,7 +126,7 @@ def unless_expired(revisions: Revisions, lease: CommitLease, now: float) -> Revi
     """End the candidate if its lease has run out."""
     if not revisions.is_leased or now < lease.until:
         return revisions
-    return ended(revisions, lease.version, f"the command was silent for {LEASE_S:g} s")
+    return ended(revisions, lease.version, f"no contact with `gslb apply` for {LEASE_S:g} s")
 
 
 def with_keys(revisions: Revisions, keys: Collection[str], serial_now: str) -> Revisions:

@@ -439,7 +439,7 @@ def _why_not(region: ExplainedRegion) -> str:
         return f"is {region.state.value}"
     note = next((note for note in region.notes if not note.kept), None)
     if note is None or note.stage in {"share", "overflow"}:
-        return "gets only a share of its clients"
+        return "has a reduced traffic weight"
     return f"is passed over ({note.reason})"
 
 

@@ -78,7 +78,7 @@ def test_all_regions_that_fail_together_are_held_with_an_alert_and_down_in_the_e
         assert down_of(statuses) == set()
     assert statuses["eu"].changes_in_s == 0.0, "answers get the shortest TTL"
     assert guard.held["eu"] == (
-        "2 of 2; but no other region has answered since, so the probes may be at fault"
+        "2 of 2; but no other region responds either, so the probes may be at fault"
     )
     assert down_of(statuses_at(41.0)) == set(NAMES)
     assert not guard.held

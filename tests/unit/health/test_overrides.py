@@ -490,3 +490,11 @@ def test_the_overrides_of_one_region_leave_room_for_the_wait_of_another():
     overrides.set("eu", "drain", reason="", author="failback", now_ms=2)
     assert overrides.of_region("eu", 2).is_hold
     assert len(overrides.active(2)) == OVERRIDES_MAX
+
+
+@pytest.mark.parametrize(
+    ("reason", "text"), [("", "set by ada"), ("new disks", '"new disks", set by ada')]
+)
+def test_the_text_names_the_author_and_any_reason(reason, text):
+    override = Overrides("edge-1").set("eu", "drain", reason=reason, author="ada", now_ms=1)
+    assert override.text == text

@@ -151,7 +151,7 @@ def test_a_tie_keeps_a_region_down_unless_only_one_other_observer_objects(views,
         ({"override": (DOWN, "disk swap")}, "an override forces it: disk swap"),
         (
             {"self_report": SelfReportState.UP, "views": {"a": DOWN}},
-            "the 2 observers are tied, so it counts as up; a sees it down",
+            "the 2 observers are tied, so it is considered up; a sees it down",
         ),
         ({}, "no evidence yet"),
     ],

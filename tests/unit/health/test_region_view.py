@@ -327,7 +327,7 @@ def test_an_observer_that_sees_nothing_up_has_no_vote_while_another_sees_somethi
         hear_votes(regions, edge, {"regions": {"eu": "down", "us": "down", "ap": "down"}}, 2.5)
     assert states(regions, 3) == {"eu": "up", "us": "up", "ap": "up"}
     assert regions.suspects == ("edge-2", "edge-3")
-    assert "not counted" in regions.evidence(3)["eu"]["view of edge-2"].message
+    assert "ignored" in regions.evidence(3)["eu"]["view of edge-2"].message
 
 
 @pytest.mark.parametrize(

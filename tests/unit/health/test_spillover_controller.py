@@ -91,7 +91,7 @@ def test_clients_leave_after_a_trial_and_return_gradually(errors, within_s):
     assert controller.weight < 0.2
     assert pool.phases.index(Phase.TRYING) < pool.phases.index(Phase.MOVING)
     assert controller.cause is SpilloverCause.ERRORS
-    assert controller.reason.endswith("failed, against 0% in b")
+    assert controller.reason.endswith("failed, compared with 0% in b")
 
     pool.errors[HERE] = 0.0
     assert pool.run(50).weight < 0.7
@@ -128,7 +128,7 @@ def test_trials_of_a_region_that_is_no_better_become_rare_but_never_end():
 
 def test_a_failed_trial_does_not_hide_a_worse_fault():
     pool = Pool({HERE: 0.3, "b": 0.3})
-    assert pool.run(40).reason == "they fare no better elsewhere"
+    assert pool.run(40).reason == "the forwarded requests were no more successful"
     pool.errors[HERE] = 1.0
     assert pool.run(15).weight < 0.2
 
@@ -150,7 +150,7 @@ def test_a_trial_that_succeeds_refutes_one_that_has_failed():
     pool = Pool({HERE: 0.5, "b": 0.5}, reported={"b": 0.0})
     pool.run(30)
     pool.errors = {HERE: 1.0, "b": 0.0}
-    assert "against 0% in b" in pool.run(25).reason
+    assert "compared with 0% in b" in pool.run(25).reason
 
 
 def test_a_destination_that_starts_to_fail_loses_its_clients_to_the_next():

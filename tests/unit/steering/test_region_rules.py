@@ -38,5 +38,5 @@ def test_without_a_rule_all_stay() -> None:
             names, reason = run(others, count)
             assert names == ["eu", "us", "ap"]
             assert set(reason.values()) == {
-                "no rule for this client has a region left: all are kept"
+                "no region of this client's rules is available, so any region may serve it"
             }

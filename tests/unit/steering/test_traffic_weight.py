@@ -60,7 +60,7 @@ def test_the_factors_multiply_as_far_as_spillover_allows():
     assert totals(status) == pytest.approx([0.07, 0.1, 0.5])
     assert str(traffic_weight_of(ALWAYS, "eu", status)) == (
         "7 % (weight 50 % (canary), health 70 % (50 % healthy), "
-        "slow start 40 % (after an outage), outcome 50 % (pool web fails requests))"
+        "slow start 40 % (after an outage), passive health 50 % (pool web fails requests))"
     )
     assert str(traffic_weight_of(OFF, "eu", status).slow_start) == "100 % (spillover: off)"
 

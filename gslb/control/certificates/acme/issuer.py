@@ -567,7 +567,7 @@ class CertificateIssuer(Component):
         if name in self._certificates.names:
             self._withdrawn[name] = self._certificates.version_of(name)
             self._renewal(name).is_urgent = True
-            text = f"{body.author} has requested a new certificate for {name}"
+            text = f"a new certificate for {name} was requested by {body.author}"
             emit(log, "certificate", name, "withdrawn", text, author=body.author)
         self._save()
         return response

@@ -57,9 +57,9 @@ def _unreached_addresses(health: AddressHealth, ignored: Collection[str]) -> Ite
         observers = [vantage for vantage in failing if (key.owner, vantage) in connected]
         if observers and failing == outside:
             text = (
-                f"{some_names(failing)} can't reach {key.address} of {owner_text(key.owner)}, nor "
-                f"another IPv{family_of(key.address)} address; it stays in the answers, because "
-                f"the fault may be theirs: {health.failure(key)}"
+                f"{some_names(failing)} can't reach {key.address} of {owner_text(key.owner)}, or "
+                f"any other IPv{family_of(key.address)} address; it stays in the answers, because "
+                f"the fault may be at either end: {health.failure(key)}"
             )
             yield Problem("address_down", " ".join(key), text, "page")
         elif observers:

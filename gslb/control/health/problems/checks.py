@@ -55,5 +55,5 @@ def servers_down(
 def region_capacity_short(region: str, healthy: float, threshold: float) -> Iterator[Problem]:
     """Report if the `healthy` share of a region's servers, by weight, is below `threshold`."""
     if healthy < threshold:
-        text = f"{healthy:.0%} of the servers of {region} can be used, by their weights"
+        text = f"{healthy:.0%} of the server capacity of {region} is available"
         yield Problem("capacity_short", region, text)

@@ -33,7 +33,7 @@ LATENCY_RATE_MIN = 1.0  # requests a second; with fewer, a batch job decides the
 SPILLOVER_HINTS = {
     Spillover.OFF: "with `spillover: off`, no clients are moved",
     Spillover.OUTAGE: "with `spillover: outage`, only failures move clients, and slowness doesn't",
-    Spillover.ALWAYS: "with `spillover: always`, clients move to a region that does better",
+    Spillover.ALWAYS: "with `spillover: always`, clients move to a healthier region",
 }
 
 

@@ -61,7 +61,7 @@ def held_regions(reasons: Mapping[str, str]) -> Iterator[Problem]:
         yield Problem(
             "mass_failure",
             name,
-            f"region {name} fails its checks, but keeps its state: {reason}",
+            f"region {name} fails its checks, but failover is delayed: {reason}",
         )
 
 
@@ -120,5 +120,5 @@ def missing_evidence(
         level: Level = "ticket" if health.observations.keys() <= set(new) else ""
         yield Problem("mass_failure", "regions", text, level)
     elif status.stale and not is_starting:
-        text = "the last known state of a region is in use at {nodes}: there is no fresh evidence"
+        text = "the last known state of a region is in use at {nodes}: there is no recent probe or report"
         yield Problem("health_uncertain", "regions", text)

@@ -79,7 +79,7 @@ def test_an_override_applies_at_once_without_other_nodes(tmp_path):
     node = Node(tmp_path)
     node.apply("us-east", "drain")
     assert node.applied == 1
-    assert node.overrides.regions() == {"us-east": (State.DRAINING, "x (ada)")}
+    assert node.overrides.regions() == {"us-east": (State.DRAINING, "x, set by ada")}
     node.apply("us-east", "auto")
     assert (node.applied, node.overrides.regions()) == (2, {})
 
@@ -122,7 +122,7 @@ def test_overrides_survive_a_restart(tmp_path):
     node.apply("us-east", "drain", duration_s=3600)
     node.directory.close()
     again = Node(tmp_path)
-    assert again.overrides.servers() == {"web/web-1": (State.DOWN, "x (ada)")}
+    assert again.overrides.servers() == {"web/web-1": (State.DOWN, "x, set by ada")}
     assert again.overrides.regions().keys() == {"us-east"}
 
 

@@ -49,7 +49,7 @@ def test_a_finding_says_what_the_clients_have_got():
     assert finding.name == f"more-errors/{WWW}"
     assert finding.text == (
         f"{WWW}: 90% of the requests from 20 client networks were refused with a 4xx status, "
-        "against 0% before"
+        "compared with 0% before"
     )
 
 

@@ -321,7 +321,7 @@ def test_the_summaries_of_all_clients_agree_with_the_share():
         {
             "This client is sent to madrid, and is served there.": 0.26,
             "This client is sent to madrid, which forwards its requests to dublin.": 0.09,
-            "This client is sent to dublin, and is served there: madrid gets only a share of its clients.": 0.65,
+            "This client is sent to dublin, and is served there: madrid has a reduced traffic weight.": 0.65,
         },
         abs=0.05,
     )

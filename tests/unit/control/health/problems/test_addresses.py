@@ -26,7 +26,7 @@ def problems(votes, ignored=()):
             {"edge-1": {EU4: "up", EU6: "unconfirmed"}},
             "address_down",
             "page",
-            f"edge-1 can't reach {EU6} of region eu, nor another IPv6 address; it stays in ",
+            f"edge-1 can't reach {EU6} of region eu, or any other IPv6 address; it stays in ",
         ),
         (
             {"edge-1": {EU6: "up"}, "edge-2": {EU4: "up", EU6: "unconfirmed"}},

@@ -18,7 +18,7 @@ def test_a_pool_is_reported_once_with_its_worst_service():
     assert problem.component == "eu/web"
     assert problem.text == (
         "eu is slow: pool web keeps 10% of the clients of api and www at {nodes}; the evidence; "
-        "with `spillover: always`, clients move to a region that does better"
+        "with `spillover: always`, clients move to a healthier region"
     )
 
 
