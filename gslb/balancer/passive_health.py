@@ -1,4 +1,4 @@
-"""The outcomes of all workers of a region node, and the shares that follow from them.
+"""Combines the passive health checks of a region node's workers, and derives the spillover.
 
 This module decides who may go where. health/spillover_controller.py decides how many do.
 """
@@ -57,7 +57,7 @@ class ClusterEvidence:
     """What a region node knows about the rest of the cluster.
 
     Attributes:
-        status: Has the states and shares of the other regions, and of its own servers.
+        status: Has the states and traffic weights of the other regions, and of its own servers.
         reports: What each other region reports about its pools.
         round_trips_s: To each region that it probes.
         nodes: How many nodes its own region has.
@@ -92,7 +92,7 @@ class _Scope(NamedTuple):
         regions: The other regions to which they may be moved.
         can_forward: Whether `region_failover` allows that.
         ttl_s: How long DNS takes to move their clients.
-        is_tcp: The pool has a TCP listener, and its share is that of all these services.
+        is_tcp: The pool has a TCP listener, and its weight applies to all these services.
     """
 
     services: Collection[str]
@@ -104,7 +104,7 @@ class _Scope(NamedTuple):
 
 
 class PassiveHealth:
-    """Keeps the recent outcomes of a node, and a controller for each service and pool with requests.
+    """Keeps the recent samples of a node, and a controller for each service and pool with requests.
 
     Call `configure` with each Plan, `add` with each message of a worker, and `update` once a second.
     Times are monotonic seconds.
@@ -213,7 +213,7 @@ class PassiveHealth:
         # The nodes of a region get equal parts of its clients.
         return cluster.nodes * requests_per_s / capacity if capacity else 0.0
 
-    # The shares
+    # Spillover
 
     def update(self, cluster: ClusterEvidence, now: float) -> dict[ServicePool, PoolSpillover]:
         """Run all controllers, and return `Status.pool_spillover`."""

@@ -1,14 +1,14 @@
-"""The share of its clients that an observer gives a region, apart from what the region reports.
+"""The part of a region's traffic weight that an observer derives from its own probes.
 
 It is lowered for two reasons, and then rises one step at a time. The first makes it the slow start
-factor of steering/traffic_weight.py, and the second the outcome factor.
+factor of steering/traffic_weight.py, and the second the passive health factor.
 
 - The region was down. Its caches are cold, so all its clients at once might take it down again.
 - The region has another balancer, which sends no self-report, and its probes have become slow.
   That is the only sign of an overload. Without this rule, the probes would soon time out, and all
   its clients would move on to overload the next region.
 
-There are few steps, because each new share clears the cache of DNS answers. Edges that see the same
+There are few steps, because each new weight clears the cache of DNS answers. Edges that see the same
 things take the same steps, and so give the same answers.
 """
 
@@ -55,7 +55,7 @@ _FULL = len(WEIGHTS) - 1
 
 
 class Cause(Enum):
-    """Why a share is lowered."""
+    """Why a weight is lowered."""
 
     RETURNING = auto()
     OVERLOADED = auto()
@@ -63,19 +63,19 @@ class Cause(Enum):
 
 @dataclass(slots=True)
 class ObservedWeight:
-    """One observer's share for one region.
+    """One observer's weight for one region.
 
     Call `update` with each new status of the region, and then read `weight`. If it has another
     balancer, also pass in the results of its probes.
 
     Attributes:
         was_up: Whether the region has had clients. A new one gets them all at once.
-        cause: Why the share is lowered, or None if it isn't.
+        cause: Why the weight is lowered, or None if it isn't.
     """
 
     was_up: bool = False
     cause: Cause | None = None
-    _step: int = _FULL  # an index of SHARES
+    _step: int = _FULL  # an index of WEIGHTS
     _changed_at: float = -math.inf
     _away_since: float | None = None
     _usual_s: float = math.inf
@@ -169,5 +169,5 @@ class ObservedWeight:
 
     @property
     def weight(self) -> float:
-        """The share of its clients that the region gets."""
+        """The fraction of its clients that the region gets."""
         return WEIGHTS[self._step]

@@ -144,8 +144,8 @@ class Override:
         broke_glass: Whether the operator has ignored a safety rule.
         sessions_until_ms: When the last session leaves a draining region; 0 for never.
         since_ms: When it was set.
-        hold_stamp: If it has replaced a wait for a manual failback, the stamp of that.
-        is_unconfirmed: It is a wait that only this edge has, and doesn't share: see `is_confirmed`.
+        hold_stamp: If it has replaced a hold for manual failback, the stamp of that.
+        is_unconfirmed: It is a hold that only this edge has, and doesn't share: see `is_confirmed`.
     """
 
     target: Annotated[str, Strict(), MaxLen(TARGET_MAX), AfterValidator(_canonical_target)]
@@ -309,7 +309,7 @@ class Overrides(LwwMap[Override]):
             is_unconfirmed=is_unconfirmed,
         )
 
-        # A wait protects data, and nobody is there to make room for it.
+        # A hold protects data, and nobody is there to make room for it.
         if not self.put(override, now_ms, may_displace=override.is_hold):
             raise ValueError(
                 f"there are {OVERRIDES_MAX} overrides already: remove one first, see `gslb status`"

@@ -1,4 +1,6 @@
-"""Measures what a region's clients get. docs/concepts/outcomes.md has the design.
+"""Passive health checks, which judge real requests. docs/concepts/outcomes.md has the design.
+
+A request is *bad* if it fails or is slow.
 
 Each worker counts its requests in a `VoteTally` for each `RequestGroup`, and sends control an
 `RequestSample` of it once a second. Control keeps the recent samples of all workers in an
@@ -22,7 +24,7 @@ from typing import NamedTuple
 from gslb.http.paths import path_prefix
 from gslb.model import ServicePool
 
-# A worker sends about this many votes of a group each second. They tell a share to 5 points, and
+# A worker sends about this many votes of a group each second. They give a rate to within 5 points, and
 # control needs little time for them, however busy the node is.
 SAMPLED_MAX = 100
 COUNTED_S = 60.0  # requests are counted for this long
@@ -34,7 +36,7 @@ RECENT_S = 2.0
 RECENT_VOTES = 20
 # A small difference takes this many votes to be told from chance.
 PRECISE_VOTES = 400
-# Fewer networks with bad outcomes may be some crawlers, or a stranger, and are evidence of nothing.
+# Fewer networks with bad requests may be some crawlers, or a stranger, and are evidence of nothing.
 NETWORKS_MIN = 5
 
 # See `PathHistory`.
@@ -100,11 +102,11 @@ class Vote(NamedTuple):
         bad: Its requests that were slow, or have failed before that.
         failed: Those that have failed here, also if another region has served them after all. A slow
             request may fail in a later sample than the one that has counted it.
-        good_path: The path of its last request with a good outcome, if it had one.
+        good_path: The path of its last good request, if it had one.
         slow_path: The same for a slow request.
         failed_path: The same for a failure.
         abandoned: The failures in which the client has given up waiting.
-        refused: The good outcomes with a 4xx status. Only health/client_errors.py counts them.
+        refused: The good requests with a 4xx status. Only health/client_errors.py counts them.
     """
 
     network: int
@@ -282,14 +284,14 @@ def _stride(networks: Collection[int]) -> int:
 
 @dataclass(frozen=True, slots=True)
 class Score:
-    """How badly client networks fare. Each votes with the share of its requests that were bad.
+    """The rate of bad requests, averaged over client networks. Each network's own rate is its vote.
 
     Attributes:
         bad: The mean of the votes, from 0 to 1.
         failed: The same if only failures count, including those of slow requests.
         slow: The same if only slow responses count.
         networks: How many have voted.
-        bad_networks: How many of them had a bad outcome.
+        bad_networks: How many of them had a bad request.
         failed_networks: How many had a failure.
         spread: The standard deviation of the votes.
         failed_spread: The same if only failures count.
@@ -317,7 +319,7 @@ class Score:
         bad = sum(shares) / count
         # A request that hangs is counted when it becomes slow, and fails much later. Its network may
         # have sent nothing since, so the failures of all networks are set against the present voters.
-        # They can't exceed the bad outcomes, or they would outlast the fault.
+        # They can't exceed the bad requests, or they would outlast the fault.
         failures = [vote.failed / max(vote.failed, vote.requests) for vote in merged if vote.failed]
         failed = min(bad, sum(failures) / count)
         return cls(
@@ -333,12 +335,12 @@ class Score:
 
     @property
     def is_mostly_failures(self) -> bool:
-        """Whether most bad outcomes are failures, and not slow successes."""
+        """Whether most bad requests are failures, and not slow successes."""
         return 2 * self.failed > self.bad
 
     @property
     def failures(self) -> Score:
-        """The score in which a slow success is a good outcome."""
+        """The score in which a slow success is a good request."""
         return replace(
             self,
             bad=self.failed,
@@ -454,7 +456,7 @@ class SampleWindow:
     """The recent samples of one group, from all workers. Times are monotonic seconds.
 
     Attributes:
-        ignored_paths: Their bad outcomes have no votes. See `PathHistory.always_bad`.
+        ignored_paths: Their bad requests have no votes. See `PathHistory.always_bad`.
         networks_per_vote: That of the last sample.
     """
 
@@ -499,7 +501,7 @@ class SampleWindow:
         return self.score(math.inf, enough=enough)
 
     def votes(self, now: float, since: float, enough: int) -> list[Vote]:
-        """Like `all_votes`, without the bad outcomes for `ignored_paths`."""
+        """Like `all_votes`, without the bad requests for `ignored_paths`."""
         votes = self.all_votes(now, since, enough)
         if not self.ignored_paths:
             return votes

@@ -41,7 +41,7 @@ Fraction = Annotated[Quantity, Le(1)]
 
 
 class PoolReport(NamedTuple):
-    """How the clients of one service fare in one pool of a region. See PoolSpillover."""
+    """The passive health of one service in one pool of a region. See PoolSpillover."""
 
     service: Name
     pool: Name
@@ -62,7 +62,7 @@ REGION_STATE: ReportField[SelfReportState | None] = declare_field(
 )
 # The healthy fraction of the sender's servers: `Status.healthy`.
 HEALTHY: ReportField[float] = declare_field("healthy", Fraction, default=1.0, from_any_region=True)
-# The pools that aren't listed have no bad outcomes, and keep all their clients.
+# The pools that aren't listed have no failed or slow requests, and keep all their clients.
 POOLS: ReportField[tuple[PoolReport, ...]] = declare_field(
     "pools",
     Annotated[tuple[Row[PoolReport], ...], Entries(POOLS_MAX)],
@@ -149,7 +149,7 @@ def mean_of_nodes(by_node: Sequence[Iterable[PoolReport]]) -> dict[str, list[Poo
 
 
 def passive_health_factor(reports: Iterable[PoolReport]) -> PassiveHealthFactor | None:
-    """Return the outcome factor of a service by the reports on its pools; None if it is 1."""
+    """Return the passive health factor of a service by the reports on its pools; None if it is 1."""
     worst = min(reports, key=lambda row: (row.dns_weight, row.weight))
     if worst.weight >= 1.0:
         return None

@@ -1,11 +1,11 @@
-"""Decides what share of its clients a pool keeps, and where the others go.
+"""Decides what fraction of its clients a pool keeps (its weight), and where the others go.
 
 docs/concepts/outcomes.md has the design. The controller has three phases:
 
-    KEEPING ── clearly worse than another region ──► TRYING ── they fare better there ──► MOVING
+    KEEPING ── clearly worse than another region ──► TRYING ─── it is better there ─────► MOVING
        ▲                                               │                                    │
-       └────────────── they fare no better ────────────┘                                    │
-       └────────────────────────────── the share has risen to 1 ────────────────────────────┘
+       └─────────────── it is no better ───────────────┘                                    │
+       └────────────────────────────── the weight has risen to 1 ───────────────────────────┘
 
 With `spillover: outage`, only failures count against this pool, and only once they are an outage
 (health/outage.py). Slow responses still count against the other regions.
@@ -16,7 +16,7 @@ only between places whose failures are alike.
 A load above the region's `capacity` leads to MOVING without a trial. So do failures in a region that
 can't forward.
 
-While it moves clients, the share falls by a factor and rises by a constant, as TCP's congestion
+While it moves clients, the weight falls by a factor and rises by a constant, as TCP's congestion
 window does (Chiu, Jain: Analysis of the increase and decrease algorithms for congestion avoidance,
 1989). Under overload, it thereby stays just below what the pool can serve, which nobody has to know.
 """
@@ -40,9 +40,9 @@ from gslb.health.passive_checks import (
 )
 from gslb.model.traffic_weights import SpilloverCause
 
-# What "clearly worse" means: by MARGIN, with bad outcomes from NETWORKS_MIN networks, and by a
+# What "clearly worse" means: by MARGIN, with bad requests from NETWORKS_MIN networks, and by a
 # number of standard errors. That is highest at the start, which is tested every second for every
-# pool. If the bad outcomes are confined to some networks, as those of an attacker are, the spread
+# pool. If the bad requests are confined to some networks, as those of an attacker are, the spread
 # of the votes is so large that it takes about a dozen of them.
 MARGIN = 0.05
 FAILURE_MARGIN = 0.01  # a region with this many more failures is no remedy for slowness
@@ -62,9 +62,9 @@ TRIAL_S = 30.0  # a difference that takes longer to show isn't worth a move
 PAUSE_MIN_S = 60.0  # before a region is tried again; it doubles each time
 PAUSE_MAX_S = 600.0
 
-# Failures tell how much too much a pool gets, so a cut is as large as their share. Slow responses
-# don't: they are all slow while a queue is full, and remain so while it empties. Cutting by their
-# share would overload the next region, so such cuts begin at CUT_MIN, and grow only slowly. So do
+# The error rate measures a pool's excess load: at 30 % errors, the weight is cut by 30 %. Slowness
+# doesn't: all responses are slow while a queue is full, and remain so while it empties. Cutting by their
+# rate would overload the next region, so such cuts begin at CUT_MIN, and grow only slowly. So do
 # those towards a region that is slow itself.
 STEP_S = 2.0  # between two cuts, so that each sees the effect of the last
 CUT_MIN = 0.1
@@ -79,8 +79,8 @@ OVER_BAD_VOTES = 5
 OVER_PART = 0.25
 # A cut can wait, so it is postponed on less evidence: votes among which so many should have been bad.
 FADING_BAD_VOTES = 2
-RETURN_S = 15.0  # a share that has risen for this long is shown as returning
-RELAXED_LOAD = 0.95  # of the capacity; the share rises only below this
+RETURN_S = 15.0  # a weight that has risen for this long is shown as returning
+RELAXED_LOAD = 0.95  # of the capacity; the weight rises only below this
 
 # A destination gets fewer clients if its score is this much above that of the best place for them.
 MUCH_WORSE = 0.25
@@ -88,19 +88,19 @@ MUCH_WORSE = 0.25
 # requests would only fail the destination's own clients, too.
 SATURATED = 0.5
 DESTINATION_CUT_MIN = 0.2
-DESTINATION_S = 30.0  # how long the outcomes of forwarded requests say something about a region
+DESTINATION_S = 30.0  # how long the results of forwarded requests say something about a region
 
 # Without forwarding, nothing shows whether the clients fare better elsewhere. Slow responses may
 # then be long polling, and some failures a broken URL.
 FAILED_MIN_FOR_DNS = 0.3
 
-# DNS follows the highest share of this time, plus DNS_RESERVE, in steps of DNS_STEP. Forwarding
-# then does the fine control. Putting the share itself into DNS oscillates, because answers are
+# DNS follows the highest weight of this time, plus DNS_RESERVE, in steps of DNS_STEP. Forwarding
+# then does the fine control. Putting the weight itself into DNS oscillates, because answers are
 # cached, and a resolver that sends no client subnet moves with all its clients.
 DNS_LAG_S = 60.0
 DNS_RESERVE = 0.2
 DNS_STEP = 0.25
-DNS_ONLY_STEP = 0.1  # also the lowest share, which stays as evidence
+DNS_ONLY_STEP = 0.1  # also the lowest weight: some clients must stay, or no recovery would show
 
 _RECOVERED = "it is no longer worse than the other regions"
 
@@ -118,8 +118,8 @@ class PoolEvidence:
     """What a node knows about the clients of one service and pool.
 
     Attributes:
-        here: The outcomes of those that it serves itself.
-        moved: The outcomes of those that the controller has moved, by region.
+        here: The results of those that it serves itself.
+        moved: The results of those that the controller has moved, by region.
         others: The regions that may take them, each with the score that it reports for its own.
         load: The region's load as a share of its `capacity`; 0 without one.
         dns_ttl_s: 0 if the node can forward them. Otherwise, how long DNS takes to move them.
@@ -143,8 +143,8 @@ class _OtherRegion:
     """What a controller remembers about a region that may take its clients.
 
     Attributes:
-        weight: The share of the client networks that it may get from here.
-        known: What our clients got when they last fared no better there.
+        weight: The fraction of the client networks that it may get from here.
+        known: The score that it was given when it last failed a trial.
         paused_until: Until then, it is expected to be as bad as that.
     """
 
@@ -162,14 +162,14 @@ class _OtherRegion:
 
 
 class SpilloverController:
-    """Controls the share of one service and pool at one node. Call `update` once a second.
+    """Controls the weight of one service and pool at one node. Call `update` once a second.
 
     Attributes:
         score: That of the clients that are served here.
         reported_score: What other regions are told about it.
-        weight: The share of the client networks that are served here.
-        dns_weight: The share that DNS should send here.
-        cause: Why the share is below 1.
+        weight: The fraction of the client networks that are served here.
+        dns_weight: The fraction that DNS should send here.
+        cause: Why the weight is below 1.
         reason: The evidence for the last cut, or why all clients are kept again.
         is_outage: Whether the fault has been an outage at some time since clients began to leave.
         trial_size: About how many client networks the last trial set out to forward.
@@ -199,12 +199,12 @@ class SpilloverController:
         self._before = Score()  # what a trial is compared with
         self._cuts = 0  # in a row
         self._cut_at = -math.inf
-        self._held_at = -math.inf  # when the share last couldn't rise
+        self._held_at = -math.inf  # when the weight last couldn't rise
         self._recent_weights: deque[tuple[float, float]] = deque()
 
     @property
     def destinations(self) -> dict[str, float]:
-        """By region, the share of the networks beyond `weight` that it may get."""
+        """By region, the fraction of the networks beyond `weight` that it may get."""
         if self.phase is Phase.KEEPING:
             return {}
         return {name: other.weight for name, other in self._others.items() if other.weight}
@@ -361,7 +361,7 @@ class SpilloverController:
     # TRYING
 
     def _judge_trial(self, evidence: PoolEvidence, now: float) -> None:
-        """Compare the outcomes of the forwarded requests with those here."""
+        """Compare the results of the forwarded requests with those here."""
         if _is_over(self._before, evidence):
             self._keep_all(_RECOVERED)
             return
@@ -441,7 +441,7 @@ class SpilloverController:
                 self._cut(1.0 - 1.0 / evidence.load, now)
             return
 
-        # Outcomes from before the last cut has had its effect must not lead to another one.
+        # Results from before the last cut has had its effect must not lead to another one.
         since = self._cut_at + evidence.dns_ttl_s
         expected = self._expected(evidence, now)
         best = min(score.bad for score in expected.values())
@@ -540,7 +540,7 @@ def _fails_more(there: Score, here: Score) -> bool:
 
 
 def _measures(here: Score, there: Score) -> list[tuple[Score, Score]]:
-    """Return the ways to compare two places: by failures, and by all bad outcomes.
+    """Return the ways to compare two places: by failures, and by all bad requests.
 
     The second is left out if moving there would trade slow successes for failures.
     """

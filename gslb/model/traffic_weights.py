@@ -1,4 +1,4 @@
-"""The share of its clients that a region gets, and that a pool keeps."""
+"""The traffic weight of a region, and the spillover of a pool."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ class Factor:
     """One factor of a TrafficWeight."""
 
     value: Annotated[float, doc("from 0 to 1")] = 1.0
-    reason: Annotated[str, doc("why it is below 1, or why it doesn't count")] = ""
+    reason: Annotated[str, doc("why it is below 1, or why it is ignored")] = ""
 
     def __str__(self) -> str:
         percent = f"{100 * self.value:.0f} %"
@@ -24,17 +24,17 @@ class Factor:
 
 @dataclass(frozen=True, slots=True)
 class TrafficWeight:
-    """The share of its clients that a region serves. It is the product of the four factors."""
+    """The fraction of its usual clients that a region serves: the product of four factors."""
 
     weight: Annotated[Factor, doc("by overrides")] = Factor()
     health: Annotated[Factor, doc("by the healthy servers or targets")] = Factor()
     slow_start: Annotated[Factor, doc("after an outage")] = Factor()
     passive_health: Annotated[Factor, doc("by errors, slowness and load")] = Factor()
     dns_passive_health: Annotated[
-        float, doc("the outcome factor in DNS, which lags behind; the region forwards the rest")
+        float, doc("passive health as DNS applies it, with a delay; the region forwards the rest")
     ] = 1.0
     is_outage: Annotated[
-        bool, doc("whether the outcome lets clients leave the regions of their rules")
+        bool, doc("whether errors are so severe that clients may leave the regions of their rules")
     ] = False
 
     @property
@@ -48,7 +48,7 @@ class TrafficWeight:
 
     @property
     def in_dns(self) -> float:
-        """The share of its clients that DNS and the front door send to the region."""
+        """The fraction of its clients that DNS and the front door send to the region."""
         return (
             self.weight.value * self.health.value * self.slow_start.value * self.dns_passive_health
         )
@@ -84,7 +84,7 @@ FULL_WEIGHT = TrafficWeight()
 
 
 class SpilloverCause(StrEnum):
-    """Why a pool keeps only a share of its clients."""
+    """Why a pool sends clients to other regions."""
 
     ERRORS = "errors"
     SLOW = "slow"
@@ -121,7 +121,7 @@ class Destination(NamedTuple):
     """A region that gets clients of this one.
 
     Attributes:
-        weight: The share of the client networks that it may get from here.
+        weight: The fraction of the client networks that it may get from here.
         round_trip_s: A request that is forwarded there is slow only after this much more time.
     """
 
@@ -131,15 +131,15 @@ class Destination(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class PoolSpillover:
-    """How the clients of one service fare in one pool of this node, and what is done about it.
+    """The passive health of one service in one pool of this node, and the resulting spillover.
 
     Attributes:
-        score: The mean share of bad outcomes of their networks, from 0 to 1.
+        score: The rate of failed or slow requests, averaged over client networks, from 0 to 1.
         failed: The same if only failures count.
-        weight: The share of the networks that the pool keeps.
-        dns_weight: The share of the service's clients that DNS should send to the region.
+        weight: The fraction of the networks that the pool keeps.
+        dns_weight: The fraction of the service's clients that DNS should send to the region.
         is_outage: Whether clients may leave the regions of their rules; see steering/spillover.py.
-        is_trial: It is not known yet whether they fare better elsewhere, so no session moves.
+        is_trial: The destinations are still being tested, so no sticky session moves.
         trial_networks: If there are any, no other network is forwarded.
         destinations: Where the other networks are forwarded, by region. Empty if none are.
     """

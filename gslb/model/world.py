@@ -136,7 +136,7 @@ class RegionStatus:
         forced: Whether an override set the state.
         changes_in_s: The shortest time after which the state could change, or None while it is
             stable. TTLs depend on it.
-        traffic_weight: The share of its clients that it serves. Use `traffic_weight_of` for
+        traffic_weight: The fraction of its usual clients that it serves. Use `traffic_weight_of` for
             those of one service.
         session_share: The share of its sessions that a draining region still serves.
         votes: How many observers see it up, and how many vote.
@@ -211,8 +211,8 @@ class Status:
             answers for other names stay cached.
         fail_open: The servers that only their checks keep out, and that get requests if no other
             can (balancer/availability.py), by ``pool/server id``. All values are true.
-        pool_spillover: The pools of this node whose clients have bad outcomes, or are sent away.
-        held: By service, the regions that wait for their manual failback, also a region node's
+        pool_spillover: The pools of this node that have failed or slow requests, or spill over.
+        held: By service, the regions that are held for manual failback, also a region node's
             own. The one that served last is at the end.
         spillover_key: That of the Plan, for the steering engine.
     """

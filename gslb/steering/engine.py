@@ -585,7 +585,7 @@ def _shed_full_regions(
     answer.
 
     Each region has its own hash, so the clients that leave it spread over all other regions, and
-    the same clients stay when its share changes. Akamai and NS1 shed load in this way: moving all
+    the same clients stay when its traffic weight changes. Akamai and NS1 shed load in this way: moving all
     clients at once would overload the next region, too.
 
     Returns:

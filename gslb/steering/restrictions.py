@@ -93,9 +93,9 @@ def restriction(
 def without_held(
     service: Service, restricted: Restriction | None, status: Status
 ) -> Restriction | None:
-    """Return `restricted` without the regions that wait for their manual failback; None if none do.
+    """Return `restricted` without the regions that are held for manual failback; None if none are.
 
-    If all regions that could serve the client wait, the one that served last remains.
+    If all regions that could serve the client are held, the one that served last remains.
     """
     held = status.held.get(service.name)
     if not held:

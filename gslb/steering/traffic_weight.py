@@ -1,10 +1,11 @@
-"""Computes the share of its clients that a region gets: weight × health × slow start × outcome.
+"""Computes a region's traffic weight: weight × health × slow start × passive health.
 
 This is step 3 of the model in docs/reference/health.md. Control calls `with_traffic_weights` for each Status.
 DNS, the front door, forwarding and the previews read the result through `traffic_weight_of`, which leaves out
 the factors that a service's `spillover` doesn't allow.
 
-Each factor applies to the clients that the others leave, as in Envoy. So each has a hash of its own.
+Each factor selects clients by a hash of its own, so that the factors multiply. With a common hash,
+two factors of 50 % would select the same half of the clients, instead of a quarter.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from gslb.model import (
 from gslb.steering.hashing import unit_share
 
 OVERPROVISIONING = 1.4  # Envoy's default
-HEALTH_STEPS = 20  # there are few, because each new share clears the cache of DNS answers
+HEALTH_STEPS = 20  # there are few, because each new weight clears the cache of DNS answers
 # With `spillover: outage`, health counts only below this healthy fraction, so that a rolling
 # deployment moves nobody.
 OUTAGE_BELOW = 0.5
@@ -41,7 +42,7 @@ _NEVER_SPLIT = "a service with a manual failback is never split"
 
 
 class PassiveHealthFactor(NamedTuple):
-    """The outcome factor with its details. The fields are those of TrafficWeight."""
+    """The passive health factor with its details. The fields are those of TrafficWeight."""
 
     factor: Factor
     dns_passive_health: float
@@ -53,9 +54,9 @@ class WeightEvidence(NamedTuple):
 
     Attributes:
         healthy: The healthy fraction of its servers or targets.
-        slow_start: The share of its clients that have returned since it was down.
-        passive_health: That of all its services, by slow probes.
-        by_service: By service, what it reports about the worst pool.
+        slow_start: The fraction of its clients that have returned since it was down.
+        passive_health: The factor for all its services, if its probes show an overload.
+        by_service: The factor that it reports for each service's worst pool.
     """
 
     healthy: float = 1.0
@@ -79,7 +80,7 @@ def with_traffic_weights(
     evidence: Mapping[str, WeightEvidence],
     weights: Mapping[str, Factor],
 ) -> Status:
-    """Return the Status with the share of each region, and of each service that has its own.
+    """Return the Status with the traffic weight of each region, and of each service that has its own.
 
     Args:
         status: Has the states by health and overrides.
@@ -171,9 +172,9 @@ def _most_permissive(services: Iterable[Service], region: str) -> Spillover:
 
 
 def _allowed(traffic_weight: TrafficWeight, spillover: Spillover) -> TrafficWeight:
-    """Return a share without the factors that don't count with this setting.
+    """Return a traffic weight without the factors that this setting disables.
 
-    The outcome of `outage` needs nothing here, because the region itself follows the setting.
+    With `outage`, passive health is kept as it is: the region has already applied the setting.
     """
     if spillover is Spillover.OFF:
         lowered = traffic_weight.health, traffic_weight.slow_start, traffic_weight.passive_health
@@ -189,7 +190,7 @@ def _ignored(factor: Factor, reason: str) -> Factor:
 
 
 def traffic_weight_of(service: Service, region: str, status: Status) -> TrafficWeight:
-    """Return the share of the clients of a service, or of its claimed name, that a region serves."""
+    """Return a region's traffic weight for a service, or for one of its claimed names."""
     health = status.of(service.name, region)
     traffic_weight = FULL_WEIGHT if health is None else health.traffic_weight
     for claim in service.claims:
@@ -219,7 +220,7 @@ class Excess(Enum):
 
 
 def excess(traffic_weight: TrafficWeight, region: str, unit: int, key: int) -> Excess | None:
-    """Return why DNS doesn't send a client to a region, or None if it is within its share.
+    """Return why DNS doesn't send a client to a region, or None if it does.
 
     Args:
         traffic_weight: The result of `traffic_weight_of`.
@@ -241,7 +242,7 @@ def excess(traffic_weight: TrafficWeight, region: str, unit: int, key: int) -> E
 
 
 def spills_over(passive_health: float, region: str, unit: int, key: int) -> bool:
-    """Whether a client has to leave a region that has this outcome factor.
+    """Whether a client has to leave a region that has this passive health factor.
 
     DNS and forwarding both ask this, so DNS takes away the networks that are forwarded anyway.
     """

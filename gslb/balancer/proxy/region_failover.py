@@ -2,7 +2,7 @@
 
 This happens while the region drains, or when it has no usable server. The choice follows the same
 steering as at the front door, but leaves out this region. A request is also forwarded if its sticky
-session lives in another region, or if its pool keeps only a share of its clients.
+session lives in another region, or if its pool spills over.
 
 The other regions are the servers of special pools, with persistent connections. This module only
 decides, and the handler carries out the decision. A request goes to at most one other region (see
@@ -251,10 +251,10 @@ class RegionFailover:
         """Whether a request has the signature of a service's check."""
         return is_signed_check(exchange, (self._secret, *self._old_secrets))
 
-    # Waiting for a manual failback
+    # Manual failback
 
     def is_held_as_a_whole(self) -> bool:
-        """Whether the whole region waits, and has not served last for any service."""
+        """Whether the whole region is held, and has not served last for any service."""
         if not self.is_held or self.session_share:
             return False
         assert self._world is not None
@@ -267,7 +267,7 @@ class RegionFailover:
         return not any(each is not None and here in each.regions for each in remaining)
 
     def must_leave(self, exchange: HttpExchange) -> bool:
-        """Whether a request must not be served here, because this region waits for its failback.
+        """Whether a request must not be served here, because this region is held for manual failback.
 
         An operator's drain lets sessions and late clients finish, so it counts only once they end.
         """
@@ -281,7 +281,7 @@ class RegionFailover:
         here = self._runtime.balancer.region
         host = host_name(exchange.host)
         steered, named = self._find_service(exchange.host)
-        # The region's own name may stand for several services, of which only some wait.
+        # The region's own name may stand for several services, of which only some are held.
         is_for_all = not self.session_share or all(
             here in status.held.get(name, ()) for name in self._rule.services
         )
@@ -345,7 +345,7 @@ class RegionFailover:
             permitted = self._permitted(exchange, service, named=named)
             others = others if permitted is None else others & permitted
 
-        # A drained region gets the clients if no other is up, unless it waits for its failback.
+        # A drained region gets the clients if no other is up, unless it is held for manual failback.
         others.difference_update(status.held.get(name, ()))
         states = (status.of(name, other) for other in others)
         return all(health is not None and health.state is State.DOWN for health in states)
@@ -709,7 +709,7 @@ class RegionFailover:
     def _may_go_to(self, choice: _Choice, service: str, *, is_excluded: bool) -> bool:
         """Whether a region is up, or else drains, but DNS names it as the last one left.
 
-        DNS does so only if this region is out, too: it waits for its failback, or has no servers.
+        DNS does so only if this region is out, too: it is held for manual failback, or has no servers.
         """
         if not choice.is_draining or is_excluded:
             return True

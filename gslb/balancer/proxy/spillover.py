@@ -1,4 +1,4 @@
-"""Forwards the clients beyond the share that a pool keeps. See docs/concepts/outcomes.md."""
+"""Forwards the clients that spill over from a pool. See docs/concepts/outcomes.md."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ class SpilloverForwarder:
         self.is_moving = bool(self._leaving)
 
     def move(self, exchange: HttpExchange) -> Forward | None:
-        """Forward a request whose network is beyond its pool's share, unless something keeps it."""
+        """Forward a request whose network spills over from its pool, unless something keeps it."""
         if not self.is_moving or exchange.was_turned_back:
             return None
         key = self._meter.key_of(exchange)

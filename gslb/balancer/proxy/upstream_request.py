@@ -159,7 +159,9 @@ class UpstreamRequest:
         self.attempt = 0
         self.private: PrivateConnections | None = None
 
-        # A request leaves these as it has found them, or they mean nothing until it sets them.
+        # To save time on the hot path, `begin` doesn't reset these. A request that completes puts
+        # `phase` back to READY, and releases its `server` and `upstream`. `started` and `deadline`
+        # keep old values, which the next request overwrites before it uses them.
         self.phase = READY
         self.server: Server | None = None
         self.upstream: Upstream | None = None

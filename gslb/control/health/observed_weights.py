@@ -1,4 +1,4 @@
-"""Collects the evidence for the shares of regions. See steering/traffic_weight.py."""
+"""Collects the evidence for the traffic weights of regions. See steering/traffic_weight.py."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class ObservedWeights:
         self._health = health
         self._weights: dict[str, ObservedWeight] = {}
         self._external: Collection[str] = ()
-        # The regions of services without spillover. A share can't relieve them of these clients, so
+        # The regions of services without spillover. A lower weight wouldn't reduce their load, so
         # their failed probes are never excused as overload.
         self._unrelieved: set[str] = set()
         # For each region, the others to which one of its services may spill over.

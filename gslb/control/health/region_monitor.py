@@ -366,7 +366,7 @@ class RegionMonitor(Component):
     def share_evidence(
         self, regions: Mapping[str, RegionStatus], now: float
     ) -> dict[str, WeightEvidence]:
-        """Return what decides the share of each region, given the result of `evaluate`."""
+        """Return what decides the traffic weight of each region, given the result of `evaluate`."""
         down = self.addresses.down()
         targets = {
             name: healthy_fraction(

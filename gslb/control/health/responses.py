@@ -68,14 +68,16 @@ class SpilloverRow:
     service: Annotated[str, doc("empty if it is unknown")]
     pool: str
     share: Annotated[float, doc("the share of the client networks that it keeps")]
-    dns_weight: Annotated[float, doc("the share that DNS should send to the region")]
+    dns_weight: Annotated[
+        float, doc("the fraction of the clients that DNS should send to the region")
+    ]
     cause: SpilloverCause
-    reason: Annotated[str, doc("the evidence for the last cut of the share")]
+    reason: Annotated[str, doc("the evidence for the last reduction of the weight")]
 
 
 @dataclass(frozen=True, slots=True)
 class SpilloverSection:
-    """Steering by outcomes at a region node."""
+    """Spillover at a region node."""
 
     pool_spillover: Sequence[SpilloverRow] = ()
 

@@ -213,7 +213,7 @@ class ServerMonitor(Component):
         self.probes.runner.set_targets(server_targets(plan.balancer.pools.values()))
 
     def _configure_busy_pools(self, plan: Plan, pools: Iterable[Pool]) -> None:
-        # One client can make a pool seem busy. Shares then move the others, but not these.
+        # One client can make a broken pool seem busy, and without spillover its users would be stuck.
         unsplit = {name for name, one in plan.services.items() if one.spillover is Spillover.OFF}
         services = PoolServices(plan).by_pool if unsplit else {}
         previous = self._busy_pools

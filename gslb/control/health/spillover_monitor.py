@@ -1,7 +1,7 @@
-"""Steers by what clients get. docs/concepts/outcomes.md has the design.
+"""Runs spillover. docs/concepts/outcomes.md has the design.
 
-At a region node, this component collects the outcomes from the workers, and runs the controllers of
-balancer/passive_health.py. At every node, it applies the shares that other regions report.
+At a region node, this component collects the samples from the workers, and runs the controllers of
+balancer/passive_health.py. At every node, it applies the weights that other regions report.
 """
 
 from __future__ import annotations
@@ -83,7 +83,7 @@ class SpilloverMonitor(Component):
             self.delivered.expire(time.monotonic())
 
     def evaluate(self, status: Status, now: float) -> Status:
-        """Add the shares of this node's pools to an almost complete Status."""
+        """Add the spillover of this node's pools to an almost complete Status."""
         if self._region and now - self._updated_at >= INTERVAL_S:
             self._updated_at = now
             nodes = self._members.of_region(self._region, now)

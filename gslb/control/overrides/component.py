@@ -96,7 +96,7 @@ class OverrideControl(Component):
             violation: The safety rule that the operator breaks with it; "" if none.
 
         Raises:
-            ChangeRefused: There are too many overrides, or this one would end a wait unnoticed.
+            ChangeRefused: There are too many overrides, or this one would end a hold unnoticed.
         """
         now_ms = self._context.now_ms()
         expires_ms = 0
@@ -135,7 +135,7 @@ class OverrideControl(Component):
         self._evaluate()  # the operator's override counts at once
 
     def _release_holds_in(self, region: str, author: str) -> None:
-        """End the waits of single services. A service's check often fails before its region does."""
+        """End the holds of single services. A service's check often fails before its region does."""
         now_ms = self._context.now_ms()
         for hold in self.overrides.states(now_ms):
             if hold.is_hold and hold.parsed_target.region == region:
@@ -293,7 +293,7 @@ class OverrideControl(Component):
     def regions(self) -> dict[str, tuple[State, str]]:
         """Return the forced states by region, each with the reason and its author.
 
-        A wait for a manual failback is applied later, by `with_holds`.
+        A hold for manual failback is applied later, by `with_holds`.
         """
         return {
             name: (STATES[override.action], override.text)

@@ -47,7 +47,7 @@ def overrides_by_server(
 
 def forced_services(overrides: Overrides, plan: Plan, now_ms: int) -> dict[str, RegionStatus]:
     """Return the states that overrides force, by `service@region` as in `Status.services`."""
-    # A wait for a manual failback is applied later, by `with_holds`.
+    # A hold for manual failback is applied later, by `with_holds`.
     states = (override for override in overrides.states(now_ms) if not override.is_hold)
     active = [override for override in states if override.parsed_target.service]
     if not active:

@@ -30,7 +30,7 @@ def failback_drains(
 ) -> Iterator[FailbackDrain]:
     """Yield the drains to set for a region or service that has recovered.
 
-    A target that has an operator's override, or waits for one, is skipped, so that this stays.
+    A target that has an operator's override, or is held for manual failback, keeps that instead.
 
     Args:
         recovered: A region, or `service@region` if only this service was down there.

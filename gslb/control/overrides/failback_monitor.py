@@ -1,4 +1,4 @@
-"""Makes regions wait for their manual failback. manual_failback.py has the rules."""
+"""Holds regions for manual failback. manual_failback.py has the rules."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ _CLIENT_COUNTERS = ("gslb_dns_answers_by_region_total", "gslb_frontdoor_requests
 
 
 class FailbackMonitor(Component):
-    """Adds the regions that wait to each Status. At an edge, it also makes them wait.
+    """Adds the held regions to each Status. At an edge, it also begins the holds.
 
     The evaluator calls `evaluate`, and then `last_resort`.
     """
@@ -61,7 +61,7 @@ class FailbackMonitor(Component):
         self._lost: set[tuple[str, str]] = set()  # services and regions, at the last evaluation
         self._changed_ms = context.now_ms()
         self._automatic: set[str] = set()  # the other services
-        self._unproven: dict[str, UnprovenLoss] = {}  # by the target of the wait
+        self._unproven: dict[str, UnprovenLoss] = {}  # by the target of the hold
         self._is_first_evaluation = True
         context.directory.restore("serving", self._restore)
 
@@ -99,7 +99,7 @@ class FailbackMonitor(Component):
     # Evaluation
 
     def evaluate(self, status: Status, now: float) -> Status:
-        """Return the Status with the regions that wait, including those that lose clients by it."""
+        """Return the Status with the held regions, including those whose clients it has just moved."""
         lost = {
             (service.name, region.name)
             for service in self._services

@@ -1,14 +1,14 @@
 """The rules of `failback: manual`: once a region's clients were sent elsewhere, it gets none.
 
-A region **waits** while it has a manual failback for a service, and an override drains it or forces
+A region is **held** while it has a manual failback for a service, and an override drains it or forces
 it down. `Status.held` lists these regions, and no client gets one of them while there is a choice
 (see `without_held` in steering/restrictions.py).
 
 An edge sets such a drain in the same evaluation in which it moves the clients, and not when the
 region recovers. By then, the edge may have restarted, or another one may have noticed first.
 
-A region without clients never begins to wait: neither a standby, nor one that was never up, nor one
-whose clients had nowhere to go. So the region that served last is normally one that doesn't wait.
+A region without clients is never held: neither a standby, nor one that was never up, nor one
+whose clients had nowhere to go. So the region that served last is normally one that isn't held.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ from gslb.steering.policies.tiers import Tiers
 from gslb.steering.restrictions import fenced_groups, follows_leader
 
 # After a time in which no region could serve, the clients stay where they were for this long.
-# Otherwise chance would decide which region waits after they have all restarted or failed together.
+# Otherwise chance would decide which region is held after they have all restarted or failed together.
 RETURN_TOGETHER_S = 10.0
 # A region that reports that it drains counts as lost after this time. If an operator has drained
 # it, the override arrives by then, and must not be replaced.
@@ -48,7 +48,7 @@ SAME_LOSS_MS = 15_000
 
 
 def has_manual_failback(service: Service) -> bool:
-    """Whether a region of this service may have to wait. A `leader` needs no failback."""
+    """Whether a region of this service may be held. A `leader` needs no failback."""
     return service.is_active_passive and not follows_leader(service.chain)
 
 
@@ -61,7 +61,7 @@ def is_lost(status: RegionStatus | None) -> bool:
     return status is not None and not status.forced and status.state in {State.DOWN, State.DRAINING}
 
 
-# The effects of waiting
+# The effects of a hold
 
 
 def held_regions(
@@ -128,7 +128,7 @@ def with_holds(status: Status, active: Iterable[Override], services: Iterable[Se
     for service in services:
         for region in (each for each in service.regions if each.name in affected):
             key = service_key(service.name, region.name)
-            # A region name follows the services behind it, if all of them wait.
+            # A region name follows the services behind it, if all of them are held.
             own = [holds.get(service_key(name, region.name)) for name in service.users]
             hold = own[0] if own and None not in own else holds.get(key)
             if hold is None and key in by_pair and not by_pair[key].forced:
@@ -139,7 +139,7 @@ def with_holds(status: Status, active: Iterable[Override], services: Iterable[Se
     return replace(status, regions=regions, services=by_pair)
 
 
-# When a region begins to wait
+# When a hold begins
 
 
 @dataclass(slots=True)
@@ -183,14 +183,14 @@ class ServingRegions:
         is_isolated: bool,
         expiring: Collection[str] = (),
     ) -> list[str]:
-        """Return what loses its clients by this Status and must wait: regions, or `service@region`.
+        """Return the regions and `service@region` to hold, because this Status moves their clients.
 
         Args:
             services: Those with a manual failback, without region names.
             status: With all overrides and `held`.
             now: The time in seconds.
             is_isolated: This edge reaches no region, so the states are only the last known ones.
-            expiring: The `service@region` whose override expires. They wait if they are lost then.
+            expiring: The `service@region` whose override expires. They are held if they are down then.
         """
         self._draining_since = {
             key: self._draining_since.get(key, now) for key in self._self_draining(services, status)
@@ -279,7 +279,7 @@ def _without_standbys(chain: Iterable[Policy], ranking: Ranking) -> Ranking:
     return (min(ranking, key=lambda candidate: candidate.state is State.UNKNOWN),)
 
 
-# Whether the whole cluster waits
+# Whether one edge's hold applies to the whole cluster
 
 
 @dataclass(slots=True)

@@ -47,7 +47,7 @@ class OverrideChange:
 
 
 class OverrideRequest(StrictModel):
-    """Sets an override. `auto` removes the one on this target, and the waits of a region's services."""
+    """Sets an override. `auto` removes the one on this target, and the holds of a region's services."""
 
     target: Annotated[
         str,

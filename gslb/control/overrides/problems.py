@@ -93,7 +93,7 @@ def failback_pending(active: Iterable[Override], status: Status) -> Iterator[Pro
 def only_held_left(
     services: Iterable[Service], active: Sequence[Override], status: Status
 ) -> Iterator[Problem]:
-    """Page if a region could serve but waits, and all other regions of a service wait or are down.
+    """Page if a region could serve but is held, and all other regions of a service are held or down.
 
     There is one problem for each override that an operator could remove.
     """

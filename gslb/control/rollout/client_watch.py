@@ -24,7 +24,7 @@ class ClientWatch:
     Times are monotonic seconds.
 
     Attributes:
-        has_too_few: Whether the last trial had too few clients to tell how they fare.
+        has_too_few: Whether the last trial had too few clients to compare error rates.
     """
 
     def __init__(self, plans: Plans, publisher: Publisher, votes: DeliveredVotes) -> None:

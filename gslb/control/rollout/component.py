@@ -627,7 +627,7 @@ class Rollout(Component):
         self._clients.watch(baseline, time.monotonic())
 
     async def _judge(self) -> None:
-        """End the trial if the node or its clients fare worse, or pass it when its time is over."""
+        """End the trial if the node fails or its error rate rises, or pass it when its time is over."""
         candidate = self.plans.revisions.on_trial
         if candidate is None or self._is_activating:
             return

@@ -1,4 +1,4 @@
-"""Decides whether a node's clients fare worse with a revision. client_watch.py collects the facts.
+"""Decides whether a revision has raised a node's error rate. client_watch.py collects the facts.
 
 The result is a finding, like those before a reload, so an operator can accept it by name. At an
 edge, DNS queries are no evidence, because anybody can forge them. Instead, the edge works out which

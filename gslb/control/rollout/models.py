@@ -37,7 +37,7 @@ class CandidateState:
     affects_clients: Annotated[Flag, doc("whether the node may answer differently")] = False
     changes_region: Annotated[Flag, doc("whether its own balancer has other settings")] = False
     needs_restart: Annotated[Flag, doc("whether its trial begins with a restart in place")] = False
-    has_too_few_clients: Annotated[Flag, doc("whether its trial can't tell how they fare")] = False
+    has_too_few_clients: Annotated[Flag, doc("whether its trial can't compare error rates")] = False
     reason: Annotated[Text, doc("why it has ended")] = ""
     findings: Annotated[Names, doc("what the operator must accept to get past that")] = ()
 

@@ -49,7 +49,7 @@ class TransferInputs:
         states: The regions that are down or draining, by `region` or `service@region`.
         addresses: By region, if they differ from the Plan's; never empty.
         aliases: The targets of ALIAS records that have addresses.
-        held: As in the Status. It needs no delay, because only an operator ends a wait.
+        held: As in the Status. It needs no delay, because only an operator ends a hold.
     """
 
     states: Mapping[str, State] = field(default_factory=dict)
