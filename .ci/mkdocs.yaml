@@ -92,7 +92,7 @@ nav:
   - Concepts:
       - How gslb works: concepts/overview.md
       - Failover: concepts/failover.md
-      - Steering by outcomes: concepts/outcomes.md
+      - Passive health checks and spillover: concepts/outcomes.md
       - Shared state: concepts/state.md
       - Performance: concepts/performance.md
       - Security: repository/SECURITY.md
