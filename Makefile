@@ -60,7 +60,8 @@ lint: .venv/.tools .cache/biome/.installed  ## run ruff, mypy --strict, the impo
 	$(BIOME) check --error-on-warnings
 
 reference: .venv/.runtime  ## regenerate docs/reference/configuration.md and docs/reference/metrics.md from the code
-	@$(BIN)/python -m gslb.config.reference > docs/reference/configuration.md
+	@sed -i '/^<!-- Generated/,$$d' docs/reference/configuration.md
+	@$(BIN)/python -m gslb.config.reference >> docs/reference/configuration.md
 	@$(BIN)/python -m gslb.common.telemetry > docs/reference/metrics.md
 
 format: .venv/.tools .cache/biome/.installed  ## format the Python code, the JavaScript and the CSS

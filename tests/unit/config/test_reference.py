@@ -2,21 +2,44 @@
 
 import re
 from pathlib import Path
+from typing import get_args
 
-from gslb.config.reference import reference
+from gslb.config.reference import MARKER, describe_key, reference
 from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.plugins import adapter_of
 from gslb.config.schema.region import Check, RegionFile
 from gslb.health.checks.http import HttpCheck
-from gslb.model.keys import Section, fields_of
+from gslb.model.keys import Section, bare, fields_of
 
 PAGE = Path(__file__).resolve().parents[3] / "docs/reference/configuration.md"
+PROSE, _, TABLES = PAGE.read_text().partition(MARKER)
 
 
 def test_the_reference_document_is_up_to_date():
-    assert PAGE.read_text() == reference(), (
-        "make it anew: python -m gslb.config.reference > docs/reference/configuration.md"
-    )
+    assert reference() == MARKER + TABLES, "run `make reference`"
+
+
+def field_at(path):
+    """Return the field of a key such as `services.HOST.ttl.max`. Raises KeyError."""
+    fields = fields_of(ClusterFile) | fields_of(RegionFile)
+    for key, placeholder in re.findall(r"(\w+)(\.[A-Z]+)?", path):
+        field = fields[key]
+        kind = bare(field.annotation)
+        fields = fields_of(get_args(kind)[1] if placeholder else kind)
+    return field
+
+
+def default_of(field):
+    if field.is_required():
+        return "required"
+    _, _, default = describe_key(field).partition("; default: ")
+    return f"default: {default}" if default else "optional"
+
+
+def test_the_common_settings_exist_and_have_these_defaults():
+    documented = dict(re.findall(r"^\*\*`(.+)`\*\* \((.+)\)$", PROSE, re.MULTILINE))
+    assert len(documented) == PROSE.count("\n**`") > 0
+    assert documented == {path: default_of(field_at(path)) for path in documented}
 
 
 def test_every_key_is_in_the_reference_document():
