@@ -24,13 +24,15 @@ SET_MEMORY_BYTES_MAX = 16 << 20  # all patterns of one host together
 GLOBS_MAX = 64  # that stand for the combinations of alternatives in a sequence
 
 _STARS = re.compile(r"(\*+)")
+# Quoted text, and a percent sign whose digits can't be told from the text after them.
+_find_unsupported = re.compile(r"\\Q|\\%|%(?!\w\w)").search
 # The syntax of RE2, as far as `covering_globs` needs it.
 _TOKEN = re.compile(
     r"""(?P<flags>\(\?[-a-zU]*\))
     | (?P<open>\((?:\?[-a-zU]*:|\?P?<\w+>)?)
     | (?P<anchor>[$^]|\\[AzbB])
     | (?P<repeat>(?:[*+?]|\{\d++,?\d*+\})\??)
-    | (?P<any>\. | %\w{0,2} | \[\^?\]?(?:\[:\^?\w+:\]|\\.|[^]])*+\]?
+    | (?P<any>\. | %\w\w | \[\^?\]?(?:\[:\^?\w+:\]|\\.|[^]])*+\]?
         | \\(?:[pPx]\{[\w^]*\}|[pP].|x..|\d+|\w))
     | \\?(?P<literal>.)""",
     re.VERBOSE,
@@ -114,7 +116,7 @@ def covering_globs(pattern: str) -> set[str]:
     They keep its literal text, apart from case, and ``*`` stands for any text:
     ``.*/\.(git|svn)/.*`` gives ``*/.git/*`` and ``*/.svn/*``.
     """
-    return {"*"} if "\\Q" in pattern else _globs_of_group(_TOKEN.finditer(pattern))
+    return {"*"} if _find_unsupported(pattern) else _globs_of_group(_TOKEN.finditer(pattern))
 
 
 def _globs_of_group(tokens: Iterator[re.Match[str]]) -> set[str]:

@@ -27,7 +27,7 @@ _PATHS = {
     "redis": re.compile(f"/?(?P<db>{_DATABASE})?").fullmatch,
     "rediss": re.compile(f"/?(?P<db>{_DATABASE})?").fullmatch,
     "unix": re.compile("(?P<socket>/.+)").fullmatch,
-    "redis+sentinel": re.compile(f"/(?P<master>[^/@]+)(?:/(?P<db>{_DATABASE})?)?").fullmatch,
+    "redis+sentinel": re.compile(f"/(?P<master>[^/@=]+)(?:/(?P<db>{_DATABASE})?)?").fullmatch,
     "redis+cluster": re.compile("/?0?").fullmatch,
 }
 _TLS_OPTIONS = (
@@ -39,8 +39,8 @@ _TLS_OPTIONS = (
     "ssl_check_hostname",
 )
 _OPTIONS = {
-    "redis": (*_TLS_OPTIONS, "ipv6"),
-    "rediss": (*_TLS_OPTIONS, "ipv6"),
+    "redis": (*_TLS_OPTIONS, "ipv6", "db"),
+    "rediss": (*_TLS_OPTIONS, "ipv6", "db"),
     "unix": ("db",),
     "redis+sentinel": (*_TLS_OPTIONS, "sentinel_username", "sentinel_password"),
     "redis+cluster": _TLS_OPTIONS,
@@ -93,6 +93,8 @@ def parse_redis_url(text: str) -> ParsedRedisUrl:
         raise _malformed(text)
     scheme, authority, path, query = match.groups("")
     credentials, _, host_list = authority.rpartition("@")
+    if " " in authority:
+        raise _malformed(text)
     username, _, password = credentials.partition(":")
     kind = scheme.partition("+")[2] or "single"
     options = dict(parse_qsl(query, keep_blank_values=True))
@@ -107,7 +109,7 @@ def parse_redis_url(text: str) -> ParsedRedisUrl:
     path_parts = path_match.groupdict("")
 
     if unknown := options.keys() - _OPTIONS[scheme]:
-        if "@" in query:  # it may be the rest of a password
+        if "@" in query or "sentinel_password" in options:  # it may be the rest of a password
             raise _malformed(text)
         raise RedisUrlError(
             f"a {scheme}:// URL has no option {min(unknown)!r}",
@@ -140,7 +142,7 @@ def _malformed(text: str) -> RedisUrlError:
 
 def _parse_host(text: str, kind: str) -> tuple[str, int]:
     parts = urlsplit(f"//{text}")
-    if not parts.hostname or " " in text or parts.port == 0:
+    if not parts.hostname or "=" in text or parts.port == 0:
         raise ValueError
     return parts.hostname, parts.port or (26_379 if kind == "sentinel" else 6_379)
 

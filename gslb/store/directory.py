@@ -317,8 +317,9 @@ def _check_permissions(folder: Path) -> None:
             open_own(folder / name).close()
         except PermissionError as error:
             raise StateError(
-                f"can't use {folder / name}: {error.strerror}; start the node as the file's owner, "
-                f"or run `chown -R {os.geteuid()} {folder} && chmod -R u+rwX,o-w {folder}`"
+                f"can't use {folder / name}: {error.strerror}; start the node as its usual user, "
+                f"or, only if that is uid {os.geteuid()}, "
+                f"run `chown -R {os.geteuid()} {folder} && chmod -R u+rwX,o-w {folder}`"
             ) from error
         except OSError:
             continue  # the file is missing, or `load` will report it

@@ -95,6 +95,7 @@ class RedisEndpoint:
         parsed = parse_redis_url(url)
         self.endpoint = parsed.public
         self.kind = parsed.kind
+        self._passwords = tuple(filter(None, (parsed.password, parsed.sentinel_password)))
         self._uses_tls = parsed.tls is not None
         # In a Redis Cluster, all keys of a script must be in one hash slot.
         self._prefix = f"gslb:{{{cluster}}}" if self.kind == "cluster" else f"gslb:{cluster}"
@@ -162,6 +163,8 @@ class RedisEndpoint:
         for pattern, explanation in _EXPLANATIONS.items():
             if pattern.search(f"{type(error).__name__} {text}"):
                 return explanation
+        for password in self._passwords:  # Redis repeats the arguments of an unknown command
+            text = text.replace(password, "…")
         if round_trip_s is None and _HANG_UP.search(text):
             if self._uses_tls:
                 return f"fails: {text} (if it requires a client certificate, check ssl_certfile)"
@@ -177,7 +180,9 @@ class RedisEndpoint:
         keys: Any = await self._client.zrevrange(index, keep, keep + count_max - 1)
         if keys:
             async with self._client.pipeline(transaction=False) as pipeline:
-                pipeline.delete(*keys)
+                # Whoever can write the index must not make gslb delete other programs' keys.
+                if records := [key for key in keys if key.startswith(index.encode())]:
+                    pipeline.delete(*records)
                 pipeline.zrem(index, *keys)
                 await pipeline.execute()
         return bool(keys)

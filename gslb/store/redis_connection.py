@@ -170,11 +170,15 @@ class RedisConnector:
         """Return the addresses to dial, in order of preference."""
         loop = asyncio.get_running_loop()
         addresses: list[AddrInfoType] = []
-        local = local_address(self._own_host, host, port)
-        self.is_behind_same_nat = local is not None
-        for name in filter(None, (local, host, self._url.ipv6)):
+        for name in filter(None, (host, self._url.ipv6)):
             addresses += await loop.getaddrinfo(name, port, type=socket.SOCK_STREAM)
-        return addresses
+        nearer: list[AddrInfoType] = [
+            (socket.AF_INET, socket.SOCK_STREAM, 0, "", (local, port))
+            for *_, address in addresses
+            if (local := local_address(self._own_host, address[0], port))
+        ]
+        self.is_behind_same_nat = bool(nearer)
+        return nearer + addresses
 
 
 class _Connection(Connection):

@@ -60,25 +60,22 @@ def cluster_with(new_cluster, aaaa, announced):
 
 
 @pytest.mark.parametrize(
-    ("aaaa", "announced", "is_published", "is_in_doubt"),
+    ("aaaa", "announced", "is_published"),
     [
-        (WELL_KNOWN + "{}", None, False, False),
-        (OWN_PREFIX + "{}", OWN_PREFIX, False, False),
-        (OWN_PREFIX + "{}", None, False, True),
-        (CDN + "{}", OWN_PREFIX, True, False),
-        (CDN + "1", None, True, False),
+        (WELL_KNOWN + "{}", None, False),
+        (OWN_PREFIX + "{}", OWN_PREFIX, False),
+        (CDN + "{}", OWN_PREFIX, True),
+        (CDN + "{}", None, True),
     ],
 )
-def test_only_native_addresses_are_published(
-    new_cluster, aaaa, announced, is_published, is_in_doubt
-):
+def test_only_native_addresses_are_published(new_cluster, aaaa, announced, is_published):
     cluster = cluster_with(new_cluster, aaaa, announced)
     cluster.start()
     cluster.wait(3)
     for name in (NEAREST, f"cdn.{ZONE}"):
         assert query(name, subnet=NEW_YORK)[0] == [address(BALANCER)]
         assert bool(query(name, subnet=NEW_YORK, record_type="AAAA")[0]) == is_published
-    assert ("DNS64" in node_status(cluster)["targets"][NAME]["error"]) == is_in_doubt
+    assert not node_status(cluster)["targets"][NAME]["error"]
 
 
 @pytest.mark.parametrize(("prefix", "announced"), [(WELL_KNOWN, None), (OWN_PREFIX, OWN_PREFIX)])

@@ -25,7 +25,6 @@ from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.upstream import (
     PRIVATE,
     ConnectionWaiter,
-    HostRewritingUpstream,
     ReportingUpstream,
     ServerConnections,
     Upstream,
@@ -262,14 +261,14 @@ class Connector:
         if connections.http2 and not (request is not None and request.wants_upgrade):
             # A node without HTTP/2 must not load nghttp2: see node/preload.py.
             from gslb.balancer.proxy.http2.connection import open_stream  # noqa: PLC0415 - see above
-            from gslb.balancer.proxy.http2.upstream import new_stream  # noqa: PLC0415 - see above
+            from gslb.balancer.proxy.http2.upstream import Http2Upstream  # noqa: PLC0415 - see above
 
-            stream = new_stream(connections)
+            stream = Http2Upstream(connections)
             stream.keep_until = keep_until
             connect = partial(self._open, dial, self._http2_contexts)
             return stream, partial(open_stream, stream, runtime, connect)
 
-        upstream = _new_upstream(connections)
+        upstream = ReportingUpstream(connections) if connections.reports else Upstream(connections)
         # Never keep an HTTP/1.1 connection among the idle streams of an HTTP/2 server.
         upstream.keep_until = 0.0 if connections.http2 else keep_until
 
@@ -771,13 +770,6 @@ def has_safe_idle(connections: ServerConnections, now: float) -> bool:
 def is_open(upstream: Upstream) -> bool:
     """Whether neither side has closed this connection."""
     return not upstream.transport.is_closing() and not closed_by_peer((upstream.transport,))
-
-
-def _new_upstream(connections: ServerConnections) -> Upstream:
-    """Return an Upstream for HTTP/1.1 that does no more for each request than its pool needs."""
-    if connections.host_field:
-        return HostRewritingUpstream(connections)
-    return ReportingUpstream(connections) if connections.reports else Upstream(connections)
 
 
 def _discard_failed(upstream: Upstream) -> None:

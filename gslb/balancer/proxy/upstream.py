@@ -586,6 +586,9 @@ class Upstream(SocketReader, asyncio.Protocol):
 
     def write(self, message: bytes, *, may_wait: bool) -> None:
         """Send a request. If it `may_wait` in the WriteBatch, no more of its body may follow."""
+        # The request keeps its message, because a retry may take it to another server or region.
+        if host := self.connections.host_field:
+            message = with_host(message, host)
         # HTTP/2 collects its own writes. If a new connection is lost, its server gets the blame.
         if may_wait and not self.fresh and not self.connections.http2:
             self._write_batch.write(self.transport, message)
@@ -852,15 +855,3 @@ class ReportingUpstream(Upstream):
             head = replace(parse_response(data) or head, close=head.close)
 
         super()._forward_head(request, data, head)
-
-
-class HostRewritingUpstream(ReportingUpstream):
-    """A connection to a server that gets its own name as the Host (`auto_host_rewrite`).
-
-    The request keeps its message, because a retry may take it to another server or region.
-    """
-
-    __slots__ = ()
-
-    def write(self, message: bytes, *, may_wait: bool) -> None:
-        super().write(with_host(message, self.connections.host_field), may_wait=may_wait)

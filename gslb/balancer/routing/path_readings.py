@@ -13,6 +13,7 @@ path can undo its own beginning: see `may_lose_prefix`.
 from __future__ import annotations
 
 import re
+from collections.abc import Container
 from urllib.parse import quote, unquote
 
 # A CDN, a web server and a framework may each decode a path.
@@ -35,9 +36,24 @@ _CONTROL = re.compile(r"[\x00-\x1f]")
 _find_parent = re.compile(r"[/\\]\.\.(?:[/\\;?# ]|\Z)").search
 _WORD = re.compile(r"[-\w*.~]+")
 _PARAMETERS = re.compile(";[^/]*")
-_find_asset_suffix = re.compile(
-    r"[^/]\.(?:css|m?js|map|png|jpe?g|gif|svg|ico|webp|avif|woff2?|ttf)\Z"
-).search
+# Style sheets, images and fonts. Scripts aren't among them: Rails answers `/admin.js` with the page.
+STATIC_SUFFIXES = frozenset(
+    {
+        "css",
+        "map",
+        "png",
+        "jpg",
+        "jpeg",
+        "gif",
+        "svg",
+        "ico",
+        "webp",
+        "avif",
+        "woff",
+        "woff2",
+        "ttf",
+    }
+)
 
 
 def plain_prefix(path: str) -> str:
@@ -99,21 +115,19 @@ def without_parameters(path: str) -> str:
     return _PARAMETERS.sub("", path) if ";" in path else path
 
 
-def is_asset(path: str) -> bool:
-    """Return whether a path names a style sheet, a script, an image or a font."""
-    return _find_asset_suffix(path) is not None
-
-
-def without_suffixes(path: str) -> list[str]:
+def without_suffixes(path: str, static_suffixes: Container[str]) -> list[str]:
     """Return the shorter paths for which a server may take a plain one, the longest first.
 
     Express and Rails ignore a final slash. Rails reads what follows the last dot as the format of
-    the response, and Spring did so with what follows the first dot of the last segment.
+    the response, and Spring did so with what follows the first dot of the last segment. One of
+    `static_suffixes` is dropped only after another suffix, since Apache may run `a.php.jpg`.
     """
     base = path.rstrip("/")
     shorter = [base] if base and base != path else []
     folder, _, name = base.rpartition("/")
     if "." in name:
         stems = dict.fromkeys((name.rpartition(".")[0], name.partition(".")[0]))
+        if name[0] != "." and path.rpartition(".")[2] in static_suffixes:
+            del stems[name.partition(".")[0]]
         shorter += [f"{folder}/{stem}" if stem else folder or "/" for stem in stems]
     return shorter

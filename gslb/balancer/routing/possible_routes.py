@@ -14,15 +14,16 @@ other people's requests does more harm than missing a rare spelling.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from dataclasses import replace
+from functools import cache
 from itertools import takewhile
 from typing import NamedTuple
 
 from gslb.balancer.routing.normal_path import normal_path
 from gslb.balancer.routing.path_readings import (
+    STATIC_SUFFIXES,
     folded_path,
-    is_asset,
     may_lose_prefix,
     plain_prefix,
     without_parameters,
@@ -37,6 +38,8 @@ from gslb.model import Route
 # If a route matches a prefix with each of these after it, it is taken to match whatever follows the
 # prefix. That is exact for a glob, and a regular expression would have to be written to defeat it.
 _ANYTHING = "~", "/".join("~09azAZ!$&'()+,-:;=@\\_") + "/%25.~"
+_READS = b"GET", b"HEAD"
+_LIKELY_STATIC = STATIC_SUFFIXES | {"js", "mjs"}
 
 
 class _Outline(NamedTuple):
@@ -62,12 +65,12 @@ class _Outline(NamedTuple):
         parts = words(glob).replace("*", " ").split()
         return cls(route, position, start, is_exact, tuple(p for p in parts if p.strip("<>")))
 
-    def fits(self, prefix: str, path_words: str) -> bool:
-        """Return whether one of the paths may begin with `prefix`, and consist of these words."""
+    def fits(self, prefix: str, contains: Callable[[str], bool]) -> bool:
+        """Return whether one of the paths may begin with `prefix`, and consist of the request's words."""
         overlaps = self.start.startswith(prefix) or (
             not self.is_exact and prefix.startswith(self.start)
         )
-        return overlaps and all(part in path_words for part in self.parts)
+        return overlaps and all(map(contains, self.parts))
 
 
 class PossibleRoutes:
@@ -100,7 +103,8 @@ class PossibleRoutes:
 
     def likely(self, own: Route | None, request: Request) -> list[Route]:
         """Return the routes of the common spellings, beside `own`, the request's route."""
-        return self._of_plain(own, request, without_parameters(request.path.decode("ascii")))
+        path = without_parameters(request.path.decode("ascii"))
+        return self._of_plain(own, request, path, _LIKELY_STATIC)
 
     def beside(self, own: Route | None, request: Request) -> list[Route]:
         """Return all possible routes. They may include `own`, the request's route, and duplicates."""
@@ -108,17 +112,24 @@ class PossibleRoutes:
         prefix = plain_prefix(path)
         if prefix == path:
             return self._of_plain(own, request, path)
-        path_words = words(path)
+        # The alternatives of regular expressions repeat few parts in many outlines.
+        contains = cache(words(path).__contains__)
         if may_lose_prefix(path):
             # Conditions don't count: it may lead to what only the route of another listener exposes.
             # And servers know the paths of a route with a rewrite by other words.
             outlines = self._outlines.of_host(request.host)
-            return [one.route for one in outlines if one.route.rewrite or one.fits("/", path_words)]
-        below = self._below(own, request, prefix, path_words)
+            return [one.route for one in outlines if one.route.rewrite or one.fits("/", contains)]
+        below = self._below(own, request, prefix, contains)
         return [*self._of_plain(own, request, prefix), *below]
 
-    def _of_plain(self, own: Route | None, request: Request, path: str) -> list[Route]:
-        """Return the routes of a plain path."""
+    def _of_plain(
+        self,
+        own: Route | None,
+        request: Request,
+        path: str,
+        static: Container[str] = STATIC_SUFFIXES,
+    ) -> list[Route]:
+        """Return the routes of a plain path. Reads of files with a `static` suffix keep it."""
         # The operator can open `/admin.html` beside `/admin` with a route for exactly that path.
         is_named = own is not None and own.path == path and not path.endswith("/")
         # A regular expression may name an escaped letter in upper case.
@@ -132,9 +143,7 @@ class PossibleRoutes:
                 routes += self._before(own, request, whole)
             if is_named or ("." not in whole and not whole.endswith("/")):
                 continue
-            if request.method in (b"GET", b"HEAD") and is_asset(whole):
-                continue
-            for shorter in without_suffixes(whole):
+            for shorter in without_suffixes(whole, static if request.method in _READS else ()):
                 if router.find(request.host, shorter) is own:
                     continue
                 if matching := self._before(own, request, shorter):
@@ -150,9 +159,9 @@ class PossibleRoutes:
         return list(filter(self._is_guarded, matching))
 
     def _below(
-        self, own: Route | None, request: Request, prefix: str, path_words: str
+        self, own: Route | None, request: Request, prefix: str, contains: Callable[[str], bool]
     ) -> Iterator[Route]:
-        """Yield the routes of the paths that begin with `prefix`, and consist of these words."""
+        """Yield the routes of the paths that begin with `prefix`, and have the request's words."""
         prefix = normal_path(folded_path(prefix))
         # If the request's own route takes all of these paths, no later one gets any.
         takes_all = all(
@@ -162,7 +171,7 @@ class PossibleRoutes:
         for outline in self._outlines.matching(request, "/"):
             if takes_all and outline.position > self._positions[id(own)]:
                 return
-            if outline.fits(prefix, path_words):
+            if outline.fits(prefix, contains):
                 yield outline.route
 
 

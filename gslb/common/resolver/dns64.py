@@ -7,13 +7,14 @@ their real IPv6 addresses in the same way. So the resolver is asked for its pref
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable, Sequence
 from ipaddress import IPv4Address, IPv6Address, IPv6Network
 
 # This name has only these addresses, so any AAAA record for it is synthesized.
 IPV4_ONLY_NAME = "ipv4only.arpa"
 IPV4_ONLY_ADDRESSES = ("192.0.0.170", "192.0.0.171")
 
+RECORDS_MAX = 8  # for that name: two for each prefix
 WELL_KNOWN_PREFIX = IPv6Network("64:ff9b::/96")  # RFC 6052 §2.1
 _LOCAL_USE_PREFIX = IPv6Network("64:ff9b:1::/48")  # RFC 8215
 _PREFIX_LENGTHS = (96, 64, 56, 48, 40, 32)
@@ -29,13 +30,13 @@ def synthesize(prefix: IPv6Network, ipv4: str) -> IPv6Address:
     return IPv6Address(packed.ljust(16, b"\0"))
 
 
-def find_prefixes(ipv6: Iterable[str], ipv4: Collection[str]) -> set[IPv6Network]:
-    """Return the prefixes with which any of `ipv6` can be synthesized from any of `ipv4`."""
+def find_prefixes(ipv6: Sequence[str]) -> set[IPv6Network]:
+    """Return a resolver's prefixes, given its AAAA records for IPV4_ONLY_NAME."""
     found = set()
-    for address in map(IPv6Address, ipv6):
+    for address in map(IPv6Address, ipv6[:RECORDS_MAX]):
         for length in _PREFIX_LENGTHS:
             prefix = IPv6Network((address, length), strict=False)
-            if any(synthesize(prefix, one) == address for one in ipv4):
+            if any(synthesize(prefix, one) == address for one in IPV4_ONLY_ADDRESSES):
                 found.add(prefix)
     return found
 

@@ -55,7 +55,6 @@ from gslb.steering.geo.cities import country_of
 from gslb.steering.restrictions import follows_leader
 
 SOA_TIMERS = "ttl", "refresh", "retry", "expire", "minimum"
-# `workers: auto` starts at most this many workers.
 # Only a restart can change these settings.
 FIXED = "state.redis", "state.directory", "secrets.dns_cookie", "log"
 

@@ -416,4 +416,4 @@ def _without_credentials(text: str) -> str:
     """Hide `user:password` in a URL, even if it has characters that should have been encoded."""
     before, _, rest = text.partition("://")
     credentials, _, after = rest.rpartition("@")
-    return f"{before}://…@{after}" if credentials else text
+    return f"{before}://…@{after}" if ":" in credentials else text

@@ -183,26 +183,17 @@ class TargetNames(Component):
             _query(name, "A", config, plan), _query(name, "AAAA", config, plan)
         )
         if isinstance(ipv6, DnsReply) and ipv6.addresses:
-            ipv6 = await self._without_synthesized(ipv6, ipv4)
+            ipv6 = await self._without_synthesized(ipv6)
         return {"A": ipv4, "AAAA": ipv6}
 
-    async def _without_synthesized(self, ipv6: DnsReply, ipv4: DnsReply | str) -> DnsReply | str:
-        """Remove the records of DNS64 from a reply. In doubt, return an error message."""
-        prefixes = set()
+    async def _without_synthesized(self, ipv6: DnsReply) -> DnsReply:
+        """Remove the records of DNS64 from a reply."""
         try:
             # Ask the same resolver, because the others may not do DNS64.
             reply = await lookup([ipv6.resolver], dns64.IPV4_ONLY_NAME, "AAAA")
-            prefixes = dns64.find_prefixes(reply.addresses, dns64.IPV4_ONLY_ADDRESSES)
-        except NoReply as error:
-            # Internal resolvers often refuse that name, which matters only for suspicious records.
-            if isinstance(ipv4, str):
-                return ipv4
-            unknown = dns64.native_addresses(ipv6.addresses, ())
-            if dns64.find_prefixes(unknown[:ADDRESSES_MAX], ipv4.addresses[:ADDRESSES_MAX]):
-                return (
-                    "its AAAA records may come from DNS64: let the resolver answer for "
-                    f"{dns64.IPV4_ONLY_NAME}, or set probe.resolvers ({error})"
-                )
+            prefixes = dns64.find_prefixes(reply.addresses)
+        except NoReply:  # internal resolvers often refuse that name
+            prefixes = {self.nat64_prefix} if self.nat64_prefix else set()
 
         if prefixes:
             self.nat64_prefix = min(prefixes)

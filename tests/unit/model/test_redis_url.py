@@ -60,3 +60,18 @@ def test_an_invalid_url_is_reported_without_its_password(url, message):
     with pytest.raises(RedisUrlError, match=message) as error:
         parse_redis_url(url)
     assert "secret" not in str(error.value)
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        "redis+sentinel://h/m?sentinel_password=a&hunter2",
+        "redis+sentinel://h/m&sentinel_password=hunter2",
+        "redis+cluster://h:6379,password=hunter2",
+        "redis://u:a hunter2@h",
+    ],
+)
+def test_a_misplaced_password_is_refused_without_being_shown(url):
+    with pytest.raises(RedisUrlError) as error:
+        parse_redis_url(url)
+    assert "hunter2" not in str(error.value)

@@ -5,12 +5,7 @@ from __future__ import annotations
 from gslb.balancer.proxy.http2.connection import ResponseStream, StreamReset
 from gslb.balancer.proxy.phases import DISCONNECTED, REQUEST_SENT
 from gslb.balancer.proxy.reports.outcome_reporter import failure_kind_of
-from gslb.balancer.proxy.upstream import (
-    HostRewritingUpstream,
-    ReportingUpstream,
-    ResponseReceiver,
-    ServerConnections,
-)
+from gslb.balancer.proxy.upstream import ReportingUpstream, ResponseReceiver
 from gslb.http.http2.frames import INTERNAL_ERROR, REFUSED_STREAM
 from gslb.http.response_head import ResponseHead
 
@@ -64,14 +59,3 @@ class Http2Upstream(ReportingUpstream):
         super().connection_lost(exc)
         if is_refused:
             request.upstream_refused(self.connections)
-
-
-class _HostRewritingStream(HostRewritingUpstream, Http2Upstream):
-    __slots__ = ()
-
-
-def new_stream(connections: ServerConnections) -> Http2Upstream:
-    """Return an Upstream for a stream that is yet to be opened."""
-    return (
-        _HostRewritingStream(connections) if connections.host_field else Http2Upstream(connections)
-    )

@@ -347,7 +347,7 @@ async def test_no_common_spelling_evades_the_limit_of_a_route(region, key):
     for path in ("/admin", "/ADMIN", "/admin/", "/admin.json", "/admin;x", "//admin", "/./admin"):
         assert await region.status(path) == 429, path
     assert await region.status("/admin.1.json") == 429
-    for path in (*NEIGHBOURS, "//app.js", "/admin.css"):
+    for path in (*NEIGHBOURS, "//app.js", "/admin.css", "/admin.js"):
         assert await region.status(path) == 200, path
 
 

@@ -21,9 +21,13 @@ from gslb.common.resolver.dns64 import find_prefixes, native_addresses, synthesi
 def test_each_prefix_length(network, address):
     prefix = IPv6Network(network)
     assert synthesize(prefix, "192.0.2.33") == IPv6Address(address)
-    assert find_prefixes([address, "3fff::1"], ["192.0.2.1", "192.0.2.33"]) == {prefix}
+    assert find_prefixes([str(synthesize(prefix, "192.0.0.170")), "3fff::1"]) == {prefix}
     assert native_addresses([address, "3fff::1"], [prefix]) == ("3fff::1",)
 
 
 def test_reserved_prefixes_need_no_discovery():
     assert native_addresses(["64:ff9b::c000:221", "64:ff9b:1:2::c000:221"], []) == ()
+
+
+def test_a_resolver_can_announce_only_a_few_prefixes():
+    assert len(find_prefixes([f"2001:db8:{number}::192.0.0.170" for number in range(1000)])) == 8
