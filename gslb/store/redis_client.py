@@ -11,7 +11,6 @@ from typing import Any, TypeVar
 from redis.exceptions import TimeoutError as RedisTimeoutError
 
 from gslb.common.distance import RoundTrip, describe_timeout, travel_allowance_s
-from gslb.common.nat import HAIRPIN_REMEDY
 from gslb.common.time_limit import TimeLimit
 from gslb.errors import StoreUnavailable
 from gslb.model.redis_url import parse_redis_url
@@ -153,11 +152,7 @@ class RedisEndpoint:
             return f"does not respond {describe_timeout(limit, timeout_s, round_trip_s)}"
         if isinstance(error, RedisTimeoutError):
             within = describe_timeout("handshake timeout", HANDSHAKE_TIMEOUT_S, round_trip_s)
-            # A port without TLS takes the handshake for the start of a command, and waits.
-            hint = ": if it is reachable, check that this is its TLS port" if self._uses_tls else ""
-            if self._connector.is_behind_same_nat:
-                hint = f"; if it is running, {HAIRPIN_REMEDY}"
-            return f"does not respond {within}{hint}"
+            return f"does not respond {within}{self._connector.timeout_hint}"
 
         text = " ".join(str(error)[:ERROR_MAX_CHARACTERS].split()) or type(error).__name__
         for pattern, explanation in _EXPLANATIONS.items():

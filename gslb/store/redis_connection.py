@@ -24,7 +24,7 @@ from redis.backoff import NoBackoff
 from redis.crc import key_slot
 from redis.exceptions import RedisError
 
-from gslb.common.nat import local_address
+from gslb.common.nat import HAIRPIN_REMEDY, local_address
 from gslb.common.outbound import tls_context
 from gslb.common.time_limit import TimeLimit
 from gslb.model.redis_url import ParsedRedisUrl
@@ -47,12 +47,12 @@ class RedisConnector:
     Attributes:
         client: It connects on first use.
         generation: Connections of an earlier generation are replaced before their next use.
-        is_behind_same_nat: Whether the last server that was dialed has this host's public address.
+        timeout_hint: What to check if the last handshake has timed out, by how far it got.
     """
 
     def __init__(self, url: ParsedRedisUrl, key_prefix: str, own_host: OwnHost) -> None:
         self.generation = 0
-        self.is_behind_same_nat = False
+        self.timeout_hint = ""
         self._own_host = own_host
         self._url = url
         self._slot = key_slot(key_prefix.encode())
@@ -162,6 +162,8 @@ class RedisConnector:
         async with TimeLimit(HANDSHAKE_TIMEOUT_S):
             addresses = await self._resolve(host, port)
             sock = await start_connection(addresses, happy_eyeballs_delay=SECOND_ADDRESS_S)
+            # A port without TLS takes the handshake for the start of a command, and waits.
+            self.timeout_hint = ": check that this is its TLS port" if context else ""
             return await asyncio.open_connection(
                 sock=sock, ssl=context, server_hostname=(server_name or host) if context else None
             )
@@ -177,7 +179,7 @@ class RedisConnector:
             for *_, address in addresses
             if (local := local_address(self._own_host, address[0], port))
         ]
-        self.is_behind_same_nat = bool(nearer)
+        self.timeout_hint = f"; if it is running, {HAIRPIN_REMEDY}" if nearer else ""
         return nearer + addresses
 
 

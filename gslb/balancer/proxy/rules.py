@@ -230,6 +230,8 @@ class Rules:
             yield _announce_coding
         if actions is not None and actions.location is not None:
             yield partial(_rewrite_location, actions.location)
+        elif any(pool.state.pool.auto_host_rewrite for pool in pools):
+            yield partial(_rewrite_location, LocationRewrite("/", "/"))
         if self._runtime.balancer.service_names.by_host:
             yield _translate_service_name
         if actions is not None and actions.response is not None:

@@ -34,7 +34,8 @@ _ASCII_ESCAPE = re.compile("%(?![89a-f])")
 _PRINTABLE = bytes(range(0x20, 0x7F))
 _CONTROL = re.compile(r"[\x00-\x1f]")
 _find_parent = re.compile(r"[/\\]\.\.(?:[/\\;?# ]|\Z)").search
-_WORD = re.compile(r"[-\w*.~]+")
+# A server may cut a segment off at `;`, `?` or `#`, but never makes it begin there.
+_WORD = re.compile(r"[;?#%]?[-\w*.~]+")
 _PARAMETERS = re.compile(";[^/]*")
 # Style sheets, images and fonts. Scripts aren't among them: Rails answers `/admin.js` with the page.
 STATIC_SUFFIXES = frozenset(
@@ -101,7 +102,7 @@ def words(path: str) -> str:
     """Return the words of a path or a glob, decoded and in lower case.
 
     `<` marks where a word begins, and `>` where a server may end it. `/a/B.json;x` gives
-    `<a> <b>.json> <x>`, which contains the words of `/b` and of `/b.json`, but not that of `/json`.
+    `<a> <b>.json> <;x>`, which contains the words of `/b` and of `/b.json`, but not that of `/json`.
     """
     text = _folded(_decoded(path))
     # A control character may end a word, or be skipped.

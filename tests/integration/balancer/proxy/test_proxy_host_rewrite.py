@@ -35,6 +35,15 @@ async def test_each_server_gets_its_own_host_also_in_a_retry_or_a_copy(start, ba
         assert hosts_at(server, "x-forwarded-host") == {"www.example.com"}
 
 
+async def test_a_redirect_to_the_rewritten_host_keeps_the_client_here(start, backend):
+    async def redirects(_, reader, writer):
+        host = fields_of(await read_head(reader))["host"].encode()
+        writer.write(b"HTTP/1.1 302 X\r\nContent-Length: 0\r\nLocation: http://%b/a\r\n\r\n" % host)
+
+    running = await start(plan_of(rewriting(await backend(redirects))))
+    assert b"\r\nLocation: /a\r\n" in await talk(running.port, GET)
+
+
 async def test_another_pool_with_the_same_server_keeps_the_host(start, backend):
     server = await backend()
     pools = rewriting(server, name="other"), pool_of([server])

@@ -36,7 +36,7 @@ def is_guarded(target, *routes):
         ("^.*/keys", "/a/keys;x", "/a%40b/caf%C3%A9%20x"),
         (r"^.*/\.git/.*", "/a/.git;x/config", "/p/tools%2Fgit/a.git/b"),
         (r"^.*\.(php\d?|cgi)", "/a.php5;x", "/lang%2Fphp/cgi"),
-        (r"^.*/\..*", "/a%5C.env", "/wiki/Apple_Inc.;a.b"),
+        (r"^.*/\..*", "/a%5C.env", "/wiki/Apple_Inc.;a.b/C%23.pdf"),
         ("^/caf%[C]3%[A]9/.*", "//x/caf%C3%A9/x", "/cafe/x"),
         ("/**.php", "/a.php.jpg", "/php.jpg"),
         ("/admin", "/admin.js", "/admin.png"),
