@@ -251,7 +251,7 @@ def _print_report(report: DrillReport) -> None:
     if report.aborted:
         console.print(f"[red]{escape(report.aborted)}[/]")
     if report.ok:
-        console.print("[green]passed[/]")
+        console.print("[green]passed[/]: all limits were met")
     if report.dashboard_url:
         console.print(f"Timeline on the node's dashboard: {escape(report.dashboard_url)}")
 

@@ -26,10 +26,17 @@ from gslb.tools.demo.clients import ClientLocation, HttpReply, NoAnswer, get, lo
 from gslb.tools.demo.models import EchoResponse
 from gslb.tools.demo.server_faults import DELAY_S
 from gslb.tools.drill.environment import ClientEnvironment
-from gslb.tools.drill.report import CLIENTS, ROUND_S, SLOW_S, DrillAnswer, DrillRequest, failures
+from gslb.tools.drill.report import (
+    CLIENTS,
+    ROUND_S,
+    SLOW_S,
+    WATCH_S,
+    DrillAnswer,
+    DrillRequest,
+    failures,
+)
 
 PAUSE_S = 0.1  # time between two requests of a client
-WATCH_S = 0.05  # time between two queries of a watcher
 # How long the resolver of each kind of DNS client caches an answer; None for its TTL.
 CACHE_S = {"TTL-respecting": None, "TTL-ignoring": 300.0}
 SAMPLES_MAX = 1_000_000
@@ -169,14 +176,17 @@ class ClientSimulator:
 
     def _dns_client(self, client: str, location: ClientLocation) -> Callable[[], None]:
         resolve = self._resolver(client, location)
+        region = ""
 
         def visit() -> tuple[str, HttpReply]:
+            nonlocal region
+            region = ""  # in case the query fails
             region = resolve()
             return region, self.environment.get(
                 self.environment.region_urls[region], self.environment.host
             )
 
-        return lambda: self._visit(client, visit)
+        return lambda: self._visit(client, visit, resolved_to=lambda: region)
 
     def _network_client(
         self, client: str, location: ClientLocation, phase: float
@@ -240,7 +250,12 @@ class ClientSimulator:
 
         self._visit("front door", follow)
 
-    def _visit(self, client: str, attempt: Callable[[], tuple[str, HttpReply]]) -> None:
+    def _visit(
+        self,
+        client: str,
+        attempt: Callable[[], tuple[str, HttpReply]],
+        resolved_to: Callable[[], str] = str,
+    ) -> None:
         """Send and record one request. It has failed only if the retry fails, too."""
         at = self.clock()
         failure = ""
@@ -256,6 +271,6 @@ class ClientSimulator:
             if not failure:
                 break
         self.requests.append(
-            DrillRequest(at, client, not failure, failure, region, self.clock() - at)
+            DrillRequest(at, client, not failure, failure, region, self.clock() - at, resolved_to())
         )
         self._stop.wait(PAUSE_S)

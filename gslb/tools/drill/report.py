@@ -30,6 +30,7 @@ LIVE_KINDS = ("down", "drain")
 CLIENTS = ("TTL-respecting", "TTL-ignoring", "front door")
 LAST_WRONG_MAX_S = 8.0
 SUCCESS_MIN = 0.999
+WATCH_S = 0.05  # time between two queries of a watcher
 FAILURES_MAX = 5  # reasons in a report
 # Time ranges of the dashboard. Nodes keep older traffic only at a resolution of one minute.
 DASHBOARD_SPANS_S = (900, 3600, 21_600)
@@ -86,6 +87,7 @@ class DrillRequest:
     """One request of a simulated client.
 
     `reason` is the reason for a failure. `region` is the region that responded, or "".
+    `resolved_to` is the region in the DNS answer that the client used, if that was recorded.
     """
 
     at: float
@@ -94,6 +96,7 @@ class DrillRequest:
     reason: str = ""
     region: str = ""
     latency_s: float = 0.0
+    resolved_to: str = ""
 
     @property
     def ended_at(self) -> float:
@@ -153,6 +156,7 @@ class DrillMeasurements:
         requests: The number of requests during the fault.
         success_before: The share of successful requests before the fault.
         failures: Why requests failed during the fault, the most frequent reason first.
+        failure_causes: If the region's balancer was down, the number of failed requests by cause.
         moved_s: With SERVER_FAULTS, when other regions served most of the region's clients.
         failed_early: With these, the share of failed requests in the first REACTION_S.
         failed_later: The same for the rest of the fault.
@@ -170,10 +174,22 @@ class DrillMeasurements:
     requests: int = 0
     success_before: float | None = None
     failures: list[str] = field(default_factory=list)
+    failure_causes: dict[str, int] = field(default_factory=dict)
     moved_s: float | None = None
     failed_early: float | None = None
     failed_later: float | None = None
     served_by: dict[str, float] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DrillLimits:
+    """The limits for the measurements of the same names. None means that a drill has no such limit."""
+
+    last_wrong_s: float | None
+    changes: int | None
+    failed_answers: int | None
+    failed_later: float | None
+    success: float | None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -197,6 +213,7 @@ class DrillReport:
     duration_s: float
     is_balancer_running: bool
     measurements: DrillMeasurements
+    limits: DrillLimits
     ok: bool
     violations: Sequence[str]
     aborted: str = ""
@@ -342,6 +359,9 @@ def _measure_requests(drill: Drill, measurements: DrillMeasurements) -> None:
     ]
     measurements.requests = len(requests)
     measurements.failures = failures(requests)
+    if drill.kind in FAILOVER_KINDS - BALANCER_RUNNING_KINDS:
+        causes = (_failure_cause(one, drill.region, measurements) for one in requests if not one.ok)
+        measurements.failure_causes = dict(Counter(causes))
 
     served = [request.ok for request in drill.requests if request.ended_at < 0]
     measurements.success_before = sum(served) / len(served) if served else None
@@ -350,6 +370,21 @@ def _measure_requests(drill: Drill, measurements: DrillMeasurements) -> None:
         outcomes = [request.ok for request in requests if request.client == client]
         if outcomes:
             measurements.success[client] = sum(outcomes) / len(outcomes)
+
+
+def _failure_cause(request: DrillRequest, region: str, measurements: DrillMeasurements) -> str:
+    """Tell the failures that no DNS server can prevent from those that gslb is responsible for."""
+    last_wrong_s = measurements.last_wrong_dns_s
+    if request.client == "front door":
+        last_wrong_s = measurements.last_wrong_front_door_s
+    # The failover happened between two queries of the watcher.
+    if last_wrong_s is None or request.at <= last_wrong_s + WATCH_S:
+        return "before the failover"
+    if request.resolved_to != region:
+        return "after the failover, not because of a cached answer"
+    if request.client == "TTL-ignoring":
+        return "unavoidable: the client ignores the TTL"
+    return "unavoidable: the TTL of the cached answer hadn't expired"
 
 
 def sources_returning(region: str, answers: Iterable[DrillAnswer]) -> set[str]:
@@ -382,6 +417,21 @@ def _last_wrong(answers: Sequence[DrillAnswer], region: str) -> float | None:
     return max((answer.at for answer in answers if answer.region == region), default=0.0)
 
 
+def _limits_of(drill: Drill) -> DrillLimits:
+    kind = drill.kind
+    # A region whose servers fail normally forwards its requests to another region. If a fence or
+    # the service's `spillover` keeps them in the region, they are expected to fail instead.
+    is_fenced_in = drill.is_host_fenced_in and kind in {"servers", *SERVER_FAULTS}
+    must_fail = is_fenced_in or (kind == "errors" and bool(drill.stays_because))
+    return DrillLimits(
+        last_wrong_s=LAST_WRONG_MAX_S if kind in FAILOVER_KINDS else None,
+        changes=FLAPS_MAX if kind == "flap" else None,
+        failed_answers=0 if kind == "redis-loss" else None,
+        failed_later=FAILED_LATER_MAX if kind in SERVER_FAULTS and not must_fail else None,
+        success=SUCCESS_MIN if kind in BALANCER_RUNNING_KINDS and not must_fail else None,
+    )
+
+
 def _failover_violations(drill: Drill, measurements: DrillMeasurements) -> list[str]:
     """Return a message for each source of answers that didn't leave the failed region in time."""
     sources = {answer.source for answer in drill.answers}
@@ -403,19 +453,18 @@ def _failover_violations(drill: Drill, measurements: DrillMeasurements) -> list[
     return violations
 
 
-def _forwarding_violations(drill: Drill, measurements: DrillMeasurements) -> Iterator[str]:
+def _forwarding_violations(
+    drill: Drill, measurements: DrillMeasurements, limits: DrillLimits
+) -> Iterator[str]:
     """Generate a message for each promise of the service's `spillover` that wasn't kept."""
     if drill.stays_because and (others := measurements.served_by.keys() - {drill.region}):
         yield f"{', '.join(sorted(others))} served clients, although {drill.stays_because}"
-    must_fail = drill.kind == "errors" and bool(drill.stays_because)
     if measurements.failed_later is None:
         yield f"there were no requests after the first {REACTION_S:g} s"
-    elif measurements.failed_later > FAILED_LATER_MAX and not (
-        must_fail or drill.is_host_fenced_in
-    ):
+    elif limits.failed_later is not None and measurements.failed_later > limits.failed_later:
         yield (
             f"{measurements.failed_later:.1%} of the requests failed after the first "
-            f"{REACTION_S:g} s, the limit is {FAILED_LATER_MAX:.0%}"
+            f"{REACTION_S:g} s, the limit is {limits.failed_later:.0%}"
         )
     if measurements.recovered_s is None:
         yield f"the clients didn't return to {drill.region}"
@@ -424,29 +473,27 @@ def _forwarding_violations(drill: Drill, measurements: DrillMeasurements) -> Ite
 def evaluate(drill: Drill) -> DrillReport:
     """Evaluate a drill: compare its measurements with the requirements."""
     measurements = measure(drill)
+    limits = _limits_of(drill)
 
     violations = []
-    if drill.kind in FAILOVER_KINDS:
+    if limits.last_wrong_s is not None:
         violations += _failover_violations(drill, measurements)
     if drill.kind in SERVER_FAULTS:
-        violations += _forwarding_violations(drill, measurements)
-    if drill.kind == "flap" and measurements.changes > FLAPS_MAX:
+        violations += _forwarding_violations(drill, measurements, limits)
+    if limits.changes is not None and measurements.changes > limits.changes:
         violations.append(
-            f"the answer changed {measurements.changes} times, the limit is {FLAPS_MAX}"
+            f"the answer changed {measurements.changes} times, the limit is {limits.changes}"
         )
-    if drill.kind == "redis-loss" and measurements.failed_answers:
-        violations.append(f"{measurements.failed_answers} answers failed, the limit is 0")
-
-    # A region without servers normally forwards its requests to another region. If a fence keeps
-    # this host's requests in the region, they are expected to fail instead.
-    must_fail = drill.kind == "servers" and drill.is_host_fenced_in
-    if drill.kind in BALANCER_RUNNING_KINDS and not must_fail:
-        for client, success in measurements.success.items():
-            if success < SUCCESS_MIN:
-                violations.append(
-                    f"{success:.2%} of {client} clients' requests succeeded, "
-                    f"the limit is {SUCCESS_MIN:.1%}"
-                )
+    if limits.failed_answers is not None and measurements.failed_answers > limits.failed_answers:
+        violations.append(
+            f"{measurements.failed_answers} answers failed, the limit is {limits.failed_answers}"
+        )
+    for client, success in measurements.success.items():
+        if limits.success is not None and success < limits.success:
+            violations.append(
+                f"{success:.2%} of {client} clients' requests succeeded, "
+                f"the limit is {limits.success:.1%}"
+            )
 
     # A drill that has observed nothing must not pass.
     if not drill.answers or not drill.requests:
@@ -459,6 +506,7 @@ def evaluate(drill: Drill) -> DrillReport:
         duration_s=drill.duration_s,
         is_balancer_running=drill.kind in {*BALANCER_RUNNING_KINDS, *SERVER_FAULTS},
         measurements=measurements,
+        limits=limits,
         ok=not violations and not drill.aborted,
         violations=violations,
         aborted=drill.aborted,
@@ -494,38 +542,48 @@ def _percentiles(times: Iterable[float | None]) -> Percentiles | None:
 def measurement_rows(report: DrillReport) -> list[tuple[str, str]]:
     """Format the measurements as (label, value) rows, for the HTML report and the terminal."""
     measurements = report.measurements
+    limits = report.limits
 
     def seconds(value: float | None) -> str:
         return "never" if value is None else f"{value:.2f} s"
+
+    def last_wrong(value: float | None) -> str:
+        return _with_limit(seconds(value), "at most {:g} s", limits.last_wrong_s)
 
     rows: list[tuple[str, str]] = []
     if report.kind in FAILOVER_KINDS:
         rows += [
             ("detected (an edge's status)", seconds(measurements.detect_s)),
             ("first answer with another region", seconds(measurements.decide_s)),
-            ("last wrong answer of DNS", seconds(measurements.last_wrong_dns_s)),
+            ("last wrong answer of DNS", last_wrong(measurements.last_wrong_dns_s)),
         ]
         if "front door" in measurements.success:
-            last_wrong = seconds(measurements.last_wrong_front_door_s)
-            rows.append(("last wrong redirect of the front door", last_wrong))
+            result = last_wrong(measurements.last_wrong_front_door_s)
+            rows.append(("last wrong redirect of the front door", result))
 
     if report.kind in SERVER_FAULTS:
-        failed = {
-            f"failed in the first {REACTION_S:g} s": measurements.failed_early,
-            "failed afterwards": measurements.failed_later,
-        }
+        failed = (
+            (f"failed in the first {REACTION_S:g} s", measurements.failed_early, None),
+            ("failed afterwards", measurements.failed_later, limits.failed_later),
+        )
         rows.append((f"{MOST_CLIENTS:.0%} served by other regions", seconds(measurements.moved_s)))
-        rows += [(label, f"{share:.2%}") for label, share in failed.items() if share is not None]
+        rows += [
+            (label, _with_limit(f"{rate:.2%}", "at most {:.0%}", limit))
+            for label, rate, limit in failed
+            if rate is not None
+        ]
         rows += [
             (f"served by {name} afterwards", f"{share:.2%}")
             for name, share in measurements.served_by.items()
         ]
 
     balancer_state = "is running" if report.is_balancer_running else "is down"
+    changes = _with_limit(measurements.changes, "at most {}", limits.changes)
+    unanswered = _with_limit(measurements.failed_answers, "{}", limits.failed_answers)
     rows += [
         ("recovered after the end of the fault", seconds(measurements.recovered_s)),
-        ("changes of the answer during the fault", str(measurements.changes)),
-        ("failed answers", str(measurements.failed_answers)),
+        ("changes of the answer during the fault", changes),
+        ("queries that the edge didn't answer", unanswered),
         (
             "requests of clients during the fault",
             f"{measurements.requests}; the region's balancer {balancer_state}",
@@ -534,14 +592,18 @@ def measurement_rows(report: DrillReport) -> list[tuple[str, str]]:
 
     if measurements.success_before is not None:
         rows.append(("success rate before the fault", f"{measurements.success_before:.2%}"))
-    rows += [
-        (f"success rate, {client} clients", f"{measurements.success[client]:.2%}")
-        for client in CLIENTS
-        if client in measurements.success
-    ]
+    for client, success in measurements.success.items():
+        result = _with_limit(f"{success:.2%}", "at least {:.1%}", limits.success)
+        rows.append((f"success rate, {client} clients", result))
     rows += [("failed requests", reason) for reason in measurements.failures]
+    rows += [("of these", f"{count} {why}") for why, count in measurements.failure_causes.items()]
     rows += [("no failover", note) for note in report.notes]
     return rows
+
+
+def _with_limit(result: object, template: str, limit: float | None) -> str:
+    text = "no limit" if limit is None else f"limit: {template.format(limit)}"
+    return f"{result} ({text})"
 
 
 def dashboard_url(node: str, begin_s: float, end_s: float) -> str:

@@ -217,6 +217,38 @@ def test_a_request_in_flight_at_the_start_counts_as_one_during_the_fault():
     assert (measurements.success_before, measurements.success) == (1.0, {"front door": 0.0})
 
 
+@pytest.mark.parametrize(
+    ("kind", "label", "result"),
+    [
+        ("kill", "last wrong answer of DNS", "1.90 s (limit: at most 8 s)"),
+        ("kill", "success rate, TTL-ignoring clients", "100.00% (no limit)"),
+        ("drain", "success rate, TTL-ignoring clients", "100.00% (limit: at least 99.9%)"),
+        ("flap", "changes of the answer during the fault", "1 (limit: at most 2)"),
+        ("redis-loss", "queries that the edge didn't answer", "0 (limit: 0)"),
+    ],
+)
+def test_each_limit_is_beside_its_result(kind, label, result):
+    assert (label, result) in measurement_rows(evaluate(drill(kind)))
+
+
+def test_only_failures_with_a_cached_answer_are_called_unavoidable():
+    requests = [
+        DrillRequest(1.0, "TTL-ignoring", False, resolved_to="eu"),
+        DrillRequest(3.0, "TTL-respecting", False, resolved_to="eu"),
+        DrillRequest(4.0, "TTL-ignoring", False, resolved_to="eu"),
+        DrillRequest(5.0, "TTL-respecting", False, resolved_to="us"),
+        DrillRequest(6.0, "front door", False),
+    ]
+    rows = measurement_rows(evaluate(drill(requests=requests)))
+    assert [result for label, result in rows if label == "of these"] == [
+        "1 before the failover",
+        "1 unavoidable: the TTL of the cached answer hadn't expired",
+        "1 unavoidable: the client ignores the TTL",
+        "2 after the failover, not because of a cached answer",
+    ]
+    assert measure(drill("drain", requests=requests)).failure_causes == {}
+
+
 def slow_drill(forwarded, returned=lambda since_s: 2 * since_s):
     """100 clients of eu, which is slow for 40 s. The functions say how many are forwarded, and how many are back."""
     requests = []
@@ -237,8 +269,8 @@ def test_a_slow_region_that_forwards_its_clients_passes_although_dns_keeps_it():
     assert report.violations == []
     assert {
         ("90% served by other regions", "12.50 s"),
-        ("failed in the first 20 s", "51.00%"),
-        ("failed afterwards", "2.00%"),
+        ("failed in the first 20 s", "51.00% (no limit)"),
+        ("failed afterwards", "2.00% (limit: at most 10%)"),
         ("served by us afterwards", "98.00%"),
         ("recovered after the end of the fault", "45.00 s"),
     } <= set(measurement_rows(report))
