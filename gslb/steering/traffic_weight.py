@@ -133,9 +133,10 @@ def _with_traffic_weight(
     if not health.forced and health.state is not State.DOWN:
         value = health_factor(evidence.healthy)
         if value < 1.0:
-            traffic_weight = replace(
-                traffic_weight, health=Factor(value, f"{100 * evidence.healthy:.0f} % healthy")
-            )
+            reason = f"{100 * evidence.healthy:.0f} % healthy"
+            if OVERPROVISIONING * evidence.healthy < health_factor(0.0):
+                reason = f"the minimum while it is up; {reason}"
+            traffic_weight = replace(traffic_weight, health=Factor(value, reason))
     if not health.forced and health.state is State.UP:
         if evidence.slow_start < 1.0:
             traffic_weight = replace(

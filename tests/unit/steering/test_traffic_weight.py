@@ -116,3 +116,8 @@ def test_cached_answers_stay_valid_while_only_forwarding_changes():
     assert key(FAILING) == key(FAILING._replace(factor=Factor(0.2, "another reason")))
     assert key(FAILING) != key(FAILING._replace(dns_passive_health=0.5))
     assert status_with(WeightEvidence()).regions["eu"].traffic_weight is FULL_WEIGHT
+
+
+def test_the_lowest_health_factor_says_that_it_is_a_minimum():
+    health = status_with(WeightEvidence(0.0)).regions["eu"].traffic_weight.health
+    assert str(health) == "5 % (the minimum while it is up; 0 % healthy)"
