@@ -7,7 +7,8 @@ clients are sent.
 
 from __future__ import annotations
 
-from collections import Counter
+import math
+from collections import Counter, defaultdict
 from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass
 from ipaddress import IPv6Address, ip_address
@@ -29,6 +30,7 @@ LOCATIONS_MAX = 150
 GRID_DEGREES = 2.0  # subnets in the same cell of this grid count as one location
 KINDS_MAX = 4  # differently steered groups of services that count for "all services"
 SAMPLE_SIZE = 400  # subnets that represent all clients if none are known
+HASH_SAMPLES = 100  # hashes that are evaluated in all, apart from the first of each location
 
 Shares = Mapping[str, float]
 
@@ -129,9 +131,13 @@ def client_groups(
     services = _weighted_services(plan, service)
     if not units or not services:
         return []
-    old_shares = _shares(services, units, locator, before)
-    new_shares = _shares(services, units, locator, now)
     total = sum(networks[unit] for unit in units)
+    samples = {
+        unit: min(networks[unit], math.ceil(HASH_SAMPLES * networks[unit] / total))
+        for unit in units
+    }
+    old_shares = _shares(services, samples, locator, before)
+    new_shares = _shares(services, samples, locator, now)
     return [
         ClientGroup(
             network_text(unit),
@@ -159,20 +165,31 @@ def _weighted_services(plan: Plan, name: str) -> list[tuple[Service, float]]:
 
 def _shares(
     services: Sequence[tuple[Service, float]],
-    units: Sequence[int],
+    samples: Mapping[int, int],
     locator: Locator,
     status: Status,
 ) -> Sequence[Shares]:
-    """For each client, return the share of the services that each region serves ("" is none)."""
-    client_shares: list[dict[str, float]] = [{} for _ in units]
-    networks = locate(locator, units)
+    """For each location, return the share of its clients that each region gets ("" is none).
+
+    Weights and spillover split clients by a hash of their subnet, so one subnet can't stand for a
+    large location. `samples` says, by its unit, how many neighbouring units are hashed.
+    """
+    located = dict(zip(samples, locate(locator, list(samples)), strict=True))
+    origins = [unit for unit, count in samples.items() for _ in range(count)]
+    hashed = [unit ^ number for unit, count in samples.items() for number in range(count)]
+    networks = [located[unit] for unit in origins]
+    sums = {unit: defaultdict[str, float](float) for unit in samples}
     for service, weight in services:
-        answers = regions_of(service, units, networks, status)
-        for shares, answer in zip(client_shares, answers, strict=True):
+        for unit, answer in zip(
+            origins, regions_of(service, hashed, networks, status), strict=True
+        ):
             regions: Regions = answer or ("",)
             for region in regions:
-                shares[region] = shares.get(region, 0.0) + weight / len(regions)
-    return client_shares
+                sums[unit][region] += weight / len(regions)
+    return [
+        {region: part / count for region, part in sums[unit].items()}
+        for unit, count in samples.items()
+    ]
 
 
 def network_text(unit: int) -> str:
