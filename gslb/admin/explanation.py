@@ -128,3 +128,6 @@ class Explanation:
     worker_problems: Annotated[
         Sequence[str], doc("the problems of this node's workers, which may answer differently")
     ] = ()
+    spillover: Annotated[
+        Sequence[str], doc("the measured spillover of the service, as `gslb status` describes it")
+    ] = ()

@@ -419,7 +419,7 @@ def _measure_spill(
     score = controller.score
     cause = SpilloverCause.ERRORS if score.is_mostly_failures else SpilloverCause.SLOW
     kept = max(kept, 1.0 - score.bad)  # one busy client isn't most of the clients
-    return Spill(round(kept, 2), dns_weight, cause, "other regions answer retries of the others")
+    return Spill(round(kept, 2), dns_weight, cause, "requests are retried in other regions")
 
 
 def _in_steps(score: float) -> float:

@@ -99,6 +99,8 @@ def print_explanation(explanation: Explanation, *, verbose: bool) -> None:
         console.print(f"\nclient: {escape(_describe_client(explanation))}")
         _print_regions(explanation.regions)
         console.print(escape(explanation.summary))
+        for text in explanation.spillover:
+            console.print(escape(f"Measured: {text}."))
         if verbose:
             console.print()
             _print_evidence(explanation.regions)

@@ -7,21 +7,25 @@ nodes are always shown.
 from __future__ import annotations
 
 import textwrap
-from collections.abc import Hashable
+from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
 from datetime import datetime, tzinfo
 
-from gslb.common.text import quoted, some_names
-from gslb.control.status.cluster_responses import ClusterResponse
+from gslb.common.text import NAMES_MAX, quoted, some_names
+from gslb.control.status.cluster_responses import ClusterRegion, ClusterResponse
 from gslb.control.status.history.entries import SHARED_KINDS
 from gslb.control.status.history.models import EventResponse
+from gslb.control.status.impact import percent
 from gslb.health.overrides import WEIGHT
 from gslb.model.units import rough_duration
 
 LINES_MAX = 40
 ROWS_MAX = 10  # in each section
+EVENT_TEXT_MAX = 200  # characters; `gslb history` has the rest
 EVENT_TEXT_MIN = 10  # columns, however narrow the screen is
 REASON_MIN = 6  # an event's reason is omitted if fewer columns are left
+FORWARDED_MIN = 0.01  # sessions and single retries forward a few requests all the time
+REGION_COLUMNS = "name", "state", "servers", "sent by DNS", "served", "req/s", "errors", "p95"
 
 # The only styles. A colour is always accompanied by a word with the same meaning.
 CRITICAL = "red"
@@ -40,6 +44,7 @@ class _Section:
         rows: The rows, each of one or more lines.
         placeholder: What is shown if there are no rows.
         weight: The section's share of the screen, relative to the others.
+        header: The lines above the rows.
         shown: How many rows are displayed.
     """
 
@@ -47,6 +52,7 @@ class _Section:
     rows: list[list[Line]]
     placeholder: str = ""
     weight: int = 1
+    header: tuple[Line, ...] = ()
     shown: int = field(init=False)
 
     def __post_init__(self) -> None:
@@ -58,6 +64,7 @@ class _Section:
         count = f", {self.shown} of {len(self.rows)}" if self.shown < len(self.rows) else ""
         return [
             (TITLE, self.title, count),
+            *self.header,
             *(line for row in self.rows[: self.shown] for line in row),
         ]
 
@@ -90,6 +97,7 @@ class StatusScreen:
         footer = self._reporting_nodes()
         sections = [
             self._problems(),
+            self._regions(),
             self._overrides(),
             self._events(),
         ]
@@ -107,7 +115,7 @@ class StatusScreen:
         since = f", since {self._time(impact.since_unix_s)}" if impact.since_unix_s else ""
         more = f"; and {impact.others} more" if impact.others else ""
         sentences = [f"{impact.text}{since}{more}."] if impact.text else []
-        sentences += [f"{text}." for text in impact.unknown]
+        sentences += [f"{text}." for text in (*self._cluster.notices, *impact.unknown)]
         style = {"page": CRITICAL, "unknown": WARNING}.get(impact.level, TITLE)
         lines: list[Line] = []
         for sentence in sentences:
@@ -147,6 +155,40 @@ class StatusScreen:
             rows.append(self._row(text, problem.level, style, problem.command))
         return _Section("Problems", rows, weight=4)
 
+    def _regions(self) -> _Section:
+        """Return a table. Regions in trouble come first, so that they are the last to be dropped."""
+        regions = sorted(self._cluster.regions, key=lambda region: region.condition == "up")
+        table = [REGION_COLUMNS, *map(_region_cells, regions)]
+        widths = [max(map(len, column)) for column in zip(*table, strict=True)]
+        header, *lines = (
+            "".join(f"  {cell:{width}}" for cell, width in zip(row, widths, strict=True)).rstrip()
+            for row in table
+        )
+        rows = []
+        for region, line in zip(regions, lines, strict=True):
+            style = {"up": "", "down": CRITICAL}.get(region.condition, WARNING)
+            notes = self._wrap(self._region_notes(region), "    ", "    ")
+            rows.append([(style, line, ""), *(("", "", note) for note in notes)])
+        return _Section("Regions (all services)", rows, weight=2, header=(("", "", header),))
+
+    def _region_notes(self, region: ClusterRegion) -> str:
+        rows = [
+            row
+            for row in self._cluster.forwarded
+            if row.region == region.name and row.fraction >= FORWARDED_MIN
+        ]
+        # The headline is about single services, so name them unless there are too many.
+        by_service = [row for row in rows if row.service]
+        totals = [row for row in rows if not row.service]
+        notes = [
+            f"forwards {percent(row.fraction)} of its requests for {row.service or 'all services'} "
+            f"to {row.destination}"
+            for row in (by_service if len(by_service) <= NAMES_MAX else totals)
+        ]
+        if region.weight < 1.0:
+            notes.append(f"traffic weight {region.weight_text}")
+        return "; ".join(notes)
+
     def _overrides(self) -> _Section:
         rows = []
         for override in self._cluster.overrides:
@@ -174,15 +216,14 @@ class StatusScreen:
     def _events(self) -> _Section:
         if self._cluster.events is None:
             return _Section("", [], "Recent events are unknown: this node can't read its history.")
-        return _Section(
-            "Recent events", [[("", "", self._event(event))] for event in self._cluster.events]
-        )
+        return _Section("Recent events", [self._event(event) for event in self._cluster.events])
 
-    def _event(self, event: EventResponse) -> str:
+    def _event(self, event: EventResponse) -> list[Line]:
         names_node = event.text.startswith(f"{event.node} ")
-        node = "" if names_node or event.kind in SHARED_KINDS else f"{event.node}: "
-        start = f"  {self._time(event.at, seconds=True)}  {node}"
-        return start + describe_event(event, self._width - len(start))
+        reporter = event.node if event.nodes == 1 else f"{event.nodes} nodes"
+        prefix = "" if names_node or event.kind in SHARED_KINDS else f"{reporter}: "
+        text = prefix + describe_event(event, EVENT_TEXT_MAX)
+        return self._row(text, self._time(event.at, seconds=True))
 
     # Text
 
@@ -225,6 +266,24 @@ class StatusScreen:
         return f"{at:%Y-%m-%d} {clock}"
 
 
+def _region_cells(region: ClusterRegion) -> tuple[str, ...]:
+    def known(value: float | None, to_text: Callable[[float], str]) -> str:
+        return "-" if value is None else to_text(value)
+
+    return (
+        region.name,
+        region.condition,
+        known(region.servers, lambda total: f"{region.servers_up}/{total}"),
+        known(region.received, percent),
+        known(region.served, percent),
+        known(region.requests_per_s, lambda rate: f"{rate:,.0f}" if rate >= 10 else f"{rate:.1f}"),
+        known(region.error_rate, percent),
+        known(
+            region.p95_s, lambda p95_s: f"{p95_s:.1f} s" if p95_s >= 1 else f"{1000 * p95_s:.0f} ms"
+        ),
+    )
+
+
 def _shrink(sections: list[_Section], height: int) -> None:
     """Drop rows until the sections need fewer than ``height`` lines, or have one row each."""
     for section in sections:
@@ -242,6 +301,7 @@ def change_key(cluster: ClusterResponse) -> Hashable:
     return (
         cluster.impact.level,
         tuple(cluster.impact.unknown),
+        len(cluster.notices),
         cluster.isolation_reason,
         tuple(sorted(row.service for row in cluster.failing)),
         tuple((problem.key, problem.level) for problem in cluster.problems),

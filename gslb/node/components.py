@@ -135,6 +135,7 @@ class Components:
             self.all,
             unpack(last_totals) if last_totals is not None else {},
             ReloadPreviews(self.reloads),
+            self._cluster,
         )
         bundles = BundleSync(context, self.reloads, self.members)
 

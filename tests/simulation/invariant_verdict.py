@@ -115,12 +115,15 @@ def _invented(verdict: Verdict, visits: Sequence[Visit]) -> Iterator[str]:
         recent = _between(visits, at_s - MEMORY_S, at_s)
         if not any(visit.status in statuses or not visit.status for visit in recent):
             yield "no request got such a response"
-        served = {
-            (visit.service, visit.region)
-            for visit in _between(visits, at_s - 40, at_s - 20)
-            if visit.status == 200
-        }
-        if errors["share"] == "all" and (errors["service"], errors["where"]) in served:
+        served = [
+            visit
+            for visit in recent
+            if (visit.service, visit.region, visit.status)
+            == (errors["service"], errors["where"], 200)
+        ]
+        # The figure may cover as little as 10 s, which include one of these parts.
+        parts = (_between(served, at_s - ago_s - 5, at_s - ago_s) for ago_s in range(0, 40, 5))
+        if errors["share"] == "all" and all(parts):
             yield "some requests have succeeded"
     elif stranded := _NO_REGION.fullmatch(verdict.text):
         nearby = _between(visits, at_s - NEARBY_S, at_s + NEARBY_S)

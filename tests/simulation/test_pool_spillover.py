@@ -198,7 +198,7 @@ def test_requests_that_are_retried_count_as_served_but_the_fault_is_reported(new
     set_servers(cluster, "dublin", status=500)
     assert error_rate(after(cluster, 0, for_s=35)) == 0
     assert cluster.status().impact.text == (
-        "dublin fails requests. 100 % of its clients are served by virginia, and no request fails"
+        "dublin fails requests. 100 % of its requests are retried in virginia, and no request fails"
     )
     assert cluster.notified("region_degraded") == [("firing", "dublin/web")]
     assert cluster.notified("error_rate") == []

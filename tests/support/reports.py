@@ -139,7 +139,11 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
             "failing": [[f"www.{region}.test", 100.0, 0.04, int(unix_s) - 60, [["GB", 0.7]]]],
             "client_errors": [[f"www.{region}.test", 100.0, 0.3, int(unix_s) - 60, []]],
             "slow": [[f"www.{region}.test", 100.0, 0.3, int(unix_s) - 60, []]],
-            "moved": [[f"api.{region}.test", "slow", 1.0, 100.0, 1.0, {regions[0]: 50.0}]],
+            "forwarded": [[f"api.{region}.test", "slow", 1.0, 100.0, 1.0, {regions[0]: 50.0}, 2.0]],
+            "received_per_s": 150.0,
+            "forwarded_per_s": {regions[0]: 50.0},
+            "servers": [2, 3],
+            "failing_open": ["web"],
         },
         "events": [
             {

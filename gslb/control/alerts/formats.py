@@ -114,7 +114,7 @@ def line(alert: AlertEvent) -> str:
     status = "still firing" if alert.repeated else alert.status
     text = f"{status} ({alert.level}): {alert.text}"
     if alert.clients:
-        text += f". {alert.clients[:1].upper()}{alert.clients[1:]}"
+        text += f". Impact: {alert.clients}"
     if alert.command:
         text += f". Next: {alert.command}"
     if alert.link:

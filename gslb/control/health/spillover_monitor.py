@@ -63,6 +63,7 @@ class SpilloverMonitor(Component):
         self._updated_at = 0.0
         # The phase and the share for DNS that were last logged, unless all clients are kept.
         self._logged: dict[ServicePool, tuple[Phase, float]] = {}
+        self._has_spillover = False
         publisher.on(RequestSamples, self._receive)
 
     def configure(self, plan: Plan) -> None:
@@ -93,6 +94,7 @@ class SpilloverMonitor(Component):
             old = self.report()
             self._pool_spillover = self.passive_health.update(cluster, now)
             self._log_changes()
+            self._log_spillover()
             if self.report() != old:
                 self._members.own_changed.send()
         return replace(status, pool_spillover=self._pool_spillover)
@@ -102,6 +104,20 @@ class SpilloverMonitor(Component):
         return {POOLS.name: [list(report) for report in reports]} if reports else {}
 
     # For operators
+
+    def _log_spillover(self) -> None:
+        """Emit one event when the first service spills over, and one when the last has returned."""
+        region = self._region
+        moving = [
+            one for one in self.passive_health.controllers.values() if one.phase is Phase.MOVING
+        ]
+        if moving and not self._has_spillover:
+            text = f"{region} {moving[0].cause.predicate}, so spillover to other regions begins"
+            emit(log, "spillover", region, "active", text, level=logging.INFO)
+        elif self._has_spillover and not moving:
+            text = f"spillover from {region} has ended"
+            emit(log, "spillover", region, "ended", text, level=logging.INFO)
+        self._has_spillover = bool(moving)
 
     def _log_changes(self) -> None:
         """Emit an event when a trial or a move begins or ends, and when DNS follows."""

@@ -10,7 +10,8 @@ import asyncio
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from functools import partial
+from dataclasses import replace
+from functools import cache, partial
 from operator import sub
 
 from gslb.balancer.failed_requests import NEARLY_ALL, FailedRequest, common_path
@@ -18,10 +19,10 @@ from gslb.balancer.passive_health import MEASURED_S, PassiveHealth, summed_by
 from gslb.balancer.routing.pool_services import services_of_pools
 from gslb.balancer.server_stats import PoolCounters
 from gslb.control.health.problems.pools import (
+    current_failures,
     dominant_client,
     failing_pools,
     has_new_client_errors,
-    is_failing,
     shared_status,
     slow_pools,
 )
@@ -39,7 +40,8 @@ from gslb.control.problems.traffic.models import (
     TRAFFIC,
     CountryShare,
     FailingService,
-    MovedService,
+    ForwardedService,
+    ServersInUse,
     ServiceRate,
     TrafficReport,
     TrafficSummary,
@@ -70,6 +72,7 @@ COUNTRIES_MAX = 3
 
 # The result of `Traffic.recent`.
 RecentTraffic = tuple[TrafficSample, TrafficSample, Mapping[str, PoolCounters]]
+_CountsByGroup = dict[RequestGroup, RequestCounts]
 
 
 class TrafficMonitor(Component):
@@ -205,14 +208,11 @@ class TrafficMonitor(Component):
     def _build_report(self, old: TrafficSample, new: TrafficSample, now: float) -> TrafficReport:
         """Return the traffic summary that `report` sends to the other nodes."""
         window_s = max(new.at - old.at, COMPARE_S)
-        failing = {
-            key: (counts.failed, counts.requests)
-            for key, counts in self._passive_health.delivered(now - window_s).items()
-            if is_failing(counts.failed, counts.requests)
-        }
-        recent = self._passive_health.delivered(now - COMPARE_S)
+        delivered = cache(lambda last_s: self._passive_health.delivered(now - last_s))
+        failing = current_failures(delivered, window_s, COMPARE_S)
+        recent = delivered(COMPARE_S)
         slow = {
-            key: (counts.slow, counts.requests)
+            key: (counts.slow, counts.requests, COMPARE_S)
             for key, counts in recent.items()
             if counts.slow and self._passive_health.is_slow(key, now)
         }
@@ -223,20 +223,23 @@ class TrafficMonitor(Component):
             client_errors = current.client_errors - previous.client_errors
             usual_share = previous.client_errors / max(1, previous.requests)
             if has_new_client_errors(client_errors, requests, usual_share):
-                rejecting[ServicePool("", name)] = client_errors, requests
+                rejecting[ServicePool("", name)] = client_errors, requests, window_s
 
         last = self._last_sample or old
         self._last_sample = new
         total = RequestCounts.sum(recent.values())
+        by_group = self._passive_health.counts(now - MEASURED_S)
         return TrafficReport(
             requests_per_s=round(total.requests / COMPARE_S, 3),
             error_rate=round(total.error_rate, 5) if total.requests else None,
             times=list(response_times(last, new)),
             services=self._busiest_services(recent),
-            failing=self._error_rows("failed", failing, window_s),
-            client_errors=self._error_rows("4xx", rejecting, window_s),
-            slow=self._error_rows("slow", slow, COMPARE_S),
-            moved=self._moved_services(now),
+            failing=self._error_rows("failed", failing),
+            client_errors=self._error_rows("4xx", rejecting),
+            slow=self._error_rows("slow", slow),
+            forwarded=self._forwarded_services(by_group),
+            received_per_s=_received(by_group).requests / MEASURED_S,
+            forwarded_per_s=_forwarded_per_s(by_group),
         )
 
     def _busiest_services(
@@ -249,59 +252,58 @@ class TrafficMonitor(Component):
         ]
         return tuple(sorted(rows, key=lambda row: -row.requests_per_s)[:SERVICES_MAX])
 
-    def _moved_services(self, now: float) -> tuple[MovedService, ...]:
+    def _forwarded_services(self, by_group: _CountsByGroup) -> tuple[ForwardedService, ...]:
         """Return what the clients get that pools send away, the busiest services first."""
         # If several pools of a service move clients, the one that keeps the fewest speaks for it.
         spills = sorted(self._passive_health.spills.items(), key=lambda item: -item[1].share)
         by_service = {self._label(key): spill for key, spill in spills}
-        if not by_service:
-            return ()
+        names = {
+            self._label(group.key)
+            for group, counts in by_group.items()
+            if group.region and counts.requests
+        }
 
         # The other pools of the service count, too, so that the move doesn't hide their failures.
-        own: dict[str, dict[RequestGroup, RequestCounts]] = {name: {} for name in by_service}
-        for group, counts in self._passive_health.counts(now - MEASURED_S).items():
-            if group.served is not Served.AS_GUEST and self._label(group.key) in own:
+        own: dict[str, _CountsByGroup] = {name: {} for name in sorted(names.union(by_service))}
+        for group, counts in by_group.items():
+            if self._label(group.key) in own:
                 own[self._label(group.key)][group] = counts
 
         rows = []
-        for service, spill in by_service.items():
-            forwarded = Counter[str]()
-            for group, counts in own[service].items():
-                if group.region and counts.requests:
-                    forwarded[group.region] += counts.requests
-            total = RequestCounts.sum(
-                counts
-                for group, counts in own[service].items()
-                if group.served is not Served.RETRIED
+        for service, groups in own.items():
+            spill = by_service.get(service)
+            total = _received(groups)
+            retried = sum(
+                groups[group].requests for group in groups if group.served is Served.RETRIED
             )
-            row = MovedService(
+            row = ForwardedService(
                 service,
-                spill.cause,
-                spill.dns_weight,
-                total.requests / MEASURED_S,
-                total.failed / MEASURED_S,
-                {region: count / MEASURED_S for region, count in forwarded.most_common(ROWS_MAX)},
+                cause=spill.cause if spill else None,
+                dns_weight=spill.dns_weight if spill else 1.0,
+                requests_per_s=total.requests / MEASURED_S,
+                failed_per_s=total.failed / MEASURED_S,
+                forwarded_per_s=_forwarded_per_s(groups),
+                retried_per_s=retried / MEASURED_S,
             )
             rows.append(row)
-        return tuple(sorted(rows, key=lambda row: -row.requests_per_s)[:ROWS_MAX])
+        return tuple(sorted(rows, key=lambda row: (not row.cause, -row.requests_per_s))[:ROWS_MAX])
 
     def _label(self, key: ServicePool) -> str:
         return key.service or self._services.get(key.pool, key.pool)
 
     def _error_rows(
-        self, kind: str, errors: Mapping[ServicePool, tuple[int, int]], window_s: float
+        self, kind: str, errors: Mapping[ServicePool, tuple[int, int, float]]
     ) -> tuple[FailingService, ...]:
         """Return the rows of the pools with the most errors, and remember when these began.
 
         Args:
             kind: "failed", "slow" or "4xx". The clients are only known for the first.
-            errors: The number of errors and of all requests.
-            window_s: The time in which they were counted.
+            errors: The number of errors and of all requests, and the time in which they were counted.
         """
         known = self._errors_since.get(kind, {})
         since = {key: known.get(key, int(self._context.unix_s())) for key in errors}
         self._errors_since[kind] = since
-        worst = sorted(errors.items(), key=lambda item: item[1], reverse=True)[:ROWS_MAX]
+        worst = sorted(errors.items(), key=lambda item: -item[1][0] / item[1][2])[:ROWS_MAX]
         return tuple(
             FailingService(
                 service=self._label(key),
@@ -310,11 +312,33 @@ class TrafficMonitor(Component):
                 since_unix_s=since[key],
                 countries=self._countries(key.pool) if kind == "failed" else (),
             )
-            for key, (count, requests) in worst
+            for key, (count, requests, window_s) in worst
         )
 
     def report(self) -> Mapping[str, object]:
-        return {} if self._report is None else {TRAFFIC.name: self._report.to_payload()}
+        if self._report is None:
+            return {}
+        # The servers must agree with the problems, so they don't wait for the next comparison.
+        servers, failing_open = self._server_summary()
+        report = replace(self._report, servers=servers, failing_open=failing_open)
+        return {TRAFFIC.name: report.to_payload()}
+
+    def _server_summary(self) -> tuple[ServersInUse, tuple[str, ...]]:
+        """Count the servers, and name the pools that fail open."""
+        balancer = self._plans.plan.balancer
+        assert balancer is not None
+        status = self._publisher.status
+        total = sum(len(pool.servers) for pool in balancer.pools.values())
+        unused = set(status.servers).union(
+            key for key, breaker in status.breakers.items() if breaker.phase != BreakerPhase.CLOSED
+        )
+        unused_by_pool = Counter(ServerKey.parse(key).pool for key in status.servers)
+        failing_open = sorted(
+            name
+            for name in {ServerKey.parse(key).pool for key in status.fail_open}
+            if name in balancer.pools and unused_by_pool[name] >= len(balancer.pools[name].servers)
+        )
+        return ServersInUse(max(0, total - len(unused)), total), tuple(failing_open[:ROWS_MAX])
 
     def _visible_failures(self, pool: str) -> Iterable[tuple[FailedRequest, int]]:
         """Return the failures of a pool that reached its clients, with their counts."""
@@ -387,3 +411,19 @@ class TrafficMonitor(Component):
             CountryShare(country, round(count / total, 2))
             for country, count in countries.most_common(COUNTRIES_MAX)
         )
+
+
+def _received(by_group: _CountsByGroup) -> RequestCounts:
+    """Return the requests that came from clients. A retried one is in two groups, and counts once."""
+    others = {Served.AS_GUEST, Served.RETRIED}
+    return RequestCounts.sum(
+        counts for group, counts in by_group.items() if group.served not in others
+    )
+
+
+def _forwarded_per_s(by_group: _CountsByGroup) -> dict[str, float]:
+    forwarded = Counter[str]()
+    for group, counts in by_group.items():
+        if group.region and counts.requests:
+            forwarded[group.region] += counts.requests
+    return {region: count / MEASURED_S for region, count in forwarded.most_common(ROWS_MAX)}

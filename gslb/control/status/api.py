@@ -23,6 +23,7 @@ from gslb.control.cluster.nodes.worker_monitor import WorkerMonitor
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.rollout.component import ReloadRequest, Rollout
 from gslb.control.rollout.previews import ReloadPreviews
+from gslb.control.status.component import ClusterMonitor
 from gslb.control.status.explain import CompiledZones, ExplainInput, explain
 from gslb.edge.dns import speedups
 from gslb.errors import NodeError
@@ -69,6 +70,7 @@ class AdminView:
         components: Sequence[Component],
         past: Mapping[tuple[str, Labels], float],
         previews: ReloadPreviews,
+        cluster: ClusterMonitor,
     ) -> None:
         self._context = context
         self._plans = reloads.plans
@@ -80,6 +82,7 @@ class AdminView:
         self.name = context.node
         self._gauges = Gauges(past)
         self._previews = previews
+        self._cluster = cluster
         self._started = time.monotonic()
         self._started_unix_s = time.time()
         self._zones = CompiledZones()
@@ -177,7 +180,11 @@ class AdminView:
         )
         explanation = explain(inputs, name, client, time.time())
         # A worker with a problem may answer differently, so include the state of the workers.
-        return replace(explanation, worker_problems=self._workers.describe().problems)
+        return replace(
+            explanation,
+            worker_problems=self._workers.describe().problems,
+            spillover=() if without else self._cluster.describe_spillovers(explanation.name),
+        )
 
     async def answers(self) -> AnswersResponse:
         """Return the answers that a sample of clients gets under the current Plan."""

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 
 from gslb.control.problems.merge import ClusterProblem
 from gslb.control.problems.traffic.models import TrafficReport
+from gslb.control.rollout.models import ConfigurationState
 from gslb.control.status.cluster_responses import ClusterNodeState, ClusterOverride
 from gslb.control.status.history.models import EventResponse
 from gslb.model import Region, Service, State, Status
@@ -18,6 +19,7 @@ class NodeReport:
 
     Attributes:
         overridden_health: The result of the health check of each target that has an override.
+        configuration: Its revisions.
     """
 
     version: str | None = None
@@ -25,6 +27,7 @@ class NodeReport:
     traffic: TrafficReport | None = None
     overridden_health: Mapping[str, str] = field(default_factory=dict)
     round_trips_s: Mapping[str, float] = field(default_factory=dict)
+    configuration: ConfigurationState | None = None
 
 
 @dataclass(frozen=True, slots=True)

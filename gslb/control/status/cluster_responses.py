@@ -69,6 +69,21 @@ class ClusterRegion(RequestStats):
     forced: Annotated[bool, doc("an override sets its state")] = False
     weight: Annotated[float, doc("the share of its clients that it gets")] = 1.0
     weight_text: Annotated[str, doc("that share with the factors that lower it")] = ""
+    condition: Annotated[str, doc("`state`, or else `spillover`, `degraded` or `held`")] = ""
+    servers_up: Annotated[int | None, doc("those in use, at the node that has the fewest")] = None
+    servers: int | None = None
+    received: Annotated[float | None, doc("the fraction of all requests that arrives here")] = None
+    served: Annotated[float | None, doc("the fraction that it serves, after forwarding")] = None
+
+
+@dataclass(frozen=True, slots=True)
+class ForwardedTraffic:
+    """Requests that arrive at one region, and are served by another."""
+
+    service: Annotated[str, doc("empty for the total of all services")]
+    region: str
+    destination: str
+    fraction: Annotated[float, doc("of the requests that arrive at `region`")]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -181,16 +196,19 @@ class ClusterResponse:
     at: Annotated[float, doc("its Unix time")]
     ok: Annotated[bool, doc("the impact has the level `ok`, so no problem is a `page`")]
     impact: ClientImpact
+    notices: Annotated[Sequence[str], doc("further sentences, such as on failing open")] = ()
     failing: Annotated[Sequence[ClusterServiceErrors], doc("worst first")]
     problems: Annotated[Sequence[ClusterProblem], doc("without their symptoms; worst first")]
     overrides: Sequence[ClusterOverride]
     regions: Sequence[ClusterRegion]
+    forwarded: Sequence[ForwardedTraffic] = ()
     totals: ClusterTotals
     busiest_services: Annotated[
         Sequence[BusyService] | None, doc("null if it is unknown whether there are requests")
     ]
     events: Annotated[
-        Sequence[EventResponse] | None, doc("newest first; null if the history can't be read")
+        Sequence[EventResponse] | None,
+        doc("one for each recent change, newest first; null if the history can't be read"),
     ]
     nodes: ClusterNodeCounts
     missing: Sequence[MissingClusterNode]

@@ -6,9 +6,12 @@ cluster_responses.py defines their types, and impact.py decides how clients are 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from operator import attrgetter
 
 from gslb.common.json_documents import json_fields
+from gslb.common.text import NAMES_MAX, quoted, some_names
+from gslb.control.problems.merge import site_of
 from gslb.control.problems.traffic.latency import Histogram, merge, p95_of
 from gslb.control.problems.traffic.models import SERVICES_MAX, ServiceRate, TrafficReport
 from gslb.control.status.cluster_facts import ClusterFacts, NodeFacts, NodeReport, RegionFacts
@@ -24,12 +27,25 @@ from gslb.control.status.cluster_responses import (
     RequestRate,
     RequestStats,
 )
-from gslb.control.status.history.entries import newest_changes
+from gslb.control.status.history.models import EventResponse
 from gslb.control.status.history.timeline import FAILURES_MAX, FailureRate, Moment
-from gslb.control.status.impact import client_impact, failing_clients, failing_services
-from gslb.model import RegionStatus
+from gslb.control.status.impact import (
+    client_impact,
+    failing_clients,
+    failing_open,
+    failing_services,
+    slow_beside_spillover,
+)
+from gslb.control.status.recent_changes import recent_changes
+from gslb.control.status.traffic_flows import (
+    TrafficFractions,
+    forwarded_traffic,
+    traffic_fractions,
+)
+from gslb.model import RegionStatus, State
 
 EVENTS_MAX = 10
+EVENTS_AGE_S = 3600.0  # events are shown from this long before now, or before the oldest problem
 
 
 def cluster_view(facts: ClusterFacts) -> ClusterResponse:
@@ -37,32 +53,80 @@ def cluster_view(facts: ClusterFacts) -> ClusterResponse:
     missing = _missing_nodes(facts)
     impact = client_impact(facts)
     reporting = sum(node.is_reporting for node in facts.nodes.values())
-    events = None if facts.events is None else newest_changes(facts.events, EVENTS_MAX)
+    fractions = traffic_fractions(facts)
     stats = _request_stats(traffic for _, _, traffic in facts.traffic_reports())
     return ClusterResponse(
         node=facts.node,
         at=round(facts.now_s, 3),
         ok=impact.level == "ok",
         impact=impact,
+        notices=[
+            *failing_open(facts),
+            *slow_beside_spillover(facts),
+            *_configuration_trials(facts),
+        ],
         failing=failing_services(facts),
         problems=facts.problems,
         overrides=facts.overrides,
-        regions=[_region_row(facts, name, region) for name, region in facts.regions.items()],
+        regions=[
+            _region_row(facts, name, region, fractions.get(name))
+            for name, region in facts.regions.items()
+        ],
+        forwarded=forwarded_traffic(facts),
         totals=ClusterTotals(**json_fields(stats), queries_per_s=_queries_per_s(facts)),
         busiest_services=_busiest_services(facts),
-        events=events,
+        events=_recent_events(facts),
         nodes=ClusterNodeCounts(reporting=reporting, expected=reporting + len(missing)),
         missing=missing,
         isolation_reason=facts.isolation_reason,
     )
 
 
+def _recent_events(facts: ClusterFacts) -> list[EventResponse] | None:
+    if facts.events is None:
+        return None
+    since_s = min((problem.since_unix_s for problem in facts.problems), default=facts.now_s)
+    changes = recent_changes(facts.events)
+    return [event for event in changes if event.at >= since_s - EVENTS_AGE_S][:EVENTS_MAX]
+
+
+def _configuration_trials(facts: ClusterFacts) -> Iterator[str]:
+    nodes_by_author = defaultdict[str, list[str]](list)
+    for name, node in facts.nodes.items():
+        candidate = node.report.configuration.candidate if node.report.configuration else None
+        if node.is_reporting and candidate and candidate.phase in {"trying", "passed"}:
+            nodes_by_author[candidate.author].append(name)
+    for author, nodes in sorted(nodes_by_author.items())[:NAMES_MAX]:
+        by = f" by {quoted(author)}" if author else ""
+        yield f"A configuration change{by} is on trial at {some_names(nodes)}, and isn't confirmed yet"
+
+
 # Traffic
 
 
-def _region_row(facts: ClusterFacts, name: str, region: RegionFacts) -> ClusterRegion:
-    stats = _request_stats(
+def _condition(facts: ClusterFacts, name: str, status: RegionStatus) -> str:
+    """Return one word for a region's state that doesn't contradict its problems."""
+    if State.DOWN in {status.state, facts.regions[name].state}:
+        return State.DOWN.value
+    if any(name in regions for regions in facts.status.held.values()):
+        return "held"
+    if status.state is not State.UP:
+        return status.state.value
+    problems = [problem for problem in facts.problems if site_of(problem.component) == name]
+    if any(problem.rule == "region_degraded" for problem in problems):
+        return "spillover"
+    return "degraded" if any(problem.level == "page" for problem in problems) else State.UP.value
+
+
+def _region_row(
+    facts: ClusterFacts, name: str, region: RegionFacts, fractions: TrafficFractions | None
+) -> ClusterRegion:
+    reports = [
         traffic for _, node_region, traffic in facts.traffic_reports() if node_region == name
+    ]
+    stats = _request_stats(reports)
+    servers = min(
+        (one.servers for one in reports if one.servers), key=attrgetter("up"), default=None
     )
     status = facts.status.regions.get(name) or RegionStatus(region.state)
     location = region.region.location
@@ -73,6 +137,11 @@ def _region_row(facts: ClusterFacts, name: str, region: RegionFacts) -> ClusterR
         forced=status.forced,
         weight=status.traffic_weight.total,
         weight_text=str(status.traffic_weight),
+        condition=_condition(facts, name, status),
+        servers_up=servers.up if servers else None,
+        servers=servers.total if servers else None,
+        received=fractions.received if fractions else None,
+        served=fractions.served if fractions else None,
         latitude=location.latitude,
         longitude=location.longitude,
         capacity=region.region.capacity or None,

@@ -21,6 +21,7 @@ from gslb.control.plans.comparison.statuses import with_own_region
 from gslb.control.plans.component import Plans
 from gslb.control.problems.component import ProblemList
 from gslb.control.problems.traffic.models import TRAFFIC
+from gslb.control.rollout.models import CONFIGURATION
 from gslb.control.status.cluster_facts import ClusterFacts, NodeFacts, NodeReport, RegionFacts
 from gslb.control.status.cluster_responses import (
     ClusterNodesResponse,
@@ -33,7 +34,7 @@ from gslb.control.status.history.component import History
 from gslb.control.status.history.entries import EventFilter
 from gslb.control.status.history.models import EventResponse
 from gslb.control.status.history.timeline import MOMENT_S, Moment
-from gslb.control.status.impact import evident_impact
+from gslb.control.status.impact import describe_spillovers, impact_for_alerts
 from gslb.control.status.models import HEALTH_TEXT_MAX, OVERRIDDEN_HEALTH, QUERY_RATE
 from gslb.health.overrides import Override, Overrides
 from gslb.health.quorum import SelfReportState
@@ -108,8 +109,10 @@ class ClusterMonitor(Component):
 
     def known_impact(self) -> str:
         """Return how clients are affected, or "" if there is no evidence that they may be."""
-        impact = evident_impact(self._facts([], time.monotonic()))
-        return impact.text if impact else ""
+        return impact_for_alerts(self._facts([], time.monotonic()))
+
+    def describe_spillovers(self, service: str) -> list[str]:
+        return describe_spillovers(self._facts([], time.monotonic()), service)
 
     def _facts(self, events: Sequence[EventResponse] | None, now: float) -> ClusterFacts:
         plan = self._plans.plan
@@ -286,6 +289,7 @@ def node_report(get: Callable[[ReportField[Any]], Any]) -> NodeReport:
         traffic=get(TRAFFIC),
         overridden_health=get(OVERRIDDEN_HEALTH),
         round_trips_s=get(ROUND_TRIPS),
+        configuration=get(CONFIGURATION),
     )
 
 

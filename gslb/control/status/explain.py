@@ -430,6 +430,8 @@ def _summary(steering: _Steering, decision: Decision, regions: Sequence[Explaine
         text += f", which forwards its requests to {other}"
     else:
         text += ", and is served there"
+    if held := [region.name for region in regions if region.excluded_by == "failback"]:
+        return f"{text}. Held for manual failback: {', '.join(held)}."
     first = regions[0]
     return f"{text}." if first.selected else f"{text}: {first.name} {_why_not(first)}."
 

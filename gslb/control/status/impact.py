@@ -12,15 +12,16 @@ import re
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterator, Sequence
 from collections.abc import Set as AbstractSet
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 
 from gslb.common.text import NAMES_MAX, some_names
-from gslb.control.health.problems.pools import FAILING_SHARE
-from gslb.control.problems.traffic.models import FailingService, MovedService, TrafficReport
+from gslb.control.health.problems.pools import FAILING_SHARE, NOT_NOW
+from gslb.control.problems.merge import ClusterProblem
+from gslb.control.problems.traffic.models import FailingService, TrafficReport
 from gslb.control.status.cluster_facts import ClusterFacts
 from gslb.control.status.cluster_responses import ClientImpact, ClusterServiceErrors, ImpactLevel
-from gslb.health.spillover_controller import DNS_ONLY_STEP
-from gslb.model import Service, SpilloverCause, State
+from gslb.control.status.traffic_flows import TrafficFlow, spillovers
+from gslb.model import Service, State, WhenAllDown
 from gslb.model.identifiers import NodeId, region_of_node
 from gslb.steering.restrictions import fenced_groups, follows_leader
 
@@ -33,6 +34,8 @@ _HEALTH_TEXTS = {
 _NO_ERRORS = "The measured error rate is normal"
 _NO_REQUESTS = "There are no recent requests"
 _ALL_PASS = f"All health checks pass. {_NO_REQUESTS}"
+# The problems that the measured impact describes, with newer figures.
+_MEASURED_RULES = frozenset({"region_degraded", "error_rate", "latency"})
 # The statement with which the text of a problem begins. Quotations are kept whole.
 _STATEMENT = re.compile(r'(?:"[^"]*"|[^":;]|[:;](?! [^"]))*')
 # Any other first word of a problem may be a name, which must keep its case.
@@ -46,20 +49,23 @@ def client_impact(facts: ClusterFacts) -> ClientImpact:
     return replace(impact, unknown=unknown) if impact else _without_evidence(facts, unknown)
 
 
+def impact_for_alerts(facts: ClusterFacts) -> str:
+    """Return the headline if it says what happens to clients, or else ""."""
+    if impact := evident_impact(facts):
+        return impact.text
+    down = _regions_down(facts.problems)
+    return _describe_failover(facts, down) if down else ""
+
+
 def evident_impact(facts: ClusterFacts) -> ClientImpact | None:
     """Return the worst impact for which there is evidence, if any."""
     # What the servers of a region deliver isn't the impact if its clients are served elsewhere.
-    moves = _moves(facts)
-    moved = {(service, move.region) for move in moves for service in move.services}
-    failing = [
-        errors
-        for errors in failing_services(facts)
-        if (errors.service, NodeId.parse(errors.where).name) not in moved
-    ]
+    moves = spillovers(facts)
+    failing = _without_spillover(failing_services(facts), moves)
     worst_per_s = max((errors.requests_per_s * errors.error_rate for errors in failing), default=0)
     if failing and not (moves and moves[0].failed_per_s >= worst_per_s):
         return _of_errors("page", failing, "fail")
-    of_moves = _of_moves(facts, moves, others=len(failing)) if moves else None
+    of_moves = _after_pages(facts, _of_spillover(facts, moves, len(failing))) if moves else None
     if of_moves is not None and (failing or of_moves.level == "page"):
         return of_moves
     # These have the level "unknown": clients may reach a region that is cut off from the cluster.
@@ -77,10 +83,19 @@ def evident_impact(facts: ClusterFacts) -> ClientImpact | None:
         return of_moves
     # A 4xx status may be the fault of a deployment, or of the clients themselves.
     if rejecting := _summed_errors(facts, lambda traffic: traffic.client_errors):
-        return _of_errors("unknown", rejecting, "get a 4xx status")
+        return _after_pages(facts, _of_errors("unknown", rejecting, "get a 4xx status"))
     if slow := _summed_errors(facts, lambda traffic: traffic.slow):
-        return _of_errors("unknown", slow, "are slow")
+        return _after_pages(facts, _of_errors("unknown", slow, "are slow"))
     return None
+
+
+def _after_pages(facts: ClusterFacts, impact: ClientImpact) -> ClientImpact:
+    """Put a problem that pages before an impact that may be minor, such as a small spillover."""
+    pages = [
+        one for one in facts.problems if one.level == "page" and one.rule not in _MEASURED_RULES
+    ]
+    headline = _describe_worst_problem(facts, pages)
+    return replace(impact, text=f"{headline}. {impact.text}") if headline else impact
 
 
 def _without_evidence(facts: ClusterFacts, unknown: Sequence[str]) -> ClientImpact:
@@ -92,11 +107,12 @@ def _without_evidence(facts: ClusterFacts, unknown: Sequence[str]) -> ClientImpa
         for name, region in facts.regions.items()
         if name not in counted
     )
-    if headline := _describe_worst_problem(facts):
+    if headline := _describe_worst_problem(facts, facts.problems):
         text = headline
-        # A move can begin before the next report of traffic shows its errors.
-        if has_requests and all(problem.rule != "region_degraded" for problem in facts.problems):
-            unknown = [f"{_NO_ERRORS}, but excludes failed connections", *unknown]
+        # A problem can begin before the next report of traffic shows its errors.
+        is_normal = all(problem.rule not in _MEASURED_RULES for problem in facts.problems)
+        if has_requests and is_normal and not unknown:
+            unknown = [f"{_NO_ERRORS}, but excludes failed connections"]
     elif not counted:
         text = ""
     elif not has_requests:
@@ -108,14 +124,20 @@ def _without_evidence(facts: ClusterFacts, unknown: Sequence[str]) -> ClientImpa
     return ClientImpact(level="unknown" if may_be_affected else "ok", text=text, unknown=unknown)
 
 
-def _describe_worst_problem(facts: ClusterFacts) -> str:
+def _regions_down(problems: Sequence[ClusterProblem]) -> set[str]:
+    return {one.component for one in problems if one.rule == "region_down" and not one.stale}
+
+
+def _describe_worst_problem(facts: ClusterFacts, problems: Sequence[ClusterProblem]) -> str:
     """Return the worst current problem without its details; "" if there is none."""
-    current = [problem for problem in facts.problems if not problem.stale]
+    current = [problem for problem in problems if not problem.stale]
     if not current:
         return ""
     worst = [problem for problem in current if problem.level == current[0].level]
-    if down := {problem.component for problem in worst if problem.rule == "region_down"}:
+    if down := _regions_down(worst):
         return _describe_failover(facts, down)
+    if all(problem.level == "ticket" and problem.text.startswith(NOT_NOW) for problem in worst):
+        return f"{worst[0].component} has recovered within the last minute"
     text: str = _STATEMENT.findall(worst[0].text)[0]
     return text[0].upper() + text[1:] if _ORDINARY_WORD.match(text) else text
 
@@ -133,7 +155,7 @@ def failing_clients(facts: ClusterFacts) -> list[ClusterServiceErrors]:
 
     def rows_of(traffic: TrafficReport) -> list[FailingService]:
         rows = {row.service: row for row in traffic.failing}
-        for move in traffic.moved:
+        for move in (row for row in traffic.forwarded if row.cause):
             share = move.failed_per_s / max(move.failed_per_s, move.requests_per_s, 1e-9)
             rows[move.service] = FailingService(move.service, move.requests_per_s, share, 0, ())
         return list(rows.values())
@@ -205,65 +227,47 @@ def _of_errors(
     )
 
 
-# Clients that are moved
+# Spillover
 
 
-@dataclass(slots=True)
-class _Move:
-    """The clients that a region sends away, summed over its nodes and services.
-
-    The rates are estimates for all its clients, including those that DNS has sent elsewhere.
-    """
-
-    region: str
-    cause: SpilloverCause
-    services: set[str] = field(default_factory=set)
-    requests_per_s: float = 0.0
-    failed_per_s: float = 0.0
-    kept_per_s: float = 0.0
-    destinations: set[str] = field(default_factory=set)
-
-    def add(self, row: MovedService) -> None:
-        self.services.add(row.service)
-        self.requests_per_s += row.requests_per_s / max(row.dns_weight, DNS_ONLY_STEP)
-        self.failed_per_s += row.failed_per_s
-        self.kept_per_s += max(0.0, row.requests_per_s - sum(row.forwarded_per_s.values()))
-        self.destinations.update(row.forwarded_per_s)
+def describe_spillovers(facts: ClusterFacts, service: str) -> list[str]:
+    """Describe each region from which a service spills over, in the words of the headline."""
+    return [_of_spillover(facts, [flow], 0).text for flow in spillovers(facts, service)]
 
 
-def _moves(facts: ClusterFacts) -> list[_Move]:
-    """Return the regions that send clients away, those with the most failures first."""
-    moves: dict[str, _Move] = {}
-    for _, region, traffic in facts.traffic_reports():
-        for row in traffic.moved:
-            moves.setdefault(region, _Move(region, row.cause)).add(row)
-    # The report of a region that has gone down or was drained may still list its moves.
-    current = (
-        move
-        for name, move in moves.items()
-        if name in facts.regions
-        and facts.regions[name].state is State.UP
-        and move.kept_per_s < move.requests_per_s
-    )
-    return sorted(current, key=lambda move: (-move.failed_per_s, move.region))
+def slow_beside_spillover(facts: ClusterFacts) -> Iterator[str]:
+    """Name the services that stay slow while the headline says that others have spilled over."""
+    if flows := spillovers(facts):
+        slow = _summed_errors(facts, lambda traffic: traffic.slow)
+        if staying := _without_spillover(slow, flows):
+            yield _of_errors("unknown", staying, "are slow").text
 
 
-def _of_moves(facts: ClusterFacts, moves: Sequence[_Move], others: int) -> ClientImpact:
-    """Describe the first move with both views: what is wrong there, and what its clients get."""
-    move = moves[0]
-    subject = f"{move.region} {move.cause.predicate}"
-    if any(service.name not in move.services for service in facts.services):
-        subject += f" for {some_names(move.services)}"
-    destinations = move.destinations or _destinations_by_dns(facts, move.region)
-    served = percent(1.0 - move.kept_per_s / move.requests_per_s)
-    error_rate = min(1.0, move.failed_per_s / move.requests_per_s)
-    failing = f"{percent(error_rate)} of requests fail" if error_rate else "no request fails"
-    text = f"{subject}. {served} of its clients are served by {_named(destinations)}, and {failing}"
+def _without_spillover(
+    errors: Sequence[ClusterServiceErrors], flows: Sequence[TrafficFlow]
+) -> list[ClusterServiceErrors]:
+    moved = {(service, flow.region) for flow in flows for service in flow.services}
+    return [row for row in errors if (row.service, NodeId.parse(row.where).name) not in moved]
 
-    if down := [name for name, region in facts.regions.items() if region.state is State.DOWN]:
-        text = f"{_describe_failover(facts, set(down))}. {text}"
+
+def _of_spillover(facts: ClusterFacts, flows: Sequence[TrafficFlow], others: int) -> ClientImpact:
+    """Describe the first flow with both views: what is wrong there, and what its clients get."""
+    flow = flows[0]
+    assert flow.cause is not None
+    subject = f"{flow.region} {flow.cause.predicate}"
+    if any(service.name not in flow.services for service in facts.services):
+        subject += f" for {some_names(flow.services)}"
+    destinations = _named(flow.forwarded_per_s or _destinations_by_dns(facts, flow.region))
+    # A retry moves nobody: the next request of its client is tried here again.
+    if flow.retried_per_s > (flow.demand_per_s - flow.local_per_s) / 2:
+        served = f"of its requests are retried in {destinations}"
+    else:
+        served = f"of its clients are served by {destinations}"
+    error_rate = min(1.0, flow.failed_per_s / flow.demand_per_s)
+    failing = f"{percent(error_rate)} still get an error" if error_rate else "no request fails"
+    text = f"{subject}. {percent(flow.served_elsewhere)} {served}, and {failing}"
     level: ImpactLevel = "page" if error_rate > FAILING_SHARE else "unknown"
-    return ClientImpact(level=level, text=text, others=others + len(moves) - 1)
+    return ClientImpact(level=level, text=text, others=others + len(flows) - 1)
 
 
 def _named(regions: Collection[str]) -> str:
@@ -343,6 +347,36 @@ def _stranded_clients(facts: ClusterFacts, counted: AbstractSet[str]) -> list[st
     return whole_services + fenced
 
 
+def failing_open(facts: ClusterFacts) -> Iterator[str]:
+    """Say where clients are sent to something that is down, for lack of an alternative."""
+
+    def is_down(service: Service, region: str) -> bool:
+        status = facts.status.of(service.name, region)
+        # If all regions fail at once, the Status keeps their last good states.
+        by_checks = facts.regions.get(region)
+        return any(one is not None and one.state is State.DOWN for one in (status, by_checks))
+
+    services = [
+        service.name
+        for service in facts.services
+        if not follows_leader(service.chain)
+        and service.when_all_down is not WhenAllDown.FALLBACK
+        and all(is_down(service, region.name) for region in service.regions)
+    ]
+    if services:
+        yield f"Failing open: DNS answers for {some_names(services)} with regions that are down"
+    pools = {
+        f"{region}/{pool}"
+        for _, region, traffic in facts.traffic_reports()
+        for pool in traffic.failing_open
+    }
+    if pools:
+        yield (
+            f"Failing open: the servers of {some_names(pools)} fail their checks, "
+            "but get the requests that no other region can serve"
+        )
+
+
 # Gaps in the evidence
 
 
@@ -365,9 +399,13 @@ def _describe_gaps(facts: ClusterFacts) -> list[str]:
 def _gaps(facts: ClusterFacts) -> Iterator[tuple[str, str]]:
     """Yield each region or node without data, and an explanation with `{}` for its name."""
     counted = facts.counted_regions()
+    down = _regions_down(facts.problems)
     reporting = {node.region for node in facts.nodes.values() if node.is_reporting}
     for name, region in facts.regions.items():
         if name in counted:
+            continue
+        if name in down:
+            yield name, "Clients with a cached DNS answer may still try {}, which isn't measured"
             continue
         if not region.is_managed:
             reason = "an external load balancer is in use"

@@ -32,9 +32,20 @@ def lines(given, width=80, height=LINES_MAX, **how):
 
 
 def test_a_healthy_cluster():
-    assert lines(facts()) == [
+    traffic = {
+        "requests_per_s": 100.0,
+        "received_per_s": 100.0,
+        "servers": [2, 3],
+        "times": [40, 1],
+    }
+    nodes = {name: node(one.region, traffic=traffic) for name, one in facts().nodes.items()}
+    assert lines(facts(nodes=nodes, events=[event(state="up")])) == [
         "No client impact.",
         "",
+        "Regions (all services)",
+        "  name     state  servers  sent by DNS  served  req/s  errors  p95",
+        "  eu-west  up     2/3      50 %         50 %    100    0 %     2 ms",
+        "  us-east  up     2/3      50 %         50 %    100    0 %     2 ms",
         "3 of 3 nodes reporting at 04:12:57 UTC.",
     ]
 
@@ -51,11 +62,11 @@ def test_the_first_screen_says_what_is_wrong_and_what_to_do():
             edges=["edge-1", "edge-9"],
             events=[
                 event(
-                    NOW_S - 86_400,
+                    NOW_S - 60,
                     "server",
                     node="eu-west/a",
                     text="server web-1 is down",
-                    details={"reason": ", ".join(["refused"] * 99)},
+                    details={"reason": ", ".join(["refused"] * 6)},
                 ),
                 event(
                     kind="override",
@@ -89,12 +100,17 @@ def test_the_first_screen_says_what_is_wrong_and_what_to_do():
         "Problems",
         "  page    web-1 in eu-west takes 3.1 s, its peers 0.042 s; since 04:02",
         "          → gslb drain eu-west/web/web-1",
+        "Regions (all services)",
+        "  name     state  servers  sent by DNS  served  req/s  errors  p95",
+        "  eu-west  up     -        -            -       -      -       -",
+        "  us-east  up     -        -            -       100    0 %     -",
         "Active overrides",
         '  drain eu-west by ada: "new disks", since 02:10, for another 40 min; healthy',
         "  weight us-east 10% by ada, since yesterday 03:12, without expiry; healthy",
         "Recent events",
         "  04:12:57  override: drain eu-west by ada: new disks",
-        "  yesterday 04:12:57  eu-west/a: server web-1 is down: refused, refused, refuse…",
+        "  04:11:57  eu-west/a: server web-1 is down: refused, refused, refused, refused,",
+        "            refused, refused",
         "3 of 5 nodes reporting at 04:12:57 UTC; missing: edge-9 (no report) and",
         "eu-west/b (unreachable since yesterday 03:12).",
     ]
@@ -128,7 +144,7 @@ def test_long_names_are_never_cut():
         )
     )
     assert f"→ gslb drain {name}" in "\n".join(shown)
-    assert "".join(shown).replace(" ", "").count(name) == 4
+    assert "".join(shown).replace(" ", "").count(name) == 5
 
 
 def test_the_change_key_ignores_measurements():

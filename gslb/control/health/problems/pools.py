@@ -13,12 +13,14 @@ from gslb.control.health.problems.servers import BAD_MIN
 from gslb.control.problems.traffic.models import RequestStatistics, TrafficSummary
 from gslb.control.problems.traffic.summary import PERCENTILES
 from gslb.health.passive_checks import COUNTED_S, RequestCounts, has_few_sources
-from gslb.model import Spillover
+from gslb.model import ServicePool, Spillover
 from gslb.model.problems import Problem
 
 # A service is reported as failing from this share and this number of failed requests in a minute.
 FAILING_SHARE = 0.005
 FAILING_MIN = 5
+# If this many failures are expected, fewer than FAILING_MIN occur by chance once in 1,000 times.
+RECOVERY_EVIDENCE = 15
 # Every site has 4xx responses. Their share must rise by this much to be reported.
 CLIENT_ERRORS_RISE = 0.1
 # A fault is shared if at least the share MOST_SERVERS of the servers fail, and none fails more than
@@ -28,6 +30,7 @@ UNEVEN = 2.0
 # The numbers of a minute outlast the fault, so a problem pages only if those of this time show it,
 # too. It is shorter than the default `for`, or the alert would page after the repair.
 RECENT_S = 20.0
+NOT_NOW = "in the last minute, but not right now"
 LATENCY_RATE_MIN = 1.0  # requests a second; with fewer, a batch job decides the percentile
 
 SPILLOVER_HINTS = {
@@ -111,7 +114,7 @@ def slow_pools(
 def _problem(rule: str, component: str, text: str, *, is_current: bool) -> Problem:
     if is_current:
         return Problem(rule, component, text)
-    return Problem(rule, component, f"in the last minute, but not right now, {text}", "ticket")
+    return Problem(rule, component, f"{NOT_NOW}, {text}", "ticket")
 
 
 def _exceeds_latency(traffic: RequestStatistics, window_s: float, rules: RulesSection) -> bool:
@@ -142,6 +145,37 @@ def is_significant(bad_requests: float, rate: float, rate_min: float) -> bool:
 def is_failing(failed: int, requests: int) -> bool:
     """Return whether enough of a minute's requests failed to report their service as failing."""
     return failed >= FAILING_MIN and failed > FAILING_SHARE * requests
+
+
+def current_failures(
+    delivered: Callable[[float], Mapping[ServicePool, RequestCounts]],
+    window_s: float,
+    step_s: float,
+) -> dict[ServicePool, tuple[int, int, float]]:
+    """Return the failures, the requests and the measured time of each service that fails now.
+
+    A minute's error rate understates a new fault, and outlasts its repair. So this uses the shortest
+    time that shows either the fault or its end: one step for a busy service, more for a quiet one.
+
+    Args:
+        delivered: Returns the requests of so many recent seconds.
+        window_s: The longest time.
+        step_s: The shortest time.
+    """
+    times_s = [step_s * steps for steps in range(1, round(window_s / step_s))]
+    failing = {}
+    for key, total in delivered(window_s).items():
+        if not is_failing(total.failed, total.requests):
+            continue
+        for last_s in (*times_s, window_s):
+            recent = delivered(last_s)[key]
+            if is_failing(recent.failed, recent.requests):
+                failing[key] = recent.failed, recent.requests, last_s
+                break
+            earlier_rate = (total.failed - recent.failed) / max(1, total.requests - recent.requests)
+            if earlier_rate * recent.requests >= RECOVERY_EVIDENCE:
+                break
+    return failing
 
 
 def has_new_client_errors(errors: int, requests: int, usual_share: float) -> bool:

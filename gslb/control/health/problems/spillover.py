@@ -15,7 +15,7 @@ PAGES_BELOW = 0.5
 
 
 def moving_pools(region: str, rows: Iterable[SpilloverRow]) -> Iterator[Problem]:
-    """Report each pool once, with the numbers of the service of which it keeps the least."""
+    """Report each pool once, with the evidence of the service of which it keeps the least."""
     by_pool: dict[str, list[SpilloverRow]] = {}
     for row in rows:
         by_pool.setdefault(row.pool, []).append(row)
@@ -23,9 +23,10 @@ def moving_pools(region: str, rows: Iterable[SpilloverRow]) -> Iterator[Problem]
     for pool, services in by_pool.items():
         worst = min(services, key=lambda row: row.share)
         names = some_names([row.service for row in services if row.service])
-        clients = f"the clients of {names}" if names else "its clients"
+        subject = f"{names} in " if names else ""
+        # Texts are renewed only twice a minute, so a percentage here would contradict the headline.
         text = (
-            f"{region} {worst.cause.predicate}: pool {pool} keeps {worst.share:.0%} of {clients} "
+            f"{region} {worst.cause.predicate}: spillover is active for {subject}pool {pool} "
             f"at {{nodes}}; {worst.reason}"
         )
         if worst.cause is SpilloverCause.SLOW:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, is_dataclass
+from dataclasses import dataclass, field, is_dataclass
 from typing import Annotated
 
 from annotated_types import MaxLen, Predicate
@@ -31,6 +31,7 @@ SERVICES_MAX = 20  # a node reports the rates of its busiest services
 
 # The counters of a share are not read at the same instant, so it can exceed 1.
 Share = Annotated[Quantity, AfterValidator(lambda share: min(share, 1.0))]
+RatesByRegion = Annotated[Mapping[Name, Quantity], Entries(ROWS_MAX)]
 ReportedHistogram = Annotated[list[Count], MaxLen(BUCKETS + 1), Predicate(is_histogram)]
 
 
@@ -91,22 +92,33 @@ class FailingService:
 
 
 @dataclass(frozen=True, slots=True)
-class MovedService:
+class ForwardedService:
     """A service whose clients one node sends to other regions, and what they get.
 
     The rates are those of the requests that come to this node, wherever they are served.
 
     Attributes:
+        cause: That of its spillover. None if it forwards for another reason, such as a drain.
         dns_weight: The share of the clients that DNS still sends here.
         forwarded_per_s: By the region that has served them.
+        retried_per_s: Those of the forwarded requests that were tried here first.
     """
 
     service: Label
-    cause: Annotated[SpilloverCause, FromText(SpilloverCause)]
+    cause: Annotated[SpilloverCause, FromText(SpilloverCause)] | None
     dns_weight: Share
     requests_per_s: Quantity
     failed_per_s: Quantity
-    forwarded_per_s: Annotated[Mapping[Name, Quantity], Entries(ROWS_MAX)]
+    forwarded_per_s: RatesByRegion
+    retried_per_s: Quantity
+
+
+@dataclass(frozen=True, slots=True)
+class ServersInUse:
+    """The servers of all pools of one node."""
+
+    up: Count
+    total: Count
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,12 +126,17 @@ class TrafficReport:
     """The recent requests of one region node. None means unknown.
 
     Attributes:
+        requests_per_s: Those that its own servers handle, including for other regions.
         times: The response times.
         services: The busiest services.
         failing: The services whose requests fail here.
         client_errors: The services with more 4xx responses than usual.
         slow: The services with many slow requests. `error_rate` is the share of those.
-        moved: The services whose clients are sent to other regions.
+        forwarded: The services whose clients are sent to other regions.
+        received_per_s: The requests that clients send to this node, wherever they are served.
+        forwarded_per_s: Those of them that other regions serve.
+        servers: How many servers are in use, and how many it has.
+        failing_open: The pools that use servers whose checks fail, for lack of others.
     """
 
     requests_per_s: OrDefault[Quantity | None] = None
@@ -131,7 +148,11 @@ class TrafficReport:
     failing: OrDefault[Annotated[tuple[Row[FailingService], ...], Entries(ROWS_MAX)]] = ()
     client_errors: OrDefault[Annotated[tuple[Row[FailingService], ...], Entries(ROWS_MAX)]] = ()
     slow: OrDefault[Annotated[tuple[Row[FailingService], ...], Entries(ROWS_MAX)]] = ()
-    moved: OrDefault[Annotated[tuple[Row[MovedService], ...], Entries(ROWS_MAX)]] = ()
+    forwarded: OrDefault[Annotated[tuple[Row[ForwardedService], ...], Entries(ROWS_MAX)]] = ()
+    received_per_s: OrDefault[Quantity | None] = None
+    forwarded_per_s: OrDefault[RatesByRegion] = field(default_factory=dict)
+    servers: OrDefault[Row[ServersInUse] | None] = None
+    failing_open: OrDefault[Annotated[tuple[Name, ...], Entries(ROWS_MAX)]] = ()
 
     def to_payload(self) -> dict[str, object]:
         """Return the JSON that is sent to other nodes, with each row as an array."""

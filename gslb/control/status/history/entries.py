@@ -37,6 +37,7 @@ SHARED_KINDS = frozenset(
         "silence",
         "failback",
         "traffic",
+        "spillover",
         "target",
         "alert",
         "store",
@@ -167,12 +168,3 @@ def grouped(events: Iterable[EventResponse]) -> list[EventResponse]:
             latest[key] = (event, {event.node})
             groups.append(latest[key])
     return [replace(first, nodes=len(nodes)) for first, nodes in groups]
-
-
-def newest_changes(events: Iterable[EventResponse], limit: int) -> list[EventResponse]:
-    """Return the newest grouped events for the cluster status, newest first.
-
-    Alerts are omitted, because they would only repeat the problems.
-    """
-    changes = grouped(event for event in events if event.kind != "alert")
-    return changes[::-1][:limit]

@@ -11,7 +11,7 @@ from gslb.control.status.cluster_view import (
     node_table,
 )
 from gslb.model import State
-from tests.support.cluster_facts import FAILS, NOW_S, event, facts, node, region_facts
+from tests.support.cluster_facts import FAILS, NOW_S, event, facts, node, problem, region_facts
 
 
 def view(given):
@@ -179,3 +179,16 @@ def test_a_change_that_many_nodes_report_is_one_event():
     assert len(found) == 10
     assert (found[0]["nodes"], found[0]["kind"]) == (20, "region")
     assert view(facts(events=None))["events"] is None
+
+
+def test_old_events_are_shown_only_if_they_may_explain_a_problem():
+    old = [event(NOW_S - 4000)]
+    assert view(facts(events=old))["events"] == []
+    assert view(facts(events=old, problems=[problem("began 600 s ago")]))["events"]
+
+
+@pytest.mark.parametrize(("phase", "count"), [("staged", 0), ("trying", 1), ("ended", 0)])
+def test_a_configuration_trial_is_named(phase, count):
+    edge = node(configuration={"candidate": {"version": "2", "phase": phase, "author": "ada"}})
+    text = "A configuration change by ada is on trial at edge-1, and isn't confirmed yet"
+    assert view(facts(nodes={"edge-1": edge}))["notices"] == [text] * count

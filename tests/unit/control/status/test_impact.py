@@ -227,32 +227,63 @@ def test_slow_requests_are_an_impact():
 @pytest.mark.parametrize(
     ("dns_weight", "failed_per_s", "ending", "level"),
     [
-        (1.0, 2.0, "96 % of its clients are served by us-east, and 2 % of requests fail", "page"),
-        (0.5, 2.0, "98 % of its clients are served by us-east, and 1 % of requests fail", "page"),
+        (1.0, 2.0, "96 % of its clients are served by us-east, and 2 % still get an error", "page"),
+        (0.5, 2.0, "98 % of its clients are served by us-east, and 1 % still get an error", "page"),
         (1.0, 0.0, "96 % of its clients are served by us-east, and no request fails", "unknown"),
     ],
 )
 def test_the_headline_has_both_views_of_a_region_that_sends_its_clients_away(
     dns_weight, failed_per_s, ending, level
 ):
-    moved = [["service-0", "slow", dns_weight, 100.0, failed_per_s, {"us-east": 96.0}]]
-    given = with_traffic(moved=moved, failing=[["service-0", 50.0, 0.9, NOW_S, []]])
+    moved = [["service-0", "slow", dns_weight, 100.0, failed_per_s, {"us-east": 96.0}, 0.0]]
+    given = with_traffic(forwarded=moved, failing=[["service-0", 50.0, 0.9, NOW_S, []]])
     assert impact(**given) == ([f"eu-west is slow. {ending}"], level, False)
     assert impact(**given | {"services": services(2)})[0][0].startswith(
         "eu-west is slow for service-0."
     )
 
 
+def test_a_spillover_does_not_hide_a_service_that_stays_slow():
+    moved = [["www", "slow", 1.0, 100.0, 0.0, {"us-east": 96.0}, 0.0]]
+    slow = [[name, 10.0, 1.0, NOW_S, []] for name in ("www", "api")]
+    notices = view(facts(**with_traffic(forwarded=moved, slow=slow)))["notices"]
+    assert notices == ["api in eu-west: all requests are slow"]
+
+
+def test_retries_are_not_called_a_move():
+    retried = [["service-0", "slow", 1.0, 100.0, 0.0, {"us-east": 30.0}, 30.0]]
+    assert impact(**with_traffic(forwarded=retried))[0] == [
+        "eu-west is slow. 30 % of its requests are retried in us-east, and no request fails"
+    ]
+
+
+@pytest.mark.parametrize(
+    "traffic",
+    [
+        {"forwarded": [["service-0", "capacity", 1.0, 100.0, 0.0, {"us-east": 10.0}, 0.0]]},
+        {"slow": [FAILS]},
+        {"client_errors": [FAILS]},
+    ],
+)
+def test_a_page_comes_before_a_minor_impact(traffic):
+    def headline(level):
+        return impact(**with_traffic(**traffic), problems=[problem("the disk is full", level)])[0][
+            0
+        ]
+
+    assert headline("page") == f"The disk is full. {headline('ticket')}"
+
+
 def test_a_move_does_not_hide_a_service_that_fails_more():
-    moved = [["service-0", "slow", 1.0, 100.0, 2.0, {"us-east": 96.0}]]
-    assert impact(**with_traffic(moved=moved, failing=[FAILS]))[0][0].startswith(
+    moved = [["service-0", "slow", 1.0, 100.0, 2.0, {"us-east": 96.0}, 0.0]]
+    assert impact(**with_traffic(forwarded=moved, failing=[FAILS]))[0][0].startswith(
         "www in eu-west: 4 %"
     )
 
 
 def test_a_move_without_failures_does_not_hide_that_no_edge_is_reporting():
-    moved = [["service-0", "capacity", 1.0, 100.0, 0.0, {"us-east": 10.0}]]
-    given = with_traffic(moved=moved) | {"edges": ["edge-9"]}
+    moved = [["service-0", "capacity", 1.0, 100.0, 0.0, {"us-east": 10.0}, 0.0]]
+    given = with_traffic(forwarded=moved) | {"edges": ["edge-9"]}
     assert impact(**given)[0][0].startswith("No edge is reporting")
 
 

@@ -5,6 +5,7 @@ import pytest
 from gslb.balancer.passive_health import PassiveHealth
 from gslb.config.schema.alerts import RulesSection
 from gslb.control.health.problems.pools import (
+    current_failures,
     failing_pools,
     has_new_client_errors,
     is_significant,
@@ -111,3 +112,23 @@ def test_a_slow_pool_names_the_setting(spillover):
 )
 def test_only_a_clear_rise_of_4xx_responses_is_reported(errors, requests, usual_share, is_new):
     assert has_new_client_errors(errors, requests, usual_share) is is_new
+
+
+@pytest.mark.parametrize(
+    ("requests", "failed_newest_first", "expected"),
+    [
+        (100, [30, 0, 0, 0, 0, 0], (30, 100, 10)),
+        (100, [0, 30, 30, 30, 30, 30], None),
+        (100, [0, 0, 0, 0, 0, 6], None),
+        (10, [0, 1, 1, 1, 1, 1], (5, 60, 60)),
+    ],
+    ids=["new", "repaired", "long over", "quiet"],
+)
+def test_the_error_rate_is_that_of_the_shortest_conclusive_time(
+    requests, failed_newest_first, expected
+):
+    def delivered(last_s):
+        steps = failed_newest_first[: last_s // 10]
+        return {WWW: RequestCounts(requests * len(steps), failed=sum(steps))}
+
+    assert current_failures(delivered, 60, 10).get(WWW) == expected

@@ -17,7 +17,7 @@ def test_a_pool_is_reported_once_with_its_worst_service():
     [problem] = moving_pools("eu", [row("www", 0.9), row("api", 0.1)])
     assert problem.component == "eu/web"
     assert problem.text == (
-        "eu is slow: pool web keeps 10% of the clients of api and www at {nodes}; the evidence; "
+        "eu is slow: spillover is active for api and www in pool web at {nodes}; the evidence; "
         "with `spillover: always`, clients move to a healthier region"
     )
 

@@ -1,0 +1,148 @@
+"""Where requests arrive, and which regions serve them.
+
+DNS sends a client to one region, which may forward its requests to another. The headline, the
+tables, the map, `gslb explain` and the alerts all take their figures on this from here.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from gslb.control.problems.traffic.models import ForwardedService
+from gslb.control.status.cluster_facts import ClusterFacts
+from gslb.control.status.cluster_responses import ForwardedTraffic
+from gslb.health.spillover_controller import DNS_ONLY_STEP
+from gslb.model import SpilloverCause, State
+
+ALL_SERVICES = ""
+
+
+@dataclass(slots=True)
+class TrafficFlow:
+    """The requests that clients send to one region, summed over its nodes.
+
+    Attributes:
+        received_per_s: Those that arrive there, wherever they are served.
+        demand_per_s: An estimate that includes the clients that DNS sends elsewhere for spillover.
+        forwarded_per_s: By the region that serves them. This includes `retried_per_s`.
+        cause: The reason for its spillover, if it has any.
+    """
+
+    region: str
+    received_per_s: float = 0.0
+    demand_per_s: float = 0.0
+    failed_per_s: float = 0.0
+    retried_per_s: float = 0.0
+    forwarded_per_s: dict[str, float] = field(default_factory=dict)
+    cause: SpilloverCause | None = None
+    services: set[str] = field(default_factory=set)
+
+    def add(
+        self, received_per_s: float, forwarded_per_s: Mapping[str, float], dns_weight: float = 1.0
+    ) -> None:
+        # A retry is counted later than its request, which may have left the window by then.
+        received_per_s = max(received_per_s, sum(forwarded_per_s.values()))
+        self.received_per_s += received_per_s
+        self.demand_per_s += received_per_s / max(dns_weight, DNS_ONLY_STEP)
+        for region, rate in forwarded_per_s.items():
+            self.forwarded_per_s[region] = self.forwarded_per_s.get(region, 0.0) + rate
+
+    def add_service(self, row: ForwardedService) -> None:
+        self.add(row.requests_per_s, row.forwarded_per_s, row.dns_weight)
+        self.failed_per_s += row.failed_per_s
+        self.retried_per_s += row.retried_per_s
+        self.cause = self.cause or row.cause
+        self.services.add(row.service)
+
+    @property
+    def local_per_s(self) -> float:
+        return max(0.0, self.received_per_s - sum(self.forwarded_per_s.values()))
+
+    @property
+    def served_elsewhere(self) -> float:
+        """The fraction of the demand that other regions serve, because of DNS or forwarding."""
+        return 1.0 - self.local_per_s / self.demand_per_s if self.demand_per_s else 0.0
+
+
+class TrafficFractions(NamedTuple):
+    """The fractions of all requests that arrive at a region, and that it serves."""
+
+    received: float
+    served: float
+
+
+def _flow_of(facts: ClusterFacts, region: str, services: set[str]) -> TrafficFlow:
+    """Add up some services at all nodes of a region, including those that forward nothing."""
+    flow = TrafficFlow(region)
+    for _, node_region, traffic in facts.traffic_reports():
+        if node_region != region:
+            continue
+        forwarded = {row.service: row for row in traffic.forwarded if row.service in services}
+        for row in forwarded.values():
+            flow.add_service(row)
+        for rate in traffic.services or ():
+            if rate.service in services and rate.service not in forwarded:
+                flow.add(rate.requests_per_s, {})
+                flow.failed_per_s += rate.requests_per_s * rate.error_rate
+    return flow
+
+
+def _total_flows(facts: ClusterFacts) -> dict[str, TrafficFlow]:
+    flows: dict[str, TrafficFlow] = {}
+    for _, region, traffic in facts.traffic_reports():
+        if traffic.received_per_s is not None:
+            flow = flows.setdefault(region, TrafficFlow(region))
+            flow.add(traffic.received_per_s, traffic.forwarded_per_s)
+    return flows
+
+
+def spillovers(facts: ClusterFacts, service: str = ALL_SERVICES) -> list[TrafficFlow]:
+    """Return a flow for each region with spillover, over the affected services, worst first."""
+    affected = defaultdict[str, set[str]](set)
+    for _, region, traffic in facts.traffic_reports():
+        # The report of a region that has gone down or was drained may still list its spillover.
+        if region in facts.regions and facts.regions[region].state is State.UP:
+            for row in traffic.forwarded:
+                if row.cause and service in {ALL_SERVICES, row.service}:
+                    affected[region].add(row.service)
+    flows = (_flow_of(facts, region, services) for region, services in affected.items())
+    return sorted(
+        (flow for flow in flows if flow.served_elsewhere),
+        key=lambda flow: (-flow.failed_per_s, -flow.served_elsewhere, flow.region),
+    )
+
+
+def forwarded_traffic(facts: ClusterFacts) -> list[ForwardedTraffic]:
+    """Return what regions forward to each other for any reason, in total and by service."""
+    flows = {(ALL_SERVICES, region): flow for region, flow in _total_flows(facts).items()}
+    for _, region, traffic in facts.traffic_reports():
+        for row in traffic.forwarded:
+            if (row.service, region) not in flows:
+                flows[row.service, region] = _flow_of(facts, region, {row.service})
+    return [
+        ForwardedTraffic(service, region, destination, rate / flow.received_per_s)
+        for (service, region), flow in sorted(flows.items())
+        for destination, rate in sorted(flow.forwarded_per_s.items())
+        if rate and region in facts.regions and destination in facts.regions
+    ]
+
+
+def traffic_fractions(facts: ClusterFacts) -> dict[str, TrafficFractions]:
+    """Return the fractions by region. There are none if a working region's requests are unknown."""
+    flows = _total_flows(facts)
+    total_per_s = sum(flow.received_per_s for flow in flows.values())
+    working = {name for name, region in facts.regions.items() if region.state is not State.DOWN}
+    if not total_per_s or working - flows.keys():
+        return {}
+
+    fractions = {}
+    for name, flow in flows.items():
+        for_others_per_s = sum(other.forwarded_per_s.get(name, 0.0) for other in flows.values())
+        served_per_s = flow.local_per_s + for_others_per_s
+        fractions[name] = TrafficFractions(
+            flow.received_per_s / total_per_s, served_per_s / total_per_s
+        )
+    return fractions
