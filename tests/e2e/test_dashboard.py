@@ -254,9 +254,9 @@ async def test_region_can_be_forced_down_and_restored_from_the_dashboard(demo, b
         until(lambda: sandbox.region_of() != "eu-west", 10, "they have moved")
         await page.show("overview")
         await page.shows("forced down")
-        await page.shows("of the clients moved in the last hour")
+        await page.shows("of the clients moved by DNS in the last hour")
         await page.show("service/www.example.com")
-        await page.shows(r"eu-west\t0\s%\t0\t–", 40)  # no clients and no requests, which is known
+        await page.shows(r"eu-west\t0\s%\t0\s%\t0\t–", 40)  # no clients and no requests, not unknown
         row = get(f"{page.node}v1/overrides").json()["overrides"][0]
         assert row["author"] != "anonymous"
         await page.show("overrides/auto/eu-west")
@@ -351,6 +351,34 @@ async def test_the_header_keeps_one_row_when_nodes_are_missing(demo, browser):
             ), width
 
 
+async def test_the_overview_shows_forwarded_requests_and_ends_its_charts_at_the_tiles(
+    demo, browser
+):
+    async with opened(browser, demo[1]) as page:
+        await page.shows(r"(?s)Response time, p95.*\d\d:\d\d\s+\d\d:\d\d")  # its chart
+        shown = await page.browser.look(
+            """Promise.all([import("/page/api.js"), import("/page/overview.js")])
+            .then(async ([{state}, {overviewView}]) => {
+              const {service} = state;
+              const current = {"eu-west": 0.4, "us-east": 0.6};
+              const place = {country: "DE", latitude: 52, longitude: 13, share: 1};
+              state.clients[service] = {locations: [{...place, current, previous: current}]};
+              state.cluster.forwarded = [{service, region: "eu-west", destination: "us-east", fraction: 0.75}];
+              state.cluster.totals.p95_s = 50;
+              const [, view] = await overviewView.render();
+              const texts = selector => [...view.querySelectorAll(selector)].map(one => one.textContent);
+              const selectors = ["path.forwarded", ".marker", ".regions td", ".countries td", ".values span"];
+              return JSON.stringify(selectors.map(texts)).replace(/\\s/g, " ");
+            })"""
+        )
+        arrows, markers, regions, countries, axes = json.loads(shown)
+        assert len(arrows) == 1
+        assert "eu-west DNS 40 %, serves 10 %" in markers
+        assert regions[regions.index("60 %") + 1] == "90 %"
+        assert countries[1:] == ["us-east 60 %, eu-west 40 %", "us-east 90 %, eu-west 10 %"]
+        assert "50 s" in axes
+
+
 async def test_a_choice_outlasts_refreshes_and_any_address_can_be_looked_up(demo, browser):
     async with opened(browser, demo[1]) as page:
         await page.show("service/www.example.com")
@@ -418,7 +446,7 @@ async def test_a_region_dies_and_comes_back_while_the_browsers_clock_is_wrong(de
         await page.shows("No client impact", 40)
         assert "web-1" in await page.show("region/ap-south")
         os.killpg(int((logs / "ap-south.pid").read_text()), signal.SIGKILL)
-        await page.shows("Region ap-south is down", 15)
+        await page.shows("region ap-south is down", 15)
         await page.shows("The servers are unknown: no node of ap-south is reporting", 30)
         await page.resize(PHONE)
         await page.assert_fits(PHONE, "a region that is down")
@@ -427,7 +455,7 @@ async def test_a_region_dies_and_comes_back_while_the_browsers_clock_is_wrong(de
         await page.assert_fits(PHONE, "the alarm")
         text = await page.show("overview")
         assert "ap-south is down. Its clients now go to eu-west and us-east." in text
-        assert "Health checks fail for ap-south" in text
+        assert "Clients with a cached DNS answer may still try ap-south" in text
         os.kill(int((logs / "demo.pid").read_text()), signal.SIGUSR1)
         text = await page.shows("No client impact", 60)
         assert "2001" not in text

@@ -2,12 +2,14 @@
 // Everything that the dashboard shows comes through this module.
 
 const API_PREFIX = "/v1";
-const RECENT_INTERVAL_MS = 15_000;
+const RECENT_INTERVAL_MS = 10_000;
 const CLIENTS_INTERVAL_MS = 60_000;
-const FIRST_CLIENTS_INTERVAL_MS = 5000;
+const CHANGING_CLIENTS_INTERVAL_MS = 5000;
 const RECONNECT_DELAY_MS = 2000;
 const STREAM_TIMEOUT_MS = 12_000;
 const REORDER_WINDOW_MS = 5000;
+// Sessions and single retries forward a few requests all the time.
+const FORWARDED_MIN = 0.01;
 const TOKEN_KEY = "token";
 
 /** A response with an error status. */
@@ -90,7 +92,7 @@ function notify(change) {
 // The inputs of steering. When they change, the clients' regions are fetched again.
 const steeringKey = (cluster) =>
   JSON.stringify([
-    cluster.regions.map((region) => [region.name, region.state, region.weight]),
+    cluster.regions.map((region) => [region.name, region.condition, region.weight]),
     cluster.overrides.length,
   ]);
 
@@ -229,10 +231,13 @@ export async function start() {
   refreshRecent();
   repeatWhileVisible(refreshRecent, RECENT_INTERVAL_MS);
   repeatWhileVisible(refreshClients, CLIENTS_INTERVAL_MS);
-  // The first clients become known within seconds after the cluster starts.
+  // The first clients become known within seconds after the cluster starts. A spillover changes the
+  // DNS answers of single services, which `steeringKey` doesn't see.
   repeatWhileVisible(() => {
-    if (Object.values(state.clients).some((clients) => !clients.measured)) refreshClients();
-  }, FIRST_CLIENTS_INTERVAL_MS);
+    const isStarting = Object.values(state.clients).some((clients) => !clients.measured);
+    const hasSpillover = state.cluster.regions.some((region) => region.condition === "spillover");
+    if (isStarting || hasSpillover) refreshClients();
+  }, CHANGING_CLIENTS_INTERVAL_MS);
   setInterval(checkStreamTimeout, 1000);
   document.addEventListener("visibilitychange", connectStream);
   connectStream();
@@ -287,6 +292,21 @@ export function regionShares(service = "", period = "current") {
   return shares;
 }
 
+/** The requests of a service that regions forward to each other. */
+export const forwarded = (service = "") =>
+  state.cluster.forwarded.filter((row) => row.service === service && row.fraction >= FORWARDED_MIN);
+
+/** Turns the shares of clients that DNS sends to each region into those that each region serves. */
+export function afterForwarding(byDns, service) {
+  const served = { ...byDns };
+  for (const { region, destination, fraction } of forwarded(service)) {
+    const share = (byDns[region] || 0) * fraction;
+    served[region] = Math.max(0, (served[region] || 0) - share);
+    served[destination] = (served[destination] || 0) + share;
+  }
+  return served;
+}
+
 /** The countries of a service's clients, largest first. `to` lists pairs of region and share. */
 export function countries(service = "") {
   const byCode = {};
@@ -321,11 +341,13 @@ export const isInRegion = (problem, region) =>
 export function regions(service = "") {
   const current = regionShares(service);
   const previous = regionShares(service, "previous");
+  const served = afterForwarding(current, service);
   return state.cluster.regions.map((region) => {
     const hasLoad = region.capacity && region.requests_per_s !== null;
     return {
       ...region,
       share: current[region.name] || 0,
+      servedShare: served[region.name] || 0,
       previousShare: previous[region.name] || 0,
       load: hasLoad ? region.requests_per_s / region.capacity : null,
       problem: state.cluster.problems.find((problem) => isInRegion(problem, region.name)),

@@ -152,7 +152,8 @@ export const SERVER = {
   override: ["~Override", serverOverrideLink, "action"],
 };
 
-export const sentence = (text) => text && `${text[0].toUpperCase()}${text.slice(1)}.`;
+// The first word may be a name, such as eu-west, which must keep its case.
+export const sentence = (text) => text && `${text}.`;
 
 export const problemNotice = (problem) =>
   notice(problem.level, sentence(problem.text), ` Since ${timestamp(problem.since_unix_s)}.`);
@@ -198,6 +199,7 @@ const EVENT_ICONS = { override: "override", clients: "moved" };
 
 export function eventIconName(event) {
   if (EVENT_ICONS[event.kind]) return EVENT_ICONS[event.kind];
+  if (event.kind === "spillover" && event.state === "active") return "moved";
   if (["up", "serving", "resolved", "ended"].includes(event.state)) return "ok";
   if (["down", "failed"].includes(event.state)) return "down";
   return "change";
@@ -245,6 +247,13 @@ export function nodeCount() {
   );
 }
 
-/** A chart of a series of `state.recent`; null until that has been fetched. */
-export const recentPlot = (values, scale) =>
-  state.recent && plot(values ?? [], state.recent.times, state.recent.to_unix_s, scale);
+/**
+ * A chart of a series of `state.recent`; null until that has been fetched. The series is some
+ * seconds old, so the `current` value is added, and the chart ends at the figure beside it.
+ */
+export function recentPlot(values, current, scale) {
+  if (!state.recent) return null;
+  const times = values ? state.recent.times : [];
+  const end = Math.max(state.cluster.at, state.recent.to_unix_s);
+  return plot([...(values ?? []), current], [...times, end], end, scale);
+}

@@ -1,7 +1,7 @@
 // Drawing primitives without a library: elements, number formats, icons and charts.
 
 const SVG_NAMESPACE = "http://www.w3.org/2000/svg";
-const SVG_TAGS = new Set(["svg", "path", "use", "g", "line", "circle", "symbol", "rect"]);
+const SVG_TAGS = new Set(["svg", "path", "use", "g", "line", "circle", "symbol", "rect", "marker"]);
 const DAY_MS = 86_400_000;
 
 const isMissing = (value) => value === null || value === undefined;

@@ -10,7 +10,8 @@ const IMPORTANT = 9;
 const hasMoved = (flow) => flow.to !== flow.from;
 const project = ({ longitude, latitude }, turns = 0) => world.point(longitude, latitude, turns);
 
-// The SVG path of a curve between two points, bent upwards.
+// The SVG path of a curve between two points, bent upwards. It consists of two halves, so that an
+// arrowhead can be in the middle, where no label hides it.
 function curve([startX, startY], [endX, endY]) {
   const dx = endX - startX;
   const dy = endY - startY;
@@ -18,22 +19,38 @@ function curve([startX, startY], [endX, endY]) {
   const bend = dx > 0 ? lift : -lift;
   const controlX = (startX + endX) / 2 + dy * bend;
   const controlY = (startY + endY) / 2 - dx * bend;
-  const format = (...coordinates) => coordinates.map(Math.round).join(" ");
-  return `M${format(startX, startY)}Q${format(controlX, controlY, endX, endY)}`;
+  const format = (...coordinates) => coordinates.map((value) => value.toFixed(1)).join(" ");
+  const firstControl = format((startX + controlX) / 2, (startY + controlY) / 2);
+  const middle = format((startX + 2 * controlX + endX) / 4, (startY + 2 * controlY + endY) / 4);
+  return `M${format(startX, startY)}Q${firstControl} ${middle}T${format(endX, endY)}`;
 }
 
+function route(start, end) {
+  if (Math.abs(start.longitude - end.longitude) <= 180) return curve(project(start), project(end));
+  // The shorter way crosses the edge of the map, so it is drawn on both sides.
+  const turns = Math.sign(start.longitude - end.longitude);
+  return curve(project(start), project(end, turns)) + curve(project(start, -turns), project(end));
+}
+
+// An arrow between two regions. Its width shows the share of all clients that it carries.
+function forwardingArrow(source, destination, fraction) {
+  return h("path.forwarded", {
+    d: route(source, destination),
+    "marker-mid": "url(#arrowhead)",
+    "--width": (2 + Math.sqrt(source.share * fraction) * 8).toFixed(2),
+  });
+}
+
+const arrowhead = () =>
+  h(
+    "marker",
+    { id: "arrowhead", markerUnits: "userSpaceOnUse", orient: "auto" },
+    h("path", { d: "M-14 -17L18 0L-14 17z" }),
+  );
+
 function arc(flow, region) {
-  let path;
-  if (Math.abs(flow.longitude - region.longitude) > 180) {
-    // The shorter way crosses the edge of the map, so it is drawn on both sides.
-    const turns = Math.sign(flow.longitude - region.longitude);
-    path =
-      curve(project(flow), project(region, turns)) + curve(project(flow, -turns), project(region));
-  } else {
-    path = curve(project(flow), project(region));
-  }
   return h(hasMoved(flow) ? "path.arc.moved" : "path.arc", {
-    d: path,
+    d: route(flow, region),
     "--width": (0.6 + Math.sqrt(flow.share) * 9).toFixed(2),
     "data-country": flow.country,
   });
@@ -153,9 +170,9 @@ function placeLabels(container, markers) {
 /**
  * Draws the map. `allFlows` come from `clientFlows`, and `regions` from `regions`, each with a
  * `note` for its label and optionally a `labelPriority`. With `zoom`, the map shows only the area
- * in which clients move.
+ * in which clients move. `forwarded` has the traffic between regions.
  */
-export function map(allFlows, regions, { zoom = false } = {}) {
+export function map(allFlows, regions, { zoom = false, forwarded = [] } = {}) {
   const byName = Object.fromEntries(regions.map((region) => [region.name, region]));
   const flows = allFlows.filter((flow) => byName[flow.to] && byName[flow.from]);
   const moved = flows.filter(hasMoved);
@@ -176,6 +193,10 @@ export function map(allFlows, regions, { zoom = false } = {}) {
     h(moved.length ? "g.dimmed" : "g", {}, arcs(unmoved)),
     h("g", {}, arcs(moved)),
     flows.map(clientDot),
+    arrowhead(),
+    forwarded.map(({ region, destination, fraction }) =>
+      forwardingArrow(byName[region], byName[destination], fraction),
+    ),
   );
   const markers = regions
     .filter((region) => isInside(viewBox, project(region)))

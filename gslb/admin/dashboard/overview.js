@@ -14,8 +14,10 @@ import {
   wholePercent,
 } from "/page/draw.js";
 import {
+  afterForwarding,
   countries,
   flowsOf,
+  forwarded,
   loadClients,
   nodeTime,
   regionShares,
@@ -53,7 +55,7 @@ function totals() {
       {},
       h("dt", {}, title),
       h("dd", {}, format(values[key])),
-      h("dd", {}, recentPlot(state.recent?.[key], scale)),
+      h("dd", {}, recentPlot(state.recent?.[key], values[key], scale)),
     );
   const errorClasses = values.error_rate > ERROR_RATE_MAX ? ".failing" : "";
   return h(
@@ -68,6 +70,7 @@ function totals() {
 
 function summary() {
   const { level, text, since_unix_s, others, unknown } = state.cluster.impact;
+  const details = [...state.cluster.notices, ...unknown];
   const [worst] = state.cluster.problems;
   let iconName = level;
   if (level === "ok") iconName = worst ? "ticket" : "healthy";
@@ -84,7 +87,13 @@ function summary() {
       "div",
       {},
       h("h1", {}, icon(text ? iconName : "unknown"), `${text || "Unknown"}.`),
-      h("p", {}, since, others > 0 && `${others} more like this. `, unknown.join(". ")),
+      h(
+        "p",
+        {},
+        since,
+        others > 0 && `${others} more like this. `,
+        details.map(sentence).join(" "),
+      ),
     ),
   );
 }
@@ -129,8 +138,8 @@ function problemList() {
   return section("problems", title, null, h("ol", {}, visible.map(problemItem)), moreButton);
 }
 
-// "go to eu-west 60 %, us-east 40 %", from pairs of region and share.
-function destinationText(destinations) {
+// "are served by eu-west 60 %, us-east 40 %", from pairs of region and share.
+function destinationText(verb, destinations) {
   const significant = destinations.filter(([, share]) => share > 0.005);
   const named = significant
     .slice(0, 3)
@@ -139,7 +148,7 @@ function destinationText(destinations) {
       h("b", {}, region || "no region"),
       share < 0.995 ? ` ${wholePercent(share)}` : "",
     ]);
-  return ["go to ", named, significant.length > 3 && ` and ${significant.length - 3} others`];
+  return [`${verb} `, named, significant.length > 3 && ` and ${significant.length - 3} others`];
 }
 
 function mapLegend(service) {
@@ -148,13 +157,15 @@ function mapLegend(service) {
     Math.max(0, share - (previous[region] || 0)),
   );
   const movedShare = sum(gains);
-  const movedText = `${wholePercent(movedShare)} of the clients moved in the last hour`;
+  const movedText = `${wholePercent(movedShare)} of the clients moved by DNS in the last hour`;
   const clientsText = state.clients[service]?.measured
-    ? "clients, and the region that serves them"
+    ? "clients, and the region that DNS sends them to"
     : "too few recent clients: showing an even sample of the Internet";
   return h(
     "p.legend",
     {},
+    forwarded(service).length > 0 &&
+      h("span", {}, h("i.key.forwarded"), "requests that one region forwards to another"),
     movedShare > 0.001 && h("span", {}, h("i.key.moved"), movedText),
     h("span", {}, h("i.key"), clientsText),
   );
@@ -163,12 +174,25 @@ function mapLegend(service) {
 function markerNote(region) {
   if (region.state === "down") return "down";
   if (region.state === "draining") return "drained";
-  return wholePercent(region.share);
+  const [byDns, served] = [region.share, region.servedShare].map(wholePercent);
+  return byDns === served ? served : `DNS ${byDns}, serves ${served}`;
 }
+
+const largestFirst = (shares) => Object.entries(shares).sort((a, b) => b[1] - a[1]);
+
+// Forwarding is measured by region, so a country is assumed to be like the region's other clients.
+// Inside a fence it isn't, and the estimate would show its clients where they can never be.
+const canEstimateCountries = (service) =>
+  !state.services.some(
+    ({ name, policies }) => (!service || name === service) && policies.includes("fence"),
+  );
+
+const servedBy = (country, service) =>
+  largestFirst(afterForwarding(Object.fromEntries(country.to), service));
 
 function mapSection(service, countryCode) {
   const markers = regions(service).map((region) => ({ ...region, note: markerNote(region) }));
-  const worldMap = map(flowsOf(service), markers);
+  const worldMap = map(flowsOf(service), markers, { forwarded: forwarded(service) });
   worldMap.append(mapLegend(service));
 
   const knownCountries = countries(service).filter((country) => country.code);
@@ -179,8 +203,10 @@ function mapSection(service, countryCode) {
       path.classList.add("selected");
     }
   }
-  const destinations =
-    selected?.to ?? Object.entries(regionShares(service)).sort((a, b) => b[1] - a[1]);
+  const served = largestFirst(afterForwarding(regionShares(service), service));
+  const destinations = selected
+    ? destinationText("are sent by DNS to", selected.to)
+    : destinationText("are served by", served);
 
   const serviceMenu = dropdown(
     "Service",
@@ -197,7 +223,7 @@ function mapSection(service, countryCode) {
     countryCode,
     (code) => select("overview", code, service || ALL_SERVICES),
   );
-  const answer = h("span.answer", {}, destinationText(destinations));
+  const answer = h("span.answer", {}, destinations);
   return h(
     "section.world",
     { "aria-label": "Clients and their regions" },
@@ -241,10 +267,11 @@ function regionTable(service) {
   const previousCell = (region) => (hasChanged(region) ? wholePercent(region.previousShare) : "");
   const columns = [
     ["Region", (region) => [regionIcon(region), regionLink(region.name)]],
-    ["Clients", clientsCell, "number"],
+    ["Sent by DNS", clientsCell, "number"],
     rows.some(hasChanged) && ["Before", previousCell, "number.muted.desktop-only"],
+    ["Served", (region) => wholePercent(region.servedShare), "number"],
     ["Requests/s", (region) => count(region.requests_per_s), "number.desktop-only"],
-    ["Load", loadCell, "number"],
+    ["Load", loadCell, "number.desktop-only"],
     ["Errors", (region) => percent(region.error_rate), "number"],
     ["p95", (region) => latency(region.p95_s), "number.desktop-only"],
     ["~Override", regionOverrideLink, "action.desktop-only"],
@@ -257,8 +284,8 @@ function regionTable(service) {
   );
 }
 
-function countryRegions(country) {
-  return country.to
+function countryRegions(destinations) {
+  return destinations
     .filter(([, share]) => share > 0.02)
     .slice(0, 2)
     .map(([region, share], index) =>
@@ -273,10 +300,12 @@ function countryRegions(country) {
 }
 
 function countryTable(service) {
+  const showsServed = forwarded(service).length > 0 && canEstimateCountries(service);
   const columns = [
     ["Country", ({ code, name }) => link(`#overview/${code}/${service || ALL_SERVICES}`, name)],
     ["Clients", (country) => percent(country.share, 1), "number"],
-    ["Region", countryRegions],
+    ["Sent by DNS", (country) => countryRegions(country.to), "wrap"],
+    showsServed && ["Served (estimate)", (row) => countryRegions(servedBy(row, service)), "wrap"],
   ];
   const options = { limit: 8, moreLabel: "more countries" };
   return section(

@@ -81,18 +81,19 @@ function observerSection(evidence) {
 }
 
 function trafficSection(region) {
-  const recentRates = state.recent?.regions[region.name] || [];
+  const recentRates = state.recent?.regions[region.name];
   const figure = (title, value) => h("div", {}, h("dt", {}, title), h("dd", {}, value));
   return section(
     "load",
     "Recent requests/s",
     h("p", {}, "all services"),
-    h("div.clients.tall", {}, recentPlot(recentRates, SCALES.rate)),
+    h("div.clients.tall", {}, recentPlot(recentRates, region.requests_per_s, SCALES.rate)),
     h(
       "dl.numbers",
       {},
       figure("Requests/s", count(region.requests_per_s)),
-      figure("Clients", wholePercent(region.share)),
+      figure("Sent by DNS", wholePercent(region.share)),
+      figure("Served", wholePercent(region.servedShare)),
       figure("Load", wholePercent(region.load)),
       figure("Errors", percent(region.error_rate)),
       figure("p95", latency(region.p95_s)),

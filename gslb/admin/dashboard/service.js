@@ -60,7 +60,7 @@ function distributionSection(service) {
     sources.length && targets.length
       ? sankey(sources, targets)
       : h("p.empty", {}, "No client gets an answer.");
-  return section("distribution", "Clients by country and region", null, content);
+  return section("distribution", "DNS answers by country", null, content);
 }
 
 const ORDINALS = ["first", "second", "third", "fourth", "fifth"];
@@ -122,7 +122,11 @@ function trace(explanation, lead) {
   const locationName = location
     ? [location.name, location.country].filter(Boolean).join(", ")
     : "an unknown location";
-  const notes = [explanation.summary, ...explanation.regions.slice(0, 5).flatMap(reasons)];
+  const notes = [
+    explanation.summary,
+    ...explanation.spillover.map((text) => `Measured: ${text}.`),
+    ...explanation.regions.slice(0, 5).flatMap(reasons),
+  ];
   return [
     h(
       "p.result",
@@ -223,13 +227,15 @@ function regionSection(service) {
   const traffic = (region) => live?.[region.name] ?? { requests_per_s: null, error_rate: null };
   const columns = [
     ["Region", (region) => [regionIcon(region), regionLink(region.name)], "wrap"],
-    ["Clients", (region) => wholePercent(region.share), "number"],
-    ["Requests/s", (region) => count(traffic(region).requests_per_s), "number"],
+    ["Sent by DNS", (region) => wholePercent(region.share), "number"],
+    ["Served", (region) => wholePercent(region.servedShare), "number"],
+    ["Requests/s", (region) => count(traffic(region).requests_per_s), "number.desktop-only"],
     ["Errors", (region) => percent(traffic(region).error_rate), "number"],
   ];
   return section(
     "regions",
     "Requests by region",
+    null,
     table("The service in its regions", columns, rows, { limit: 8 }),
   );
 }

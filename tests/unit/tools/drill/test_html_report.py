@@ -126,5 +126,5 @@ async def test_the_file_has_all_that_it_needs_also_for_a_drill_of_nothing(tmp_pa
                 await asyncio.sleep(0.05)
         assert browser.errors == []
         text = await opened(browser, tmp_path / "empty.html", Drill("eu", "kill", 5.0, (), (), ()))
-        assert "There were no requests" in text and "Drill of eu (kill): failed" in text
+        assert "there were no requests" in text and "Drill of eu (kill): failed" in text
         assert browser.errors == []
