@@ -2,7 +2,8 @@
 view.
 
 `python -m tests.support.screenshots FOLDER` writes each view in light and dark, on a desk and on a phone, before and
-after the loss; and `failover.webp`, an animation of the loss in real time, which the README has as docs/failover.webp.
+after the loss; and `failover.webp`, an animation in which the region is slow and then dies. The README has it as
+docs/failover.webp.
 """
 
 from __future__ import annotations
@@ -16,7 +17,6 @@ import sys
 import tempfile
 import time
 from functools import cache
-from itertools import pairwise
 from pathlib import Path
 
 from tests.support.browser import Browser
@@ -35,12 +35,13 @@ FORMS = {"light": (1280, "light"), "dark": (1280, "dark"), "phone": (375, "light
 HEIGHT_MAX = 2400
 TRAFFIC_S = 40  # how long visitors come before the first picture
 ANIMATION_SIZE = 1280, 900
-# the animation before and after the click, and between two frames
+# the animation before the clicks, after Slow, after Kill, and between two frames
 BEFORE_S = 2.5
+SLOW_S = 40.0
 AFTER_S = 12.0
 FRAME_S = 0.3
+SLOW_SPEED = 4  # the time after Slow is played this much faster
 PORT = re.compile(r"(?<=127\.0\.0\.1:)\d{4,5}|(?<=port: )\d{4,5}")
-KILL = "document.querySelector('.demo-panel [data-region=eu-west] button')"
 
 
 async def _emulate(browser: Browser, width: int, height: int, scheme: str) -> None:
@@ -84,25 +85,31 @@ async def _take(browser: Browser, folder: Path, node: str, prefix: str) -> None:
 
 
 async def _record_failover(browser: Browser, node: str, scratch: Path, target: Path) -> None:
-    """Clicks on Kill, and records the overview meanwhile. Each frame lasts as long as it did on the screen."""
+    """Clicks on Slow and on Kill, and records the overview meanwhile."""
     await _emulate(browser, *ANIMATION_SIZE, "light")
     await _open(browser, f"{node}#overview")
-    times: list[float] = []
+    durations_s: list[float] = []
 
-    async def record(seconds: float) -> None:
+    async def record(seconds: float, speed: int = 1) -> None:
         end = time.monotonic() + seconds
         while (now := time.monotonic()) < end:
             shot = await browser.call("Page.captureScreenshot", format="png", optimizeForSpeed=True)
-            (scratch / f"{len(times)}.png").write_bytes(base64.b64decode(shot["data"]))
-            times.append(now)
-            await asyncio.sleep(now + FRAME_S - time.monotonic())
+            (scratch / f"{len(durations_s)}.png").write_bytes(base64.b64decode(shot["data"]))
+            await asyncio.sleep(now + speed * FRAME_S - time.monotonic())
+            durations_s.append((time.monotonic() - now) / speed)
+
+    async def click(label: str) -> None:
+        button = f"""document.querySelector('[aria-label="{label}: eu-west"]')"""
+        await browser.look(f"{button}.focus({{focusVisible: true}}); {button}.click()")
 
     await record(BEFORE_S)
-    await browser.look(f"{KILL}.focus({{focusVisible: true}}); {KILL}.click()")
+    await click("Slow")
+    await record(SLOW_S, SLOW_SPEED)
+    await click("Kill")
     await record(AFTER_S)
     command = ["img2webp", "-min_size", "-lossless"]
-    for number, (begin, end) in enumerate(pairwise([*times, time.monotonic()])):
-        command += ["-d", str(round((end - begin) * 1000)), str(scratch / f"{number}.png")]
+    for number, duration_s in enumerate(durations_s):
+        command += ["-d", str(round(duration_s * 1000)), str(scratch / f"{number}.png")]
     await asyncio.to_thread(subprocess.run, [*command, "-o", str(target)], check=True)
 
 
