@@ -37,7 +37,6 @@ from gslb.runtime.publisher import Publisher
 
 RECENT_CHANGES = 20  # see `_shared`
 
-_HELD = "elsewhere, so it is held for manual failback: run gslb undrain"
 
 log = logging.getLogger("gslb.overrides")
 
@@ -198,7 +197,7 @@ class OverrideControl(Component):
         for target in targets:
             text = f"{target} is held for manual failback: it gets no clients until `gslb undrain`"
             self._set_failback_drain(
-                target, f"this edge sent its clients {_HELD}", text, is_unconfirmed=True
+                target, "this edge sent its clients elsewhere", text, is_unconfirmed=True
             )
         if targets:
             self._save()
@@ -207,7 +206,7 @@ class OverrideControl(Component):
         """Share a drain of `begin_holds` with all nodes, or withdraw it."""
         if is_confirmed:
             text = f"{hold.target} is held for manual failback at all nodes"
-            self._set_failback_drain(hold.target, f"its clients were sent {_HELD}", text)
+            self._set_failback_drain(hold.target, "held for manual failback", text)
         else:
             text = f"{hold.target} gets its clients back, because only this edge saw it down"
             emit(log, "failback", hold.target, "withdrawn", text, author=FAILBACK)

@@ -214,7 +214,7 @@ class FailbackMonitor(Component):
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         if self._context.role == "edge":
             active = self._overrides.overrides.states(self._context.now_ms())
-            yield from failback_pending(active, snapshot.status)
+            yield from failback_pending(active, snapshot.status, self._context.now_ms())
             yield from only_held_left(self._services, active, snapshot.status)
 
 

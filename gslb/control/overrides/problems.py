@@ -13,6 +13,8 @@ from gslb.model.problems import Problem
 
 FORGOTTEN_AFTER_S = 86_400
 _EFFECTS = {"drain": "is drained", "up": "is forced up", "down": "is forced down"}
+# Another edge's hold can arrive before this edge sees the failure that has caused it.
+HOLD_SETTLED_MS = 10_000
 
 
 def forgotten_overrides(
@@ -80,11 +82,12 @@ def forced_up(failing: Iterable[tuple[Override, str, str]]) -> Iterator[Problem]
         yield Problem("forced_up", target, text)
 
 
-def failback_pending(active: Iterable[Override], status: Status) -> Iterator[Problem]:
+def failback_pending(active: Iterable[Override], status: Status, now_ms: int) -> Iterator[Problem]:
     """Report what has recovered, and stays drained until an operator ends the drain."""
     for override in active:
         health = status.of(override.parsed_target.service, override.parsed_target.region)
-        if override.is_hold and (health is None or health.state is not State.DOWN):
+        is_settled = now_ms - override.since_ms >= HOLD_SETTLED_MS
+        if override.is_hold and is_settled and (health is None or health.state is not State.DOWN):
             target = override.target
             text = f"{target} has recovered, but is held for manual failback"
             yield Problem("override_stale", f"{target} failback", text)

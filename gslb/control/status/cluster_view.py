@@ -64,6 +64,7 @@ def cluster_view(facts: ClusterFacts) -> ClusterResponse:
             *failing_open(facts),
             *slow_beside_spillover(facts),
             *_configuration_trials(facts),
+            *_automatic_failback(facts),
         ],
         failing=failing_services(facts),
         problems=facts.problems,
@@ -88,6 +89,17 @@ def _recent_events(facts: ClusterFacts) -> list[EventResponse] | None:
     since_s = min((problem.since_unix_s for problem in facts.problems), default=facts.now_s)
     changes = recent_changes(facts.events)
     return [event for event in changes if event.at >= since_s - EVENTS_AGE_S][:EVENTS_MAX]
+
+
+def _automatic_failback(facts: ClusterFacts) -> Iterator[str]:
+    """Say which regions will get their clients back without a command."""
+    rules = {"region_down", "region_degraded"}
+    failed = {site_of(problem.component) for problem in facts.problems if problem.rule in rules}
+    for service in facts.services:
+        if service.is_active_passive:
+            failed -= {region.name for region in service.regions}
+    if failed and not facts.overrides:
+        yield f"Clients return to {some_names(failed)} automatically after a recovery"
 
 
 def _configuration_trials(facts: ClusterFacts) -> Iterator[str]:

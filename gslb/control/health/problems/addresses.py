@@ -49,6 +49,7 @@ def _unreached_addresses(health: AddressHealth, ignored: Collection[str]) -> Ite
         for vantage, vote in votes.items()
         if vote.state not in _FAILING
     }
+    lost = {(owner, addresses.lost) for owner, addresses in health.usable().items()}
     for key, votes in health.votes.items():
         if key in health.faults or key.owner in ignored:
             continue
@@ -62,7 +63,8 @@ def _unreached_addresses(health: AddressHealth, ignored: Collection[str]) -> Ite
                 f"the fault may be at either end: {health.failure(key)}"
             )
             yield Problem("address_down", " ".join(key), text, "page")
-        elif observers:
+        # A region that has lost an address family has its own problem, and can't blame others.
+        elif any((vantage, family_of(key.address)) not in lost for vantage in observers):
             reason = quoted(votes[observers[0]].reason)
             text = (
                 f"{some_names(observers)} can't reach {key.address} of {owner_text(key.owner)}: "

@@ -92,5 +92,8 @@ def test_only_a_failback_drain_without_an_expiry_waits_for_an_operator():
         ("us-east", "drain", FAILBACK, "", HOUR),
         ("ap-south", "drain", "ada", "", 0),
     )
-    [problem] = failback_pending(overrides.active(ORDERED * 1000), Status())
+    active = list(overrides.active(ORDERED * 1000))
+    # At first, this edge may not have seen the failure yet.
+    assert not list(failback_pending(active, Status(), (ORDERED + 1) * 1000))
+    [problem] = failback_pending(active, Status(), (ORDERED + 10) * 1000)
     assert problem.component == "eu-west failback"
