@@ -362,8 +362,8 @@ class Connection(ClientSide):
 
     def _uses_pipelining(self) -> bool:
         """Whether the client has ever sent a request before it had the previous response."""
-        # Some clients send an empty line after a body (RFC 9112 §2.2).
-        return self._has_pipelined or (not self.request.body_left and bool(self._buffer.strip()))
+        # Stray bytes are no request: some clients send an empty line after a body (RFC 9112 §2.2).
+        return self._has_pipelined or (not self.request.body_left and b" HTTP/1." in self._buffer)
 
     # Slow and departed clients
 

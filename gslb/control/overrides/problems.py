@@ -89,7 +89,10 @@ def failback_pending(active: Iterable[Override], status: Status, now_ms: int) ->
         is_settled = now_ms - override.since_ms >= HOLD_SETTLED_MS
         if override.is_hold and is_settled and (health is None or health.state is not State.DOWN):
             target = override.target
-            text = f"{target} has recovered, but is held for manual failback"
+            text = (
+                f"{target} passes its checks, but is held for manual failback: "
+                "undrain it only when its data is up to date"
+            )
             yield Problem("override_stale", f"{target} failback", text)
 
 

@@ -35,6 +35,7 @@ CONFIGURED = {
     "gslb.config.schema.plugins.adapter_of",
     "gslb.model.keys._fields_of",
     "gslb.common.json_documents._adapter",
+    "gslb.common.outbound._load_context",
     "gslb.common.patterns.wildcard_matcher",
     "gslb.edge.dns.transfers.agreement._is_valid",  # the addresses of configured targets
     "gslb.http.cookies._pair",

@@ -21,12 +21,20 @@ class Good(Component):
 def start(parts=()):
     config = SimpleNamespace(
         cluster="c",
+        regions={},
+        edges={},
+        zones={},
         secrets=SimpleNamespace(cluster=()),
         state=SimpleNamespace(redis=[], require_signatures=False),
     )
     directory = SimpleNamespace(raise_incarnation=lambda *_: 1)
     context = SimpleNamespace(
-        role="edge", node="edge-1", directory=directory, scoreboard=Scoreboard(1), **clock_fields()
+        role="edge",
+        name="edge-1",
+        node="edge-1",
+        directory=directory,
+        scoreboard=Scoreboard(1),
+        **clock_fields(),
     )
     return context, ReportSync(context, SimpleNamespace(config=config), parts)
 
