@@ -67,7 +67,7 @@ def reload(
 
     If the new configuration is invalid or has too large an impact on clients, the nodes report this
     and keep their current one. A node that has clients then tries it for the time in reload.canary,
-    and goes back if they fare worse. The command waits for the result, so reload one host at a time.
+    and rolls back if errors rise. The command waits for the result, so reload one host at a time.
 
     A node that gets its configuration from `gslb apply` ignores its YAML files. It reads its
     secrets and deploy.pub again, and retries a confirmed bundle that it couldn't use.

@@ -100,7 +100,7 @@ def print_explanation(explanation: Explanation, *, verbose: bool) -> None:
         _print_regions(explanation.regions)
         console.print(escape(explanation.summary))
         for text in explanation.spillover:
-            console.print(escape(f"Measured: {text}."))
+            console.print(escape(f"{text}."))
         if verbose:
             console.print()
             _print_evidence(explanation.regions)

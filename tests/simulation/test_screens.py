@@ -121,11 +121,11 @@ def test_a_region_with_spillover(new_cluster, spillover, fault, wait_s):
     assert moved > 0.9
     assert [moved, sum(failed)] == pytest.approx([moved_share(irish), error_rate(irish)], abs=0.04)
     assert f"of its requests for {NEAREST} to virginia" in cluster.gslb("status").stdout
-    assert f"Measured: {status.impact.text}." in explanation(cluster)
+    assert f"{status.impact.text}." in explanation(cluster)
     assert table(cluster)["dublin"]["state"] == "spillover"
     assert_table_and_map_are_true(cluster)
     assert [state for kind, state in events(cluster) if kind != "server"] == ["active"]
-    assert "share" in {event["kind"] for event in cluster.api("/history")["events"]}
+    assert "weight" in {event["kind"] for event in cluster.api("/history")["events"]}
 
 
 def test_the_error_rate_follows_a_fault_and_its_repair(new_cluster):

@@ -284,6 +284,8 @@ def _become(request: dict[str, Any], descriptors: Sequence[int]) -> None:
     for descriptor, target in zip((nothing, *descriptors), range(3), strict=True):
         os.dup2(descriptor, target)
         os.close(descriptor)
+    # The old stream remembers whether its file was seekable.
+    sys.stdout = open(1, "w", buffering=1, closefd=False)  # noqa: SIM115 - until the process ends
     os.environ.clear()
     os.environ.update(request["env"])
     # a shell's background job starts with them ignored

@@ -342,12 +342,16 @@ export function regions(service = "") {
   const current = regionShares(service);
   const previous = regionShares(service, "previous");
   const served = afterForwarding(current, service);
+  // For all services, the tables have the same measurements as `gslb status`. For one service, or
+  // with external load balancers, there is only the estimate from the client networks.
+  const isMeasured = !service && state.cluster.regions.some((region) => region.received !== null);
   return state.cluster.regions.map((region) => {
     const hasLoad = region.capacity && region.requests_per_s !== null;
     return {
       ...region,
       share: current[region.name] || 0,
-      servedShare: served[region.name] || 0,
+      sentShare: (isMeasured ? region.received : current[region.name]) || 0,
+      servedShare: (isMeasured ? region.served : served[region.name]) || 0,
       previousShare: previous[region.name] || 0,
       load: hasLoad ? region.requests_per_s / region.capacity : null,
       problem: state.cluster.problems.find((problem) => isInRegion(problem, region.name)),

@@ -173,8 +173,9 @@ function mapLegend(service) {
 
 function markerNote(region) {
   if (region.state === "down") return "down";
+  if (region.condition === "held" && !region.share) return "held";
   if (region.state === "draining") return "drained";
-  const [byDns, served] = [region.share, region.servedShare].map(wholePercent);
+  const [byDns, served] = [region.sentShare, region.servedShare].map(wholePercent);
   return byDns === served ? served : `DNS ${byDns}, serves ${served}`;
 }
 
@@ -203,7 +204,9 @@ function mapSection(service, countryCode) {
       path.classList.add("selected");
     }
   }
-  const served = largestFirst(afterForwarding(regionShares(service), service));
+  const served = largestFirst(
+    Object.fromEntries(markers.map((one) => [one.name, one.servedShare])),
+  );
   const destinations = selected
     ? destinationText("are sent by DNS to", selected.to)
     : destinationText("are served by", served);
@@ -262,7 +265,7 @@ function regionTable(service) {
     bar(region.share / largest, {
       previous: hasChanged(region) ? region.previousShare / largest : undefined,
     }),
-    h("span.number", {}, wholePercent(region.share)),
+    h("span.number", {}, wholePercent(region.sentShare)),
   ];
   const previousCell = (region) => (hasChanged(region) ? wholePercent(region.previousShare) : "");
   const columns = [

@@ -92,7 +92,7 @@ function trafficSection(region) {
       "dl.numbers",
       {},
       figure("Requests/s", count(region.requests_per_s)),
-      figure("Sent by DNS", wholePercent(region.share)),
+      figure("Sent by DNS", wholePercent(region.sentShare)),
       figure("Served", wholePercent(region.servedShare)),
       figure("Load", wholePercent(region.load)),
       figure("Errors", percent(region.error_rate)),

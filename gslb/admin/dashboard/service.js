@@ -124,7 +124,7 @@ function trace(explanation, lead) {
     : "an unknown location";
   const notes = [
     explanation.summary,
-    ...explanation.spillover.map((text) => `Measured: ${text}.`),
+    ...explanation.spillover.map((text) => `${text}.`),
     ...explanation.regions.slice(0, 5).flatMap(reasons),
   ];
   return [

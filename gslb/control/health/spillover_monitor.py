@@ -155,7 +155,7 @@ class SpilloverMonitor(Component):
         else:
             state = f"{self._pool_spillover[key].dns_weight:.2f}"
             text = f"DNS sends {self._pool_spillover[key].dns_weight:.0%} of the {clients} to {self._region}"
-        emit(log, "share", self._region, state, text, level=level, reason=reason, pool=key.pool)
+        emit(log, "weight", self._region, state, text, level=level, reason=reason, pool=key.pool)
 
     def _rows(self) -> list[SpilloverRow]:
         return [

@@ -98,7 +98,8 @@ def _automatic_failback(facts: ClusterFacts) -> Iterator[str]:
     for service in facts.services:
         if service.is_active_passive:
             failed -= {region.name for region in service.regions}
-    if failed and not facts.overrides:
+    failed -= {override.target.rpartition("@")[2] for override in facts.overrides}
+    if failed:
         yield f"Clients return to {some_names(failed)} automatically after a recovery"
 
 

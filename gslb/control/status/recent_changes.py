@@ -15,7 +15,7 @@ from gslb.model.identifiers import region_of_node
 
 SIMILAR_S = 60.0  # similar events within this time are one change
 # Alerts repeat the problems. The others are steps of a failover or a spillover, which has an event.
-_OMITTED_KINDS = frozenset({"alert", "clients", "share"})
+_OMITTED_KINDS = frozenset({"alert", "clients", "weight"})
 # A node also reports these states when it starts. They are news only after another state.
 _NORMAL_STATES = frozenset({"up", "started", "serving", "resolved", "shared"})
 
@@ -55,7 +55,7 @@ def _topic(event: EventResponse) -> Hashable:
     if event.kind in {"service", "failback"}:
         return event.kind, event.subject.partition("@")[2]
     if event.kind == "configuration" or event.author:
-        return event.kind, event.subject, event.author, event.details.get("reason")
+        return event.kind, event.subject, event.author, event.text, event.details.get("reason")
     if event.kind == "server":
         return event.kind, region_of_node(event.node), event.subject.partition("/")[0]
     return event.kind, event.subject, "" if event.kind in SHARED_KINDS else event.node

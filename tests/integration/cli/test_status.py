@@ -8,6 +8,7 @@ import subprocess
 import sys
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from itertools import takewhile
 
 import pytest
 
@@ -86,7 +87,7 @@ def test_in_a_pipe_only_changes_are_printed(box):
                 start_new_session=False,
             )
         stack.callback(process.kill)
-        first = list(iter(out.readline, "\n")), list(iter(out.readline, "\n"))
+        first = list(takewhile(str.strip, out)), list(takewhile(str.strip, out))
         assert first[0] == ["No client impact.\n"]
         states += [facts(now_s=1.0), facts(problems=[problem("the disk of edge-1 is full")])]
         second = "".join(out.readline() for _ in range(4))

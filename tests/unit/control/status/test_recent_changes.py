@@ -10,7 +10,7 @@ def times(*events):
 
 def test_a_normal_start_and_the_steps_of_a_change_are_omitted():
     start = event(1, "node", state="started"), event(2, state="up"), event(3, "server", state="up")
-    assert times(*start, event(4, "share"), event(5, "clients"), event(6, "alert")) == []
+    assert times(*start, event(4, "weight"), event(5, "clients"), event(6, "alert")) == []
 
 
 def test_only_a_node_that_saw_the_failure_reports_the_recovery():
