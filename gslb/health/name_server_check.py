@@ -8,11 +8,10 @@ from typing import ClassVar
 
 import dnslib
 
+from gslb.common.resolver.dns_message import MalformedMessage, edns_option, parse_message
 from gslb.health.check import Exchange, ProbeReply, Result
 
 NSID = 3  # the EDNS option in which a server reports its name (RFC 5001)
-_OPT = b"\0\0\x29"  # the owner and type of the OPT record, the last record in our responses
-_QR_AA = 0x84  # the flags of an authoritative response
 _NAME = re.compile(rb"[\w.-]{1,64}", re.ASCII)
 
 
@@ -42,15 +41,17 @@ class NameServerCheck:
         return len(data) >= 2 and len(data) >= 2 + int.from_bytes(data[:2], "big")
 
     def evaluate(self, reply: ProbeReply) -> Result:
-        wire = reply.body[2:] if self.tcp else reply.body
-        if len(wire) < 12 or not wire[2] & 0x80:
+        try:
+            message = parse_message(reply.body[2:] if self.tcp else reply.body)
+        except MalformedMessage:
+            message = None
+        if message is None or not message.header.qr:
             return Result(False, "its reply is not a DNS response")
-        if rcode := wire[3] & 0xF:
+        if rcode := message.header.rcode:
             return Result(False, f"it answers {dnslib.RCODE.get(rcode, rcode)} for {self.zone}")
-        if wire[2] & _QR_AA != _QR_AA:
+        if not message.header.aa:
             return Result(
                 False, f"another program answers there: it isn't authoritative for {self.zone}"
             )
-        _, _, opt = wire.rpartition(_OPT)
-        node_name = _NAME.fullmatch(opt[12:]) if opt[8:10] == NSID.to_bytes(2, "big") else None
+        node_name = _NAME.fullmatch(edns_option(message, NSID))
         return Result(True, "it answers", node_name[0] if node_name else b"")

@@ -325,7 +325,7 @@ ALGORITHM = b"\x0bhmac-sha256\0"
 SIGNATURE = b"\0\0\xfa\0\xff\0\0\0\0\0\x1f" + ALGORITHM + bytes(7) + b"\1\0\2ab" + bytes(6)
 OPTIONS = b"\0\x08\0\7\0\1\x18\0\1\2\3" + b"\0\x0a\0\x08abcdefgh" + b"\0\3\0\0" + b"\0\0\0\0"
 ANSWER = b"\0\0\x84\0\0\1\0\3\0\0\0\0" + NAME + b"\0\x21\0\1"
-SRV = b"\xc0\x0c\0\x21\0\1\0\0\0\1\0\x0b\0\1\0\1\0\x50\1t\xc0\x0c\0"
+SRV = b"\xc0\x0c\0\x21\0\1\0\0\0\1\0\x0a\0\1\0\1\0\x50\1t\xc0\x0c"
 UPDATE = b"\0\0\x28\0\0\1\0\0\0\2\0\0" + NAME + b"\0\6\0\1"
 CHANGE = b"\1c\xc0\x0c\0\x10\0\1\0\0\0\1\0\2\1x"
 

@@ -6,55 +6,22 @@ is in edge/dns/.
 
 from __future__ import annotations
 
-import ipaddress
-import re
-import struct
 from collections.abc import Iterable
-from dataclasses import dataclass, field, replace
-from typing import NamedTuple
+from dataclasses import dataclass, field
 
-import dnslib
+from dnslib import EDNS0, QTYPE, RCODE, RR, SRV, DNSLabel, DNSRecord
+
+from gslb.common.resolver.dns_message import MalformedMessage, data_text, parse_message
 
 CHAIN_MAX = 8  # CNAMEs from a name to its records
 RECORDS_MAX = 1000
 PAYLOAD_BYTES = 1232
-HEADER_BYTES = 12
-LABEL_BYTES_MAX = 63
-NAME_BYTES_MAX = 255
-POINTERS_MAX = 127  # compression pointers in one name; a name can't have more labels
-
-# Response codes.
-NOERROR = 0
-NXDOMAIN = 3
-
-# Header flags.
-QR = 0x8000
-AA = 0x0400
-TC = 0x0200
-
-# Record types.
-A = 1
-NS = 2
-CNAME = 5
-SOA = 6
-TXT = 16
-AAAA = 28
-SRV = 33
-DS = 43
-RRSIG = 46
-DNSKEY = 48
 # Queries for these types ask for signatures, too.
-SIGNED_TYPES = {"DNSKEY": DNSKEY, "SOA": SOA}
-TYPES = {"A": A, "AAAA": AAAA, "DS": DS, "NS": NS, "SRV": SRV, "TXT": TXT, **SIGNED_TYPES}
+SIGNED_TYPES = frozenset({"DNSKEY", "SOA"})
 
-_RECORD_HEADER = struct.Struct(
-    "!HHIH"
-)  # fixed part of a record: type, class, TTL, length of the data
-_SRV_FIELDS = struct.Struct("!HHH")
-_RRSIG_FIELDS = struct.Struct("!H14xH")  # the type that is signed, and the key tag
-_INVALID_HOST_BYTE = re.compile(
-    rb"[^!-~]|[.\\]"
-)  # bytes that no host name has; each becomes a backslash
+# Each byte that no label of a host name has becomes a backslash.
+_INVALID_BYTES = bytes((*range(33), ord("."), *range(127, 256)))
+_MARK_INVALID = bytes.maketrans(_INVALID_BYTES, b"\\" * len(_INVALID_BYTES))
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,175 +68,101 @@ class UnusableReply(ValueError):
 
 def encode_query(name: str, kind: str, number: int) -> bytes:
     """Encode a query for ``name`` with the ID ``number``."""
-    query = dnslib.DNSRecord.question(name, kind)
+    query = DNSRecord.question(name, kind)
     query.header.id = number
-    query.add_ar(dnslib.EDNS0(flags="do" if kind in SIGNED_TYPES else "", udp_len=PAYLOAD_BYTES))
+    query.add_ar(EDNS0(flags="do" if kind in SIGNED_TYPES else "", udp_len=PAYLOAD_BYTES))
     return bytes(query.pack())
 
 
 def parse_reply(wire: bytes, name: str, kind: str, number: int) -> DnsReply:
     """Parse the reply to a query from `encode_query`, or raise `UnusableReply`."""
     try:
-        reply_id, flags, questions, *counts = struct.unpack_from("!6H", wire)
-        reader = _Reader(wire)
-        question, offset = reader.name(HEADER_BYTES) if questions == 1 else ("", HEADER_BYTES)
-        if (
-            reply_id != number
-            or not flags & QR
-            or question != _canonical(name)
-            or wire[offset : offset + 2] != TYPES[kind].to_bytes(2)
-        ):
-            raise UnusableReply("the reply is for another query")
-        rcode = flags & 0xF
-        if rcode not in {NOERROR, NXDOMAIN}:
-            raise UnusableReply(f"the resolver answers {dnslib.RCODE.get(rcode, rcode)}")
-        if flags & TC:
-            return DnsReply(truncated=True)
-        reply = _build_reply(reader, offset + 4, counts, _canonical(name), TYPES[kind])
-        return replace(reply, is_authoritative=bool(flags & AA))
-    except (IndexError, struct.error, ipaddress.AddressValueError) as error:
+        message = parse_message(wire)
+    except MalformedMessage as error:
         raise UnusableReply(f"it is malformed: {error}") from error
 
-
-class _Record(NamedTuple):
-    """A record whose data is the ``size`` bytes at offset ``at``."""
-
-    owner: str
-    type: int
-    ttl_s: int
-    at: int
-    size: int
-
-
-class _Reader:
-    """Reads a message in time linear in its size, however its pointers are arranged."""
-
-    def __init__(self, wire: bytes) -> None:
-        self.wire = wire
-        self._names: dict[int, str] = {}  # names that pointers have led to, by offset
-
-    def name(self, offset: int, pointers: int = 0) -> tuple[str, int]:
-        """Return the name at ``offset``, in lower case and without a trailing dot, and its end."""
-        start = offset
-        labels: list[str] = []
-        while length := self.wire[offset]:
-            if length >= 0xC0:
-                target = (length & 0x3F) << 8 | self.wire[offset + 1]
-                if target >= start or pointers == POINTERS_MAX:
-                    raise UnusableReply("it is malformed: an invalid compression pointer")
-                if target not in self._names:
-                    self._names[target] = self.name(target, pointers + 1)[0]
-                labels += filter(None, [self._names[target]])
-                offset += 1
-                break
-            if length > LABEL_BYTES_MAX:
-                raise UnusableReply("it is malformed: a label that is too long")
-            label = self.wire[offset + 1 : offset + 1 + length]
-            labels.append(_INVALID_HOST_BYTE.sub(rb"\\", label).decode("ascii").lower())
-            offset += 1 + length
-            if offset - start >= NAME_BYTES_MAX:
-                break
-        text = ".".join(labels)
-        if len(text) > NAME_BYTES_MAX - 2:
-            raise UnusableReply("it is malformed: a name that is too long")
-        return text, offset + 1
-
-    def section(self, offset: int, count: int) -> tuple[list[_Record], int]:
-        """Return ``count`` records starting at ``offset``, and the offset after them."""
-        records = []
-        for _ in range(count):
-            owner, offset = self.name(offset)
-            kind, _, ttl_s, size = _RECORD_HEADER.unpack_from(self.wire, offset)
-            offset += _RECORD_HEADER.size
-            records.append(_Record(owner, kind, ttl_s, offset, size))
-            offset += size
-        if offset > len(self.wire):
-            raise UnusableReply("it is malformed: it ends within a record")
-        return records, offset
-
-    def data(self, record: _Record) -> bytes:
-        return self.wire[record.at : record.at + record.size]
-
-    def address(self, record: _Record) -> str:
-        data = self.data(record)
-        return str(ipaddress.IPv4Address(data) if record.type == A else ipaddress.IPv6Address(data))
-
-    def text(self, record: _Record) -> str:
-        data = self.data(record)
-        return data[1 : 1 + data[0]].decode("latin-1")
-
-    def target(self, record: _Record) -> DnsTarget:
-        priority, weight, port = _SRV_FIELDS.unpack_from(self.wire, record.at)
-        return DnsTarget(self.name(record.at + _SRV_FIELDS.size)[0], port, priority, weight)
+    header = message.header
+    name = name.lower().removesuffix(".")
+    if (
+        header.id != number
+        or not header.qr
+        or len(message.questions) != 1
+        or (_name_text(message.q.qname), QTYPE.get(message.q.qtype)) != (name, kind)
+    ):
+        raise UnusableReply("the reply is for another query")
+    if header.rcode not in {RCODE.NOERROR, RCODE.NXDOMAIN}:
+        raise UnusableReply(f"the resolver answers {RCODE.get(header.rcode)}")
+    return DnsReply(truncated=True) if header.tc else _build_reply(message, name, kind)
 
 
-def _build_reply(reader: _Reader, offset: int, counts: list[int], name: str, kind: int) -> DnsReply:
-    """Read the sections of a reply, and follow its CNAMEs to the requested records."""
-    answer_count, authority_count, additional_count = counts
-    answer, offset = reader.section(offset, answer_count)
-    authority, offset = reader.section(offset, authority_count)
-    additional, _ = reader.section(offset, additional_count)
+def _build_reply(message: DNSRecord, name: str, kind: str) -> DnsReply:
+    """Follow the CNAMEs of a reply to the requested records."""
+    answer = _record_sets(message.rr)
     owners = [name]
     ttls = []
-    for _ in range(CHAIN_MAX):
-        alias = next(
-            (record for record in answer if record.owner == owners[-1] and record.type == CNAME),
-            None,
-        )
-        if alias is None:
-            break
-        ttls.append(alias.ttl_s)
-        owners.append(reader.name(alias.at)[0])
-    matching = [record for record in answer if record.owner == owners[-1] and record.type == kind]
-    matching = matching[:RECORDS_MAX]
-    ttls += [record.ttl_s for record in matching]
-    targets = [reader.target(record) for record in matching] if kind == SRV else []
+    while len(owners) <= CHAIN_MAX and (aliases := answer.get((owners[-1], "CNAME"))):
+        ttls.append(aliases[0].ttl)
+        owners.append(_name_text(aliases[0].rdata.label))
+    matching = answer.get((owners[-1], kind), [])[:RECORDS_MAX]
+    ttls += [record.ttl for record in matching]
+
+    data = [record.rdata for record in matching]
+    signatures = [record.rdata for record in answer.get((name, "RRSIG"), ())]
     return DnsReply(
-        addresses=tuple(map(reader.address, matching)) if kind in {A, AAAA} else (),
-        # "." means that there is no such service, and a name with odd bytes is no host.
-        targets=tuple(target for target in targets if target.host and "\\" not in target.host),
-        glue=_glue(reader, additional[:RECORDS_MAX]),
-        ttl_s=min(ttls) if matching else _negative_ttl(reader.wire, authority),
+        addresses=tuple(map(data_text, matching)) if kind in {"A", "AAAA"} else (),
+        targets=_targets(data) if kind == "SRV" else (),
+        glue=_glue(message.ar[:RECORDS_MAX]),
+        ttl_s=min(ttls) if matching else _negative_ttl(message.auth),
         aliases=tuple(owners[1:]),
-        texts=tuple(map(reader.text, matching)) if kind == TXT else (),
-        records=frozenset(map(reader.data, matching if kind in {DS, DNSKEY} else ())),
-        signers=_signers(reader, answer, name, kind),
-        nameservers=_nameservers(reader, [*answer, *authority] if kind == NS else (), name),
+        texts=tuple(txt.data[0].decode("latin-1") for txt in data) if kind == "TXT" else (),
+        records=frozenset(key.data for key in data) if kind in {"DS", "DNSKEY"} else frozenset(),
+        signers=frozenset(sig.key_tag for sig in signatures if sig.covered == message.q.qtype),
+        nameservers=_nameservers(message, name) if kind == "NS" else frozenset(),
+        is_authoritative=bool(message.header.aa),
     )
 
 
-def _signers(reader: _Reader, answer: Iterable[_Record], name: str, kind: int) -> frozenset[int]:
-    signatures = (
-        _RRSIG_FIELDS.unpack_from(reader.data(record))
-        for record in answer
-        if record.owner == name and record.type == RRSIG
+def _record_sets(records: Iterable[RR]) -> dict[tuple[str, str], list[RR]]:
+    """Group records by their owner and their type."""
+    sets: dict[tuple[str, str], list[RR]] = {}
+    for record in records:
+        sets.setdefault((_name_text(record.rname), QTYPE.get(record.rtype)), []).append(record)
+    return sets
+
+
+def _targets(data: Iterable[SRV]) -> tuple[DnsTarget, ...]:
+    targets = (
+        DnsTarget(_name_text(srv.target), srv.port, srv.priority, srv.weight) for srv in data
     )
-    return frozenset(tag for signed_type, tag in signatures if signed_type == kind)
+    return tuple(target for target in targets if _is_host(target.host))
 
 
-def _nameservers(reader: _Reader, records: Iterable[_Record], name: str) -> frozenset[str]:
-    matching = [record for record in records if record.owner == name and record.type == NS]
-    hosts = (reader.name(record.at)[0] for record in matching[:RECORDS_MAX])
-    return frozenset(host for host in hosts if host and "\\" not in host)
+def _nameservers(message: DNSRecord, name: str) -> frozenset[str]:
+    records = _record_sets([*message.rr, *message.auth]).get((name, "NS"), [])
+    hosts = (_name_text(record.rdata.label) for record in records[:RECORDS_MAX])
+    return frozenset(filter(_is_host, hosts))
 
 
-def _glue(reader: _Reader, additional: Iterable[_Record]) -> dict[str, tuple[str, ...]]:
+def _glue(additional: Iterable[RR]) -> dict[str, tuple[str, ...]]:
     """Return the addresses in the additional section, by name."""
     names: dict[str, list[str]] = {}
     for record in additional:
-        if record.type in {A, AAAA}:
-            names.setdefault(record.owner, []).append(reader.address(record))
+        if record.rtype in {QTYPE.A, QTYPE.AAAA}:
+            names.setdefault(_name_text(record.rname), []).append(data_text(record))
     return {name: tuple(addresses) for name, addresses in names.items()}
 
 
-def _negative_ttl(wire: bytes, authority: Iterable[_Record]) -> int:
+def _negative_ttl(authority: Iterable[RR]) -> int:
     """Return the lesser of the SOA's TTL and its MINIMUM field (RFC 2308 §5)."""
-    for record in authority:
-        if record.type == SOA:
-            end = record.at + record.size
-            return min(record.ttl_s, int.from_bytes(wire[end - 4 : end]))
-    return 0
+    soas = (record for record in authority if record.rtype == QTYPE.SOA)
+    return next((min(soa.ttl, soa.rdata.times[-1]) for soa in soas), 0)
 
 
-def _canonical(name: str) -> str:
-    return name.lower().removesuffix(".")
+def _name_text(name: DNSLabel) -> str:
+    """Format a name in lower case and without a trailing dot."""
+    return b".".join([label.translate(_MARK_INVALID) for label in name.label]).decode().lower()
+
+
+def _is_host(name: str) -> bool:
+    """Whether a name can be looked up. The root means that there is no such service."""
+    return bool(name) and "\\" not in name

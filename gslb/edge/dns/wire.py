@@ -22,6 +22,7 @@ HEADER_BYTES = 12
 NAME_BYTES_MAX = 255
 LABEL_BYTES_MAX = 63
 NAME_CHARACTERS_MAX = 1024  # of a name in presentation format: up to four characters for a byte
+NAME_PARTS_MAX = 254  # labels and compression pointers of one name
 POINTER_OFFSET_MAX = 0x3FFF
 RECORDS_MAX = 32  # records in a query, besides its question
 PACKED_ADDRESSES_MAX = 16_384  # the size of the cache of addresses in wire form
@@ -369,6 +370,26 @@ def skip_name(wire: bytes, offset: int) -> int:
             break
         offset += 1 + length
     raise WireError("truncated name", FORMERR)
+
+
+def read_name(wire: bytes, offset: int) -> bytes:
+    """Return the name at `offset`, uncompressed and in lower case. Raises WireError."""
+    labels = []
+    for _ in range(NAME_PARTS_MAX + 1):
+        length = wire[offset] if offset < len(wire) else LABEL_BYTES_MAX + 1
+        if length >= 0xC0:
+            offset = int.from_bytes(wire[offset : offset + 2], "big") & 0x3FFF
+            continue
+        if length > LABEL_BYTES_MAX:
+            break
+        labels.append(wire[offset : offset + 1 + length])
+        offset += 1 + length
+        if not length:
+            name = b"".join(labels).lower()
+            if len(name) > NAME_BYTES_MAX:
+                break
+            return name
+    raise WireError("an invalid name", FORMERR)
 
 
 # Writing

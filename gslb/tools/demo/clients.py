@@ -5,26 +5,27 @@ from __future__ import annotations
 import contextlib
 import http.client
 import json
+import secrets
 import socket
 import ssl
+import struct
 from dataclasses import dataclass
 from ipaddress import ip_network
 from typing import TypeVar
 from urllib.parse import urlsplit
 
-import dns.message
-import dns.rcode
-from dns.edns import ECSOption, Option
-from dns.exception import DNSException
+import dnslib
 from pydantic import ValidationError
 
 from gslb.common.json_documents import JsonObject, from_json
+from gslb.common.resolver.dns_message import MalformedMessage, data_text, edns_option, parse_message
 from gslb.errors import GslbError
 
 T = TypeVar("T")
 
 TIMEOUT_S = 1.0
 BODY_MAX_BYTES = 1 << 20
+CLIENT_SUBNET = 8  # the EDNS option (RFC 7871)
 
 
 class NoAnswer(GslbError):
@@ -76,25 +77,33 @@ def query_dns(
     Raises:
         NoAnswer: If the server doesn't answer, or answers with an error.
     """
-    options: list[Option] = [ECSOption.from_text(subnet)] if subnet else []
-    query = dns.message.make_query(name, kind, use_edns=0, payload=1232, options=options)
+    question = dnslib.DNSQuestion(name, getattr(dnslib.QTYPE, kind))
+    query = dnslib.DNSRecord(dnslib.DNSHeader(id=secrets.randbits(16)), q=question)
+    query.add_ar(dnslib.EDNS0(udp_len=1232, opts=[_subnet_option(subnet)] if subnet else []))
     family = socket.AF_INET6 if ":" in server[0] else socket.AF_INET
     with socket.socket(family, socket.SOCK_DGRAM) as sock:
         sock.settimeout(TIMEOUT_S)
         try:
             sock.connect(server)  # so that it fails at once if nothing listens there
-            reply = dns.message.from_wire(_exchange(sock, query.to_wire(), tries))
-        except (OSError, DNSException) as error:
+            reply = parse_message(_exchange(sock, bytes(query.pack()), tries))
+        except (OSError, MalformedMessage) as error:
             raise NoAnswer(
                 f"DNS at {server[0]}:{server[1]} gives no answer for {name}: {error}"
             ) from error
-    if reply.id != query.id or reply.rcode():
-        raise NoAnswer(f"DNS answers {name} with {dns.rcode.to_text(reply.rcode())}")
-    rrsets = [rrset for rrset in reply.answer if rrset.rdtype == query.question[0].rdtype]
-    scope = next((option.scopelen for option in reply.options if isinstance(option, ECSOption)), 0)
-    data = [str(record) for rrset in rrsets for record in rrset]
-    ttl_s = min((rrset.ttl for rrset in rrsets), default=0)
-    return data, ttl_s, scope
+    if reply.header.id != query.header.id or reply.header.rcode:
+        raise NoAnswer(f"DNS answers {name} with {dnslib.RCODE.get(reply.header.rcode)}")
+    records = [record for record in reply.rr if record.rtype == question.qtype]
+    ttl_s = min((record.ttl for record in records), default=0)
+    scope = int.from_bytes(edns_option(reply, CLIENT_SUBNET)[3:4])
+    return list(map(data_text, records)), ttl_s, scope
+
+
+def _subnet_option(subnet: str) -> dnslib.EDNSOption:
+    """Encode the family, the prefix length, a scope of 0, and the bytes that the prefix covers."""
+    network = ip_network(subnet, strict=False)
+    fields = struct.pack("!HBB", 1 if network.version == 4 else 2, network.prefixlen, 0)
+    prefix = network.network_address.packed[: (network.prefixlen + 7) // 8]
+    return dnslib.EDNSOption(CLIENT_SUBNET, fields + prefix)
 
 
 def _exchange(sock: socket.socket, query: bytes, tries: int) -> bytes:

@@ -70,7 +70,7 @@ NOT_DRIVEN = {
     "gslb.balancer.sessions.stickiness.StickTable.put_back": "it keeps what it is given",
     "gslb.edge.dns.responder.Responder.over_tcp": "it copies the question of a message that parse_query reads, too",
     "gslb.edge.dns.responder.Responder.respond": "it reads by parse_query and parse_opt, which are driven",
-    "gslb.edge.dns.transfers.notice.result": "it looks at three bytes",
+    "gslb.edge.dns.transfers.notice.result": "it reads only the header",
     "gslb.edge.dns.transfers.static_view.static_sets": "it reads our own zones",
     "gslb.edge.dns.transfers.zone_transfer.StaticRecords.blocks": "it reads our own zones",
     "gslb.edge.dns.updates.changes._PendingUpdate.delete": "it looks up what parse_update has read",

@@ -25,6 +25,8 @@ def notice(origin: str, message_id: int, key: TsigKey | None, now_s: int) -> byt
 
 def result(answer: bytes, message: bytes) -> int | None:
     """Return the RCODE of `answer`, or None if it is not a response to `message`."""
-    if len(answer) > 3 and answer[:2] == message[:2] and answer[2] & 0x80:
-        return answer[3] & 15
-    return None
+    try:
+        header = dnslib.DNSHeader.parse(dnslib.DNSBuffer(answer))
+    except dnslib.DNSError:
+        return None
+    return header.rcode if header.qr and answer[:2] == message[:2] else None

@@ -9,7 +9,6 @@ import ipaddress
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from gslb.edge.dns.updates.message import read_name
 from gslb.edge.dns.updates.tsig import (
     BADKEY,
     BADTIME,
@@ -33,6 +32,7 @@ from gslb.edge.dns.wire import (
     is_update,
     name_text,
     parse_query,
+    read_name,
     suffixes,
 )
 from gslb.edge.dns.zone_builder import wire_name

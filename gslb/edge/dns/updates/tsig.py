@@ -7,10 +7,10 @@ few milliseconds for the worst message of 64 KiB.
 from __future__ import annotations
 
 import hmac
+import struct
 from typing import NamedTuple
 
-from gslb.edge.dns.updates.message import COUNTS, read_name
-from gslb.edge.dns.wire import FORMERR, HEADER_BYTES, TSIG, encode_name, skip_name
+from gslb.edge.dns.wire import FORMERR, HEADER_BYTES, TSIG, encode_name, read_name, skip_name
 from gslb.errors import WireError
 from gslb.model import TsigKey
 
@@ -47,7 +47,7 @@ class Signature(NamedTuple):
 
 def update_signature(wire: bytes) -> Signature | None:
     """Return the signature of an update, or None if it is unsigned. Raises WireError."""
-    zones, prerequisites, changes, additionals = COUNTS.unpack_from(wire, 4)
+    zones, prerequisites, changes, additionals = struct.unpack_from("!4H", wire, 4)
     if zones != 1:
         raise WireError("not exactly one zone", FORMERR)
     if not additionals:

@@ -36,10 +36,10 @@ def test_a_notice_is_signed():
 @pytest.mark.parametrize(
     ("answer", "rcode"),
     [
-        (b"\0\7\xa4\0", 0),
+        (b"\0\7\xa4\0" + bytes(8), 0),
         (b"\0\7\xa4\5" + bytes(8), 5),
-        (b"\0\7\x24\0", None),
-        (b"\0\6\xa4\0", None),
+        (b"\0\7\x24\0" + bytes(8), None),
+        (b"\0\6\xa4\0" + bytes(8), None),
         (b"\0\7\xa4", None),
     ],
 )

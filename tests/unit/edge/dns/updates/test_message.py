@@ -5,8 +5,9 @@ import random
 
 import pytest
 
-from gslb.edge.dns.updates.message import parse_update, read_name
+from gslb.edge.dns.updates.message import parse_update
 from gslb.edge.dns.updates.tsig import update_signature
+from gslb.edge.dns.wire import read_name
 from gslb.errors import WireError
 
 DATA = {
