@@ -6,8 +6,9 @@ location only if the file has one for them.
 A file that other programs write is read into memory, because truncating a mapped file kills every
 process that has mapped it.
 
-The decoder of maxminddb reads the records. gslb.steering.geo.mmdb_tree reads the search tree, and
-explains why.
+geoip2 opens and validates the file, and looks up the names of places and networks. It uses its
+reader in pure Python, because the one in C crashes the process on a damaged file. That is too slow
+for queries and for building the prefix tables, which use gslb.steering.geo.mmdb_tree.
 """
 
 from __future__ import annotations
@@ -16,10 +17,14 @@ import os
 import struct
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Mapping
+from ipaddress import IPv4Address, IPv6Address
 from mmap import ACCESS_READ, mmap
 from pathlib import Path
-from typing import Any, ClassVar, Generic, TypeVar
+from types import SimpleNamespace
+from typing import ClassVar, Generic, TypeVar
 
+from geoip2.database import MODE_FD, Reader
+from geoip2.errors import AddressNotFoundError
 from maxminddb import InvalidDatabaseError
 from maxminddb.decoder import Decoder
 
@@ -33,9 +38,6 @@ from gslb.steering.geo.mmdb_tree import DamagedTree, Tree
 RECORDS_CACHED = 65_536
 # A file is accepted if any of the first networks of a family, up to this many, has a value.
 SAMPLE_NETWORKS = 10_000
-# The metadata is within this many bytes of the end of the file.
-METADATA_MAX_BYTES = 128 * 1024
-_METADATA_START = b"\xab\xcd\xefMaxMind.com"
 _SEPARATOR_BYTES = 16
 # This is a page that was never written. No valid database has so many zeros in a row.
 _HOLE = bytes(4096)
@@ -49,6 +51,8 @@ UNREADABLE = (
     RecursionError,
     struct.error,
 )
+# geoip2 also raises these if a record has another schema, or the file a type that it doesn't know.
+_NO_RECORD = (AddressNotFoundError, AttributeError, *UNREADABLE)
 
 
 T_co = TypeVar("T_co", covariant=True)
@@ -83,16 +87,10 @@ class GeoFile(ABC, Generic[T_co]):
             if not mapped and _HOLE in self.content:
                 raise InvalidDatabaseError("a part of it was not written")
 
-            metadata = self._read_metadata()
-            self.type = str(metadata["database_type"])
-            self.build_epoch = int(metadata["build_epoch"])
-            self.ip_version = int(metadata["ip_version"])
-            self._tree = Tree(
-                self.content,
-                int(metadata["node_count"]),
-                int(metadata["record_size"]),
-                self.ip_version,
-            )
+            # The reader keeps what `read` returns, so it shares one copy of the file with the tree.
+            source = SimpleNamespace(name=self.path.name, read=lambda: self.content)
+            self._reader = Reader(source, mode=MODE_FD)
+            metadata = self._reader.metadata()
         except FileNotFoundError:
             raise GeoError(f"{self.path}: no such file; {self.remedy}") from None
         except (OSError, *UNREADABLE) as error:
@@ -100,8 +98,13 @@ class GeoFile(ABC, Generic[T_co]):
                 f"{self.path}: can't be read as a MaxMind DB ({error}); {self.remedy}"
             ) from error
 
+        self.type = metadata.database_type
+        self.build_epoch = metadata.build_epoch
         self.modified_ns = stat.st_mtime_ns
         self.stamp = f"{stat.st_size}-{stat.st_mtime_ns}-{self.build_epoch}"
+        self._tree = Tree(
+            self.content, metadata.node_count, metadata.record_size, metadata.ip_version
+        )
         self._decoder = Decoder(self.content, self._tree.size_bytes + _SEPARATOR_BYTES)
         self._check_kind()
 
@@ -157,19 +160,7 @@ class GeoFile(ABC, Generic[T_co]):
 
     def close(self) -> None:
         """Unmap the file, if it is mapped. No lookup may follow."""
-        if isinstance(self.content, mmap):
-            self.content.close()
-
-    def _read_metadata(self) -> Mapping[str, Any]:
-        start = self.content.rfind(_METADATA_START, max(0, len(self.content) - METADATA_MAX_BYTES))
-        if start < 0:
-            raise InvalidDatabaseError("no metadata at its end")
-
-        start += len(_METADATA_START)
-        metadata, _ = Decoder(self.content, start).decode(start)
-        if not isinstance(metadata, dict):
-            raise InvalidDatabaseError("its metadata is not a map")
-        return metadata
+        self._reader.close()
 
     def _decode_record(self, pointer: int) -> object:
         """Decode the record that the tree points to. Raises one of UNREADABLE if it is damaged."""
@@ -221,19 +212,18 @@ class Database(GeoFile[Location]):
         Returns "" if the file has none. This is for looking up single addresses: it is too slow for
         answering queries.
         """
-        from geoip2.models import City  # noqa: PLC0415 - workers don't need it
-
+        client = _ip_address(address, family)
         try:
-            pointer, _ = self._tree.find(address, family)
-            record = self._decode_record(pointer)
-            city = City(["en"], **record if isinstance(record, dict) else {})
-            names = (
-                city.city.name,
-                *(subdivision.name for subdivision in reversed(city.subdivisions)),
-                city.country.name,
-            )
-        except (AttributeError, *UNREADABLE):
-            # The record is damaged, or has another schema.
+            if "Country" in self.type:
+                names = [self._reader.country(client).country.name]
+            else:
+                look_up = (
+                    self._reader.enterprise if "Enterprise" in self.type else self._reader.city
+                )
+                place = look_up(client)
+                subdivisions = (subdivision.name for subdivision in reversed(place.subdivisions))
+                names = [place.city.name, *subdivisions, place.country.name]
+        except _NO_RECORD:
             return ""
         return ", ".join(name for name in names if isinstance(name, str))
 
@@ -250,12 +240,16 @@ class AsnDatabase(GeoFile[int]):
 
     def holder(self, address: int, family: int) -> str:
         """Return the holder of an address's network, such as "Deutsche Telekom AG", or ""."""
+        look_up = self._reader.isp if "GeoIP2-ISP" in self.type else self._reader.asn
         try:
-            record = self._decode_record(self._tree.find(address, family)[0])
-        except UNREADABLE:
+            name = look_up(_ip_address(address, family)).autonomous_system_organization
+        except _NO_RECORD:
             return ""
-        name = record.get("autonomous_system_organization") if isinstance(record, Mapping) else None
         return name if isinstance(name, str) else ""
+
+
+def _ip_address(address: int, family: int) -> IPv4Address | IPv6Address:
+    return IPv4Address(address) if family == 4 else IPv6Address(address)
 
 
 def location_of(record: object) -> Location | None:

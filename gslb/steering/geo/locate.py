@@ -2,7 +2,7 @@
 
 DNS, the front door and `explain` use this. Services with equal chains share their tables. Until the
 prefix table from the builder is installed, clients are looked up in the GeoIP database. That takes
-a few microseconds longer, and gives the same classes with narrower scopes.
+about 30 µs longer, and gives the same classes with narrower scopes.
 """
 
 from __future__ import annotations

@@ -1,9 +1,8 @@
 """Reads the search tree of a MaxMind DB file: finds one address, or walks all networks.
 
-The readers of maxminddb are not sufficient. The one in C crashes the process on a damaged file
-(version 3.2.0: segmentation faults in lookups and iterations after a few bytes were changed). Both
-create an address and a record for every network of an iteration, and skip the gaps. This reader
-raises only DamagedTree for a damaged file.
+geoip2 decodes a record again for every lookup, and maxminddb for every network of an iteration,
+which also skips the gaps. This returns the position of a record, so that each is decoded only once.
+ARCHITECTURE.md has the measurements. A damaged file raises only DamagedTree.
 
 The format is described in the MaxMind DB File Format Specification, version 2.0.
 """
@@ -22,7 +21,7 @@ _NODE_32 = Struct(">II").unpack_from
 
 
 class DamagedTree(ValueError):
-    """The tree is invalid: it does not fit into the file, or is deeper than an address is long."""
+    """The tree is invalid: it has too many networks, or is deeper than an address is long."""
 
 
 class Tree:
@@ -32,21 +31,16 @@ class Tree:
     record", and a higher number points to a record.
 
     Args:
-        content: The file, which begins with the tree.
+        content: The file, which begins with the tree. geoip2 has checked that the tree fits.
         node_count: The number of nodes.
         record_bits: The size of a child: 24, 28 or 32.
         ip_version: 4 or 6.
-
-    Raises:
-        DamagedTree: The tree doesn't fit into the file.
     """
 
     def __init__(
         self, content: bytes | mmap, node_count: int, record_bits: int, ip_version: int
     ) -> None:
         self.size_bytes = node_count * record_bits // 4
-        if node_count < 1 or record_bits not in {24, 28, 32} or self.size_bytes > len(content):
-            raise DamagedTree("the search tree does not fit into the file")
         self.node_count = node_count
         self._content = content
         self._record_bits = record_bits

@@ -12,7 +12,6 @@ IN_NO_PROCESS = {
     "acme",
     "cryptography",
     "dns.rdata",
-    "geoip2",
     "gslb.tools",
     "h2",
     "redis",

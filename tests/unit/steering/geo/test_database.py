@@ -5,6 +5,8 @@ import ipaddress
 import os
 from pathlib import Path
 
+import geoip2.database
+import geoip2.errors
 import maxminddb
 import pytest
 from hypothesis import HealthCheck, given, settings
@@ -14,7 +16,7 @@ from data.geoip.mmdb import ABSENT, MmdbHeader, Tree, Value, graft, serialize
 from gslb.errors import GeoError
 from gslb.model import Location
 from gslb.steering.geo.centroids import centroid
-from gslb.steering.geo.database import AsnDatabase, Database
+from gslb.steering.geo.database import AsnDatabase, Database, location_of
 from tests.support.mmdb_tree import tree_of
 
 BERLIN = Location(52.5, 13.4, "DE", "EU", "BE")
@@ -148,7 +150,16 @@ def test_a_record_that_makes_no_sense_gives_no_location(tmp_path: Path, odd: Val
     assert database.location_name(81 << 24, 4) == ""
 
 
-def test_a_place_has_a_name_where_the_file_gives_one(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("kind", "name"),
+    [
+        ("City", "Boxford, England, United Kingdom"),
+        ("Enterprise", "Boxford, England, United Kingdom"),
+        ("Country", "United Kingdom"),
+        ("Unknown", ""),
+    ],
+)
+def test_a_place_has_a_name_where_the_file_gives_one(tmp_path: Path, kind: str, name: str) -> None:
     england = {
         "city": {"names": {"en": "Boxford", "de": "Boxford"}},
         "country": {
@@ -158,8 +169,9 @@ def test_a_place_has_a_name_where_the_file_gives_one(tmp_path: Path) -> None:
         "subdivisions": [{"iso_code": "ENG", "names": {"en": "England"}}, {"iso_code": "WBK"}],
     }
     four = {"81.0.0.0/8": 0, "82.0.0.0/8": 1}
-    database = Database(write(tmp_path / "named.mmdb", four, {}, [england, record(TOKYO)]))
-    assert database.location_name(81 << 24, 4) == "Boxford, England, United Kingdom"
+    database = Database(write(tmp_path / "named.mmdb", four, {}, [england, record(TOKYO)], kind))
+    assert database.lookup(82 << 24, 4) == (TOKYO, 8)
+    assert database.location_name(81 << 24, 4) == name
     assert database.location_name(82 << 24, 4) == ""
     assert database.location_name(83 << 24, 4) == ""
 
@@ -202,6 +214,12 @@ def test_another_kind_of_database(tmp_path: Path) -> None:
     )
 
 
+def test_a_tree_that_does_not_fit_into_the_file(path: Path) -> None:
+    whole = path.read_bytes()
+    path.write_bytes(whole[len(whole) // 2 :])
+    assert "search tree" in refused(path)
+
+
 def test_truncated(path: Path) -> None:
     whole = path.read_bytes()
     for size in (10, len(whole) // 2, len(whole) - 200):
@@ -233,6 +251,7 @@ def test_damage_never_raises_out_of_a_lookup(path: Path, data: st.DataObject) ->
         (number("2a00:1::9"), 6),
         (1, 6),
     ):
+        assert isinstance(database.location_name(address, family), str)
         location, length = database.lookup(address, family)
         assert (location is None or isinstance(location, Location)) and 0 <= length <= (
             32 if family == 4 else 128
@@ -292,6 +311,23 @@ def test_networks_are_those_of_the_published_reader(path: Path) -> None:
     assert located == expected
 
 
+def test_the_walk_and_the_lookup_agree_with_geoip2(path: Path) -> None:
+    database = Database(path)
+    with geoip2.database.Reader(path, mode=geoip2.database.MODE_MEMORY) as reader:
+        for family, first, length, location in database.networks():
+            if family == 6 and first < 1 << 32:  # ::/96 is where IPv4 is kept
+                continue
+            network = ipaddress.ip_network((first, length))
+            for address in (network[0], network[-1]):
+                try:
+                    city = reader.city(address)
+                    expected = location_of(city.to_dict()), city.traits.network
+                except geoip2.errors.AddressNotFoundError as error:
+                    expected = None, error.network
+                assert (location, network) == expected
+                assert database.lookup(int(address), family) == (location, length)
+
+
 def test_aliases_of_ipv4_are_not_walked(tmp_path: Path) -> None:
     """As MaxMind's files have them: 6to4, mapped, Teredo all lead to the IPv4 tree."""
     four = tree({"81.2.0.0/16": 0}, 4)
@@ -346,13 +382,14 @@ def _pack(left: int, right: int, bits: int) -> bytes:
     return left.to_bytes(bits // 8) + right.to_bytes(bits // 8)
 
 
-def test_numbers_of_autonomous_systems(path: Path, tmp_path: Path) -> None:
+@pytest.mark.parametrize("kind", ["GeoLite2-ASN", "GeoIP2-ISP"])
+def test_numbers_of_autonomous_systems(path: Path, tmp_path: Path, kind: str) -> None:
     records: list[Value] = [
         {"autonomous_system_number": 64496, "autonomous_system_organization": "Example Net"},
         {"autonomous_system_number": 0},
     ]
     numbers = AsnDatabase(
-        write(tmp_path / "asn.mmdb", {"81.2.0.0/16": 0, "81.3.0.0/16": 1}, None, records, "ASN")
+        write(tmp_path / "asn.mmdb", {"81.2.0.0/16": 0, "81.3.0.0/16": 1}, None, records, kind)
     )
     assert numbers.lookup(number("81.2.3.4"), 4) == (64496, 16)
     assert numbers.lookup(number("81.3.3.4"), 4) == (None, 16)
@@ -362,5 +399,5 @@ def test_numbers_of_autonomous_systems(path: Path, tmp_path: Path) -> None:
     )
     with pytest.raises(GeoError, match="'Test-City' has no AS numbers; use an ASN database"):
         AsnDatabase(path)
-    with pytest.raises(GeoError, match="'Test-ASN' has no locations; use a City"):
+    with pytest.raises(GeoError, match=f"'Test-{kind}' has no locations; use a City"):
         Database(tmp_path / "asn.mmdb")

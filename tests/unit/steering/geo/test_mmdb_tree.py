@@ -47,12 +47,6 @@ def test_a_tree_that_explodes_ends_at_the_limit(monkeypatch: pytest.MonkeyPatch)
         list(Tree(packed(*nodes, (40, 40)), 32, 24, 4).walk(4))
 
 
-@pytest.mark.parametrize(("count", "bits"), [(0, 24), (3, 24), (2, 32), (2, 20)])
-def test_a_tree_that_does_not_fit(count: int, bits: int) -> None:
-    with pytest.raises(DamagedTree, match="does not fit"):
-        Tree(packed((20, 1), (2, 30)), count, bits, 4)
-
-
 def test_the_middle_byte_of_28_bit_records_has_the_highest_bits_of_both() -> None:
     tree = Tree(bytes.fromhex("234567 18 9abcde"), 1, 28, 4)
     assert list(tree.walk(4)) == [(0, 1, 0x1234567), (1 << 31, 1, 0x89ABCDE)]
