@@ -570,12 +570,6 @@ _ALL = (
         ("pool",),
     ),
     _control(
-        "gslb_region_state_age_seconds",
-        "gauge",
-        "Age of this node's own last probe of the region.",
-        ("region",),
-    ),
-    _control(
         "gslb_service_regions_up",
         "gauge",
         "Regions of the service that are up; 0: fail open. With `leader`, those whose check "
@@ -605,14 +599,6 @@ _ALL = (
         ("pool", "server"),
     ),
     _control("gslb_registry_ok", "gauge", "1 if the registry of servers can be read and written."),
-    _control("gslb_registry_rows", "gauge", "Servers that were registered or changed at run time."),
-    _control(
-        "gslb_registry_changes_total",
-        "counter",
-        "Changes of servers at run time.",
-        ("result",),
-        ("ok", "refused"),
-    ),
     Metric(
         "gslb_tcp_connections_total",
         "counter",
@@ -651,34 +637,11 @@ _ALL = (
         each=_per_tcp_pool,
     ),
     _control(
-        "gslb_target_resolved",
-        "gauge",
-        "1 if this host name among the regions' targets could be resolved.",
-        ("target",),
-    ),
-    _control(
         "gslb_discovery_ok",
         "gauge",
         "1 if the pool's last lookup in DNS or Kubernetes has succeeded.",
         ("pool",),
     ),
-    _control(
-        "gslb_discovery_servers", "gauge", "Servers of the pool that were discovered.", ("pool",)
-    ),
-    _control(
-        "gslb_claims",
-        "gauge",
-        "Names that a Kubernetes region claims.",
-        ("region", "state"),
-        ("ready", "unready", "refused"),
-    ),
-    _control(
-        "gslb_watchers_up",
-        "gauge",
-        "Watchers of a Kubernetes region that report, and can read their cluster.",
-        ("region",),
-    ),
-    _control("gslb_dns_update_records", "gauge", "Names that have records from dynamic updates."),
     _control(
         "gslb_dnssec_signature_expiry_seconds",
         "gauge",
@@ -691,17 +654,11 @@ _ALL = (
         ("action",),
         ("drain", "up", "down", "weight"),
     ),
-    _control("gslb_overrides_refused_total", "counter", "Overrides that were invalid."),
     _control(
         "gslb_scaling_events_total",
         "counter",
         "Decisions to scale `up` or `down`, and calls of the driver (`called`, `failed`).",
         ("pool", "action"),
-    ),
-    _control(
-        "gslb_registry_corrupt_files_total",
-        "counter",
-        "Corrupt registry files that were renamed and replaced.",
     ),
     _control(
         "gslb_breaker_state",
@@ -749,12 +706,6 @@ _ALL = (
         ("endpoint",),
     ),
     _control(
-        "gslb_store_failures_total",
-        "counter",
-        "Exchanges with the shared store that failed.",
-        ("endpoint",),
-    ),
-    _control(
         "gslb_store_ignored_total",
         "counter",
         "Invalid values in the shared store.",
@@ -774,20 +725,11 @@ _ALL = (
         ("limit",),
     ),
     _control(
-        "gslb_isolated",
-        "gauge",
-        "1 while this node can reach no region and uses the last good state.",
-    ),
-    _control(
-        "gslb_regions_held", "gauge", "Regions whose state is held, since all failed at once."
-    ),
-    _control(
         "gslb_alert_firing",
         "gauge",
         "1 for a firing alert, 0 for a pending one.",
         ("level", "rule", "subject"),
     ),
-    _control("gslb_alerts_silenced", "gauge", "Active silences."),
     _control(
         "gslb_alert_notifications_total",
         "counter",
@@ -796,27 +738,11 @@ _ALL = (
         ("sent", "failed", "dropped"),
     ),
     _control(
-        "gslb_suspect_observers",
-        "gauge",
-        "Observers that see no region up while others do; their views are ignored.",
-    ),
-    _control("gslb_state_stale", "gauge", "1 while the state is the last good one from disk."),
-    _control("gslb_plan_generation", "gauge", "Generation of the current Plan."),
-    _control("gslb_status_generation", "gauge", "Generation of the current Status."),
-    _control(
         "gslb_config_reloads_total",
         "counter",
         "Reloads of the configuration.",
         ("result",),
         ("ok", "refused"),
-    ),
-    _control(
-        "gslb_geo_database_ok",
-        "gauge",
-        "1 if the configured GeoIP file could be read when it last changed.",
-    ),
-    _control(
-        "gslb_state_files_unsaved", "gauge", "Files of the state directory that can't be written."
     ),
     _control(
         "gslb_tls_certificate_expiry_seconds",
@@ -831,21 +757,10 @@ _ALL = (
         ("target",),
     ),
     _control(
-        "gslb_tls_certificates_ok",
-        "gauge",
-        "1 if all certificates, keys and CA files were valid when they "
-        "last changed; else the previous ones stay in use.",
-    ),
-    _control(
         "gslb_acme_certificate_expiry_seconds",
         "gauge",
         "Expiry of the automatic certificate in use, in Unix time.",
         ("certificate",),
-    ),
-    _control(
-        "gslb_acme_certificates_missing",
-        "gauge",
-        "Names for which this node has no automatic certificate yet.",
     ),
     _control(
         "gslb_acme_orders_total",
@@ -860,9 +775,6 @@ _ALL = (
         "Processes of this node that were replaced.",
         ("role", "reason"),
         ("exited", "hung"),
-    ),
-    _control(
-        "gslb_failed_tasks", "gauge", "Tasks that failed in the last hour and were restarted."
     ),
     _control("gslb_process_resident_memory_bytes", "gauge", "Resident memory.", ("role", "index")),
     _shared(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Annotated
 
@@ -47,6 +47,3 @@ class StateFiles(Component):
 
     def describe(self) -> StateFilesStatus:
         return StateFilesStatus(dict(self._directory.unsaved))
-
-    def gauge(self, put: Callable[..., None]) -> None:
-        put("gslb_state_files_unsaved", len(self._directory.unsaved))

@@ -251,7 +251,6 @@ def test_a_locked_database_refuses_changes_and_stops_no_traffic(started):
         assert region.registry()["ok"] is False
         assert "locked" in words(region.box.gslb("status", "--node", region.admin).stdout)
         assert region.metrics()["gslb_registry_ok"] == 0.0
-        assert region.metrics()['gslb_registry_changes_total{result="refused"}'] == 2.0
         assert region.spare in region.servers_seen()
         assert region.ask("GET", "/v1/servers/web/web-1")[1]["weight"] == 1
     assert region.ask("PATCH", "/v1/servers/web/web-1", {"weight": 2})[0] == 200

@@ -298,7 +298,6 @@ def test_a_renewed_certificate_is_served_and_open_connections_go_on(secure):
         return rows[str(secure.default.certificate)]
 
     until(lambda: "is not the key of its certificate" in problem(), 15, "the problem in the status")
-    assert b"gslb_tls_certificates_ok 0.0" in get(f"http://127.0.0.1:{port}/metrics").body
     assert secure.subject("www.example.com") == "renewed"
     assert secure.curl("www.example.com").returncode == 0
     refused = secure.box.gslb("reload", "--node", f"http://127.0.0.1:{port}")

@@ -211,9 +211,6 @@ def test_a_name_that_two_namespaces_claim_is_reported_until_a_service_settles_it
     reload(cluster)
     moves_to(cluster, "virginia", IN_VIRGINIA)
     cluster.until(lambda: cluster.problems() == {("claims_refused", "dublin")}, 5)
-    assert cluster.metric('gslb_claims{region="dublin",state="refused"}') == 1
-    assert cluster.metric('gslb_claims{region="virginia",state="ready"}') == 2
-    assert cluster.metric('gslb_watchers_up{region="dublin"}') == 1
 
 
 def test_a_new_edge_is_ready_when_it_has_the_claims(new_cluster):

@@ -136,7 +136,6 @@ def test_servers_come_and_go_with_their_dns_records(cluster, resolver):
     discovery = status(cluster)["discovery"]["web"]
     assert set(discovery["servers"]) == {f"{address(name)}:{HTTP_PORT}" for name in (SECOND, THIRD)}
     assert discovery["problem"] == ""
-    assert cluster.metric('gslb_discovery_servers{pool="web"}', on="dublin") == 2
 
 
 @pytest.mark.slow

@@ -206,7 +206,6 @@ def test_a_corrupt_database_is_renamed_and_reported_and_a_missing_one_is_recreat
     assert re.search(r"registry\.db\.broken-\d{8}T\d{6}Z$", renamed)
     assert Path(renamed).stat().st_size == 20_000
     assert "a corrupt file was renamed" in node_report(cluster, "dublin")
-    assert cluster.metric("gslb_registry_corrupt_files_total", on="dublin") == 1
 
     assert register(cluster)[0] == 201
     database.unlink()

@@ -357,7 +357,6 @@ class AlertManager(Component):
                 rule=alert.rule,
                 subject=alert.subject,
             )
-        put("gslb_alerts_silenced", len(self._silences.active(self._context.now_ms())))
         for name, receiver in self._receivers.items():
             counts = {"sent": receiver.sent, "failed": receiver.failed, "dropped": receiver.dropped}
             for result, count in counts.items():

@@ -4,7 +4,7 @@ Workers never read these files. Control loads them, and sends the keys to the wo
 
 A new certificate is refused if it is incomplete or doesn't match its key. It is also refused if it
 is worse than the previous one: if it has expired while the previous one hasn't, or if it lacks a
-name that clients use. The previous certificate then stays in use, and the log, a metric and
+name that clients use. The previous certificate then stays in use, and the log, an alert and
 `/status` show the error.
 """
 
@@ -294,7 +294,6 @@ class CertificateWatcher(Component):
             expiries[user, name] = min(info.expires, expiries.get((user, name), info.expires))
         for (user, name), expires in expiries.items():
             put(metric, expires, listener=user, certificate=name)
-        put("gslb_tls_certificates_ok", not self.errors)
 
     def describe(self) -> CertificatesStatus:
         now = time.time()

@@ -546,12 +546,8 @@ class RegionMonitor(Component):
         )
 
     def gauge(self, put: Callable[..., None]) -> None:
-        health = self.health
         status = self._publisher.status
         regions = status.regions
-        put("gslb_isolated", health.isolated)
-        put("gslb_regions_held", len(health.mass_failure.held))
-        put("gslb_suspect_observers", len(health.suspects))
         for name, region_status in regions.items():
             put("gslb_region_up", region_status.state is State.UP, region=name)
             put("gslb_region_capacity_ratio", region_status.traffic_weight.total, region=name)
@@ -562,10 +558,6 @@ class RegionMonitor(Component):
                     region=name,
                     state=state.value,
                 )
-            observation = health.observations.get(name)
-            if observation is not None and observation.ok is not None:
-                age_s = round(time.monotonic() - observation.at, 3)
-                put("gslb_region_state_age_seconds", age_s, region=name)
         if not regions:
             return
         for service in self._plans.plan.services.values():

@@ -268,7 +268,7 @@ class TargetNames(Component):
             f"{name}: {resolved.problem}" for name, resolved in names if resolved.problem
         )
 
-    # Status and metrics
+    # For operators
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         """Report the names that can't be resolved."""
@@ -298,10 +298,6 @@ class TargetNames(Component):
             for name, resolved in self.known.items()
         }
         return TargetNamesSection(targets)
-
-    def gauge(self, put: Callable[..., None]) -> None:
-        for name, resolved in self.known.items():
-            put("gslb_target_resolved", not resolved.problem, target=name)
 
 
 async def _query(name: str, kind: str, config: Config, plan: Plan) -> DnsReply | str:

@@ -444,4 +444,3 @@ class OverrideControl(Component):
         for action in STATES:
             put("gslb_overrides", actions.count(action), action=action)
         put("gslb_overrides", len(self.overrides.weights(now_ms)), action="weight")
-        put("gslb_overrides_refused_total", self.overrides.refused)

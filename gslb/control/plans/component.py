@@ -434,7 +434,7 @@ class Plans(Component):
         if revisions.confirmed.version:
             directory.save(STATE_FILE, to_json(revisions))
 
-    # Status and metrics
+    # For operators
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         if self.geo.problem:
@@ -449,7 +449,3 @@ class Plans(Component):
 
     def describe(self) -> PlanStatus:
         return PlanStatus(self.plan.generation, self.geo.problem)
-
-    def gauge(self, put: Callable[..., None]) -> None:
-        put("gslb_plan_generation", self.plan.generation)
-        put("gslb_geo_database_ok", not self.geo.problem)

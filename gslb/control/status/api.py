@@ -273,8 +273,6 @@ class AdminView:
         build = {"version": __version__, "python": platform.python_version()}
         put("gslb_build_info", 1, **build, role=self._context.role, node=self._context.node)
         put("gslb_start_time_seconds", self._started_unix_s)
-        put("gslb_status_generation", status.generation)
-        put("gslb_state_stale", status.stale)
         for component in self._components:
             with Contained(f"the metrics of {type(component).__name__}"):
                 component.gauge(put)

@@ -56,7 +56,7 @@ class Node:
         self.orders = 0  # of every kind
 
     def metrics(self):
-        return b"# HELP gslb_isolated x\n# TYPE gslb_isolated gauge\ngslb_isolated 0.0\n"
+        return b"# HELP gslb_store_up x\n# TYPE gslb_store_up gauge\ngslb_store_up 0.0\n"
 
     def status(self):
         return {"node": "edge-1", "regions": {"eu": {"state": "up", "reason": "ünï"}}}
@@ -231,7 +231,7 @@ async def test_curl_gets_the_metrics_and_health(serve):
 
     head, body = await curl("/metrics")
     assert "content-type: text/plain; version=0.0.4" in head.lower()
-    assert [family.name for family in text_string_to_metric_families(body)] == ["gslb_isolated"]
+    assert [family.name for family in text_string_to_metric_families(body)] == ["gslb_store_up"]
     assert (await curl("/healthz"))[0].startswith("HTTP/1.1 200")
     assert "aiohttp" not in head
     api.node.ok = False
@@ -451,7 +451,7 @@ async def test_path_obfuscation_does_not_bypass_authorization(
         method, url, headers={"X-Forwarded-For": "192.0.2.1"}
     ) as stranger:
         assert not re.search(
-            '"(regions|scope|routes|allowed)"|gslb_isolated', await stranger.text()
+            '"(regions|scope|routes|allowed)"|gslb_store_up', await stranger.text()
         )
     async with guarded.client.request(method, url, headers={"Authorization": "Bearer bob's"}):
         assert guarded.node.orders == 0

@@ -94,8 +94,6 @@ class ServerRegistry(Component):
     Attributes:
         rows: The current rows. The mapping is replaced, never modified.
         reason: Why the database is unavailable; "" if it is available.
-        changes: The number of changes, by result.
-        corrupt_file_count: The number of corrupt files that were renamed and replaced.
         removed: A signal that is sent after a server has been removed.
     """
 
@@ -111,8 +109,6 @@ class ServerRegistry(Component):
         self.rows: Mapping[ServerKey, Registration] = plans.registry_rows
         self.traffic = Traffic(context.scoreboard, plans)
         self.reason = "not open yet"
-        self.changes = {"ok": 0, "refused": 0}
-        self.corrupt_file_count = 0
         self.removed: Signal[[ServerKey]] = Signal()
 
         self._table = ServerTable(Path(context.directory.path) / FILE)
@@ -221,7 +217,6 @@ class ServerRegistry(Component):
             self._mark_unavailable(new_error)
             raise
 
-        self.corrupt_file_count += 1
         self._corrupt_files.append(str(renamed))
         self._mark_available()
         log.error(
@@ -334,7 +329,6 @@ class ServerRegistry(Component):
             async with asyncio.timeout(LOCK_TIMEOUT_S):
                 await self._lock.acquire()
         except TimeoutError:
-            self.changes["refused"] += 1
             raise DatabaseUnavailable("other changes are in progress: try again") from None
 
         # Shield the commit, or else a cancellation could leave a row on disk that isn't in memory.
@@ -350,11 +344,7 @@ class ServerRegistry(Component):
                 await self._write(key, new_row)
                 rows = {other: row for other, row in self.rows.items() if other != key}
                 self.rows = rows if new_row is None else {**rows, key: new_row}
-                self.changes["ok"] += 1
                 self._schedule_plan()
-        except (DatabaseUnavailable, ChangeRefused):
-            self.changes["refused"] += 1
-            raise
         finally:
             self._lock.release()
 
@@ -504,10 +494,6 @@ class ServerRegistry(Component):
 
     def gauge(self, put: Callable[..., None]) -> None:
         put("gslb_registry_ok", not self.reason)
-        put("gslb_registry_rows", len(self.rows))
-        put("gslb_registry_corrupt_files_total", self.corrupt_file_count)
-        for result, count in self.changes.items():
-            put("gslb_registry_changes_total", count, result=result)
 
         for key in self._plans.servers():
             stats = self.traffic.of(key)

@@ -267,7 +267,6 @@ class ServerDiscovery(Component):
     def gauge(self, put: Callable[..., None]) -> None:
         for pool, discovered in self.pools.items():
             put("gslb_discovery_ok", not discovered.problem, pool=pool)
-            put("gslb_discovery_servers", len(discovered.servers), pool=pool)
 
 
 def _slices_of(

@@ -500,7 +500,6 @@ class AutomaticCertificates(Component):
         )
 
     def gauge(self, put: Callable[..., None]) -> None:
-        put("gslb_acme_certificates_missing", len(self._missing()))
         for name in self._held_names:
             if held := self._in_use(name):
                 put("gslb_acme_certificate_expiry_seconds", held.info.expires, certificate=name)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from functools import partial
 
 from gslb.common.tasks import RECENT_S, TaskFailures
@@ -143,9 +143,6 @@ class WorkerMonitor(Component):
                 key=loop.region_key,
             )
             yield from self._problems.redirect_loops(loops, now)
-
-    def gauge(self, put: Callable[..., None]) -> None:
-        put("gslb_failed_tasks", len(self.failed_tasks()))
 
     def describe(self) -> WorkerStatus:
         now = time.monotonic()

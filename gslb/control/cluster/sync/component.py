@@ -183,7 +183,6 @@ class ReportSync(Component):
             if endpoint.age_s is not None:
                 put("gslb_store_lag_seconds", endpoint.age_s, **labels)
             put("gslb_store_round_trip_seconds", endpoint.round_trip_s, **labels)
-            put("gslb_store_failures_total", endpoint.failures, **labels)
             for reason in IGNORED:
                 count = endpoint.ignored.get(reason, 0)
                 put("gslb_store_ignored_total", count, reason=reason, **labels)

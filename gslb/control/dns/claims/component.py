@@ -264,14 +264,6 @@ class ClaimSync(Component):
         now = time.monotonic()
         return ClaimsStatus({name: _describe(each, now) for name, each in self._clusters.items()})
 
-    def gauge(self, put: Callable[..., None]) -> None:
-        for region, claims in self.describe().claims.items():
-            put("gslb_claims", claims.names - claims.unready, region=region, state="ready")
-            put("gslb_claims", claims.unready, region=region, state="unready")
-            put("gslb_claims", claims.refused_count, region=region, state="refused")
-            working = sum(not error for error in claims.watchers.values())
-            put("gslb_watchers_up", working, region=region)
-
     def add_routes(self, api: Operations) -> None:
         api.get("/claims", "The names that Kubernetes clusters claim", self._list_names)
 

@@ -655,8 +655,3 @@ class UpdateControl(Component):
         self._rebuild_zones(save=changed)
         if changed or self._zones is not before:
             self._publish_records()
-
-    # Metrics
-
-    def gauge(self, put: Callable[..., None]) -> None:
-        put("gslb_dns_update_records", sum(len(zone.names) for zone in self._zones.values()))
