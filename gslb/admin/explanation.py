@@ -108,9 +108,6 @@ class Explanation:
     networks: Annotated[Sequence[str], doc("the configured networks that contain the client")]
     asn: Annotated[int | None, doc("the number of the client's autonomous system")]
     asn_organization: str
-    class_id: Annotated[int, doc("clients of one class are steered alike")]
-    plan_generation: int
-    status_generation: int
     stale: Annotated[bool, doc("whether the last known state of a region is in use")]
     regions: Annotated[Sequence[ExplainedRegion], doc("in the order of their `rank`")]
     summary: Annotated[str, doc("where the client is sent, and who serves it, in one sentence")]

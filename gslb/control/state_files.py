@@ -3,25 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
-from typing import Annotated
+from collections.abc import Iterator
 
-from gslb.model.keys import doc
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 
 RETRY_S = 10.0
-
-
-@dataclass(frozen=True, slots=True)
-class StateFilesStatus:
-    """The state directory of a node."""
-
-    unsaved: Annotated[
-        Mapping[str, str], doc("the files that can't be saved, with the error for each")
-    ] = field(default_factory=dict)
 
 
 class StateFiles(Component):
@@ -44,6 +32,3 @@ class StateFiles(Component):
                 f"{self._node} can't save {', '.join(unsaved)} in {self._directory.path}: {error}"
             )
             yield Problem("state_unsaved", f"{self._node} disk", text)
-
-    def describe(self) -> StateFilesStatus:
-        return StateFilesStatus(dict(self._directory.unsaved))

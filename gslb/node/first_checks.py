@@ -63,7 +63,7 @@ class FirstChecks(Component):
 
     def _missing(self) -> str:
         pools = self._discovery.pools if self._discovery else {}
-        if unresolved := [name for name, pool in pools.items() if pool.resolved_at is None]:
+        if unresolved := [name for name, pool in pools.items() if not pool.was_resolved]:
             return f"the discovery of the servers of {some_names(unresolved)}"
         if unresolved := [name for name, result in self._names.known.items() if not result.at]:
             return f"the addresses of {some_names(unresolved)}"

@@ -40,7 +40,7 @@ def test_a_node_without_a_usable_disk_starts_and_says_so(small):
                 10,
                 "an alert",
             )
-            assert "the state is in memory" in small.status()["unsaved"]["/proc/gslb/edge-1"]
+            assert any("the state is in memory" in one["text"] for one in small.status()["alerts"])
             assert (
                 small.gslb(
                     "alerts", "silence", "flapping", "--for", "1h", "--node", small.admin

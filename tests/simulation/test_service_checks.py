@@ -123,7 +123,6 @@ def test_edges_agree_on_a_service_and_wait_for_its_manual_failback(new_cluster):
     cluster.wait(RETURN_S)
     for edge in edges:
         assert service_states(cluster, edge) == {key: "draining"}
-        assert not node_status(cluster, edge)["service_checks"]["down"]
     assert dns_region(cluster, service=API) == "virginia"
     cluster.output("undrain", key)
     assert dns_region(cluster, service=API) == "dublin"

@@ -75,10 +75,10 @@ def test_a_state_file_that_cannot_be_written_is_an_alert_and_is_saved_later(new_
     obstacle.mkdir()
     cluster.output("alerts", "silence", "flapping", "--for", "1h")
     cluster.until(lambda: "state_unsaved" in [rule for rule, _ in cluster.alerts()], within_s=3)
-    assert cluster.api("/status")["unsaved"].keys() == {"alerts"}
+    assert any("can't save alerts in" in one["text"] for one in cluster.api("/status")["alerts"])
 
     obstacle.rmdir()
-    cluster.until(lambda: cluster.api("/status")["unsaved"] == {}, within_s=11, poll_s=1)
+    cluster.until(lambda: "state_unsaved" not in dict(cluster.problems()), within_s=11, poll_s=1)
     assert b"flapping" in (folder / "alerts").read_bytes()
 
 

@@ -299,29 +299,18 @@ class CertificateWatcher(Component):
         now = time.time()
         files = [self._describe_pair(pair, now) for pair in self._users]
         files += [
-            CertificateFile(certificate=path, is_ca=True, problem=self.errors[path])
+            CertificateFile(certificate=path, problem=self.errors[path])
             for path in sorted(self._ca_paths)
             if path in self.errors
         ]
         return CertificatesStatus(files)
 
     def _describe_pair(self, pair: KeyPair, now: float) -> CertificateFile:
-        users = self._users[pair]
         problem = self.errors.get(pair, "")
         key = self.keys.pairs.get(pair)
-        if key is None:
-            return CertificateFile(certificate=pair.certificate, used_by=users, problem=problem)
-
-        left_s = key.facts.expires - now
-        if left_s < EXPIRES_SOON_S and not problem:
-            problem = f"{_describe_expiry(left_s)}: renew it"
-        return CertificateFile(
-            certificate=pair.certificate,
-            used_by=users,
-            names=key.facts.names,
-            expires_in_s=round(left_s),
-            problem=problem,
-        )
+        if key is not None and not problem and key.facts.expires - now < EXPIRES_SOON_S:
+            problem = f"{_describe_expiry(key.facts.expires - now)}: renew it"
+        return CertificateFile(certificate=pair.certificate, problem=problem)
 
 
 def _read_ahead(pairs: Iterable[KeyPair]) -> None:

@@ -14,12 +14,6 @@ class CertificateFile:
     """A certificate that the configuration names, or a CA file that can't be used."""
 
     certificate: Annotated[str, doc("the path of the file")]
-    is_ca: Annotated[bool, doc("whether it contains certificate authorities")] = False
-    used_by: Annotated[Sequence[str], doc("the listeners and pools that present it")] = ()
-    names: Annotated[Sequence[str], doc("the names for which the loaded certificate is valid")] = ()
-    expires_in_s: Annotated[
-        int | None, doc("negative if it has expired; null if no certificate is loaded")
-    ] = None
     problem: Annotated[str, doc("why the file can't be used, or that it expires soon")] = ""
 
 

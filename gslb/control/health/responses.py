@@ -47,8 +47,6 @@ class ResolvedTarget:
     """The last known addresses of a host name."""
 
     addresses: Sequence[str]
-    ttl_s: int
-    age_s: Annotated[float | None, doc("the time since the last successful lookup, if any")]
     error: Annotated[str, doc("why the addresses aren't current; empty after a successful lookup")]
 
 
@@ -83,25 +81,6 @@ class SpilloverSection:
 
 
 # Services
-
-
-@dataclass(frozen=True, slots=True)
-class ServiceCheckSummary:
-    """The health checks of services. Each service has one for each of its regions."""
-
-    total: Annotated[int, doc("the number of distinct checks")]
-    local: Annotated[int, doc("the number of checks that this node runs")]
-    interval_min_s: Annotated[float, doc("the shortest interval that the rate limit allows")]
-    down: Annotated[Sequence[str], doc("the failing checks, as `service@region`")]
-
-
-@dataclass(frozen=True, slots=True)
-class ServiceChecksSection:
-    """The health checks of services."""
-
-    service_checks: Annotated[ServiceCheckSummary | None, doc("null if no service has a check")] = (
-        None
-    )
 
 
 @dataclass(frozen=True, slots=True)

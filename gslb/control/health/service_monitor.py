@@ -25,7 +25,6 @@ from gslb.control.health.probes import Probes, SendProbe
 from gslb.control.health.problems.addresses import address_problems
 from gslb.control.health.problems.services import services_down
 from gslb.control.health.region_monitor import RegionMonitor, token_for
-from gslb.control.health.responses import ServiceChecksSection, ServiceCheckSummary
 from gslb.control.plans.component import Plans
 from gslb.health.address_view import SERVICE_ADDRESSES
 from gslb.health.probing.probes import ProbeTarget
@@ -70,7 +69,6 @@ class ServiceMonitor(Component):
         self.probes = Probes(self._record_result, self._is_changing, RATE_MAX, probe)
         self._configured_probes: dict[Pair, ServiceProbe] = {}
         self._reachable: dict[str, tuple[str, ...]] = {}  # by region
-        self._interval_min_s = 0.0
         self.addresses = AddressMonitor(
             regions.health, members, SERVICE_ADDRESSES, regions.addresses.reach, lambda: None
         )
@@ -120,14 +118,14 @@ class ServiceMonitor(Component):
         )
 
         count = sum(len(one.addresses.all) if one.addresses else 1 for one in probes.values())
-        self._interval_min_s = count / RATE
+        interval_min_s = count / RATE
         targets: dict[Hashable, ProbeTarget] = {}
         for pair, probe in probes.items():
             _, region = pair
             target = ProbeTarget(
                 probe.check,
                 probe.url,
-                max(probe.options.interval_s, self._interval_min_s),
+                max(probe.options.interval_s, interval_min_s),
                 probe.options.fast_interval_s,
                 probe.options.timeout_s,
                 tls=ServerTls(verify=probe.verify, ca=probe.ca),
@@ -343,20 +341,3 @@ class ServiceMonitor(Component):
             or OverrideTarget.parse(owner).service not in self._regions.failover_services
         }
         yield from address_problems(self.addresses.health, ignored)
-
-    def describe(self) -> ServiceChecksSection:
-        if not self.health.options:
-            return ServiceChecksSection()
-        local = len(self.health.observations)
-        down = sorted(
-            service_key(service, region)
-            for service, region in self.health.down
-            if service in self._regions.failover_services
-        )
-        summary = ServiceCheckSummary(
-            total=len(self.health.options),
-            local=local,
-            interval_min_s=self._interval_min_s,
-            down=down,
-        )
-        return ServiceChecksSection(summary)

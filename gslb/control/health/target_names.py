@@ -287,14 +287,8 @@ class TargetNames(Component):
                 yield Problem("target_unresolved", name, text, "page")
 
     def describe(self) -> TargetNamesSection:
-        now = time.time()
         targets = {
-            name: ResolvedTarget(
-                addresses=(*resolved.ipv4, *resolved.ipv6),
-                ttl_s=resolved.ttl_s,
-                age_s=round(now - resolved.at, 1) if resolved.at else None,
-                error=resolved.problem,
-            )
+            name: ResolvedTarget((*resolved.ipv4, *resolved.ipv6), resolved.problem)
             for name, resolved in self.known.items()
         }
         return TargetNamesSection(targets)

@@ -122,7 +122,6 @@ class DrainProgress(Component):
         busy_nodes = sorted(peer.node for peer in peers if peer.get(DRAINED) is False)
         progress = DrainReport(
             reason=self._reason,
-            elapsed_s=round(elapsed_s, 1),
             clients_left=clients,
             requests_left=requests,
             sessions_left=self._sessions_left(now),

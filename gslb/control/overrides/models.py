@@ -130,7 +130,6 @@ class DrainReport:
     """The progress of a region node's drain."""
 
     reason: str
-    elapsed_s: float
     clients_left: Annotated[int, doc("the open client connections")]
     requests_left: Annotated[int, doc("the active requests and tunnels")]
     sessions_left: Annotated[int, doc("the sessions that were used in the last 2 minutes")]

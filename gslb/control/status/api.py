@@ -42,7 +42,6 @@ from gslb.runtime.shared_memory import (
     PROBER,
     READY,
     REFUSED,
-    STATUS_GENERATION,
     Row,
     behind,
 )
@@ -143,7 +142,7 @@ class AdminView:
         processes = []
         control_row = self._context.scoreboard.rows[0]
         for slot, row in enumerate(self._context.scoreboard.rows):
-            # The prober has no Plan or Status, so it shows the generations of control.
+            # The prober has no Plan, so it shows the generation of control.
             generation_row = control_row if row.serves == PROBER else row
             processes.append(
                 ProcessStatus(
@@ -153,7 +152,6 @@ class AdminView:
                     pid=row.header[PID],
                     ready=bool(row.header[READY]),
                     plan_generation=generation_row.header[PLAN_GENERATION],
-                    status_generation=generation_row.header[STATUS_GENERATION],
                     behind=behind(control_row, row) is not None,
                 )
             )
@@ -268,7 +266,6 @@ class AdminView:
     def metrics(self) -> bytes:
         """Return this node's metrics in the Prometheus text format, summed over its workers."""
         put = self._gauges.set
-        status = self._publisher.status
         self._gauges.clear()
         build = {"version": __version__, "python": platform.python_version()}
         put("gslb_build_info", 1, **build, role=self._context.role, node=self._context.node)

@@ -18,14 +18,12 @@ class NodeReport:
     """The fields of a node's report that the status needs. None means not reported.
 
     Attributes:
-        overridden_health: The result of the health check of each target that has an override.
         configuration: Its revisions.
     """
 
     version: str | None = None
     queries_per_s: float | None = None
     traffic: TrafficReport | None = None
-    overridden_health: Mapping[str, str] = field(default_factory=dict)
     round_trips_s: Mapping[str, float] = field(default_factory=dict)
     configuration: ConfigurationState | None = None
 

@@ -287,7 +287,6 @@ def node_report(get: Callable[[ReportField[Any]], Any]) -> NodeReport:
         version=get(SUMMARY).get("version"),
         queries_per_s=get(QUERY_RATE),
         traffic=get(TRAFFIC),
-        overridden_health=get(OVERRIDDEN_HEALTH),
         round_trips_s=get(ROUND_TRIPS),
         configuration=get(CONFIGURATION),
     )

@@ -122,7 +122,7 @@ def explain(inputs: ExplainInput, name: str, client_text: str, now: float) -> Ex
     length = prefix.prefixlen
     network, _ = inputs.locator.locate(address, family)
     location = network.location
-    class_id, views, scope = inputs.locator.find(service.name, address, family, length)
+    _, views, scope = inputs.locator.find(service.name, address, family, length)
     client = Client(client_unit(address, family), location, family=family)
 
     answers: dict[str, ExplainedAnswer] = {}
@@ -161,9 +161,6 @@ def explain(inputs: ExplainInput, name: str, client_text: str, now: float) -> Ex
         networks=network.cidrs,
         asn=network.asn or None,
         asn_organization=inputs.locator.holder(address, family),
-        class_id=class_id,
-        plan_generation=plan.generation,
-        status_generation=status.generation,
         stale=status.stale,
         regions=regions,
         summary=_summary(steering, decisions[shown], regions),

@@ -48,7 +48,6 @@ from gslb.runtime.shared_memory import (
     HTTP,
     PLAN_GENERATION,
     READY,
-    STATUS_GENERATION,
     STATUS_NUMBER,
     Row,
 )
@@ -277,7 +276,6 @@ class Worker:
         header = self._row.header
         header[PLAN_GENERATION] = new_state.plan.generation
         header[STATUS_NUMBER] = new_state.number
-        header[STATUS_GENERATION] = new_state.status.generation
 
         # Exclude the objects that were created during startup from later garbage collections.
         if not header[READY]:

@@ -59,7 +59,10 @@ def test_a_full_disk_stops_nothing_and_leaves_the_last_good_state_whole(hosts):
             hosts.cut("eu-west", other)
         until(lambda: fill(folder) and hosts.answers() == BOTH_US, LOST_S, "health goes on")
         until(
-            lambda: "last-good" in json.loads(hosts.status("edge-1"))["unsaved"],
+            lambda: any(
+                "last-good" in alert["text"]
+                for alert in json.loads(hosts.status("edge-1"))["alerts"]
+            ),
             10,
             "the status names the file",
         )

@@ -83,7 +83,7 @@ def test_the_status_shows_certificates_that_are_not_used(capsys):
     files = [
         {"certificate": "good.crt", "problem": ""},
         {"certificate": "b.pem", "problem": "another key"},
-        {"certificate": "ca.pem", "is_ca": True, "problem": "no file"},
+        {"certificate": "ca.pem", "problem": "no file"},
     ]
     print_status({"certificates": files})
     text = capsys.readouterr().out

@@ -20,7 +20,6 @@ from gslb.balancer.limits.rate import RateCounter, Usage, counter_of
 from gslb.common.events import emit
 from gslb.common.logs import is_repeat
 from gslb.common.tasks import keep_running, run_once
-from gslb.control.balancing.limits.models import LimitsStatus, RateLimitStatus
 from gslb.control.cluster.members import Members
 from gslb.control.plans.component import Plans
 from gslb.errors import StoreUnavailable
@@ -167,17 +166,6 @@ class SharedLimits(Component):
 
     # Status and metrics
 
-    def describe(self) -> LimitsStatus:
-        """Return the scope of each limit, and whether it is currently shared."""
-        limits = {
-            name: RateLimitStatus(limit.scope, self._is_shared(limit))
-            for name, limit in self._limits.items()
-        }
-        return LimitsStatus(limits)
-
-    def _is_shared(self, limit: RateLimit) -> bool:
-        return limit.scope == "shared" and self._is_connected
-
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         if self._redis is not None and self._redis.round_trip.exceeds(DISTANT_S):
             region = self._context.region
@@ -191,7 +179,7 @@ class SharedLimits(Component):
     def gauge(self, put: Callable[..., None]) -> None:
         for name, limit in self._limits.items():
             if limit.scope == "shared":
-                put("gslb_limit_shared_ok", self._is_shared(limit), limit=name)
+                put("gslb_limit_shared_ok", self._is_connected, limit=name)
 
     # Shutdown
 

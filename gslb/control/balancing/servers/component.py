@@ -74,9 +74,8 @@ PLAN_INTERVAL_S = 0.2
 CLOSE_TIMEOUT_S = 2.0
 # How long a change waits for earlier ones.
 LOCK_TIMEOUT_S = 3.0
-# `/status` lists at most this many corrupt files and invalid rows.
+# `/status` lists at most this many corrupt files.
 CORRUPT_FILES_MAX = 10
-INVALID_ROWS_MAX = 10
 
 T = TypeVar("T")
 # A pending change: given the Unix time, it returns the server's new row, or None to delete the row.
@@ -115,7 +114,6 @@ class ServerRegistry(Component):
         self._executor = SerialExecutor("registry")
         self._lock = asyncio.Lock()
         self._corrupt_files: deque[str] = deque(maxlen=CORRUPT_FILES_MAX)
-        self._invalid_rows: deque[str] = deque(maxlen=INVALID_ROWS_MAX)
         self._plan_timer: asyncio.TimerHandle | None = None
         self._planned_at = 0.0
         self._save_metrics_at = time.monotonic()
@@ -179,7 +177,6 @@ class ServerRegistry(Component):
                 return
 
             self._mark_available()
-            self._invalid_rows.clear()
             usable = {row.key: row for row in rows if not self._is_invalid(row)}
 
             # Keep the same mapping if nothing has changed, because a new one triggers a new Plan.
@@ -187,10 +184,9 @@ class ServerRegistry(Component):
                 self.rows = usable
 
     def _is_invalid(self, row: Registration) -> bool:
-        """Validate a row. An invalid row stays in the database, and is listed in `/status`."""
+        """Validate a row. An invalid row stays in the database, and is logged."""
         problem = validation_error(row)
         if problem:
-            self._invalid_rows.append(f"{row.key}: {problem}")
             log.error(
                 "ignoring the invalid row %s of the server registry",
                 row.key,
@@ -513,10 +509,8 @@ class ServerRegistry(Component):
         registry = RegistryState(
             ok=not self.reason,
             reason=self.reason,
-            file=str(self._table.path),
             rows=len(self.rows),
             corrupt_files=tuple(self._corrupt_files),
-            invalid_rows=tuple(self._invalid_rows),
             servers=servers,
         )
         return RegistryStatus(registry)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
@@ -47,7 +46,7 @@ class DiscoveredPool:
         rule: The name to resolve, and how.
         servers: The result of the last successful lookup.
         ttl_s: The TTL of that result.
-        resolved_at: The time of that lookup on the monotonic clock; None if there was none.
+        was_resolved: Whether any lookup has succeeded.
         problem: Why the last lookup has failed; "" if it has succeeded.
         task: The task that repeats the lookup.
     """
@@ -55,7 +54,7 @@ class DiscoveredPool:
     rule: Discovery | None = None
     servers: tuple[Server, ...] = ()
     ttl_s: float = 0.0
-    resolved_at: float | None = None
+    was_resolved: bool = False
     problem: str = "not resolved yet"
     task: asyncio.Task[None] | None = None
 
@@ -92,7 +91,7 @@ class ServerDiscovery(Component):
         return {
             name: pool.servers
             for name, pool in self.pools.items()
-            if pool.servers or pool.resolved_at is not None
+            if pool.servers or pool.was_resolved
         }
 
     # Lifecycle
@@ -144,7 +143,7 @@ class ServerDiscovery(Component):
                 if resolved:
                     servers = resolved
                     discovered.ttl_s = ttl_s
-                    discovered.resolved_at = time.monotonic()
+                    discovered.was_resolved = True
                 else:
                     problem = f"{rule.name} has no {rule.kind} records that lead to an address"
             self._update(pool, discovered, servers, problem)
@@ -183,12 +182,12 @@ class ServerDiscovery(Component):
             problem = (
                 f"{rule.kubernetes} has no EndpointSlices: create the Service, or fix its name"
             )
-            if discovered.resolved_at is not None:  # it was deleted, so this is no typo
+            if discovered.was_resolved:  # it was deleted, so this is no typo
                 servers = ()
         elif not problem:
             try:
                 servers = servers_at_pods(rule, slices.objects)
-                discovered.resolved_at = time.monotonic()
+                discovered.was_resolved = True
             except KubernetesError as error:
                 problem = str(error)
         self._update(pool, discovered, servers, problem)
@@ -249,14 +248,10 @@ class ServerDiscovery(Component):
             self.pools[name] = DiscoveredPool(servers=servers)
 
     def describe(self) -> DiscoveryStatus:
-        now = time.monotonic()
         pools = {
             name: PoolDiscovery(
                 name=pool.rule.kubernetes or pool.rule.name,
-                type="kubernetes" if pool.rule.kubernetes else pool.rule.kind,
                 servers=[server.id for server in pool.servers],
-                ttl_s=pool.ttl_s,
-                age_s=None if pool.resolved_at is None else round(now - pool.resolved_at, 1),
                 problem=pool.problem,
             )
             for name, pool in self.pools.items()

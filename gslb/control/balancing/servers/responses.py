@@ -131,10 +131,8 @@ class RegistryState:
 
     ok: Annotated[bool, doc("whether it can be read and written")]
     reason: Annotated[str, doc("the error, if it can't")]
-    file: str
     rows: int
     corrupt_files: Annotated[Sequence[str], doc("the new names of files that were replaced")]
-    invalid_rows: Annotated[Sequence[str], doc("rows that are ignored, each with its error")]
     servers: Annotated[Mapping[str, RegistryEntry], doc("by `pool/server`")]
 
 
@@ -150,10 +148,7 @@ class PoolDiscovery:
     """The discovery of one pool."""
 
     name: Annotated[str, doc("the DNS name, or the Kubernetes Service")]
-    type: Literal["A", "AAAA", "SRV", "kubernetes"]
     servers: Annotated[Sequence[str], doc("the ids of the discovered servers")]
-    ttl_s: float
-    age_s: Annotated[float | None, doc("the time since the last successful lookup")]
     problem: Annotated[str, doc("why the last lookup failed; empty after a success")]
 
 

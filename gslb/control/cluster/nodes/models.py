@@ -52,7 +52,6 @@ class ProcessStatus:
     pid: int
     ready: bool
     plan_generation: Annotated[int, doc("the generation of the configuration that it uses")]
-    status_generation: Annotated[int, doc("the generation of the health state that it uses")]
     behind: Annotated[bool, doc("whether it has yet to apply a change from control")] = False
 
 

@@ -136,15 +136,7 @@ def test_the_first_answer_is_never_the_replica_and_a_failing_standby_is_normal(s
     assert edge.sees(1, east=True).answer == "SERVFAIL", "west may pass, too"
     assert (edge.sees(1, west=False).answer, edge.leaders.complete()) == ("east", True)
     edge.sees(west=False, east=True)
-    assert (
-        edge.alerts,
-        edge.world.status.services,
-        edge.checks.describe().service_checks.down,
-    ) == (
-        [],
-        {},
-        [],
-    )
+    assert (edge.alerts, edge.world.status.services) == ([], {})
 
 
 def test_the_last_single_leader_stays_while_none_or_several_pass_also_after_a_restart(start):

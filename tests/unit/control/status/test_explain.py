@@ -81,7 +81,6 @@ def test_every_region_has_its_state_evidence_and_notes():
     assert (us["name"], us["state"], us["selected"]) == ("us", "up", True)
     assert eu["notes"]
     assert us["notes"]
-    assert (explanation["status_generation"], explanation["plan_generation"]) == (7, 3)
     assert explanation["stale"] is False
 
 
