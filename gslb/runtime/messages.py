@@ -159,16 +159,12 @@ class Hello(Message):
     `has` identifies the memory files that it already has.
     """
 
-    index: int
-    pid: int
     has: frozenset[int] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)
 class WantFull(Message):
-    """A worker has missed a StatusChange after number `have`: send a FullStatus."""
-
-    have: int
+    """A worker has missed a StatusChange: send a FullStatus."""
 
 
 @dataclass(frozen=True, slots=True)

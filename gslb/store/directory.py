@@ -83,7 +83,7 @@ class StateDirectory:
     method raises because of the disk.
 
     Attributes:
-        disk: The folder on the disk. `path` is another one while the state is in memory.
+        path: The folder on the disk, or the one in memory that replaces it.
         lock: The descriptor of the lock file.
         unsaved: The files that can't be written, with the reasons.
     """
@@ -110,7 +110,6 @@ class StateDirectory:
 
         disk = Path(path) / node
         _check_permissions(disk)
-        self.disk = disk
         self.path = disk
         self.unsaved: dict[str, str] = {}
         # The content of the files that couldn't be written, for `retry`.

@@ -100,7 +100,6 @@ class Worker:
         request_link: Callable[[], None] = lambda: None,
     ) -> None:
         """`request_link` requests a new link to control from the supervisor."""
-        self._index = index
         self._row = row
         self._request_link = request_link
 
@@ -151,7 +150,7 @@ class Worker:
         if self._link is not None:
             self._link.close()
         self._link = Link(sock, self._receive, self._link_lost)
-        self._link.send(Hello(self._index, os.getpid(), self._initial_files))
+        self._link.send(Hello(self._initial_files))
         self._initial_files = frozenset()
         self.plane.linked()
 
@@ -234,7 +233,7 @@ class Worker:
 
             # After an overflow, ask control for everything again as soon as there is room for it.
             if self._inbox_overflowed and self._inbox.empty() and self._link is not None:
-                self._inbox_overflowed = not self._link.send(Hello(self._index, os.getpid()))
+                self._inbox_overflowed = not self._link.send(Hello())
 
     async def _handle_message(self, message: Message) -> None:
         """Handle one message. Once there are a Plan and a Status, pass them to the data plane."""
@@ -251,7 +250,7 @@ class Worker:
         elif isinstance(message, StatusChange):
             # A change applies only to the Status that directly precedes it.
             if state.status is None or message.number != state.number + 1:
-                self.send(WantFull(state.number))
+                self.send(WantFull())
                 return
             new_state = replace(state, status=apply(state.status, message), number=message.number)
         else:

@@ -56,7 +56,7 @@ async def joined(spread):
     worker = Link(theirs, received.append, lambda: None)
     spread.opened.append(worker)
     spread.join(1, ours)
-    worker.send(Hello(0, 1))
+    worker.send(Hello())
     return worker, received
 
 
@@ -88,7 +88,7 @@ async def test_want_full_request_is_answered_with_the_full_status(spread):
     spread.publish(Status(1))
     worker, received = await joined(spread)
     await seen(lambda: len(received) == 2)
-    worker.send(WantFull(0))
+    worker.send(WantFull())
     await seen(lambda: len(received) == 3)
     assert received[2] == FullStatus(1, Status(1))
 
@@ -96,7 +96,7 @@ async def test_want_full_request_is_answered_with_the_full_status(spread):
 async def greeted(spread):
     """Links a worker that says hello and doesn't read."""
     ours, theirs = pair()
-    theirs.send(pack(Hello(0, 1)).content)
+    theirs.send(pack(Hello()).content)
     spread.join(1, ours)
     await seen(lambda: spread._peers[1].greeted)
     return theirs
@@ -170,7 +170,7 @@ async def test_workers_share_the_memory_of_a_large_message_and_give_it_back(spre
         ours, theirs = pair()
         spread.opened.append(Link(theirs, received.append, lambda: None))
         spread.join(slot, ours)
-        spread.opened[-1].send(Hello(slot, 1))
+        spread.opened[-1].send(Hello())
     await seen(lambda: len(received) == 2)
     spread.renew(NewTables("stamp", SharedBytes(b"x" * 1_000_000)))
     await seen(lambda: len(received) == 4)
@@ -195,7 +195,7 @@ async def test_files_that_nobody_reads_are_limited(spread):
     assert [link.send(large) for _ in range(UNREAD_FILES_MAX + 2)] == [True] * UNREAD_FILES_MAX + [
         False
     ] * 2
-    assert link.send(WantFull(1))
+    assert link.send(WantFull())
     received = []
     spread.opened.append(Link(theirs, received.append, lambda: None))
     await seen(lambda: len(received) == UNREAD_FILES_MAX + 1)
@@ -205,7 +205,7 @@ async def test_files_that_nobody_reads_are_limited(spread):
 async def test_what_waits_is_sent_in_order_when_the_other_end_reads(spread):
     ours, theirs = pair()
     link = Link(ours, print, lambda: None)
-    sent = [Hello(number, 1) for number in range(5000)]
+    sent = [Hello(frozenset({number})) for number in range(5000)]
     assert all(link.send(message) for message in sent)
     assert link._waiting
     received = []
@@ -253,6 +253,6 @@ async def test_a_new_worker_is_not_sent_the_files_that_it_has(spread):
     received = []
     spread.opened.append(Link(theirs, received.append, lambda: None))
     spread.join(1, ours)
-    spread.opened[0].send(Hello(0, 1, has))
+    spread.opened[0].send(Hello(has))
     await seen(lambda: len(received) == 2)
     assert [type(message) for message in received] == [FullStatus, NewTables]

@@ -79,7 +79,7 @@ async def node(start, tmp_path):
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         publisher.join(1, ours)
         link = Link(theirs, receive, lambda: None)
-        link.send(Hello(0, 1))
+        link.send(Hello())
         publisher.publish(Status())
         proxy.lookups.send = lambda pool, keys: link.send(WantSessions(pool, keys))
         proxy.sessions.send = lambda pool, entries: link.send(Sessions(pool, entries))

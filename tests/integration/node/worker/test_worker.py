@@ -109,7 +109,7 @@ async def test_status_sequence_gap_requests_full_status_and_is_not_applied(pair)
     control.send(plan(1))
     control.send(FullStatus(1, Status(1)))
     control.send(StatusChange(3, 9))
-    await seen(lambda: WantFull(1) in messages)
+    await seen(lambda: WantFull() in messages)
     assert pair.plane.worlds[-1].status.generation == 1
 
 
