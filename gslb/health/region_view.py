@@ -142,6 +142,8 @@ class RegionHealth:
         shared_hosts: The other vantages on the hosts of each region, if there are any.
         agreed: The regions that two or more vantages see down.
         without_servers: The regions that report that they have no servers.
+        healthy: The healthy fraction of each region's servers, as the mean of its nodes.
+        pool_reports: What each region reports about its pools, as the mean of its nodes.
         evaluated: The state of each region before the mass failure guard held any.
         sees_nothing: Whether all probes fail without a response, and no other vantage sees a region
             up. The node's other checks then say nothing about their targets.
@@ -165,6 +167,8 @@ class RegionHealth:
     shared_hosts: Mapping[str, Collection[str]] = field(default_factory=dict)
     agreed: set[str] = field(default_factory=set)
     without_servers: set[str] = field(default_factory=set)
+    healthy: dict[str, float] = field(default_factory=dict)
+    pool_reports: RegionReports = field(default_factory=dict)
     evaluated: dict[str, State] = field(default_factory=dict)
     uptimes: Uptimes = field(default_factory=Uptimes)
     sees_nothing: bool = False
@@ -344,20 +348,6 @@ class RegionHealth:
         ]
         return min(states, key=_BEST_REPORT_FIRST, default=None)
 
-    def healthy(self, now: float) -> dict[str, float]:
-        """Return the healthy fraction of each region's servers, as the mean of its nodes."""
-        return {
-            name: fmean([report.healthy for report in _of_nodes(reports, now)] or [1.0])
-            for name, reports in self._self_reports(self._fresh_peers(now)).items()
-        }
-
-    def pool_reports(self, now: float) -> RegionReports:
-        """Return what each region reports about its pools, as the mean of its nodes."""
-        return {
-            name: mean_of_nodes([report.pools for report in _of_nodes(reports, now)])
-            for name, reports in self._self_reports(self._fresh_peers(now)).items()
-        }
-
     def evaluate(
         self, now: float, overrides: Mapping[str, tuple[State, str]] | None = None
     ) -> dict[str, RegionStatus]:
@@ -368,6 +358,15 @@ class RegionHealth:
             overrides: The state and the reason of each region that has an override.
         """
         reports = self._self_reports(self._fresh_peers(now))
+        of_nodes = {name: _of_nodes(by_source, now) for name, by_source in reports.items()}
+        self.healthy = {
+            name: fmean([report.healthy for report in fresh] or [1.0])
+            for name, fresh in of_nodes.items()
+        }
+        self.pool_reports = {
+            name: mean_of_nodes([report.pools for report in fresh])
+            for name, fresh in of_nodes.items()
+        }
         reported = {name: self._best_state(name, reports[name], now) for name in self.names}
         # This explains failed probes: the regions of a new cluster have no certificates yet.
         all_drain = all(reported[name] is SelfReportState.DRAINING for name in self.observations)

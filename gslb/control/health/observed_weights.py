@@ -69,7 +69,7 @@ class ObservedWeights:
             now: The time on the monotonic clock.
         """
         health = self._health
-        healthy = dict.fromkeys(statuses, 1.0) | health.healthy(now)
+        healthy = dict.fromkeys(statuses, 1.0) | health.healthy
         up = set[str]()
         # An isolated observer knows nothing about other regions, whatever their last states were.
         if not health.isolated:
@@ -78,7 +78,7 @@ class ObservedWeights:
         fine = {
             name for name in up if healthy[name] >= OUTAGE_BELOW and self._weights[name].is_fine
         }
-        reports = health.pool_reports(now)
+        reports = health.pool_reports
 
         evidence = {}
         for name, status in statuses.items():

@@ -490,8 +490,10 @@ def test_a_reported_healthy_fraction_counts_while_it_is_fresh():
     regions = healthy()
     hear_votes(regions, "eu/a", {"region": "eu", "state": "up", "healthy": 0.5}, 3)
     regions.record_probe("us", True, "200", b'{"state": "up", "healthy": 0.25}', 3)
-    assert regions.healthy(3) == {"eu": 0.5, "us": 0.25}
-    assert regions.healthy(3 + FRESH_S + 0.1) == {"us": 1.0}
+    regions.evaluate(3)
+    assert regions.healthy == {"eu": 0.5, "us": 0.25}
+    regions.evaluate(3 + FRESH_S + 0.1)
+    assert regions.healthy == {"us": 1.0}
 
 
 def test_the_mean_of_the_nodes_replaces_the_fraction_in_a_probe():
@@ -499,7 +501,8 @@ def test_the_mean_of_the_nodes_replaces_the_fraction_in_a_probe():
     regions.record_probe("eu", True, "200", b'{"state": "up", "healthy": 0.25}', 3)
     hear_votes(regions, "eu/a", {"region": "eu", "state": "up", "healthy": 0.5}, 3)
     hear_votes(regions, "eu/b", {"region": "eu", "state": "up", "healthy": 1.0}, 3)
-    assert regions.healthy(3)["eu"] == 0.75
+    regions.evaluate(3)
+    assert regions.healthy["eu"] == 0.75
 
 
 def test_the_pools_that_a_node_reports_expire_if_a_newer_value_never_arrives():
@@ -507,16 +510,19 @@ def test_the_pools_that_a_node_reports_expire_if_a_newer_value_never_arrives():
     pool = PoolReport("www", "web", 1.0, 0.5, 0.75, SpilloverCause.SLOW, 0.0, False)
     report = {"region": "eu", "state": "up", POOLS.name: json.loads(json.dumps([pool]))}
     hear_votes(regions, "eu/a", report, 10)
-    assert regions.pool_reports(10) == {"eu": {"www": [pool]}}
+    regions.evaluate(10)
+    assert regions.pool_reports == {"eu": {"www": [pool]}}
     regions.peers["eu/a"].missing_since = {POOLS.name: 9 - FRESH_S}
-    assert regions.pool_reports(10) == {"eu": {}}
+    regions.evaluate(10)
+    assert regions.pool_reports == {"eu": {}}
 
 
 @pytest.mark.parametrize("fraction", [-1, 2, float("nan"), "0.5", None, True, [], 1e999])
 def test_an_invalid_healthy_fraction_counts_as_1(fraction):
     regions = healthy()
     hear_votes(regions, "eu/a", {"region": "eu", "state": "up", "healthy": fraction}, 3)
-    assert regions.healthy(3)["eu"] == 1.0
+    regions.evaluate(3)
+    assert regions.healthy["eu"] == 1.0
 
 
 # Too much at once
