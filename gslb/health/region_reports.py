@@ -20,10 +20,9 @@ from gslb.common.report_fields import (
 )
 from gslb.health.quorum import SelfReportState
 from gslb.health.spillover_controller import DNS_ONLY_STEP
-from gslb.model import Factor, PoolSpillover, ServicePool, SpilloverCause, State
+from gslb.model import Factor, PoolSpillover, ServicePool, SpilloverCause, State, TrafficWeight
 from gslb.model.keys import FromText
 from gslb.model.regions import REGIONS_MAX
-from gslb.steering.traffic_weight import PassiveHealthFactor
 
 REASON_MAX = 100  # characters of the reason why a probe failed
 FRESH_S = 3.0  # votes and self-reports that are older than this don't count
@@ -148,14 +147,18 @@ def mean_of_nodes(by_node: Sequence[Iterable[PoolReport]]) -> dict[str, list[Poo
     return by_service
 
 
-def passive_health_factor(reports: Iterable[PoolReport]) -> PassiveHealthFactor | None:
+def passive_health_factor(reports: Iterable[PoolReport]) -> TrafficWeight | None:
     """Return the passive health factor of a service by the reports on its pools; None if it is 1."""
     worst = min(reports, key=lambda row: (row.dns_weight, row.weight))
     if worst.weight >= 1.0:
         return None
     factor = Factor(round(worst.weight, 2), f"pool {worst.pool} {worst.cause.predicate}")
     # A self-report isn't signed, so it must not do what its region never would.
-    return PassiveHealthFactor(factor, max(worst.dns_weight, DNS_ONLY_STEP), worst.is_outage)
+    return TrafficWeight(
+        passive_health=factor,
+        dns_passive_health=max(worst.dns_weight, DNS_ONLY_STEP),
+        is_outage=worst.is_outage,
+    )
 
 
 class Voter(Protocol):

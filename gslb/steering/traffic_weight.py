@@ -41,28 +41,21 @@ _NO_OUTAGE = "at least half of the servers are healthy"
 _NEVER_SPLIT = "a service with a manual failback is never split"
 
 
-class PassiveHealthFactor(NamedTuple):
-    """The passive health factor with its details. The fields are those of TrafficWeight."""
-
-    factor: Factor
-    dns_passive_health: float
-    is_outage: bool
-
-
 class WeightEvidence(NamedTuple):
     """What an observer knows about a region, apart from its state and the overrides.
 
     Attributes:
         healthy: The healthy fraction of its servers or targets.
         slow_start: The fraction of its clients that have returned since it was down.
-        passive_health: The factor for all its services, if its probes show an overload.
-        by_service: The factor that it reports for each service's worst pool.
+        passive_health: A weight with only this factor, for all its services, if its probes show
+            an overload.
+        by_service: The same, as it reports it for each service's worst pool.
     """
 
     healthy: float = 1.0
     slow_start: float = 1.0
-    passive_health: PassiveHealthFactor | None = None
-    by_service: Mapping[str, PassiveHealthFactor] = {}
+    passive_health: TrafficWeight | None = None
+    by_service: Mapping[str, TrafficWeight] = {}
 
 
 _NOTHING_WRONG = WeightEvidence()
@@ -128,8 +121,11 @@ def with_traffic_weights(
 def _with_traffic_weight(
     health: RegionStatus, evidence: WeightEvidence, weight: Factor
 ) -> RegionStatus:
-    traffic_weight = TrafficWeight(weight)
     # An override of the state takes precedence over all evidence.
+    is_up = not health.forced and health.state is State.UP
+    traffic_weight = TrafficWeight(weight)
+    if is_up and evidence.passive_health is not None:
+        traffic_weight = replace(evidence.passive_health, weight=weight)
     if not health.forced and health.state is not State.DOWN:
         value = health_factor(evidence.healthy)
         if value < 1.0:
@@ -137,19 +133,10 @@ def _with_traffic_weight(
             if OVERPROVISIONING * evidence.healthy < health_factor(0.0):
                 reason = f"the minimum while it is up; {reason}"
             traffic_weight = replace(traffic_weight, health=Factor(value, reason))
-    if not health.forced and health.state is State.UP:
-        if evidence.slow_start < 1.0:
-            traffic_weight = replace(
-                traffic_weight, slow_start=Factor(evidence.slow_start, "after an outage")
-            )
-        if evidence.passive_health is not None:
-            factor, in_dns, is_outage = evidence.passive_health
-            traffic_weight = replace(
-                traffic_weight,
-                passive_health=factor,
-                dns_passive_health=in_dns,
-                is_outage=is_outage,
-            )
+    if is_up and evidence.slow_start < 1.0:
+        traffic_weight = replace(
+            traffic_weight, slow_start=Factor(evidence.slow_start, "after an outage")
+        )
     return (
         health
         if traffic_weight == health.traffic_weight

@@ -8,8 +8,8 @@ from gslb.health.observed_weight import Cause, ObservedWeight
 from gslb.health.probing.probes import ProbeResult
 from gslb.health.region_reports import passive_health_factor
 from gslb.health.region_view import RegionHealth
-from gslb.model import Factor, Plan, RegionStatus, Spillover, State
-from gslb.steering.traffic_weight import OUTAGE_BELOW, PassiveHealthFactor, WeightEvidence
+from gslb.model import Factor, Plan, RegionStatus, Spillover, State, TrafficWeight
+from gslb.steering.traffic_weight import OUTAGE_BELOW, WeightEvidence
 
 
 class ObservedWeights:
@@ -91,8 +91,9 @@ class ObservedWeights:
                 other_is_up=not up.isdisjoint(self._alternatives[name]),
                 other_is_fine=not fine.isdisjoint(self._alternatives[name]),
             )
-            by_probes = PassiveHealthFactor(
-                Factor(observed.weight, "slow checks"), observed.weight, False
+            by_probes = TrafficWeight(
+                passive_health=Factor(observed.weight, "slow checks"),
+                dns_passive_health=observed.weight,
             )
             by_pools = {
                 one: passive_health_factor(rows) for one, rows in reports.get(name, {}).items()

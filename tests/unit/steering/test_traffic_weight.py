@@ -15,11 +15,11 @@ from gslb.model import (
     Spillover,
     State,
     Status,
+    TrafficWeight,
 )
 from gslb.model.steering import RegionClaim
 from gslb.steering.engine import steering_key
 from gslb.steering.traffic_weight import (
-    PassiveHealthFactor,
     WeightEvidence,
     health_factor,
     traffic_weight_of,
@@ -31,7 +31,9 @@ ALWAYS, OUTAGE, OFF = (
     Service(name, (EU,), (), spillover=Spillover(name)) for name in ("always", "outage", "off")
 )
 UP = RegionStatus(State.UP)
-FAILING = PassiveHealthFactor(Factor(0.5, "pool web fails requests"), 0.75, is_outage=True)
+FAILING = TrafficWeight(
+    passive_health=Factor(0.5, "pool web fails requests"), dns_passive_health=0.75, is_outage=True
+)
 HALF = Factor(0.5, "canary")
 
 
@@ -113,8 +115,8 @@ def test_cached_answers_stay_valid_while_only_forwarding_changes():
     def key(passive_health):
         return steering_key(status_with(WeightEvidence(by_service={"always": passive_health})))
 
-    assert key(FAILING) == key(FAILING._replace(factor=Factor(0.2, "another reason")))
-    assert key(FAILING) != key(FAILING._replace(dns_passive_health=0.5))
+    assert key(FAILING) == key(replace(FAILING, passive_health=Factor(0.2, "another reason")))
+    assert key(FAILING) != key(replace(FAILING, dns_passive_health=0.5))
     assert status_with(WeightEvidence()).regions["eu"].traffic_weight is FULL_WEIGHT
 
 
