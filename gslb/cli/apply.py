@@ -400,8 +400,8 @@ def _failure(session: RolloutSession, commit: Commit) -> str:
         return f"{text} See `gslb status`, and apply again.{errors}"
 
     sentences = [commit.failure, failed and f"Failed on {failed}."]
-    if lost:
-        sentences.append(f"Lost contact with {lost}.")
+    if ever_lost := sorted({*commit.lost, *commit.nodes_in("lost", "waiting")}):
+        sentences.append(f"Lost contact with {', '.join(ever_lost)}.")
     stuck = [
         node
         for node in commit.nodes
@@ -421,7 +421,7 @@ def _failure(session: RolloutSession, commit: Commit) -> str:
     session.result.findings = findings
     if findings:
         sentences.append(_advice(findings, step))
-    return " ".join(filter(None, dict.fromkeys(sentences))) + errors
+    return " ".join(filter(None, sentences)) + errors
 
 
 # gslb apply

@@ -82,7 +82,8 @@ class Commit:
         participants: The nodes that have begun to stage it.
         nodes: The progress of each node; edges come first.
         passed_at: Since when all nodes of the current wave have passed.
-        failure: Why the command has aborted, if no node has failed.
+        failure: Why the command has aborted, if no node has failed or was lost.
+        lost: The nodes that were lost when it aborted. They may have returned since.
         is_over: Whether there is nothing more to wait for.
     """
 
@@ -98,6 +99,7 @@ class Commit:
     nodes: Mapping[str, NodeProgress] = field(default_factory=dict)
     passed_at: float | None = None
     failure: str = ""
+    lost: Sequence[str] = ()
     is_over: bool = False
 
     def has_a_say(self, node: str) -> bool:
@@ -169,9 +171,8 @@ def _with_step(commit: Commit, action: StepAction, now: float, nodes: Sequence[s
 
 def aborted(commit: Commit, now: float, failure: str = "") -> Commit:
     """Return a commit that only waits for the nodes to go back."""
-    if lost := ", ".join(commit.nodes_in("lost")):  # they may be back when the summary is written
-        failure = failure or f"Lost contact with {lost}."
-    return replace(_with_step(commit, "abort", now, commit.step.nodes), failure=failure)
+    lost = commit.nodes_in("lost")
+    return replace(_with_step(commit, "abort", now, commit.step.nodes), failure=failure, lost=lost)
 
 
 # Waves
