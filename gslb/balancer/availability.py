@@ -1,6 +1,6 @@
 """Decides which servers of a pool may get requests.
 
-It considers health, circuit breakers, ejections and the panic threshold. A worker's `PoolState`,
+It considers health, circuit breakers and the panic threshold. A worker's `PoolState`,
 control's status and the region's self-report all use this module, so they agree.
 
 A server that has not passed a check yet (UNKNOWN) waits as long as another server of its pool is
@@ -93,9 +93,8 @@ def breaker_room(
     opened = 0
     for server in in_use(pool.servers, states, {}):
         phase = breakers[server.id].phase if server.id in breakers else BreakerPhase.CLOSED
-        if phase is not BreakerPhase.EJECTED:
-            healthy += 1
-            opened += phase in OPEN_PHASES or server.id in tripped
+        healthy += 1
+        opened += phase in OPEN_PHASES or server.id in tripped
     return int(pool.breaker.max_open * healthy) - opened
 
 
@@ -117,8 +116,8 @@ def eligible(
     """
     weighted = [server for server in pool.servers if server.weight > 0]
     available = in_use(weighted, states, breakers, tripped)
-    # Clients can cause breakers to open and servers to be ejected, so these never leave a pool
-    # without servers: not when its other servers go down later, and not through `panic: fail`.
+    # Clients can cause breakers to open, so these never leave a pool without servers: not when
+    # its other servers go down later, and not through `panic: fail`.
     healthy = available
     if (breakers or tripped) and (pool.breaker is None or pool.breaker.max_open < 1):
         healthy = in_use(weighted, states, {})

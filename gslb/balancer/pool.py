@@ -82,7 +82,7 @@ class PoolState:
         self._states: Mapping[str, State] = {}
         self._fail_open: Mapping[str, bool] = {}
         self._servers_by_id: Mapping[str, Server] = {}
-        # These servers are kept out of use only by a breaker or an ejection.
+        # These servers are kept out of use only by a breaker.
         self._suspended: Collection[str] = ()
         self._breakers: Mapping[str, BreakerState] = {}
         # This worker has taken these servers out, until the given time or until control decides.
@@ -153,7 +153,7 @@ class PoolState:
             return
 
         if pool.slow_start is not None:
-            for server_id in self._newly_available(pool, states, own_breakers):
+            for server_id in self._newly_available(pool, states):
                 self._slow_starts.start(server_id, pool.slow_start, now)
 
         # A breaker has its own ramp, which starts when it closes again.
@@ -167,24 +167,14 @@ class PoolState:
                 if was_open and breaker.phase is BreakerPhase.CLOSED:
                     self._slow_starts.start(server_id, SlowStart(pool.breaker.ramp_s), now)
 
-    def _newly_available(
-        self, pool: Pool, states: Mapping[str, State], own_breakers: Mapping[str, BreakerState]
-    ) -> Iterator[str]:
-        """Yield the ids of the servers that have joined, recovered, or are no longer ejected."""
+    def _newly_available(self, pool: Pool, states: Mapping[str, State]) -> Iterator[str]:
+        """Yield the ids of the servers that have joined or recovered."""
         if pool is not self.pool and self.pool.servers:
             old_ids = {server.id for server in self.pool.servers}
             yield from (server.id for server in pool.servers if server.id not in old_ids)
 
         for server_id, old_state in self._states.items():
             if old_state in _NOT_READY and states.get(server_id) not in _NOT_READY:
-                yield server_id
-
-        for server_id, old in self._breakers.items():
-            is_closed = (
-                server_id not in own_breakers
-                or own_breakers[server_id].phase is BreakerPhase.CLOSED
-            )
-            if old.phase is BreakerPhase.EJECTED and is_closed:
                 yield server_id
 
     def _apply(
@@ -227,7 +217,7 @@ class PoolState:
         self._breakers = own_breakers
         self._servers_by_id = {server.id: server for server in (*pool.servers, *usable)}
 
-        # Find the servers that only a breaker or an ejection keeps out. They keep their sessions,
+        # Find the servers that only a breaker keeps out. They keep their sessions,
         # but the requests go to other servers for now.
         suspended = set(self._tripped)
         suspended.update(
@@ -480,7 +470,7 @@ class PoolState:
     def own_server(self, server_id: str) -> Server | None:
         """Return the server to which a client has a private connection.
 
-        Returns None if the server is down, or if a breaker or an ejection keeps it out of use.
+        Returns None if the server is down, or if a breaker keeps it out of use.
         """
         return None if server_id in self._suspended else self.session_server(server_id)
 

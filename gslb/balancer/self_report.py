@@ -28,7 +28,7 @@ def self_report(
       usable server is enough, because nobody would serve its clients.
     - "up" otherwise.
 
-    `healthy` is `Status.healthy`. Breakers and ejections don't change it or the state: it takes new
+    `healthy` is `Status.healthy`. Breakers don't change it or the state: it takes new
     requests to end them, and a region that reports no servers gets none.
 
     `with_pools` adds `pools`, with an array for each `PoolReport`.

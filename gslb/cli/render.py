@@ -27,7 +27,6 @@ COLOURS = {
     "inactive": "cyan",
     "unused": "yellow",
     "open": "red",
-    "ejected": "red",
     "half_open": "yellow",
     "panic": "red",
 }

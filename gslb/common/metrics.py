@@ -242,7 +242,7 @@ IGNORED = (
     "name",
     "shape",
 )
-BREAKER_PHASES = ("closed", "open", "half_open", "ejected")
+BREAKER_PHASES = ("closed", "open", "half_open")
 
 _ALL = (
     # An edge's DNS
@@ -672,12 +672,6 @@ _ALL = (
         "counter",
         "How often the server's breaker opened.",
         ("pool", "server"),
-    ),
-    _control(
-        "gslb_outlier_ejections_total",
-        "counter",
-        "Servers ejected as outliers of their pool.",
-        ("pool",),
     ),
     _control(
         "gslb_pool_panic",

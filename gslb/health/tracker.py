@@ -175,7 +175,7 @@ def server_state(
     """Return the state of a server from all evidence about it.
 
     In order of precedence: an override, anything that says down, anything that drains, and the
-    checks. Circuit breakers and ejections are separate, because they change with requests.
+    checks. Circuit breakers are separate, because they change with requests.
 
     Args:
         checks: UNKNOWN, UP or DOWN. A server without checks counts as up.

@@ -33,7 +33,7 @@ from gslb.model.balancing import (
     Sticky,
     Timeouts,
 )
-from gslb.model.breakers import BreakerPhase, BreakerRule, BreakerState, OutlierRule, SlowStart
+from gslb.model.breakers import BreakerPhase, BreakerRule, BreakerState, SlowStart
 from gslb.model.builtin_limits import BuiltinLimit
 from gslb.model.forwarding import Forwarding, FrontDoorMode
 from gslb.model.hooks import Hook

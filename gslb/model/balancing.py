@@ -12,7 +12,7 @@ from pydantic import PlainValidator, Strict
 
 from gslb.model.access import AccessRule
 from gslb.model.autoscaling import ScalingRule
-from gslb.model.breakers import BreakerRule, OutlierRule, SlowStart
+from gslb.model.breakers import BreakerRule, SlowStart
 from gslb.model.identifiers import ServerKey
 from gslb.model.keys import IN_FILES, FromText, Hint, Internal, NullIs, WrittenAs, doc, refusal
 from gslb.model.limits import Limits
@@ -368,7 +368,6 @@ class Pool:
     tls: ServerTls | None = None
     proxy_protocol: Literal["", "v1", "v2"] = ""
     breaker: BreakerRule | None = None
-    outliers: OutlierRule | None = None
     panic_threshold: float = 0.0
     panic: str = "all"
     slow_start: SlowStart | None = None
@@ -399,11 +398,6 @@ class Pool:
     def bounds_loads(self) -> bool:
         """Whether its algorithm limits the running requests of each server (bounded loads)."""
         return bool(getattr(self.algorithm, "balance_factor", 0.0))
-
-    @property
-    def guarded(self) -> bool:
-        """Whether the results of its requests matter: it has a breaker or outlier detection."""
-        return self.breaker is not None or self.outliers is not None
 
     def tls_to(self, server: Server) -> ServerTls | None:
         """Return the TLS settings for a server of this pool, or None for plain HTTP."""

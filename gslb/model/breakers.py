@@ -1,4 +1,4 @@
-"""The settings and states of circuit breakers, outlier detection and slow start.
+"""The settings and states of circuit breakers and slow start.
 
 The settings are part of the Plan. The control process holds the states, and sends them to the
 workers in the Status.
@@ -13,7 +13,7 @@ from typing import Annotated
 from annotated_types import Ge, Le
 
 from gslb.model.keys import NullIs, doc
-from gslb.model.types import LongTime, Percentage, PositiveShare, ShortTime
+from gslb.model.types import LongTime, Percentage, PositiveShare
 from gslb.model.units import Duration, DurationRange
 
 
@@ -81,42 +81,6 @@ class BreakerRule:
 
 
 @dataclass(frozen=True, slots=True)
-class OutlierRule:
-    """Ejects servers that do worse than the others of the pool (Envoy's outlier detection)."""
-
-    consecutive_5xx: Annotated[
-        int, Ge(0), Le(10_000), doc("failures of any kind in a row that eject a server; 0: off")
-    ] = 5
-    consecutive_gateway_failures: Annotated[
-        int,
-        Ge(0),
-        Le(10_000),
-        doc("the same for connection errors, timeouts, broken responses, 502, 503 and 504; 0: off"),
-    ] = 5
-    success_rate_stdev: Annotated[
-        float,
-        Ge(0),
-        Le(10),
-        doc(
-            "eject servers whose success rate is below mean − this · standard deviation, of 5 or "
-            "more servers with 100 requests an interval; 0: off"
-        ),
-    ] = 1.9
-    interval_s: Annotated[ShortTime, doc("time between two comparisons of success rates")] = 10.0
-    base_ejection_s: Annotated[
-        LongTime,
-        doc("how long the first ejection lasts; each further one adds this time, up to 5m"),
-    ] = 30.0
-    max_ejected: Annotated[
-        Percentage,
-        doc(
-            "the largest share of servers that is ejected at a time, rounded down; one of several "
-            "may always be ejected, but never the last"
-        ),
-    ] = 0.1
-
-
-@dataclass(frozen=True, slots=True)
 class SlowStart:
     """How the share of a new or recovered server grows; not at the balancer's own start."""
 
@@ -129,7 +93,6 @@ class BreakerPhase(StrEnum):
     CLOSED = "closed"
     OPEN = "open"
     HALF_OPEN = "half_open"
-    EJECTED = "ejected"
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,7 +100,7 @@ class BreakerState:
     """The state of one server's breaker.
 
     Attributes:
-        phase: Whether it is closed, open, half-open, or the server is ejected.
+        phase: Whether it is closed, open or half-open.
         epoch: Increases with every change of phase, so that results of older requests are ignored.
         reason: The reason for the phase.
         since_s: When the phase changed, on this host's monotonic clock.

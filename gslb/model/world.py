@@ -195,7 +195,7 @@ class Status:
             (health/last_resort.py).
         draining: Whether this node is draining.
         stale: Whether these are only the last known states.
-        breakers: The servers whose breaker has ever opened or that were ejected, by ``pool/server
+        breakers: The servers whose breaker has ever opened, by ``pool/server
             id``. A closed breaker stays, since its epoch tells late results from new ones.
         services: States by ``service@region``, which take precedence over the region's own.
         healthy: The healthy fraction of this node's servers, by their weights.

@@ -169,7 +169,7 @@ class WantFull(Message):
 
 @dataclass(frozen=True, slots=True)
 class Outcomes(Message):
-    """The results of requests to servers that have a breaker or may be ejected."""
+    """The results of requests to servers that have a breaker."""
 
     outcomes: tuple[Outcome, ...]
 

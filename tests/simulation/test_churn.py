@@ -261,7 +261,7 @@ class Churn:
         # Some pools stay while their servers change, and others are replaced as a whole.
         pools = {name: {"servers": servers, "algorithm": name} for name in ALGORITHMS} | {
             "guarded": guarded,
-            "ejecting": {"servers": servers, "outliers": {"consecutive_5xx": 1}, "sticky": {}},
+            "sticky": {"servers": servers, "sticky": {}},
             "discovered": discovered,
             f"guarded-{tag}": guarded,
             f"discovered-{tag}": discovered,

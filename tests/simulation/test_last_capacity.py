@@ -419,10 +419,9 @@ def test_a_check_that_hangs_counts_if_the_other_servers_are_fast(new_cluster):
     "pool",
     [
         {},
-        {"outliers": {"max_ejected": "100%", "consecutive_5xx": 7}},
         {"panic": "fail", "panic_threshold": "100%"},
     ],
-    ids=["breaker", "outliers", "panic"],
+    ids=["breaker", "panic"],
 )
 def test_a_url_that_drops_connections_takes_out_no_pool(new_cluster, pool):
     breaker = {"failures": 5, "open_for": "3s"}
@@ -436,19 +435,6 @@ def test_a_url_that_drops_connections_takes_out_no_pool(new_cluster, pool):
             assert serving_region(cluster, region) == region
         cluster.wait(1)
     assert cluster.logged("dublin", "breaker half_open")
-
-
-@pytest.mark.slow
-def test_an_ejected_server_returns_when_the_others_are_down(new_cluster):
-    cluster = run(prepare(new_cluster, {"outliers": {}}, region_count=1))
-    cluster.servers[FIRST].statuses["/broken"] = 500
-    for _ in range(12):
-        cluster.get("dublin", "/broken")
-    cluster.wait(1)
-    assert set(responding_servers(cluster)) == {SECOND}
-    cluster.kill(SECOND)
-    cluster.wait(DOWN_S)
-    assert set(responding_servers(cluster)) == {FIRST}
 
 
 @pytest.mark.slow

@@ -1,4 +1,4 @@
-"""Which servers of a pool get requests: outlier ejection, panic mode, agents and discovery by DNS."""
+"""Which servers of a pool get requests: panic mode, agents and discovery by DNS."""
 
 import socket
 
@@ -16,7 +16,7 @@ from tests.simulation.helpers import (
     start_without_edge,
     wait_until_serving,
 )
-from tests.simulation.http_clients import SteadyClient, responding_servers
+from tests.simulation.http_clients import responding_servers
 from tests.simulation.programs import HTTP_PORT
 
 POOL = "balancer/pools/web"
@@ -36,23 +36,6 @@ def cluster(new_cluster):
 
 def status(cluster):
     return node_status(cluster, "dublin")
-
-
-@pytest.mark.slow
-def test_only_one_of_three_servers_is_ejected_as_an_outlier(cluster):
-    outliers = {"consecutive_5xx": 4, "base_ejection": "2s"}
-    cluster.file("dublin.yaml").update(POOL, outliers=outliers)
-    start_without_edge(cluster)
-    cluster.servers[SECOND].status = cluster.servers[THIRD].status = 500
-    for _ in range(30):
-        cluster.get("dublin")
-    cluster.wait(1)
-    assert [breaker["state"] for breaker in status(cluster)["breakers"].values()] == ["ejected"]
-    cluster.servers[SECOND].status = cluster.servers[THIRD].status = 200
-    client = SteadyClient(cluster, "dublin")
-    cluster.until(lambda: not status(cluster)["breakers"], within_s=10)
-    client.stop()
-    assert cluster.metric('gslb_outlier_ejections_total{pool="web"}', on="dublin") == 1
 
 
 @pytest.mark.slow

@@ -1,1 +1,1 @@
-"""Circuit breakers of servers, pools and routes, and the ejection of outliers."""
+"""Circuit breakers of servers, pools and routes."""

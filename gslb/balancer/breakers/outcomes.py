@@ -1,6 +1,6 @@
 """Counts the results of a worker's requests by server, until they are sent to control.
 
-A worker has one OutcomeTally for each pool with breakers or outlier ejection. A result counts only
+A worker has one OutcomeTally for each pool with breakers. A result counts only
 if its request began in the server's current epoch. If one worker's failures are enough to open the
 breaker (see failure_window.py), this worker takes the server out at once, as far as `max_open` allows,
 and reports why. Control sums the reports of all workers, and decides.
@@ -17,12 +17,8 @@ from gslb.model import BreakerRule, BreakerState, Server
 CONNECT = "connect"
 TIMEOUT = "timeout"
 RESET = "reset"
-GATEWAY = "gateway"
 SERVER_ERROR = "5xx"
-KINDS = (CONNECT, TIMEOUT, RESET, GATEWAY, SERVER_ERROR)
-GATEWAY_KINDS = frozenset({CONNECT, TIMEOUT, RESET, GATEWAY})  # network errors, and 502, 503 or 504
-STATUS_KINDS = frozenset({GATEWAY, SERVER_ERROR})  # the server has responded
-GATEWAY_STATUSES = frozenset({b"502", b"503", b"504"})
+KINDS = (CONNECT, TIMEOUT, RESET, SERVER_ERROR)
 PROBES_MAX = 1024  # results of probes that wait to be sent
 
 
@@ -36,7 +32,7 @@ class Outcome:
         epoch: The epoch in which the requests began.
         successes: The number of successful requests.
         failures: The number of failed requests, by KINDS.
-        runs: The numbers of consecutive failures and of consecutive gateway failures at the end.
+        run: The number of consecutive failures at the end.
         tripped: Why the worker has taken the server out; "" if it hasn't.
         probe: The number of a lease, and its result. The result is None if no request was sent, or
             if its client disconnected.
@@ -47,7 +43,7 @@ class Outcome:
     epoch: int
     successes: int = 0
     failures: Mapping[str, int] = field(default_factory=dict)
-    runs: tuple[int, int] = (0, 0)
+    run: int = 0
     tripped: str = ""
     probe: tuple[int, bool | None] | None = None
 
@@ -62,7 +58,6 @@ class _ServerCounts:
     failures: dict[str, int] = field(default_factory=dict)
     uncounted: int = 0  # successes not yet in `window`: only a failure updates it
     run: int = 0  # consecutive failures
-    gateway_run: int = 0  # consecutive failures of GATEWAY_KINDS
     tripped: str = ""
 
 
@@ -122,7 +117,6 @@ class OutcomeTally:
             count.successes += 1
             count.uncounted += 1
             count.run = 0
-            count.gateway_run = 0
 
     def failed(self, server: Server, kind: str, now: float) -> str:
         """Count a failure of one of KINDS. Return why this worker takes the server out, or ""."""
@@ -134,10 +128,9 @@ class OutcomeTally:
             return ""
         count.failures[kind] = count.failures.get(kind, 0) + 1
         count.run += 1
-        count.gateway_run = count.gateway_run + 1 if kind in GATEWAY_KINDS else 0
         if count.window is None or count.tripped:
             return ""
-        if kind in STATUS_KINDS and self._rule is not None and self._rule.max_open < 1:
+        if kind == SERVER_ERROR and self._rule is not None and self._rule.max_open < 1:
             # The server responds, so it can wait for control, which sees all workers' results.
             return ""
         count.tripped = count.window.add(count.uncounted, 1, 1, now)
@@ -170,7 +163,7 @@ class OutcomeTally:
                     count.epoch,
                     successes=count.successes,
                     failures=count.failures,
-                    runs=(count.run, count.gateway_run),
+                    run=count.run,
                     tripped=count.tripped,
                 )
                 outcomes.append(outcome)

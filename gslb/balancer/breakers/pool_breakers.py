@@ -1,4 +1,4 @@
-"""The circuit breakers and the outlier detector of one pool.
+"""The circuit breakers of one pool.
 
 They run in control, for all workers of the node. `add` counts the workers' results, and `tick`
 advances the time. `lease` lets the workers take turns at probing half-open servers. `states` goes
@@ -19,8 +19,7 @@ from dataclasses import dataclass
 
 from gslb.balancer.availability import OPEN_PHASES, breaker_room, in_use
 from gslb.balancer.breakers.breaker import Breaker
-from gslb.balancer.breakers.outcomes import GATEWAY_KINDS, Outcome
-from gslb.balancer.breakers.outliers import OutlierDetector
+from gslb.balancer.breakers.outcomes import Outcome
 from gslb.model import BreakerPhase, BreakerState, Pool, State
 
 
@@ -48,7 +47,6 @@ class PoolBreakers:
         self._pool = pool
         self._first_epoch = first_epoch
         self._breakers: dict[str, Breaker] = {}
-        self._detector: OutlierDetector | None = None
         self._turn = 0  # which worker gets the next lease
         self._room: int | None = None  # caches `breaker_room` until the next tick or change
         # Whether `max_open` has kept failures from counting. The caller resets this.
@@ -57,7 +55,6 @@ class PoolBreakers:
         # The caller empties this list after each call.
         self.changes: list[tuple[str, BreakerState]] = []
         self.opened: dict[str, int] = {}  # by server, how often its breaker opened
-        self.ejected = 0  # number of ejections
         self.configure(pool, now)
 
     def configure(self, pool: Pool, now: float) -> None:
@@ -72,12 +69,6 @@ class PoolBreakers:
         self._breakers = {
             server: breaker for server, breaker in self._breakers.items() if server in ids
         }
-        if pool.outliers is None:
-            self._detector = None
-        elif self._detector is None:
-            self._detector = OutlierDetector(pool.outliers, ids, now)
-        else:
-            self._detector.configure(pool.outliers, ids)
         self.opened = {server: count for server, count in self.opened.items() if server in ids}
         self.states = {server: state for server, state in self.states.items() if server in ids}
         for server in tuple(self.states):
@@ -95,23 +86,12 @@ class PoolBreakers:
         if outcome.epoch != (state.epoch if state else 0) or server not in self._server_ids:
             return
         breaker = self._breaker_for(server)
-        failures = sum(outcome.failures.values())
         if breaker is not None:
             if outcome.probe is not None:
                 breaker.result(*outcome.probe, now)
             if breaker.phase is BreakerPhase.CLOSED:
                 self._count(breaker, outcome, states, now)
-        if self._update_state(server, now) or (state and state.phase is not BreakerPhase.CLOSED):
-            return
-        if self._detector is not None:
-            gateway = sum(
-                count for kind, count in outcome.failures.items() if kind in GATEWAY_KINDS
-            )
-            reason = self._detector.observe(
-                server, outcome.successes, failures, outcome.runs, gateway, now
-            )
-            if reason and self._detector.eject(server, reason, self._available_ids(states), now):
-                self._update_state(server, now)
+        self._update_state(server, now)
 
     def _count(
         self, breaker: Breaker, outcome: Outcome, states: Mapping[str, State], now: float
@@ -124,7 +104,7 @@ class PoolBreakers:
             self.has_ignored_failures = True
             breaker.count(outcome.successes, 0, 0, now)
         else:
-            breaker.count(outcome.successes, failures, outcome.runs[0], now, outcome.tripped)
+            breaker.count(outcome.successes, failures, outcome.run, now, outcome.tripped)
 
     def _close_excess(self, states: Mapping[str, State], now: float) -> None:
         """Keep to `max_open` when other servers go down or leave."""
@@ -145,10 +125,6 @@ class PoolBreakers:
             # A closed breaker doesn't change with time.
             if state.phase is not BreakerPhase.CLOSED and server in self._breakers:
                 self._breakers[server].tick(now)
-                self._update_state(server, now)
-        if self._detector is not None and self._detector.is_due(now):
-            self._detector.tick(now, self._available_ids(states))
-            for server in {*self._detector.reason, *self.states}:
                 self._update_state(server, now)
 
     def lost(self, owner: int) -> None:
@@ -188,17 +164,10 @@ class PoolBreakers:
             self._breakers[server] = breaker
         return breaker
 
-    def _available_ids(self, states: Mapping[str, State]) -> set[str]:
-        return {server.id for server in in_use(self._pool.servers, states, self.states)}
-
-    def _update_state(self, server: str, now: float) -> bool:
-        """Update a server's state. Return whether it has changed, which begins a new epoch."""
+    def _update_state(self, server: str, now: float) -> None:
+        """Update a server's state. A change begins a new epoch."""
         breaker = self._breakers.get(server)
-        detector = self._detector
-        if detector is not None and server in detector.reason:
-            phase = BreakerPhase.EJECTED
-            reason = detector.reason[server]
-        elif breaker is not None:
+        if breaker is not None:
             phase = breaker.phase
             reason = breaker.reason
         else:
@@ -206,15 +175,10 @@ class PoolBreakers:
             reason = ""
         old = self.states.get(server)
         if phase is (old.phase if old else BreakerPhase.CLOSED):
-            return False
-        if phase is BreakerPhase.CLOSED and old is not None and old.phase is BreakerPhase.EJECTED:
-            reason = "its ejection has ended"
+            return
         new = BreakerState(phase, (old.epoch if old else self._first_epoch) + 1, reason, now)
         self.states[server] = new
         self._room = None
         self.changes.append((server, new))
         if phase is BreakerPhase.OPEN:
             self.opened[server] = self.opened.get(server, 0) + 1
-        elif phase is BreakerPhase.EJECTED:
-            self.ejected += 1
-        return True

@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from typing import NamedTuple
 
-from gslb.balancer.breakers.outcomes import GATEWAY
+from gslb.balancer.breakers.outcomes import SERVER_ERROR
 from gslb.balancer.proxy.access_log import log_closed, log_response, log_unserved
 from gslb.balancer.proxy.bodies.mirror import MirroredRequest, Mirrors
 from gslb.balancer.proxy.bodies.uploads import UnfinishedRequest
@@ -510,7 +510,8 @@ class RequestHandler:
         hands_back = self.exchange.hop is not None and may_be_sent_again(reason, request)
 
         self._release(
-            None, FAILURES.get(request.blamed(reason), GATEWAY if reason in _NO_SERVER else None)
+            None,
+            FAILURES.get(request.blamed(reason), SERVER_ERROR if reason in _NO_SERVER else None),
         )
         if pool is not None and label is not None:
             request.count_unserved(reason)

@@ -296,7 +296,7 @@ class ProxyPool:
 
     def record_outcomes(self, reporter: OutcomeReporter) -> None:
         """Start or stop recording the results of requests, as the new Plan requires."""
-        if not self.state.pool.guarded and self.state.observe is None:
+        if self.state.pool.breaker is None and self.state.observe is None:
             self.recorder = None
         elif self.recorder is None:
             self.recorder = OutcomeRecorder(self.state, reporter, self.bind_pick)

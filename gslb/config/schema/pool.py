@@ -24,7 +24,6 @@ from gslb.model import (
     Connections,
     Discovery,
     HealthCheck,
-    OutlierRule,
     Queue,
     Retries,
     RouteTimeouts,
@@ -288,12 +287,6 @@ class PoolSection(Section):
     breaker: BreakerRule | None = Field(
         None,
         description="send no requests to a server that fails: see docs/reference/health.md; default: off",
-    )
-    outliers: OutlierRule | None = Field(
-        None,
-        description=(
-            "eject servers that do worse than the others (Envoy's outlier detection); default: off"
-        ),
     )
     panic_threshold: Percentage = Field(
         0.0,

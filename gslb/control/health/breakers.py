@@ -1,4 +1,4 @@
-"""Runs the circuit breakers and the outlier ejection of a region node.
+"""Runs the circuit breakers of a region node.
 
 This component collects the outcomes of requests from the workers, and grants them leases for
 half-open servers. balancer/breakers/pool_breakers.py decides, for one pool at a time.
@@ -66,7 +66,7 @@ class BreakerControl(Component):
         self._breakers = {
             name: self._breakers.get(name) or PoolBreakers(pool, self._first_epoch, now)
             for name, pool in self._pools.items()
-            if pool.guarded
+            if pool.breaker is not None
         }
         for name, breakers in self._breakers.items():
             breakers.configure(self._pools[name], now)
@@ -134,13 +134,8 @@ class BreakerControl(Component):
         for name, breakers in self._breakers.items():
             for server, breaker in breakers.changes:
                 changed = True
-                level = logging.INFO
-                if breaker.phase in (BreakerPhase.OPEN, BreakerPhase.EJECTED):
-                    level = logging.WARNING
-                if breaker.phase is BreakerPhase.EJECTED:
-                    state = "ejected"
-                else:
-                    state = f"breaker {breaker.phase.value}"
+                level = logging.WARNING if breaker.phase is BreakerPhase.OPEN else logging.INFO
+                state = f"breaker {breaker.phase.value}"
                 key = str(ServerKey(name, server))
                 text = f"server {key}: {state}"
                 emit(log, "server", key, state, text, level=level, reason=breaker.reason)
@@ -226,14 +221,7 @@ class BreakerControl(Component):
                         server=server.id,
                         state=phase.value,
                     )
-                if pool.breaker is not None:
-                    put(
-                        "gslb_breaker_opened_total",
-                        breakers.opened.get(server.id, 0),
-                        pool=name,
-                        server=server.id,
-                    )
-            if pool.outliers is not None:
-                put("gslb_outlier_ejections_total", breakers.ejected, pool=name)
+                opened = breakers.opened.get(server.id, 0)
+                put("gslb_breaker_opened_total", opened, pool=name, server=server.id)
         for name, servers in self._panic_pools.items():
             put("gslb_pool_panic", servers.panic, pool=name)

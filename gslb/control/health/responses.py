@@ -135,7 +135,7 @@ class ServerHealthSection:
 
 @dataclass(frozen=True, slots=True)
 class TrippedBreaker:
-    """A circuit breaker that isn't closed, or an ejected server."""
+    """A circuit breaker that isn't closed."""
 
     state: BreakerPhase
     reason: str

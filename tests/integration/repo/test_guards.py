@@ -295,7 +295,7 @@ GUARDS = [
         "gslb/balancer/availability.py",
         "available or healthy",
         "available",
-        f"{LAST_CAPACITY_TESTS} -k ejected_server_returns",
+        "tests/unit/balancer/test_availability.py",
     ),
     Guard(
         20,

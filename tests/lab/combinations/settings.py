@@ -65,7 +65,7 @@ POOL_OPTIONS: dict[str, dict[str, Any]] = {
         "queue": {},
         "retries": {"attempts": 3, "on": ["connect", "reset", "timeout", 503], "per_try": "30s"},
     },
-    "breaker, outliers": {"breaker": {}, "outliers": {}, "panic_threshold": "50%"},
+    "breaker": {"breaker": {}, "panic_threshold": "50%"},
     "slow_start": {"slow_start": {}, "algorithm": "least_connections"},
     "maglev": {"algorithm": "maglev"},
 }

@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from gslb.balancer.algorithms.round_robin import RoundRobin
 from gslb.balancer.availability import eligible, is_in_use, of_pool
-from gslb.model import BreakerPhase, BreakerState, Pool, Server, State
+from gslb.model import BreakerPhase, BreakerRule, BreakerState, Pool, Server, State
 
 SERVERS = tuple(Server(name, "127.0.0.1", 9001 + i) for i, name in enumerate("abcd"))
 POOL = Pool("web", SERVERS, RoundRobin())
@@ -69,10 +69,16 @@ def test_server_tripped_by_this_worker_is_not_eligible():
     )
 
 
+def test_a_server_with_an_open_breaker_is_used_when_the_others_are_down():
+    pool = replace(POOL, breaker=BreakerRule())
+    breakers = {"a": BreakerState(BreakerPhase.OPEN, 1)}
+    assert ids(eligible(pool, dict.fromkeys("bcd", State.DOWN), breakers)) == "a"
+
+
 def test_panic_takes_all_in_but_who_drains():
     pool = replace(POOL, panic_threshold=0.5)
     eligibility = eligible(
-        pool, {"a": State.DOWN, "b": State.DRAINING}, {"c": BreakerState(BreakerPhase.EJECTED, 1)}
+        pool, {"a": State.DOWN, "b": State.DRAINING}, {"c": BreakerState(BreakerPhase.OPEN, 1)}
     )
     assert (ids(eligibility), eligibility.panic) == ("acd", True)
 

@@ -352,8 +352,8 @@ def test_totals_of_control_continue_after_its_death():
 
 def test_totals_without_a_series_are_limited(monkeypatch):
     monkeypatch.setattr(telemetry, "ABSENT_TOTALS_MAX", 3)
-    gauges = Gauges({("gslb_outlier_ejections_total", (f"pool-{n}",)): 1 for n in range(9)})
-    gauges.set("gslb_outlier_ejections_total", 1, pool="pool-8")
+    gauges = Gauges({("gslb_breaker_opened_total", (f"pool-{n}", "a")): 1 for n in range(9)})
+    gauges.set("gslb_breaker_opened_total", 1, pool="pool-8", server="a")
     assert list(gauges.totals().values()) == [2, 1, 1, 1]
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from gslb.balancer.breakers.outcomes import GATEWAY, SERVER_ERROR
+from gslb.balancer.breakers.outcomes import SERVER_ERROR
 from gslb.balancer.proxy.reports.outcome_reporter import failure_kind_of
 from gslb.http import grpc
 from gslb.http.own_responses import ERRORS
@@ -36,7 +36,7 @@ def test_only_three_statuses_are_failures_of_a_server():
         for number in range(17)
     }
     failed = {number: kind for number, line in lines.items() if (kind := failure_kind_of(line))}
-    assert failed == {2: SERVER_ERROR, 14: GATEWAY, 15: SERVER_ERROR}
+    assert failed == {2: SERVER_ERROR, 14: SERVER_ERROR, 15: SERVER_ERROR}
     assert grpc.outcome([(b"a", b"14")]) == 0
 
 

@@ -1,6 +1,6 @@
 """Reports the results of a worker's requests to control, and sends the probes that control leases.
 
-A pool has an `OutcomeRecorder` if it has a circuit breaker, ejects outliers, or has an algorithm
+A pool has an `OutcomeRecorder` if it has a circuit breaker or an algorithm
 that uses response times. The `OutcomeReporter` sends failures and the results of probes within
 REPORT_INTERVAL_S, and successes once a second. `balancer/breakers/outcomes.py` decides how many
 failures are too many.
@@ -16,8 +16,6 @@ from typing import NamedTuple
 from gslb.balancer.availability import of_pool
 from gslb.balancer.breakers.outcomes import (
     CONNECT,
-    GATEWAY,
-    GATEWAY_STATUSES,
     RESET,
     SERVER_ERROR,
     TIMEOUT,
@@ -59,7 +57,7 @@ FAILURES = {
     "bad_response": RESET,
     "truncated": RESET,
     "total_timeout": TIMEOUT,
-    "refused_status": GATEWAY,
+    "refused_status": SERVER_ERROR,
     "tls_failed": CONNECT,
 }
 
@@ -94,7 +92,7 @@ def failure_kind_of(line: bytes) -> str:
     """Return the kind of failure of a response with this status line; "" for a success."""
     if line[9] != _SERVER_ERROR_DIGIT or line[9:12] in _CLIENT_STATUSES:
         return ""
-    return GATEWAY if line[9:12] in GATEWAY_STATUSES else SERVER_ERROR
+    return SERVER_ERROR
 
 
 def blamed(reason: str, size: int, *, unfinished: bool, is_late: bool, is_paced: bool) -> str:
@@ -126,8 +124,7 @@ class OutcomeRecorder:
     """Records the results of one pool's requests in one worker.
 
     The proxy calls `answered` or `ended` after each try. The results feed the pool's algorithm, if
-    it uses response times, and the tally from which control decides about circuit breakers and
-    outliers.
+    it uses response times, and the tally from which control decides about circuit breakers.
 
     To test a half-open server, control gives the worker a lease. The recorder holds it until `pick`
     turns a request into a probe.
@@ -138,7 +135,7 @@ class OutcomeRecorder:
         on_probes: Called when `probes` may have become empty or non-empty.
     """
 
-    __slots__ = ("_guarded", "_on_probes", "_reporter", "_state", "probes", "tally")
+    __slots__ = ("_has_breaker", "_on_probes", "_reporter", "_state", "probes", "tally")
 
     def __init__(
         self, state: PoolState, reporter: OutcomeReporter, on_probes: Callable[[], None]
@@ -147,14 +144,14 @@ class OutcomeRecorder:
         self._reporter = reporter
         self._on_probes = on_probes
         self.tally = OutcomeTally(state.pool.name, state.pool.breaker)
-        self._guarded = state.pool.guarded
+        self._has_breaker = state.pool.breaker is not None
         self.probes: deque[_HeldLease] = deque()
 
     def update(self, breakers: Mapping[str, BreakerState], now: float) -> None:
         """Apply a new Plan or Status. The pool's state must be updated first."""
         del now
         pool = self._state.pool
-        self._guarded = pool.guarded
+        self._has_breaker = pool.breaker is not None
         self.tally.configure(pool.breaker)
         self.tally.keep_only({server.id for server in pool.servers})
         self.tally.update(of_pool(pool.name, breakers))
@@ -174,8 +171,8 @@ class OutcomeRecorder:
             now = self._reporter.clock()
             observe(server.id, now - began, True, now)
 
-        # The rest is needed only for circuit breakers and outlier ejection.
-        if not self._guarded:
+        # The rest is needed only for circuit breakers.
+        if not self._has_breaker:
             return
 
         failure_kind = failure_kind_of(line)
@@ -201,7 +198,7 @@ class OutcomeRecorder:
             now = self._reporter.clock()
             observe(server.id, now - began, False, now)
 
-        if not self._guarded:
+        if not self._has_breaker:
             return
 
         kind = FAILURES.get(reason)

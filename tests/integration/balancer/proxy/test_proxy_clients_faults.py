@@ -1,4 +1,4 @@
-"""What a client does must never count against a server: one table for breakers and outlier detection."""
+"""What a client does must never count against a server."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ import pytest
 
 from gslb.balancer.algorithms.peak_ewma import PeakEwma, PeakEwmaPicker
 from gslb.balancer.limits.concurrency import GradientLimit
-from gslb.model import Adaptive, BreakerRule, ConcurrencyLimit, Limits, OutlierRule, Route, Timeouts
+from gslb.model import Adaptive, BreakerRule, ConcurrencyLimit, Limits, Route, Timeouts
 from tests.support.counters import server_stats
 from tests.support.proxy_harness import OK, one_response, plan_of, pool_of, read_head, until
 
@@ -191,9 +191,7 @@ async def failures_of(server, request, client, start, backend, buffer):
 
     behind = await backend(handler)
     rule = BreakerRule(failures=100)
-    pool = replace(
-        pool_of([behind], attempts=1), breaker=rule, outliers=OutlierRule(), buffer=buffer
-    )
+    pool = replace(pool_of([behind], attempts=1), breaker=rule, buffer=buffer)
     running = await start(plan_of(pool, routes=(Route("web", breaker=rule),), timeouts=TIMEOUTS))
     outcomes = []
     running.proxy.reporter.report = outcomes.extend

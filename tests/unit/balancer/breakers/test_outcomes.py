@@ -4,7 +4,6 @@ import pytest
 
 from gslb.balancer.breakers.outcomes import (
     CONNECT,
-    GATEWAY,
     PROBES_MAX,
     SERVER_ERROR,
     Outcome,
@@ -22,18 +21,18 @@ def test_results_are_reported_once():
     tally.succeeded(A)
     tally.failed(A, CONNECT, 0.0)
     tally.failed(A, SERVER_ERROR, 0.0)
-    assert tally.take() == [Outcome("web", "a", 0, 2, {CONNECT: 1, SERVER_ERROR: 1}, (2, 0))]
+    assert tally.take() == [Outcome("web", "a", 0, 2, {CONNECT: 1, SERVER_ERROR: 1}, 2)]
     assert tally.take() == []
 
 
 def test_consecutive_failure_counts_persist_across_reports():
     tally = OutcomeTally("web", None)
-    tally.failed(A, GATEWAY, 0.0)
+    tally.failed(A, SERVER_ERROR, 0.0)
     tally.take()
-    tally.failed(A, GATEWAY, 0.0)
-    assert tally.take()[0].runs == (2, 2)
+    tally.failed(A, SERVER_ERROR, 0.0)
+    assert tally.take()[0].run == 2
     tally.succeeded(A)
-    assert tally.take()[0].runs == (0, 0)
+    assert tally.take()[0].run == 0
 
 
 def test_worker_trips_once_at_the_failure_threshold():

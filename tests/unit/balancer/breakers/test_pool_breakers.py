@@ -7,12 +7,11 @@ from hypothesis import strategies as st
 from gslb.balancer.algorithms.round_robin import RoundRobin
 from gslb.balancer.breakers.outcomes import CONNECT, KINDS, SERVER_ERROR, Outcome
 from gslb.balancer.breakers.pool_breakers import PoolBreakers
-from gslb.model import BreakerPhase, BreakerRule, OutlierRule, Pool, Server, State
+from gslb.model import BreakerPhase, BreakerRule, Pool, Server, State
 
 SERVERS = tuple(Server(name, "127.0.0.1", 9001 + i) for i, name in enumerate("abc"))
 RULE = BreakerRule(failures=3, open_for_s=10.0, half_open_probes=2)
 POOL = Pool("web", SERVERS, RoundRobin(), breaker=RULE)
-OUTLIERS = OutlierRule(consecutive_5xx=3, base_ejection_s=20.0)
 
 
 def guards(pool=POOL, first_epoch=100) -> PoolBreakers:
@@ -21,9 +20,7 @@ def guards(pool=POOL, first_epoch=100) -> PoolBreakers:
 
 def failures(breakers: PoolBreakers, server="a", count=3, now=0.0, states=None) -> None:
     epoch = breakers.states[server].epoch if server in breakers.states else 0
-    breakers.add(
-        Outcome("web", server, epoch, 0, {SERVER_ERROR: count}, (count, 0)), states or {}, now
-    )
+    breakers.add(Outcome("web", server, epoch, 0, {SERVER_ERROR: count}, count), states or {}, now)
 
 
 def phases(breakers: PoolBreakers) -> dict[str, BreakerPhase]:
@@ -43,8 +40,8 @@ def test_two_workers_failures_add_up():
 
 def test_outcomes_of_another_epoch_or_unknown_server_are_ignored():
     breakers = guards()
-    breakers.add(Outcome("web", "a", 5, 0, {CONNECT: 9}, (9, 9)), {}, 0.0)
-    breakers.add(Outcome("web", "zz", 0, 0, {CONNECT: 9}, (9, 9)), {}, 0.0)
+    breakers.add(Outcome("web", "a", 5, 0, {CONNECT: 9}, 9), {}, 0.0)
+    breakers.add(Outcome("web", "zz", 0, 0, {CONNECT: 9}, 9), {}, 0.0)
     assert phases(breakers) == {}
 
 
@@ -91,60 +88,6 @@ def test_no_probe_is_leased_without_workers():
     assert breakers.lease([], 10.0) == []
 
 
-def test_an_outlier_is_ejected_and_comes_back():
-    breakers = guards(replace(POOL, breaker=None, outliers=OUTLIERS))
-    failures(breakers)
-    assert phases(breakers) == {"a": BreakerPhase.EJECTED}
-    assert (breakers.states["a"].reason, breakers.ejected) == ("3 failures in a row", 1)
-    failures(breakers, "b")
-    assert phases(breakers) == {"a": BreakerPhase.EJECTED}  # one of three at a time
-    breakers.tick({}, 20.0)
-    assert phases(breakers) == {"a": BreakerPhase.CLOSED}
-    assert breakers.states["a"].reason == "its ejection has ended"
-
-
-def test_a_new_plan_changes_or_ends_the_ejections():
-    pool = replace(POOL, breaker=None, outliers=OUTLIERS)
-    breakers = guards(pool)
-    breakers.configure(replace(pool, outliers=replace(OUTLIERS, consecutive_5xx=1)), 0.0)
-    failures(breakers, count=1)
-    assert phases(breakers) == {"a": BreakerPhase.EJECTED}
-    breakers.configure(replace(pool, outliers=None), 1.0)
-    assert phases(breakers) == {"a": BreakerPhase.CLOSED}
-
-
-@pytest.mark.parametrize(("kind", "ejected"), [(CONNECT, 1), (SERVER_ERROR, 0)])
-def test_only_gateway_failures_count_for_their_own_limit(kind, ejected):
-    rule = OutlierRule(consecutive_5xx=0, consecutive_gateway_failures=3)
-    breakers = guards(replace(POOL, breaker=None, outliers=rule))
-    breakers.add(
-        Outcome("web", "a", 0, 0, {kind: 3}, (3, 0 if kind == SERVER_ERROR else 3)), {}, 0.0
-    )
-    assert breakers.ejected == ejected
-
-
-def test_a_server_that_has_returned_is_ejected_again_but_not_for_one_failure():
-    breakers = guards(replace(POOL, breaker=None, outliers=OUTLIERS))
-    failures(breakers)
-    breakers.tick({}, 20.0)
-    for count, ejected in ((1, 1), (2, 2)):
-        failures(breakers, count=count, now=20.0)
-        assert breakers.ejected == ejected
-
-
-def test_a_server_whose_breaker_opens_is_not_ejected_as_well():
-    breakers = guards(replace(POOL, outliers=OUTLIERS))
-    for _ in range(2):
-        failures(breakers)
-        assert phases(breakers) == {"a": BreakerPhase.OPEN}
-
-
-def test_last_healthy_server_is_not_ejected():
-    breakers = guards(replace(POOL, breaker=None, outliers=OUTLIERS))
-    failures(breakers, states={"b": State.DOWN, "c": State.DRAINING})
-    assert phases(breakers) == {}
-
-
 def test_a_server_that_left_the_plan_is_forgotten_and_another_rule_starts_anew():
     breakers = guards()
     failures(breakers)
@@ -169,7 +112,7 @@ def test_a_server_that_is_added_again_has_a_new_breaker():
 
 def test_server_errors_at_the_end_of_a_batch_open_the_breaker():
     breakers = guards()
-    breakers.add(Outcome("web", "a", 0, 5, {SERVER_ERROR: 3}, (3, 0)), {}, 0.0)
+    breakers.add(Outcome("web", "a", 0, 5, {SERVER_ERROR: 3}, 3), {}, 0.0)
     assert phases(breakers) == {"a": BreakerPhase.OPEN}
 
 
@@ -188,14 +131,14 @@ def test_the_same_plan_again_changes_nothing():
     )
 )
 def test_epochs_only_rise_and_begin_with_every_move(events):
-    breakers = guards(replace(POOL, outliers=OUTLIERS))
+    breakers = guards()
     now = 0.0
     previous = {}
     for server, good, bad, pause in events:
         now += pause
         epoch = breakers.states[server].epoch if server in breakers.states else 0
         breakers.add(
-            Outcome("web", server, epoch, good, {SERVER_ERROR: bad} if bad else {}, (bad, 0)),
+            Outcome("web", server, epoch, good, {SERVER_ERROR: bad} if bad else {}, bad),
             {},
             now,
         )
@@ -227,7 +170,7 @@ def test_5xx_responses_open_only_a_share_of_the_breakers(count, share, opened):
 def test_no_kind_of_failure_opens_all_breakers(kind, tripped):
     breakers = guards()
     for server in "abc":
-        breakers.add(Outcome("web", server, 0, 0, {kind: 3}, (3, 3), tripped), {}, 0.0)
+        breakers.add(Outcome("web", server, 0, 0, {kind: 3}, 3, tripped), {}, 0.0)
     assert open_servers(breakers) == ["a"]
 
 
@@ -235,7 +178,7 @@ def test_ignored_failures_do_not_add_up_with_later_ones():
     breakers = guards()
     failures(breakers, count=9, states={"b": State.DOWN, "c": State.DOWN})
     breakers.tick({}, 0.0)
-    breakers.add(Outcome("web", "a", 0, 0, {CONNECT: 1}, (10, 1)), {}, 0.0)
+    breakers.add(Outcome("web", "a", 0, 0, {CONNECT: 1}, 10), {}, 0.0)
     assert open_servers(breakers) == []
 
 

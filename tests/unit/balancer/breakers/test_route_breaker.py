@@ -5,7 +5,7 @@ Local counts, the state from control, leased probes, recovery.
 
 import pytest
 
-from gslb.balancer.breakers.outcomes import GATEWAY
+from gslb.balancer.breakers.outcomes import SERVER_ERROR
 from gslb.balancer.breakers.pool_breakers import PoolBreakers
 from gslb.balancer.breakers.route_breaker import (
     ALL,
@@ -55,7 +55,7 @@ class World:
 
 def test_worker_rejects_after_local_failures_and_control_opens_the_breaker():
     world = World()
-    assert [world.ask(GATEWAY, 1.0) for _ in range(5)] == [True] * 3 + [False] * 2
+    assert [world.ask(SERVER_ERROR, 1.0) for _ in range(5)] == [True] * 3 + [False] * 2
     assert world.woken == 3
     world.synchronize(1.1)
     assert world.guards.states[ALL].phase is BreakerPhase.OPEN
@@ -66,14 +66,23 @@ def test_a_success_between_failures_keeps_it_closed():
     world = World()
     assert all(
         world.ask(failed, 1.0)
-        for failed in (GATEWAY, GATEWAY, "", GATEWAY, GATEWAY, "", None, GATEWAY)
+        for failed in (
+            SERVER_ERROR,
+            SERVER_ERROR,
+            "",
+            SERVER_ERROR,
+            SERVER_ERROR,
+            "",
+            None,
+            SERVER_ERROR,
+        )
     )
 
 
 def test_without_control_it_admits_requests_again_after_its_time():
     world = World()
     for _ in range(3):
-        world.ask(GATEWAY, 1.0)
+        world.ask(SERVER_ERROR, 1.0)
     assert not world.ask("", 10.9)
     assert world.ask("", 11.0)
 
@@ -81,7 +90,7 @@ def test_without_control_it_admits_requests_again_after_its_time():
 def test_a_route_that_has_closed_again_admits_at_once_and_counts_failures_again():
     world = World()
     for epoch in (1, 2):
-        assert [world.ask(GATEWAY, 1.0) for _ in range(4)] == [True] * 3 + [False]
+        assert [world.ask(SERVER_ERROR, 1.0) for _ in range(4)] == [True] * 3 + [False]
         world.breaker.update({f"{world.name}/{ALL}": BreakerState(BreakerPhase.CLOSED, epoch)}, 1.0)
     assert world.ask("", 1.0)
 
@@ -89,19 +98,19 @@ def test_a_route_that_has_closed_again_admits_at_once_and_counts_failures_again(
 def test_a_status_without_a_decision_does_not_end_a_workers_own_trip():
     world = World()
     for _ in range(3):
-        world.ask(GATEWAY, 1.0)
+        world.ask(SERVER_ERROR, 1.0)
     world.breaker.update({}, 1.0)
     assert not world.ask("", 1.0)
 
 
 @pytest.mark.parametrize(
     ("result", "phase"),
-    [("", BreakerPhase.CLOSED), (GATEWAY, BreakerPhase.OPEN), (None, BreakerPhase.HALF_OPEN)],
+    [("", BreakerPhase.CLOSED), (SERVER_ERROR, BreakerPhase.OPEN), (None, BreakerPhase.HALF_OPEN)],
 )
 def test_a_leased_probe_decides(result, phase):
     world = World()
     for _ in range(3):
-        world.ask(GATEWAY, 1.0)
+        world.ask(SERVER_ERROR, 1.0)
     world.synchronize(1.0)
     world.synchronize(11.5)
     probe = world.breaker.admit(11.6)
@@ -117,7 +126,7 @@ def test_a_leased_probe_decides(result, phase):
 def test_a_lease_that_nobody_uses_goes_back():
     world = World()
     for _ in range(3):
-        world.ask(GATEWAY, 1.0)
+        world.ask(SERVER_ERROR, 1.0)
     world.synchronize(1.0)
     world.synchronize(11.5)
     late = 11.5 + PROBE_START_S
@@ -131,7 +140,7 @@ def test_failures_from_an_earlier_epoch_are_ignored():
     old = [world.breaker.admit(1.0) for _ in range(3)]
     world.breaker.update({f"{world.name}/{ALL}": BreakerState(BreakerPhase.CLOSED, 7)}, 1.0)
     for report_result in old:
-        report_result(GATEWAY, 2.0)
+        report_result(SERVER_ERROR, 2.0)
     assert world.ask("", 2.0)
 
 
