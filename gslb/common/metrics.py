@@ -76,17 +76,7 @@ _per_queued_pool = _by_name(
     lambda balancer: [pool.name for pool in balancer.pools.values() if pool.queue is not None]
 )
 _per_concurrency_limit = _by_name(lambda balancer: balancer.limits.concurrency)
-_per_adaptive_limit = _by_name(
-    lambda balancer: [
-        name for name, limit in balancer.limits.concurrency.items() if limit.adaptive is not None
-    ]
-)
-_per_limit = _by_name(
-    lambda balancer: [
-        *balancer.limits.names,
-        *(["shedding"] if balancer.limits.shedding is not None else []),
-    ]
-)
+_per_limit = _by_name(lambda balancer: balancer.limits.names)
 
 
 def _per_builtin_limit(plan: Plan) -> Iterable[Labels]:
@@ -227,7 +217,7 @@ UPSTREAM_ERRORS = (
 )
 SERVICE_RESULTS = ("ok", "failed")
 LOAD_REPORTS = ("ok", "invalid")
-LIMITED = ("rate_limited", "concurrency_limited", "overloaded")
+LIMITED = ("rate_limited", "concurrency_limited")
 TCP_RESULTS = ("ok", "connect_failed", "no_server")
 REGION_RETRIES = ("retry_won", "retry_lost", "hedge_won", "hedge_lost")
 MIRRORED = ("answered", "failed", "too_large", "busy", "no_server")
@@ -482,7 +472,7 @@ _ALL = (
     Metric(
         "gslb_http_limited_total",
         "counter",
-        "Requests refused by a limit; the limit `shedding` is load shedding.",
+        "Requests refused by a limit.",
         ("limit", "reason"),
         LIMITED,
         _per_limit,
@@ -493,13 +483,6 @@ _ALL = (
         "Active requests under a concurrency limit.",
         ("limit",),
         each=_per_concurrency_limit,
-    ),
-    Metric(
-        "gslb_limit_concurrency",
-        "gauge",
-        "The sum of the workers' parts of an adaptive concurrency limit, before `max` applies.",
-        ("limit",),
-        each=_per_adaptive_limit,
     ),
     Metric(
         "gslb_http_loop_lag_seconds",

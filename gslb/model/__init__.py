@@ -38,7 +38,7 @@ from gslb.model.builtin_limits import BuiltinLimit
 from gslb.model.forwarding import Forwarding, FrontDoorMode
 from gslb.model.hooks import Hook
 from gslb.model.identifiers import NodeId, OverrideTarget, ServerKey, service_key
-from gslb.model.limits import Adaptive, ConcurrencyLimit, Limits, Priority, RateLimit, Shedding
+from gslb.model.limits import ConcurrencyLimit, Limits, RateLimit
 from gslb.model.listeners import UNIX, KeyPair, Listener, ListenTls, ServerTls
 from gslb.model.regions import (
     TTL_MAX_S,

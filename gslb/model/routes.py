@@ -13,7 +13,6 @@ from pydantic import Strict, ValidatorFunctionWrapHandler, WrapValidator
 from gslb.model.access import AccessRule
 from gslb.model.breakers import BreakerRule
 from gslb.model.keys import Hint, NullIs, WrittenAs, doc, fitting
-from gslb.model.limits import Priority
 from gslb.model.types import LongTime, Name, ShortTime
 from gslb.model.units import Size, SizeRange
 
@@ -257,7 +256,6 @@ class Route:
         action: What happens instead of sending the request to ``pool``.
         forward_host: The Host that servers get, or "" to keep the client's.
         limits: The names of the limits that its requests must pass.
-        priority: Decides how early its requests are refused under overload.
         access: The clients that may use it, or None for all.
         body_bytes_max: The largest request body, or 0 for the limit of the pool.
         requires_certificate: Whether the client must have presented a certificate to this node.
@@ -277,7 +275,6 @@ class Route:
     response_fields: HeadEdits | None = None
     mirror: Mirror | None = None
     limits: tuple[str, ...] = ()
-    priority: Priority = "normal"
     breaker: BreakerRule | None = None
     compression: CompressionRule | None = None
     access: AccessRule | None = None

@@ -13,7 +13,6 @@ from typing import NamedTuple
 import zstandard
 
 from gslb.balancer.failed_requests import FailureTable
-from gslb.balancer.limits.load_shedding import priority_of
 from gslb.balancer.proxy.protocols import UpstreamProtocol, needs_alternative
 from gslb.balancer.proxy.sni import server_name_for
 from gslb.balancer.proxy.upstream import ServerConnections
@@ -146,7 +145,7 @@ def read_request(data: bytes) -> None:
     if head is None:
         return
     request = Request(head.method, head.host.decode(), head.target, data, b"192.0.2.1")
-    priority_of(0, request.header(b"x-test"), trusted=False)
+    request.header(b"x-test")
     session_of(request, b"session", "pool", 60.0, (b"secret",), 1)
     for header in ("forwarded", "x-forwarded-for", "x-real-ip"):
         client_end(head.specials, NOBODY, TRUSTED, header)

@@ -1,1 +1,1 @@
-"""Rate limits, concurrency limits and load shedding."""
+"""Rate limits and concurrency limits."""

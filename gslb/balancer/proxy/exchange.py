@@ -377,16 +377,15 @@ class HttpExchange(Request):
         self.cancel_reason = reason
         self.sent_status = sent_status
 
-    def release(self, seconds: float | None, failed: str | None, now: float) -> None:
+    def release(self, failed: str | None, now: float) -> None:
         """Release the request's concurrency limits, and report its result to the route's breaker.
 
         Args:
-            seconds: Its duration, if it got a complete response.
             failed: The kind of failure; "" for a success, None if the result should not count.
             now: Monotonic seconds.
         """
         for limiter in self.concurrency:
-            limiter.leave(seconds)
+            limiter.leave()
         if self.permit is not None:
             self.permit(failed, now)
 

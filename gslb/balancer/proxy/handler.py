@@ -199,8 +199,7 @@ class RequestHandler:
             log_response(exchange, status_line, seconds, server)
 
         if exchange.concurrency or exchange.permit or exchange.unfinished or request.retries:
-            # If the client has set the pace, the duration must not affect adaptive limits.
-            self._release(None if request.is_paced else seconds, failure_kind_of(status_line))
+            self._release(failure_kind_of(status_line))
 
         self.exchange = NO_EXCHANGE
         self._connection.response_done()
@@ -318,7 +317,7 @@ class RequestHandler:
         """Answer a request that gets no server here, or send it to another region."""
         request = self.request
         # The limits that have admitted the request must stop counting it.
-        self.exchange.release(None, None, request.started)
+        self.exchange.release(None, request.started)
 
         if isinstance(verdict, Unserved):
             self.fail(verdict.reason)
@@ -510,8 +509,7 @@ class RequestHandler:
         hands_back = self.exchange.hop is not None and may_be_sent_again(reason, request)
 
         self._release(
-            None,
-            FAILURES.get(request.blamed(reason), SERVER_ERROR if reason in _NO_SERVER else None),
+            FAILURES.get(request.blamed(reason), SERVER_ERROR if reason in _NO_SERVER else None)
         )
         if pool is not None and label is not None:
             request.count_unserved(reason)
@@ -733,7 +731,7 @@ class RequestHandler:
 
     def _end_exchange(self) -> None:
         """Release everything that the request holds, before a response of our own."""
-        self._release(None, None)
+        self._release(None)
         self.exchange = NO_EXCHANGE
         self.request.answered_by_gslb()
 
@@ -756,9 +754,9 @@ class RequestHandler:
             if upstream is not None and self.request.phase == STREAMING:
                 status = int(upstream.status_line[9:12])
             exchange.cut_off(server, reason or logged_as, status)
-        self._release(None, FAILURES.get(self.request.blamed(reason)))
+        self._release(FAILURES.get(self.request.blamed(reason)))
 
-    def _release(self, seconds: float | None, failed: str | None) -> None:
+    def _release(self, failed: str | None) -> None:
         """End retries, and release memory and limits. See `HttpExchange.release`."""
         exchange = self.exchange
         if exchange is NO_EXCHANGE:
@@ -772,7 +770,7 @@ class RequestHandler:
 
         if exchange.unfinished is not None:
             exchange.unfinished.release()
-        exchange.release(seconds, failed, self._runtime.clock())
+        exchange.release(failed, self._runtime.clock())
 
     def close(self) -> None:
         """Log an incomplete response after the connection has closed, and free the RequestHandler."""

@@ -1,4 +1,4 @@
-"""Applies rate limits, concurrency limits and load shedding to the requests of a worker.
+"""Applies rate limits and concurrency limits to the requests of a worker.
 
 The algorithms are in `balancer/limits/`; this module connects them to the proxy. Each worker has
 one `Limiter`, which holds the state of all configured limits. Each limit of a route is one
@@ -15,12 +15,8 @@ from functools import partial
 from hashlib import blake2b
 
 from gslb.balancer.limits.concurrency import (
-    LIMIT_EXCEEDED,
-    SHARE_EXCEEDED,
     ConcurrencyLimiter,
-    GradientLimit,
 )
-from gslb.balancer.limits.load_shedding import CRITICAL, PRIORITIES, LoadShedder, priority_of
 from gslb.balancer.limits.rate import LimitKey, Usage, counter_of, short
 from gslb.balancer.limits.table import CounterTable
 from gslb.balancer.proxy.exchange import HttpExchange, Refusal, Step, Verdict
@@ -29,7 +25,6 @@ from gslb.balancer.routing.possible_routes import PossibleRoutes
 from gslb.common.metrics import LIMITED
 from gslb.common.telemetry import Cells, Counters
 from gslb.http.own_responses import RETRY_AFTER_S
-from gslb.http.probe_token import has_token
 from gslb.model import (
     Address,
     Balancer,
@@ -44,15 +39,11 @@ from gslb.model import (
 # The usage of shared limits is collected for this time, and then sent to control in one message.
 FLUSH_S = 0.005
 
-# Load shedding has no name in the configuration. The metrics count its refusals under this one.
-SHEDDING = "shedding"
 
+LAG_SMOOTHING = 0.5  # weight of a new measurement: one late timer doesn't mean overload, two do
 MICROSECONDS = 1_000_000
 
 _RETRY_AFTER_FIELD = b"Retry-After: %d\r\n" % RETRY_AFTER_S
-
-# The reason that a client is given when a concurrency limit refuses its request.
-_CONCURRENCY_REASONS = {SHARE_EXCEEDED: "overloaded", LIMIT_EXCEEDED: "concurrency_limited"}
 
 
 class RateLimiter:
@@ -110,9 +101,6 @@ class Limiter:
     Attributes:
         rates: The rate limits, by name.
         concurrency: The concurrency limits, by name.
-        shedder: Decides which requests are refused while the worker is overloaded.
-        probe_tokens: The tokens by which health checks are recognized. The proxy copies them from
-            the Plan.
     """
 
     def __init__(
@@ -123,14 +111,11 @@ class Limiter:
         send_usage: Callable[[tuple[Usage, ...]], bool],
     ) -> None:
         self.runtime = runtime
-        self._workers = len(others) + 1
         self._other_workers = others
         self._table = table
         self._send_usage = send_usage
         self.rates: dict[str, RateLimiter] = {}
         self.concurrency: dict[str, ConcurrencyLimiter] = {}
-        self.shedder = LoadShedder(None)
-        self.probe_tokens: Sequence[bytes] = ()
         self._limits = Limits()
 
         # For the `id` of each route that names limits, their steps by `_count_of`.
@@ -146,6 +131,7 @@ class Limiter:
         # The keys are the name of a limit and the reason for the refusal.
         self._refusal_cells: dict[tuple[str, str], int] = {}
         self._lag_cell = 0
+        self._lag_s = 0.0
 
     @property
     def exempt(self) -> Mapping[str, NetworkSet]:
@@ -166,8 +152,6 @@ class Limiter:
             if rate.limit.scope == "shared":
                 rate.counter.on_admitted = self._note_usage
 
-        if old_limits.shedding != new_limits.shedding:
-            self.shedder = LoadShedder(new_limits.shedding)
         self._configure_concurrency(old_limits.concurrency, new_limits.concurrency, counters)
         self._limits = new_limits
         self._bind_metrics(counters)
@@ -191,43 +175,29 @@ class Limiter:
     ) -> None:
         """Apply the concurrency limits of a new configuration.
 
-        A limit keeps its limiter, and so its running requests stay counted. An adaptive limit keeps
-        its current value unless its settings have changed.
+        A limit keeps its limiter, and so its running requests stay counted.
         """
         for name in old.keys() - new.keys():
             self.concurrency.pop(name).retire()
 
         for name, limit in new.items():
-            if old.get(name) == limit:
-                continue
-            gradient = None
-            if limit.adaptive is not None:
-                gradient = GradientLimit(limit.adaptive, self._workers, self.runtime.clock())
-            part_cell = counters.index("gslb_limit_concurrency", limit=name)
             if name in old:
-                self.concurrency[name].configure(limit.limit_max, gradient, part_cell)
+                self.concurrency[name].limit_max = limit.limit_max
                 continue
 
             cell = counters.index("gslb_limit_active_requests", limit=name)
             # A worker that died may have left its count of running requests in this cell.
             counters.cells[cell] = 0
             self.concurrency[name] = ConcurrencyLimiter(
-                name,
-                limit.limit_max,
-                gradient,
-                counters.cells,
-                cell,
-                self._other_workers,
-                part_cell,
+                name, limit.limit_max, counters.cells, cell, self._other_workers
             )
 
     def _bind_metrics(self, counters: Counters) -> None:
         """Look up the cells of the metrics, which can move with each configuration."""
         self._cells = counters.cells
-        names = (*self._limits.names, SHEDDING)
         self._refusal_cells = {
             (name, reason): counters.index("gslb_http_limited_total", limit=name, reason=reason)
-            for name in names
+            for name in self._limits.names
             for reason in LIMITED
         }
         self._lag_cell = counters.index("gslb_http_loop_lag_seconds")
@@ -299,45 +269,19 @@ class Limiter:
     ) -> Refusal | None:
         if exchange.is_signed_check or self._is_exempt(limiter.name, exchange.client):
             return None
-        if exceeded := limiter.enter(self.shedder.shares[self._priority(exchange)]):
-            refusal = Refusal(503, _CONCURRENCY_REASONS[exceeded], _RETRY_AFTER_FIELD)
+        if not limiter.enter():
+            refusal = Refusal(503, "concurrency_limited", _RETRY_AFTER_FIELD)
             return self._refuse(limiter.name, refusal)
         exchange.admitted_by(limiter)
-        return None
-
-    def shed_load(self, exchange: HttpExchange) -> Refusal | None:
-        """Refuse a request of low priority while the worker is overloaded."""
-        if self.shedder.refuses(self._priority(exchange)):
-            return self._refuse(SHEDDING, Refusal(503, "overloaded", _RETRY_AFTER_FIELD))
         return None
 
     def _is_exempt(self, name: str, client: Address) -> bool:
         return name in self.exempt and not client.is_unspecified and client in self.exempt[name]
 
-    def _priority(self, exchange: HttpExchange) -> int:
-        priority = PRIORITIES[exchange.route.config.priority]
-        shedding = self.shedder.shedding
-        if shedding is None:
-            return priority
-
-        # Never shed a health check, or overload would take a healthy service down.
-        if has_token(exchange.head, self.probe_tokens):
-            return CRITICAL
-        if not shedding.header:
-            return priority
-
-        # An edge or a region passes on the fields of its client, even if its own address is among
-        # the trusted proxies.
-        is_trusted = exchange.connection.peer.trusted and exchange.hop is None
-        return priority_of(priority, exchange.header(shedding.header.encode()), is_trusted)
-
     def _refuse(self, name: str, refusal: Refusal) -> Refusal:
         """Count and log that the limit called `name` has refused a request."""
         self._cells[self._refusal_cells[name, refusal.reason]] += 1
-        if name == SHEDDING:
-            self.runtime.limit_log.reached(BuiltinLimit.WORKER_CPU)
-        else:
-            self.runtime.limit_log.reached(BuiltinLimit.CONFIGURED_LIMIT, limit_name=name)
+        self.runtime.limit_log.reached(BuiltinLimit.CONFIGURED_LIMIT, limit_name=name)
         return refusal
 
     # Shared limits
@@ -356,18 +300,10 @@ class Limiter:
 
     # Periodic work
 
-    def tick(self, now: float, late_s: float) -> None:
-        """Update load shedding, adaptive limits and metrics.
-
-        Args:
-            now: The current time, in monotonic seconds.
-            late_s: How long work currently waits for the CPU in this worker.
-        """
-        self.shedder.measure(late_s)
-
-        for limiter in self.concurrency.values():
-            limiter.tick(now)
-        self._cells[self._lag_cell] = int(self.shedder.lag_s * MICROSECONDS)
+    def tick(self, late_s: float) -> None:
+        """Update the metrics. `late_s` is how long work currently waits for the CPU."""
+        self._lag_s += (max(0.0, late_s) - self._lag_s) * LAG_SMOOTHING
+        self._cells[self._lag_cell] = int(self._lag_s * MICROSECONDS)
 
         if self._table.evictions:
             self.runtime.limit_log.reached(BuiltinLimit.RATE_LIMIT_KEYS)

@@ -313,7 +313,6 @@ class Proxy:
         self.reporter.configure(recorders, breakers, status.breakers)
 
         # Compile the routes last, because they refer to the pools, limits and breakers.
-        self.limiter.probe_tokens = plan.probe_tokens
         self.limiter.configure(balancer, counters)
         secrets = plan.session_secret, *plan.old_session_secrets
         self.sticky.configure(balancer, self.pools)
@@ -411,9 +410,8 @@ class Proxy:
 
     def _choose_inspection(self) -> None:
         """Give the routes their additional steps while requests may leave or be refused."""
-        is_scarce = self.limiter.shedder.active or self.guard.restricts_clients
         may_leave = self.failover.draining or self.failover.is_held or self.spillover.is_moving
-        self._rules.is_shedding = is_scarce or may_leave
+        self._rules.is_shedding = self.guard.restricts_clients or may_leave
 
     def _measure_load(self, late_s: float, now: float) -> None:
         """Decide whether new requests wait in a run queue. `late_s` is how late the sweep is."""
@@ -429,7 +427,7 @@ class Proxy:
             self._congested_until = now + CONGESTED_S
         runtime.is_congested = now < self._congested_until or runtime.clients.has_overflow
 
-        self.limiter.tick(now, max(late_s, scheduler.requests.delay_s))
+        self.limiter.tick(max(late_s, scheduler.requests.delay_s))
 
         # New requests no longer queue, and make the turns long. The queued ones would fall behind
         # them, and their delay would start the congestion again.
@@ -462,7 +460,7 @@ class Proxy:
         self._tick()
         now = runtime.now
 
-        # Measure the load by how late this sweep is, and start or stop shedding accordingly.
+        # Measure the load by how late this sweep is.
         due = self._sweep_due
         self._sweep_due = now + SWEEP_INTERVAL_S
         self._measure_load(now - due if due else 0.0, now)

@@ -161,7 +161,6 @@ class Rules:
             self._leave_until_failback,
             self._leave_in_drain,
             self._restrict_client,
-            self._limiter.shed_load,
         ]
         # The pool of a split is known only later: see `_split`.
         if pools and not isinstance(config.action, Split):

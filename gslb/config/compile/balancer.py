@@ -119,7 +119,6 @@ def compile_routes(
         response_fields=None if route.response_headers is None else route.response_headers.rule(),
         mirror=route.mirror,
         limits=route.limits,
-        priority=route.priority,
         compression=route.compression,
         breaker=route.breaker,
         access=access_rule(route.allow, route.deny),
@@ -162,7 +161,6 @@ def _compile_limits(balancer: BalancerSection) -> Limits:
             name: limit for name, limit in limits.items() if isinstance(limit, ConcurrencyLimit)
         },
         for_all=tuple(name for name, section in balancer.limits.items() if section.apply == "all"),
-        shedding=balancer.shedding,
         exempt={
             name: NetworkSet.of(section.exempt)
             for name, section in balancer.limits.items()

@@ -1,4 +1,4 @@
-"""The schema of rate limits, concurrency limits and load shedding. See docs/reference/limits.md."""
+"""The schema of rate limits and concurrency limits. See docs/reference/limits.md."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from annotated_types import Ge, Le
 from pydantic import AfterValidator, Field, PlainValidator, model_validator
 
 from gslb.balancer.limits.rate import LIMIT_KINDS, LimitKey
-from gslb.model import Adaptive, ConcurrencyLimit, RateLimit
+from gslb.model import ConcurrencyLimit, RateLimit
 from gslb.model.keys import Hint, Section, TextLike, WrittenAs, refusal
 from gslb.model.limits import CONCURRENCY_MAX
 from gslb.model.types import Networks
@@ -41,7 +41,7 @@ def _parse_rate(value: Any) -> Rate:
 class LimitSection(Section):
     """One limit.
 
-    A limit has exactly one of `rate`, `concurrency` and `adaptive`.
+    A limit has exactly one of `rate` and `concurrency`.
     """
 
     rate: Annotated[
@@ -78,10 +78,6 @@ class LimitSection(Section):
     concurrency: Annotated[int, Ge(1), Le(CONCURRENCY_MAX)] | None = Field(
         None, description="the maximum number of concurrent requests, over all workers of the node"
     )
-    adaptive: Adaptive | None = Field(
-        None,
-        description="a concurrency limit of the node that adapts to the latency",
-    )
     apply: Literal["named", "all"] = Field(
         "named",
         description=(
@@ -95,17 +91,14 @@ class LimitSection(Section):
 
     @model_validator(mode="after")
     def _one_kind(self) -> Self:
-        kinds = [
-            name for name in ("rate", "concurrency", "adaptive") if getattr(self, name) is not None
-        ]
+        kinds = [name for name in ("rate", "concurrency") if getattr(self, name) is not None]
         if len(kinds) != 1:
             given = " and ".join(kinds) or "none of them"
             raise ValueError(
-                f"a limit has one of rate, concurrency and adaptive, not {given}: write one limit "
-                "for each"
+                f"a limit has one of rate and concurrency, not {given}: write one limit for each"
             )
         if kinds != ["rate"]:
-            extra = sorted(self.model_fields_set - {"concurrency", "adaptive", "apply", "exempt"})
+            extra = sorted(self.model_fields_set - {"concurrency", "apply", "exempt"})
             if extra:
                 raise ValueError(f"{extra[0]!r} applies only to a rate: leave it out")
         elif self.algorithm == "sliding_window" and self.burst is not None:
@@ -124,7 +117,7 @@ class LimitSection(Section):
 
     def rule(self, name: str) -> RateLimit | ConcurrencyLimit:
         if self.rate is None:
-            return ConcurrencyLimit(name, self.concurrency or 0, self.adaptive)
+            return ConcurrencyLimit(name, self.concurrency or 0)
         return RateLimit(
             name=name,
             key=self.key,

@@ -20,7 +20,7 @@ from gslb.config.schema.pool import PoolSection
 from gslb.config.schema.routes import ResponseHeaders, RouteSection
 from gslb.health.check import CHECKS, CheckRule
 from gslb.http.client_address import parse_address
-from gslb.model import Buffers, InternalAddresses, Listener, Location, Shedding, Timeouts
+from gslb.model import Buffers, InternalAddresses, Listener, Location, Timeouts
 from gslb.model.keys import Hint, Section, WrittenAs, refusal
 from gslb.model.routes import BodySize
 from gslb.model.types import (
@@ -236,9 +236,6 @@ class BalancerSection(Section):
             "them to the client's next best region, `redirect` redirects them there, `refuse` "
             "serves or refuses them here"
         ),
-    )
-    shedding: Shedding | None = Field(
-        None, description="which requests are refused first under overload"
     )
     pools: Annotated[dict[Name, PoolSection], MinLen(1), MaxLen(POOLS_MAX)] = Field(
         description="servers that serve the same requests"

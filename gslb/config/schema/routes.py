@@ -431,10 +431,6 @@ class RouteSection(Section):
             "compress responses for clients that accept it: see docs/reference/proxy.md; default: off"
         ),
     )
-    priority: Literal["critical", "normal", "batch"] = Field(
-        "normal",
-        description="`batch` is refused first under overload, `critical` last: see `shedding`",
-    )
 
     @model_validator(mode="after")
     def _validate(self) -> RouteSection:

@@ -118,7 +118,7 @@ class Promises:
         self._expect("a server that is down gets no request", "/checked/", 12, 200)
 
         # The other kinds of limits refuse that many requests at once, as they should.
-        is_bounded = self._chosen["limit for all"] in {"concurrency", "adaptive"}
+        is_bounded = self._chosen["limit for all"] == "concurrency"
         at_once = ["--parallel", "--parallel-max", str(4 if is_bounded else PICTURES)]
         self._expect("a page within the burst loads", "/picture/", PICTURES, 200, *at_once)
         if self._chosen["request"] == "GET":

@@ -41,7 +41,7 @@ ROUTES: dict[str, list[dict[str, Any]]] = {
     ],
     "mirrored": [{"pool": "web", "mirror": {"pool": "other"}}],
     "split": [{"pools": {"web": 1, "other": 1}, "by": "client_ip"}],
-    "batch with a breaker": [{"pool": "web", "priority": "batch", "breaker": {}}],
+    "with a breaker": [{"pool": "web", "breaker": {}}],
 }
 LIMITS: dict[str, dict[str, Any]] = {
     "none": {},
@@ -49,7 +49,6 @@ LIMITS: dict[str, dict[str, Any]] = {
     "shared rate": {"rate": "1000/s", "scope": "shared"},
     "rate by a field": {"rate": "1000/s", "key": "header:X-Api-Key", "status": 503},
     "concurrency": {"concurrency": 20},
-    "adaptive": {"adaptive": {}},
 }
 STICKY: dict[str, dict[str, Any] | None] = {
     "none": None,
@@ -92,7 +91,6 @@ SETTINGS: dict[str, tuple[str, ...]] = {
     "region_failover": ("proxy", "redirect", "refuse"),
     "routes": tuple(ROUTES),
     "limit for all": tuple(LIMITS),
-    "shedding": ("no", "yes"),
     "strict_targets, via": ("no", "yes"),
     "sticky": tuple(STICKY),
     "pool": ("http", "tls", "tls unverified", "http2", "tls, http2", "proxy_protocol", "tls, proxy_protocol"),
@@ -312,8 +310,6 @@ class Files:
             balancer["routes"] = [route | {"client_certificate": "optional"} for route in routes]
         if chosen["limit for all"] != "none":
             balancer["limits"] = {"everything": LIMITS[chosen["limit for all"]] | {"apply": "all"}}
-        if chosen["shedding"] == "yes":
-            balancer["shedding"] = {"header": "X-Priority"}
         url = (
             self._url(name, "example.com")
             if chosen["url of"] == "region"

@@ -176,7 +176,6 @@ class Trial:
         shutil.rmtree(folder, ignore_errors=True)
         box = Sandbox(folder, files=folder / "none")
         box.constants |= NO_PREFIX_TABLES
-        box.constants["balancer.limits.load_shedding.LAG_MAX_S"] = 10  # the machine may be busy
         self._files.write(box.config)
         return box
 

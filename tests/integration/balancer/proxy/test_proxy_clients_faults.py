@@ -13,8 +13,7 @@ from operator import itemgetter
 import pytest
 
 from gslb.balancer.algorithms.peak_ewma import PeakEwma, PeakEwmaPicker
-from gslb.balancer.limits.concurrency import GradientLimit
-from gslb.model import Adaptive, BreakerRule, ConcurrencyLimit, Limits, Route, Timeouts
+from gslb.model import BreakerRule, Route, Timeouts
 from tests.support.counters import server_stats
 from tests.support.proxy_harness import OK, one_response, plan_of, pool_of, read_head, until
 
@@ -231,18 +230,14 @@ async def test_failures_are_counted_if(case, start, backend):
 
 
 async def test_slow_client_is_not_measured_as_server_latency(start, backend, monkeypatch):
-    """It would keep requests from this server (`peak_ewma`), and lower an adaptive limit."""
+    """It would keep requests from this server (`peak_ewma`)."""
     size = 20_000_000
     measured = []
-    monkeypatch.setattr(GradientLimit, "ended", lambda *_: measured.append("limit"))
     monkeypatch.setattr(PeakEwmaPicker, "observe", lambda *_: measured.append("server"))
     server = await backend(
         reply=b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % size + bytes(size)
     )
-    limits = Limits(
-        concurrency={"a": ConcurrencyLimit("a", adaptive=Adaptive(3, 50))}, for_all=("a",)
-    )
-    running = await start(plan_of(replace(pool_of([server]), algorithm=PeakEwma()), limits=limits))
+    running = await start(plan_of(replace(pool_of([server]), algorithm=PeakEwma())))
     reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
     writer.transport.pause_reading()
     writer.write(GET)
@@ -253,5 +248,5 @@ async def test_slow_client_is_not_measured_as_server_latency(start, backend, mon
     server.reply = OK
     writer.write(GET)
     assert (await one_response(reader))[0] == 200
-    assert sorted(measured) == ["limit", "server"]
+    assert measured == ["server"]
     writer.close()

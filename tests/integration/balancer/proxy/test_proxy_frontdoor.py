@@ -11,7 +11,6 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from gslb.balancer.limits.load_shedding import CRITICAL, LoadShedder
 from gslb.balancer.sessions.session import session_unit
 from gslb.http.client_address import client_of
 from gslb.http.request import Request
@@ -462,19 +461,6 @@ async def test_a_large_head_is_forwarded_if_the_buffers_allow_it(fields, options
     buffers = {"buffers": {"head": "128KiB"}}
     await cluster.run(door={"mode": "proxy", **buffers}, balancer=buffers)
     assert await cluster.who("GET", *fields, **options) == "eu"
-
-
-async def test_a_client_cannot_raise_its_priority_through_an_edge_that_is_a_trusted_proxy(
-    cluster, monkeypatch
-):
-    shedding = {"trusted_proxies": ["127.0.0.1"], "shedding": {"header": "X-Priority"}}
-    await cluster.run(door={"mode": "proxy"}, balancer=shedding)
-    monkeypatch.setattr(LoadShedder, "active", True)
-    monkeypatch.setattr(LoadShedder, "refuses", lambda _, rank: rank != CRITICAL)
-    cluster.region_sees("eu")
-    assert await cluster.who("GET", "X-Priority: critical") == 503
-    direct = request("GET", "X-Priority: critical", "Connection: close")
-    assert (await talk(cluster.ports["eu"], direct)).startswith(b"HTTP/1.1 200")
 
 
 async def test_a_region_counts_the_clients_of_an_edge_and_not_the_edge(cluster):

@@ -12,14 +12,12 @@ import pytest
 
 from gslb.balancer.limits import table
 from gslb.model import (
-    Adaptive,
     ConcurrencyLimit,
     Limits,
     NetworkSet,
     RateLimit,
     Respond,
     Route,
-    Shedding,
     Split,
     Status,
     World,
@@ -162,41 +160,6 @@ async def test_too_many_at_once_is_503(start, backend):
     assert refused.getheader("Retry-After") == "1"
     for writer in writers:
         writer.close()
-
-
-async def test_an_adaptive_limit_has_a_metric(start, backend):
-    limits = Limits(
-        concurrency={"a": ConcurrencyLimit("a", adaptive=Adaptive(3, 50))}, for_all=("a",)
-    )
-    running = await start(plan_of(pool_of([await backend()]), limits=limits))
-    assert await statuses(running.port, *[b""] * 10) == [200] * 10
-    await until(lambda: running.count("gslb_limit_concurrency", limit="a") >= 3)
-    assert running.count("gslb_limit_active_requests", limit="a") == 0
-
-
-async def test_batch_is_refused_first_when_the_loop_lags(start, backend, monkeypatch):
-    # only this test tells it the lag
-    monkeypatch.setattr("gslb.balancer.proxy.proxy.SWEEP_INTERVAL_S", 3600.0)
-    limits = Limits(shedding=Shedding(header="X-Priority"))
-    ranked = (Route("web", path=f"/{name}", priority=name) for name in ("batch", "critical"))
-    routes = (*ranked, Route("web"))
-    running = await start(plan_of(pool_of([await backend()]), limits=limits, routes=routes))
-
-    async def ask(path: str, fields: bytes = b"") -> int:
-        return parsed(await talk(running.port, GET.replace(b"/", path.encode(), 1) % fields)).status
-
-    assert await ask("/batch") == 200
-    for _ in range(20):
-        running.proxy.limiter.shedder.measure(0.15)
-    running.proxy._choose_inspection()
-    assert [await ask("/batch"), await ask("/critical"), await ask("/")] == [503, 200, 200]
-    assert await ask("/", b"X-Priority: batch\r\n") == 503
-    assert await ask("/batch", b"X-Priority: critical\r\n") == 503  # the client is not trusted
-    assert running.count("gslb_http_limited_total", limit="shedding", reason="overloaded") == 3
-    for _ in range(20):
-        running.proxy.limiter.shedder.measure(0.0)
-    running.proxy._choose_inspection()
-    assert await ask("/batch") == 200
 
 
 async def test_a_new_plan_keeps_the_state_of_limits(start, backend):

@@ -25,7 +25,7 @@ from gslb.http.listeners.http2_connection import TURN_LOST_TRANSPORTS_MAX
 from gslb.http.listeners.tls_handshake import READ_BYTES
 from gslb.http.scheduler import READS_PER_CHECK, RunQueue, get_scheduler
 from gslb.http.socket_reader import closed_by_peer
-from gslb.model import Connections, Limits, Route, ServerTls, Shedding, Timeouts
+from gslb.model import Connections, ServerTls, Timeouts
 from tests.support.http2_client import Http2Client
 from tests.support.proxy_harness import (
     OK,
@@ -368,17 +368,6 @@ async def test_a_full_worker_answers_probes_and_gives_clients_503(
         await until(lambda: server.connections == 8)
         assert (await probe(port, has_tls=has_tls)).ok
         assert "503" in (await probe(port, has_tls=has_tls, token="")).reason
-
-
-async def test_load_shedding_lets_the_check_of_a_service_through(start, backend):
-    routes = (Route("web", priority="batch"),)
-    plan = plan_of(pool_of([await backend()]), routes=routes, limits=Limits(shedding=Shedding()))
-    running = await start(replace(plan, probe_tokens=(TOKEN.encode(),)))
-    running.proxy.limiter.shedder.lag_s = math.inf
-    running.proxy.limiter.tick = lambda *_: None
-    running.proxy._choose_inspection()
-    assert parsed(await talk(running.port, GET)).status == 503
-    assert parsed(await talk(running.port, CHECK)).status == 200
 
 
 async def test_servers_do_not_get_the_token(start, backend):

@@ -3,14 +3,12 @@
 import pytest
 
 from gslb.config.compile.plan import compile_plan
-from gslb.model import Adaptive, ConcurrencyLimit, Limits, NetworkSet, RateLimit, Shedding
+from gslb.model import ConcurrencyLimit, Limits, NetworkSet, RateLimit
 from tests.support.config_files import changed, loaded, problems
 
 
-def with_limits(settings: str, more: str = "") -> dict[str, str]:
-    return {
-        "west.yaml": changed("west.yaml", "  listen:", f"  limits: {settings}\n{more}  listen:")
-    }
+def with_limits(settings: str) -> dict[str, str]:
+    return {"west.yaml": changed("west.yaml", "  listen:", f"  limits: {settings}\n  listen:")}
 
 
 @pytest.mark.parametrize(
@@ -38,10 +36,6 @@ def with_limits(settings: str, more: str = "") -> dict[str, str]:
             ),
         ),
         ("{c: {concurrency: 50}}", Limits(concurrency={"c": ConcurrencyLimit("c", 50)})),
-        (
-            "{c: {adaptive: {min: 5, max: 50}}}",
-            Limits(concurrency={"c": ConcurrencyLimit("c", adaptive=Adaptive(5, 50))}),
-        ),
     ],
 )
 def test_limits_are_what_the_file_says(tmp_path, settings, expected):
@@ -49,20 +43,14 @@ def test_limits_are_what_the_file_says(tmp_path, settings, expected):
     assert compile_plan(config, generation=1, region="west", geo=None).balancer.limits == expected
 
 
-def test_shedding_and_route_and_pool_limits_are_compiled(tmp_path):
-    files = with_limits(
-        "{a: {rate: 1/s}}",
-        "  shedding: {normal: 80%, batch: 50%, header: X-Priority}\n",
-    )
-    text = files["west.yaml"].replace(
-        "/api/*}, pool: api}", "/api/*}, pool: api, limits: [a], priority: batch}"
-    )
+def test_route_and_pool_limits_are_compiled(tmp_path):
+    files = with_limits("{a: {rate: 1/s}}")
+    text = files["west.yaml"].replace("/api/*}, pool: api}", "/api/*}, pool: api, limits: [a]}")
     text = text.replace("      retries:", "      limits: [a]\n      retries:")
     plan = compile_plan(
         loaded(tmp_path, {"west.yaml": text}), generation=1, region="west", geo=None
     )
-    assert plan.balancer.limits.shedding == Shedding(0.8, 0.5, "X-Priority")
-    assert (plan.balancer.routes[0].limits, plan.balancer.routes[0].priority) == (("a",), "batch")
+    assert plan.balancer.routes[0].limits == ("a",)
     assert plan.balancer.pools["web"].limits == ("a",)
 
 
@@ -73,7 +61,7 @@ def test_shedding_and_route_and_pool_limits_are_compiled(tmp_path):
         ("{a: {rate: 0/s}}", "is out of range", "from 1"),
         ("{a: {rate: 1/fortnight}}", "is not a rate", "6000/m"),
         ("{a: {rate: 1/s, key: colour}}", "is not a key", "client_ip"),
-        ("{a: {}}", "one of rate, concurrency and adaptive, not none", "one limit for each"),
+        ("{a: {}}", "one of rate and concurrency, not none", "one limit for each"),
         ("{a: {rate: 1/s, concurrency: 2}}", "not rate and concurrency", "one limit for each"),
         ("{a: {concurrency: 2, burst: 3}}", "'burst' applies only to a rate", "leave it out"),
         (
@@ -81,7 +69,6 @@ def test_shedding_and_route_and_pool_limits_are_compiled(tmp_path):
             "a sliding window has no burst",
             "leave it out",
         ),
-        ("{a: {adaptive: {min: 9, max: 3}}}", "min is greater than max", "smaller one"),
         ("{a: {rate: 9/s, scope: global}}", "'global' is not a valid value", "shared"),
         ("{'a b': {rate: 9/s}}", "'a b'", ""),
     ],
@@ -105,8 +92,3 @@ def test_a_limit_that_nothing_has(tmp_path):
         "there is no limit 'apo'",
         True,
     )
-
-
-def test_shares_that_are_out_of_order(tmp_path):
-    [problem] = problems(tmp_path, with_limits("{}", "  shedding: {normal: 50%, batch: 60%}\n"))
-    assert "not in ascending order" in problem.message
