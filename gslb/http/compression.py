@@ -36,6 +36,7 @@ _match_coding = re.compile(
 ).fullmatch
 # The statuses whose bodies are complete representations.
 _COMPRESSIBLE_STATUSES = frozenset({200, 201, 400, 401, 403, 404, 422, 500, 503})
+CODINGS = ("zstd", "gzip")
 ZSTD_WINDOW_LOG = 20  # 1 MiB of memory for each stream; RFC 9659 allows 8
 
 
@@ -83,7 +84,7 @@ class Compression:
     def accepted(self, request: Request) -> str:
         """Return the coding that the client prefers (RFC 9110 §12.5.3), or "" for none.
 
-        In a tie, the first one in the rule wins.
+        In a tie, the first of CODINGS wins.
         """
         field = request.header(b"accept-encoding")
         if not field:
@@ -95,7 +96,7 @@ class Compression:
                 weights.setdefault(match[1].lower(), min(float(match[2] or 1), 1.0))
         best = ""
         best_weight = 0.0
-        for name in self.rule.codings:
+        for name in CODINGS:
             weight = weights.get(name.encode(), weights.get(b"*", 0.0))
             if weight > best_weight:
                 best = name

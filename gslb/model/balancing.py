@@ -269,13 +269,6 @@ class Discovery:
         MaxLen(8),
         doc("DNS resolvers, tried in order: `10.0.0.2` or `10.0.0.2:5353`; default: the system's"),
     ] = ()
-    min_interval_s: Annotated[
-        ShortTime,
-        doc(
-            "the next query follows after the records' TTL, but not earlier than this …",
-        ),
-    ] = 5.0
-    max_interval_s: Annotated[LongTime, doc("… nor later than this")] = 300.0
     kubernetes: Annotated[
         KubernetesService,
         NullIs(""),
@@ -288,10 +281,7 @@ class Agent:
     """A program beside each server that sets its weight and state: see docs/reference/algorithms.md."""
 
     port: Annotated[int, Ge(1), Le(PORT_MAX), doc("the agent's port, on each server's host")]
-    interval_s: Annotated[ShortTime, doc("time between two connections to the agent")] = 2.0
-    timeout_s: Annotated[
-        ShortTime, doc("without a complete line after this time, the last one stays valid")
-    ] = 1.0
+    interval_s: Annotated[ShortTime, doc("time between two queries, and the timeout of each")] = 2.0
     send: Annotated[
         bytes, FromText(unescaped), Hint("text"), doc("sent after connecting, such as `state\\n`")
     ] = b""

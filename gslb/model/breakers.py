@@ -41,14 +41,8 @@ class BreakerRule:
     error_rate: Annotated[
         PositiveShare,
         NullIs(0.0),
-        doc("the share of failed requests within the window that also opens it"),
+        doc("the share of failed requests, of at least 20 within the window, that also opens it"),
     ] = 0.0
-    min_requests: Annotated[
-        int,
-        Ge(1),
-        Le(1_000_000),
-        doc("`error_rate` is ignored with fewer requests within the window"),
-    ] = 20
     open_for_s: Annotated[
         LongTime, doc("how long it stays open; doubled, up to 8 times, while probes fail")
     ] = 30.0

@@ -219,13 +219,6 @@ class Mirror:
 class CompressionRule:
     """Compresses responses (RFC 9110 §8.4). Unsafe if they mix secrets and input (BREACH)."""
 
-    codings: Annotated[
-        tuple[Literal["zstd", "gzip"], ...],
-        Strict(False),
-        MinLen(1),
-        MaxLen(2),
-        doc("content codings; the first one wins if the client has no preference"),
-    ] = ("zstd", "gzip")
     types: Annotated[
         frozenset[MediaType],
         Strict(False),

@@ -254,7 +254,7 @@ class Churn:
             "agent": {"port": AGENT_PORT, "send": "state\n"},
             "sticky": {"by": "header:X-User"},
         }
-        discover = {"name": "pods.example.net", "port": HTTP_PORT, "min_interval": "1s"}
+        discover = {"name": "pods.example.net", "port": HTTP_PORT}
         discovered = {"discover": discover | {"resolvers": [address("resolver")]}}
         driver = {"webhook": f"http://{address('driver')}/"}
         scaling = {"max": 2, "up": {"requests": 100}, "driver": driver}

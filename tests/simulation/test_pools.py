@@ -84,12 +84,7 @@ def test_a_text_agent_drains_its_server_and_marks_it_down(cluster):
 def resolver(cluster):
     """Starts the region, which finds its first two servers in the SRV records of this resolver."""
     resolver = cluster.add("resolver", Resolver)
-    discover = {
-        "name": SRV_NAME,
-        "type": "SRV",
-        "resolvers": [address("resolver")],
-        "min_interval": "1s",
-    }
+    discover = {"name": SRV_NAME, "type": "SRV", "resolvers": [address("resolver")]}
     cluster.file("dublin.yaml").remove(f"{POOL}/servers")
     cluster.file("dublin.yaml").update(POOL, discover=discover)
     publish(resolver, FIRST, SECOND)

@@ -12,8 +12,8 @@ points of the second one also depend on its id.
 A pick is a binary search. Building the ring costs about 0.5 µs per new point and 0.1 µs per old
 one. It is built only when the configured servers or weights change, not when a server goes down.
 
-If 160 · Σ weight exceeds `points_max`, the number of points of every server is halved until it
-fits, down to one each. By default this begins at Σ weight 1,639; below that, the ring is exactly
+If 160 · Σ weight exceeds POINTS_MAX, the number of points of every server is halved until it
+fits, down to one each. This begins at Σ weight 1,639; below that, the ring is exactly
 that of nginx. 10,000 servers of weight 1 get 20 points each (shares within about 22 %), which takes
 1.6 MB, 0.1 s to build and 0.03 s to change.
 
@@ -28,9 +28,6 @@ import zlib
 from array import array
 from bisect import bisect_left
 from dataclasses import dataclass
-from typing import Annotated
-
-from annotated_types import Ge, Le
 
 from gslb.balancer.selection.algorithm import ALGORITHMS
 from gslb.balancer.selection.hashed import BalanceFactor, KeyedAlgorithm, KeyedPicker
@@ -38,7 +35,7 @@ from gslb.model import Server
 from gslb.model.server_address import unix_path
 
 POINTS_PER_WEIGHT = 160
-POINTS_MAX = 16_777_216
+POINTS_MAX = 262_144
 # The ring is indexed by the upper 10 bits of its 32-bit points.
 SECTORS = 1024
 SECTOR_SHIFT = 22
@@ -60,10 +57,9 @@ def points_of(name: bytes, count: int) -> list[int]:
 class ConsistentHashPicker(KeyedPicker):
     """Picks the server at the first point of the ring at or after the key's hash."""
 
-    __slots__ = ("_numbers", "_points_max", "_position_of", "_ring", "_sector_starts")
+    __slots__ = ("_numbers", "_position_of", "_ring", "_sector_starts")
 
-    def __init__(self, servers: tuple[Server, ...], points_max: int, balance_factor: float) -> None:
-        self._points_max = points_max
+    def __init__(self, servers: tuple[Server, ...], balance_factor: float) -> None:
         self._ring = array("Q")  # point << 32 | number of the server, sorted
         # The number of each server on the ring, by its name and its count of points.
         self._numbers: dict[tuple[bytes, int], int] = {}
@@ -107,7 +103,7 @@ class ConsistentHashPicker(KeyedPicker):
             server.id: POINTS_PER_WEIGHT * server.weight // server.scale for server in servers
         }
         total = sum(points.values())
-        excess_factor = -(-total // self._points_max)  # rounded up
+        excess_factor = -(-total // POINTS_MAX)  # rounded up
         halvings = max(0, (excess_factor - 1).bit_length())
         names: dict[bytes, int] = {}
         for server in servers:
@@ -143,11 +139,9 @@ class ConsistentHash(KeyedAlgorithm):
     Attributes:
         key: the part of the request that is hashed (see balancer/request_key.py).
         balance_factor: the bound on a server's load; 0 for no bound, as in nginx.
-        points_max: the maximum number of points on the ring.
     """
 
     balance_factor: BalanceFactor = 1.25
-    points_max: Annotated[int, Ge(POINTS_PER_WEIGHT), Le(POINTS_MAX)] = 262_144
 
     def build(self, servers: tuple[Server, ...]) -> ConsistentHashPicker:
-        return ConsistentHashPicker(servers, self.points_max, self.balance_factor)
+        return ConsistentHashPicker(servers, self.balance_factor)

@@ -7,7 +7,7 @@ weights of idle servers must not count a second time.
 
 Three rules avoid known bugs of other implementations:
 
-- A server that has active requests but no sample costs `penalty`. Otherwise it would get all
+- A server that has active requests but no sample costs PENALTY_S. Otherwise it would get all
   requests until its first response.
 - A cost decays only while no request is active. Otherwise a server that hangs would look better and
   better.
@@ -23,20 +23,20 @@ import math
 from collections.abc import Container
 from dataclasses import dataclass
 from statistics import median
-from typing import Annotated, ClassVar
+from typing import ClassVar
 
 from gslb.balancer.selection.algorithm import ALGORITHMS
 from gslb.balancer.selection.inflight import ALONE, InflightCounters
 from gslb.balancer.selection.weighted_sampler import WeightedSampler
 from gslb.model import Server
-from gslb.model.units import Duration, DurationRange
 
 CHOICES = 2
 # The first candidate wins unless its load is more than this many times that of the second.
 SIMILAR = 1.25
 DRAWS_MAX = 8  # draws per pick: a server may be drawn twice, or be in `skip`
-# After this many decay periods, an unused server gets a request, and a peak is forgotten.
-STALE_DECAYS = 2.0
+DECAY_S = 10.0  # the time constant of the average, as in Finagle
+STALE_S = 2 * DECAY_S  # after this time, an unused server gets a request, and a peak is forgotten
+PENALTY_S = 1.0  # the minimum cost of a failed try, and the cost of a server without a sample
 
 
 class _ServerState:
@@ -66,23 +66,17 @@ class PeakEwmaPicker:
     """Picks the less loaded of two servers that are drawn by weight."""
 
     __slots__ = (
-        "_decay_s",
         "_inflight",
         "_now",
         "_order",
-        "_penalty_s",
         "_pending",
         "_sampler",
         "_servers",
-        "_stale_s",
         "_states",
     )
 
-    def __init__(self, servers: tuple[Server, ...], decay_s: float, penalty_s: float) -> None:
-        self._decay_s = decay_s
+    def __init__(self, servers: tuple[Server, ...]) -> None:
         self._inflight = ALONE
-        self._penalty_s = penalty_s
-        self._stale_s = STALE_DECAYS * decay_s
         self._now = -math.inf  # time of the last pick
         self._pending: dict[str, int] = {}  # running requests of all servers, usable or not
         self._states: dict[str, _ServerState] = {}
@@ -119,14 +113,14 @@ class PeakEwmaPicker:
 
     def _load(self, state: _ServerState, now: float) -> float:
         """Return the cost of one more request to the server, or 0 if it needs a new sample."""
-        if now - state.picked_at > self._stale_s:
+        if now - state.picked_at > STALE_S:
             return 0.0
         pending = state.pending
         cost = state.cost
         if cost is None:
-            cost = self._penalty_s if pending else 0.0
+            cost = PENALTY_S if pending else 0.0
         elif not pending:
-            cost *= math.exp((state.sampled_at - now) / self._decay_s)
+            cost *= math.exp((state.sampled_at - now) / DECAY_S)
         pending += self._inflight.others(state.server.id)
         return cost * (pending * state.weight_factor + 1.0)
 
@@ -141,7 +135,7 @@ class PeakEwmaPicker:
         state = self._states.get(server_id)
         if state is not None:
             state.pending = pending
-            if self._now - state.picked_at > self._stale_s:
+            if self._now - state.picked_at > STALE_S:
                 state.cost = None
             state.picked_at = self._now
 
@@ -171,12 +165,12 @@ class PeakEwmaPicker:
         state = self._states.get(server_id)
         if state is None:
             return
-        sample = seconds if ok else max(seconds, self._penalty_s)
-        if state.cost is None or sample >= state.cost or now - state.peaked_at > self._stale_s:
+        sample = seconds if ok else max(seconds, PENALTY_S)
+        if state.cost is None or sample >= state.cost or now - state.peaked_at > STALE_S:
             state.cost = sample
             state.peaked_at = now
         else:
-            share = math.exp((state.sampled_at - now) / self._decay_s)
+            share = math.exp((state.sampled_at - now) / DECAY_S)
             state.cost = state.cost * share + sample * (1.0 - share)
         state.sampled_at = now
 
@@ -211,17 +205,9 @@ class PeakEwmaPicker:
 @ALGORITHMS.register("peak_ewma", "ewma")
 @dataclass(frozen=True, slots=True)
 class PeakEwma:
-    """Of two random servers, the one with the lower response time × (requests / weight + 1).
-
-    Attributes:
-        decay: how long a slow response is remembered (the time constant of the average).
-        penalty: the minimum cost of a failed try, and the cost of a server without a sample.
-    """
+    """Of two random servers, the one with the lower response time × (requests / weight + 1)."""
 
     observes: ClassVar[bool] = True
 
-    decay: Annotated[Duration, DurationRange("100ms", "10m")] = 10.0
-    penalty: Annotated[Duration, DurationRange("1ms", "10m")] = 1.0
-
     def build(self, servers: tuple[Server, ...]) -> PeakEwmaPicker:
-        return PeakEwmaPicker(servers, self.decay, self.penalty)
+        return PeakEwmaPicker(servers)

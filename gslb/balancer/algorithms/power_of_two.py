@@ -12,26 +12,22 @@ from __future__ import annotations
 
 from collections.abc import Container
 from dataclasses import dataclass
-from typing import Annotated
 
-from annotated_types import Ge, Le
-
-from gslb.balancer.selection.algorithm import ALGORITHMS, PICK_TRIES_MAX
+from gslb.balancer.selection.algorithm import ALGORITHMS
 from gslb.balancer.selection.inflight import ALONE, InflightCounters
 from gslb.balancer.selection.weighted_sampler import WeightedSampler
 from gslb.model import Server
 
-# A server may be drawn twice, or be in `skip`. There are at most PICK_TRIES_MAX draws in all.
-DRAWS_PER_CHOICE = 4
+CHOICES = 2
+DRAWS_PER_CHOICE = 4  # a server may be drawn twice, or be in `skip`
 
 
 class PowerOfTwoPicker:
-    """Picks the least loaded of a few servers that are drawn by weight."""
+    """Picks the less loaded of two servers that are drawn by weight."""
 
-    __slots__ = ("_active", "_candidate_count", "_choices", "_inflight", "_sampler", "_servers")
+    __slots__ = ("_active", "_candidate_count", "_inflight", "_sampler", "_servers")
 
-    def __init__(self, servers: tuple[Server, ...], choices: int) -> None:
-        self._choices = choices
+    def __init__(self, servers: tuple[Server, ...]) -> None:
         self._inflight = ALONE
         self._active: dict[str, int] = {}  # running requests of all servers, usable or not
         self._servers: tuple[Server, ...] = ()
@@ -50,7 +46,7 @@ class PowerOfTwoPicker:
         best = None
         lowest_load = 0.0
         choices_left = self._candidate_count
-        for _ in range(min(choices_left * DRAWS_PER_CHOICE, PICK_TRIES_MAX)):
+        for _ in range(choices_left * DRAWS_PER_CHOICE):
             server = servers[sampler.sample()]
             if server is best or server.id in skip:
                 continue
@@ -80,20 +76,14 @@ class PowerOfTwoPicker:
     def update(self, servers: tuple[Server, ...]) -> None:
         if servers != self._servers:
             self._servers = servers
-            self._candidate_count = min(self._choices, len(servers))
+            self._candidate_count = min(CHOICES, len(servers))
             self._sampler.set_weights([server.weight for server in servers])
 
 
 @ALGORITHMS.register("power_of_two", "least_request", "p2c")
 @dataclass(frozen=True, slots=True)
 class PowerOfTwo:
-    """Of a few random servers, the one with the least running requests / weight.
-
-    Attributes:
-        choices: how many candidates are compared.
-    """
-
-    choices: Annotated[int, Ge(2), Le(8)] = 2
+    """Of two random servers, the one with the least running requests / weight."""
 
     def build(self, servers: tuple[Server, ...]) -> PowerOfTwoPicker:
-        return PowerOfTwoPicker(servers, self.choices)
+        return PowerOfTwoPicker(servers)

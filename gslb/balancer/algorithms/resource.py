@@ -26,9 +26,10 @@ from annotated_types import Ge, Le
 from gslb.balancer.selection.algorithm import ALGORITHMS, PICK_TRIES_MAX
 from gslb.balancer.selection.load_report import LoadReport
 from gslb.model import Server
-from gslb.model.units import Duration, DurationRange
 
 WEIGH_INTERVAL_S = 1.0  # gRFC A58: weight_update_period
+BLACKOUT_S = 10.0  # blackout_period: how long a server has to report before its reports count
+EXPIRY_S = 180.0  # weight_expiration_period: how long the last report counts
 # The limits of a weight, relative to the median.
 RATIO_MIN = 1 / 3
 RATIO_MAX = 3.0
@@ -57,7 +58,7 @@ class _ServerLoad:
         self.capacity = 0.0  # requests per second at full load; 0 before the first report
         self.used = False  # whether `capacity` is in the picker's list of capacities
         self.reported = -math.inf  # time of the last report that counted
-        self.since = math.inf  # since when it has reported without a gap of `expiry`
+        self.since = math.inf  # since when it has reported without a gap of EXPIRY_S
         self.requests = 0  # requests since `counted_from`, for servers that don't report their rate
         self.counted_from = math.inf
         self.rate = 0.0
@@ -97,7 +98,7 @@ class ResourcePicker:
 
     def _weight(self, state: _ServerLoad, now: float) -> float:
         """Return the configured weight, scaled by the server's capacity relative to the median."""
-        if state.used and now - state.reported > self._options.expiry:
+        if state.used and now - state.reported > EXPIRY_S:
             self._discard_capacity(state)
         weight = state.server.weight
         capacities = self._capacities
@@ -128,7 +129,7 @@ class ResourcePicker:
         capacity = self._capacity(state, load, now)
         if capacity is None:
             return
-        if now - state.reported > self._options.expiry:
+        if now - state.reported > EXPIRY_S:
             state.since = now
             if state.used:
                 self._discard_capacity(state)
@@ -136,7 +137,7 @@ class ResourcePicker:
         if state.used:
             self._discard_capacity(state)
         state.capacity = capacity
-        if now - state.since >= self._options.blackout:
+        if now - state.since >= BLACKOUT_S:
             state.used = True
             insort(self._capacities, capacity)
 
@@ -147,7 +148,7 @@ class ResourcePicker:
         if not utilisation or not rate:
             return None
         if load.rate:
-            utilisation += (load.errors or 0.0) / rate * self._options.error_penalty
+            utilisation += (load.errors or 0.0) / rate
         return min(max(rate / utilisation, CAPACITY_MIN), CAPACITY_MAX)
 
     def _own_rate(self, state: _ServerLoad, now: float) -> float:
@@ -198,18 +199,12 @@ class Resource:
     """Weighted round robin by the CPU, the memory or the own measure of load that servers report.
 
     Attributes:
-        blackout: how long a server has to report before its reports count.
-        expiry: how long the last report counts.
         memory_factor: factor for memory in use; the greater of CPU and memory counts.
-        error_penalty: the load that one failing request counts for.
     """
 
     reports: ClassVar[bool] = True
 
-    blackout: Annotated[Duration, DurationRange("0s", "1h")] = 10.0
-    expiry: Annotated[Duration, DurationRange("1s", "1h")] = 180.0
     memory_factor: Annotated[float, Ge(0.0), Le(2.0)] = 0.5
-    error_penalty: Annotated[float, Ge(0.0), Le(100.0)] = 1.0
 
     def build(self, servers: tuple[Server, ...]) -> ResourcePicker:
         return ResourcePicker(servers, self)

@@ -14,6 +14,7 @@ from gslb.model.units import format_duration
 
 BUCKETS = 10  # per window
 ERROR_RATE_WINDOW_S = 10.0  # the default window of `error_rate`
+REQUESTS_MIN = 20  # with fewer in the window, an error rate may be chance; as in Hystrix
 
 
 @dataclass(slots=True)
@@ -67,7 +68,7 @@ class FailureWindow:
             if rule.window_s:
                 return f"{count} failures within {window}"
             return f"{count} failures in a row"
-        if rule.error_rate and total >= rule.min_requests and failed >= rule.error_rate * total:
+        if rule.error_rate and total >= REQUESTS_MIN and failed >= rule.error_rate * total:
             return f"{failed} of {total} requests failed within {window}"
         return ""
 

@@ -173,8 +173,6 @@ def _validate_discovery(rule: Discovery) -> Discovery:
             "A and AAAA need a port, SRV contains one",
             "write port: 8080 for A and AAAA, none for SRV",
         )
-    if rule.min_interval_s > rule.max_interval_s:
-        raise refusal("min_interval is more than max_interval", "write min_interval ≤ max_interval")
     return rule
 
 

@@ -76,7 +76,7 @@ class AgentMonitor(Component):
                         url,
                         agent.interval_s,
                         agent.interval_s,
-                        agent.timeout_s,
+                        timeout_s=agent.interval_s,  # as in HAProxy
                     )
         self._agents = {
             key: agent for key, agent in self._agents.items() if (AGENT, *key) in targets

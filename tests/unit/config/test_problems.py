@@ -742,20 +742,6 @@ MISTAKES = [
     (
         W,
         "algorithm: least_connections",
-        "§algorithm: {peak_ewma: {decay: 10}}",
-        "10 is not a duration",
-        "write a number with its unit",
-    ),
-    (
-        W,
-        "algorithm: least_connections",
-        "§algorithm: {peak_ewma: {decay: 1h}}",
-        "is out of range",
-        "write a duration from 100ms to 10m",
-    ),
-    (
-        W,
-        "algorithm: least_connections",
         "§algorithm: {consistent_hash: {key: colour}}",
         "'colour' is not a key",
         "client_ip, host, path",
@@ -770,9 +756,9 @@ MISTAKES = [
     (
         W,
         "algorithm: least_connections",
-        "§algorithm: {power_of_two: {choices: 9}}",
-        "9 is out of range",
-        "at most 8",
+        "§algorithm: {maglev: {table_size: 2}}",
+        "2 is out of range",
+        "at least 3",
     ),
     (W, "id: web-2", "id: web-1§", "the server id 'web-1' is defined twice", "line 20"),
     (W, "port: 9001", "port: 8101§", "web-1 is this balancer itself", "a server behind it"),

@@ -17,12 +17,12 @@ from gslb.model import CompressionRule
 RULE = CompressionRule(types=frozenset({"text/*", "application/json"}))
 
 
-def accepted(field, codings=("zstd", "gzip")):
+def accepted(field):
     line = b"" if field is None else b"Accept-Encoding: " + field + b"\r\n"
     request = Request(
         b"GET", "a", b"/", b"GET / HTTP/1.1\r\nHost: a\r\n" + line + b"\r\n", b"192.0.2.1"
     )
-    return Compression(CompressionRule(codings=codings)).accepted(request)
+    return Compression(CompressionRule()).accepted(request)
 
 
 @pytest.mark.parametrize(
@@ -51,10 +51,6 @@ def accepted(field, codings=("zstd", "gzip")):
 )
 def test_accept_encoding_negotiation_follows_rfc_9110(field, coding):
     assert accepted(field) == coding
-
-
-def test_equal_q_values_use_the_configured_encoding_order():
-    assert accepted(b"zstd, gzip", ("gzip", "zstd")) == "gzip"
 
 
 def test_a_long_field_is_read_so_far_only():

@@ -29,6 +29,9 @@ from gslb.model import Discovery, Plan, Server
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 
+# The next lookup follows after the records' TTL, within these limits.
+INTERVAL_MIN_S = 1.0
+INTERVAL_MAX_S = 300.0
 RETRY_S = 5.0  # the delay after a failed lookup
 TARGETS_MAX = 100  # targets of one SRV name
 PLAN_INTERVAL_S = 0.25  # changes of pods within this time lead to one Plan
@@ -139,7 +142,7 @@ class ServerDiscovery(Component):
             except NoReply as error:
                 problem = f"{rule.name} can't be resolved: {error}"
             else:
-                delay_s = min(max(ttl_s, rule.min_interval_s), rule.max_interval_s)
+                delay_s = min(max(ttl_s, INTERVAL_MIN_S), INTERVAL_MAX_S)
                 if resolved:
                     servers = resolved
                     discovered.ttl_s = ttl_s

@@ -32,10 +32,8 @@ CLOSING = b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"
 REPORT = b"endpoint-load-metrics"
 
 
-def pool_by(algorithm: str, backends, name: str = "web", attempts: int = 2, **options):
-    return replace(
-        pool_of(backends, name, attempts), algorithm=ALGORITHMS.get(algorithm)(**options)
-    )
+def pool_by(algorithm: str, backends, name: str = "web", attempts: int = 2):
+    return replace(pool_of(backends, name, attempts), algorithm=ALGORITHMS.get(algorithm)())
 
 
 def saying(report: bytes, reply: bytes = OK) -> bytes:
@@ -100,11 +98,10 @@ async def breaks_off(backend, reader, writer):
 
 
 @pytest.mark.parametrize("handler", [closes, hangs, babbles, breaks_off])
-async def test_a_try_that_failed_counts_as_the_penalty(handler, start, backend):
+async def test_a_try_that_failed_counts_as_the_penalty(handler, start, backend, monkeypatch):
+    monkeypatch.setattr("gslb.balancer.algorithms.peak_ewma.PENALTY_S", 30.0)
     running = await start(
-        plan_of(
-            pool_by("peak_ewma", [await backend(handler)], attempts=1, penalty=30.0), timeouts=FAST
-        )
+        plan_of(pool_by("peak_ewma", [await backend(handler)], attempts=1), timeouts=FAST)
     )
     await talk(running.port, CLOSING)
     server_state = running.proxy.pools["web"].state._picker._states["web-1"]
@@ -129,12 +126,13 @@ async def test_a_client_that_disconnects_is_no_failure_of_the_server(start, back
 # Load reports
 
 
-async def test_resource_uses_load_reports(start, backend):
+async def test_resource_uses_load_reports(start, backend, monkeypatch):
+    monkeypatch.setattr("gslb.balancer.algorithms.resource.BLACKOUT_S", 0.0)
     servers = [
         await backend(reply=saying(b"TEXT cpu_utilization=0.2, rps_fractional=100")),
         await backend(reply=saying(b'JSON {"cpu_utilization": 0.4, "rps_fractional": 100}')),
     ]
-    running = await start(plan_of(pool_by("resource", servers, blackout=0.0)))
+    running = await start(plan_of(pool_by("resource", servers)))
     assert await ask(running.port, 210) == {200: 210}
     assert len(servers[0].heads) == pytest.approx(140, abs=6)  # 2 : 1
     assert running.count("gslb_http_load_reports_total", pool="web", result="ok") == 210

@@ -44,7 +44,7 @@ def serve(report: Connection, server: int, certificate: Issued | None) -> None:
 
     async def run() -> None:
         pool = replace(pool_of([server]), buffer=False)
-        gzip = CompressionRule(("gzip",), frozenset({"text/plain"}))
+        gzip = CompressionRule(frozenset({"text/plain"}))
         routes = Route("web", path="/gzip", compression=gzip), Route("web", path="/")
         plan = plan_of(pool, routes=routes)
         proxy = Proxy(plan, local_counters(plan))

@@ -70,8 +70,11 @@ def test_two_servers_at_one_address_have_points_of_their_own():
     assert counts.count("a") == pytest.approx(2_000, rel=0.2)
 
 
-def test_the_ring_is_bounded():
-    picker = ConsistentHash(points_max=POINTS_PER_WEIGHT * 4).build(servers(*[5] * 20))
+def test_the_ring_is_bounded(monkeypatch):
+    monkeypatch.setattr(
+        "gslb.balancer.algorithms.consistent_hash.POINTS_MAX", POINTS_PER_WEIGHT * 4
+    )
+    picker = ConsistentHash().build(servers(*[5] * 20))
     assert len(picker._ring) <= POINTS_PER_WEIGHT * 4
     assert {picker.pick(b"%d" % i, 0.0, ()).id for i in range(5_000)} == {
         f"s{i}" for i in range(20)

@@ -144,7 +144,7 @@ def test_hung_server_with_pending_requests_is_avoided():
 
 def test_an_idle_server_is_given_another_chance_by_and_by():
     pool = servers(1, 1)
-    picker = PeakEwma(decay=10.0).build(pool)
+    picker = PeakEwma().build(pool)
 
     def picked(now):
         return Counter(picker.pick(None, now, ()).id for _ in range(200))
@@ -163,7 +163,7 @@ def test_a_server_that_fails_at_once_is_no_fast_one():
     pool = Pool(servers(1, 1, 1), lambda server_id, now, count: (0.001, server_id != "s0"))
     shares = pool.run(100, 50)
     assert shares["s0"] < 0.02 * shares.total()
-    assert pool.picker._states["s0"].cost >= 0.5  # `penalty`, a little decayed at most
+    assert pool.picker._states["s0"].cost >= 0.5  # PENALTY_S, a little decayed at most
 
 
 def test_shares_follow_the_weights_among_equals_under_load():
@@ -176,7 +176,7 @@ def test_shares_follow_the_weights_among_equals_under_load():
 
 
 def test_peaks_count_at_once_and_fall_slowly():
-    picker = PeakEwma(decay=10.0).build(servers(1))
+    picker = PeakEwma().build(servers(1))
     picker.pick(None, 0.0, ())
     cost = lambda: picker._states["s0"].cost  # noqa: E731 - short
     picker.observe("s0", 0.1, True, 0.0)
@@ -197,7 +197,7 @@ def test_peaks_count_at_once_and_fall_slowly():
 
 def test_what_is_older_than_two_decays_is_forgotten_with_the_next_request():
     (server,) = servers(1)
-    picker = PeakEwma(decay=10.0).build((server,))
+    picker = PeakEwma().build((server,))
     for now, expected_cost, seconds in ((0.0, None, 5.0), (20.0, 5.0, 5.0), (40.1, None, 0.05)):
         picker.pick(None, now, ())
         picker.started(server)

@@ -27,7 +27,6 @@ def test_far_evener_than_chance():
     pool = servers(*[1] * 100)
     assert max(fill(PowerOfTwo(), pool, 1000).values()) <= 14
     assert max(fill(Random(), pool, 1000).values()) > 16
-    assert max(fill(PowerOfTwo(choices=8), pool, 1000).values()) <= 12
 
 
 def test_a_heavy_server_among_many_gets_its_share():
@@ -47,7 +46,7 @@ def test_the_less_loaded_of_two():
     assert Counter(picker.pick(None, 1.0, ()).id for _ in range(200))["s0"] > 180
 
 
-@pytest.mark.parametrize("algorithm", [PowerOfTwo(), PowerOfTwo(choices=8), PeakEwma()])
+@pytest.mark.parametrize("algorithm", [PowerOfTwo(), PeakEwma()])
 def test_idle_servers_get_requests_by_weight(algorithm):
     pool = servers(3, 3, 1, 1, 1, 1, 1, 1)
     picker = algorithm.build(pool)
@@ -85,6 +84,6 @@ def test_pick_never_returns_a_skipped_server():
 
 
 def test_one_server_is_found_at_the_first_look():
-    picker = PowerOfTwo(choices=8).build(servers(1))
+    picker = PowerOfTwo().build(servers(1))
     assert picker.pick(None, 1.0, ()).id == "s0"
     assert picker._candidate_count == 1

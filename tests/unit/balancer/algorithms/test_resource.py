@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gslb.balancer.algorithms.resource import Resource
+from gslb.balancer.algorithms.resource import BLACKOUT_S, Resource
 from gslb.balancer.selection.load_report import LoadReport, parse_report
 from gslb.model import Server
 
@@ -27,7 +27,12 @@ def report_loads(picker, now: float, **loads: LoadReport) -> None:
         picker.report(server_id, load, now)
 
 
-AT_ONCE = Resource(blackout=0.0)
+def report_past_blackout(picker, **loads: LoadReport) -> None:
+    """Report for so long that the loads count at the time 1.0."""
+    for now in (1.0 - BLACKOUT_S, 1.0):
+        report_loads(picker, now, **loads)
+
+
 # 400 and 133 requests a second
 BIG = LoadReport(cpu=0.25, rate=100.0)
 SMALL = LoadReport(cpu=0.75, rate=100.0)
@@ -37,14 +42,14 @@ SMALL = LoadReport(cpu=0.75, rate=100.0)
 
 
 def test_traffic_share_follows_reported_capacity():
-    picker = AT_ONCE.build(servers(1, 1))
-    report_loads(picker, 1.0, s0=BIG, s1=SMALL)
+    picker = Resource().build(servers(1, 1))
+    report_past_blackout(picker, s0=BIG, s1=SMALL)
     assert shares(picker, 1.0) == near(s0=0.75, s1=0.25)
 
 
 def test_the_configured_weight_multiplies():
-    picker = AT_ONCE.build(servers(1, 3))
-    report_loads(picker, 1.0, s0=BIG, s1=SMALL)
+    picker = Resource().build(servers(1, 3))
+    report_past_blackout(picker, s0=BIG, s1=SMALL)
     assert shares(picker, 1.0) == near(s0=0.5, s1=0.5)
 
 
@@ -57,34 +62,33 @@ def test_the_configured_weight_multiplies():
     ],
 )
 def test_what_makes_a_weight(load, share):
-    picker = AT_ONCE.build(servers(1, 1))
-    report_loads(picker, 1.0, s0=BIG, s1=load)
+    picker = Resource().build(servers(1, 1))
+    report_past_blackout(picker, s0=BIG, s1=load)
     assert shares(picker, 1.0)["s1"] == pytest.approx(share, abs=0.02)
 
 
-def test_options_weigh_memory_and_errors():
-    load = LoadReport(cpu=0.5, memory=0.8, rate=100.0, errors=50.0)
+def test_memory_factor_weighs_memory():
+    load = LoadReport(cpu=0.5, memory=0.8, rate=100.0)
 
     def share(**options):
-        picker = Resource(blackout=0.0, **options).build(servers(1, 1))
-        report_loads(picker, 1.0, s0=LoadReport(cpu=0.5, rate=100.0), s1=load)
+        picker = Resource(**options).build(servers(1, 1))
+        report_past_blackout(picker, s0=LoadReport(cpu=0.5, rate=100.0), s1=load)
         return shares(picker, 1.0)["s1"]
 
-    assert share(memory_factor=0.0, error_penalty=0.0) == pytest.approx(0.5, abs=0.02)
-    assert share(memory_factor=1.0, error_penalty=0.0) == pytest.approx(125 / 325, abs=0.02)
-    assert share(memory_factor=0.0, error_penalty=1.0) == pytest.approx(100 / 300, abs=0.02)
+    assert share(memory_factor=0.0) == pytest.approx(0.5, abs=0.02)
+    assert share(memory_factor=1.0) == pytest.approx(125 / 325, abs=0.02)
 
 
 def test_a_server_without_reports_counts_as_the_median():
-    picker = AT_ONCE.build(servers(1, 1, 1, 1))
-    report_loads(picker, 1.0, s0=BIG, s1=LoadReport(cpu=0.5, rate=100.0), s2=SMALL)
+    picker = Resource().build(servers(1, 1, 1, 1))
+    report_past_blackout(picker, s0=BIG, s1=LoadReport(cpu=0.5, rate=100.0), s2=SMALL)
     assert shares(picker, 1.0) == near(s0=6 / 14, s1=3 / 14, s2=2 / 14, s3=3 / 14)
 
 
 def test_fewer_than_two_is_round_robin_by_weight():
-    picker = AT_ONCE.build(servers(2, 1))
+    picker = Resource().build(servers(2, 1))
     assert shares(picker, 1.0) == near(s0=2 / 3, s1=1 / 3)
-    report_loads(picker, 1.0, s0=SMALL)
+    report_past_blackout(picker, s0=SMALL)
     assert shares(picker, 1.0) == near(s0=2 / 3, s1=1 / 3)
 
 
@@ -92,8 +96,8 @@ def test_fewer_than_two_is_round_robin_by_weight():
     "load", [LoadReport(), LoadReport(rate=9.0), LoadReport(cpu=0.0, rate=9.0), LoadReport(cpu=0.5)]
 )
 def test_a_report_without_usable_figures_is_ignored(load):
-    picker = AT_ONCE.build(servers(1, 1))
-    report_loads(picker, 1.0, s0=BIG, s1=load)
+    picker = Resource().build(servers(1, 1))
+    report_past_blackout(picker, s0=BIG, s1=load)
     assert shares(picker, 1.0) == near(s0=0.5, s1=0.5)
 
 
@@ -116,11 +120,11 @@ HONEST = LoadReport(cpu=0.5, rate=100.0)
     ],
 )
 def test_what_one_of_ten_servers_reports_moves_its_share_within_limits(header, share):
-    picker = AT_ONCE.build(servers(*[1] * 10))
-    report_loads(picker, 1.0, **{f"s{i}": HONEST for i in range(1, 10)})
+    picker = Resource().build(servers(*[1] * 10))
+    report_past_blackout(picker, **{f"s{i}": HONEST for i in range(1, 10)})
     load, _ = parse_report(header)
     if load is not None:
-        picker.report("s0", load, 1.0)
+        report_past_blackout(picker, s0=load)
     seen = Counter(picker.pick(None, 1.0, ()).id for _ in range(8400))
     assert seen["s0"] == pytest.approx(8400 * share, abs=1)
     others = (8400 - seen["s0"]) / 9
@@ -132,10 +136,9 @@ NUMBERS = st.floats(5e-324, 1e9)
 
 @given(st.lists(st.tuples(NUMBERS, NUMBERS), min_size=2, max_size=12))
 def test_no_reports_give_a_server_more_than_nine_times_the_share_of_another(loads):
-    picker = AT_ONCE.build(servers(*[1] * len(loads)))
-    report_loads(
+    picker = Resource().build(servers(*[1] * len(loads)))
+    report_past_blackout(
         picker,
-        1.0,
         **{
             f"s{i}": LoadReport(application=busy, rate=rate) for i, (busy, rate) in enumerate(loads)
         },
@@ -148,7 +151,7 @@ def test_no_reports_give_a_server_more_than_nine_times_the_share_of_another(load
 
 
 def test_blackout_and_expiry():
-    picker = Resource(blackout=10.0, expiry=180.0).build(servers(1, 1))
+    picker = Resource().build(servers(1, 1))
     even = near(s0=0.5, s1=0.5)
     by_load = near(s0=0.75, s1=0.25)
     for now in (0.0, 5.0, 9.9):
@@ -165,7 +168,7 @@ def test_blackout_and_expiry():
 
 
 def test_blackout_restarts_after_reports_expire_even_without_picks():
-    picker = Resource(blackout=10.0, expiry=180.0).build(servers(1, 1))
+    picker = Resource().build(servers(1, 1))
     for now in (0.0, 10.0, 500.0):
         report_loads(picker, now, s0=BIG, s1=SMALL)
     assert shares(picker, 500.0) == near(s0=0.5, s1=0.5)
@@ -173,8 +176,8 @@ def test_blackout_restarts_after_reports_expire_even_without_picks():
 
 
 def test_a_weight_is_taken_once_a_second():
-    picker = AT_ONCE.build(servers(1, 1))
-    report_loads(picker, 1.0, s0=BIG, s1=SMALL)
+    picker = Resource().build(servers(1, 1))
+    report_past_blackout(picker, s0=BIG, s1=SMALL)
     report_loads(picker, 1.9, s0=SMALL, s1=BIG)
     assert shares(picker, 1.9) == near(s0=0.75, s1=0.25)
     report_loads(picker, 2.0, s0=SMALL, s1=BIG)
@@ -182,8 +185,8 @@ def test_a_weight_is_taken_once_a_second():
 
 
 def test_a_server_that_left_returns_without_its_reports():
-    picker = AT_ONCE.build(servers(1, 1, 1))
-    report_loads(picker, 1.0, s0=BIG, s1=SMALL, s2=SMALL)
+    picker = Resource().build(servers(1, 1, 1))
+    report_past_blackout(picker, s0=BIG, s1=SMALL, s2=SMALL)
     picker.update(servers(1, 1))
     report_loads(picker, 3.0, s2=BIG)  # of one that isn't there: nothing
     assert shares(picker, 3.0) == near(s0=0.75, s1=0.25)
@@ -216,9 +219,11 @@ def test_servers_of_unequal_size_come_to_be_equally_busy(says_its_rate):
 
 
 def test_skipped_servers_are_never_picked_and_others_share_evenly():
-    picker = AT_ONCE.build(servers(1, 1, 1))
+    picker = Resource().build(servers(1, 1, 1))
     assert shares(picker, 1.0, skip={"s0"}) == near(s1=0.5, s2=0.5)
-    assert AT_ONCE.build(servers(*[1] * 40)).pick(None, 1.0, {f"s{i}" for i in range(40)}) is None
+    assert (
+        Resource().build(servers(*[1] * 40)).pick(None, 1.0, {f"s{i}" for i in range(40)}) is None
+    )
 
 
 def test_deadlines_survive_an_update_storm():

@@ -45,7 +45,7 @@ def test_what_left_the_window_counts_no_more():
 
 
 def test_a_share_of_errors_needs_enough_requests():
-    window = trigger(failures=0, error_rate=0.5, min_requests=20)
+    window = trigger(failures=0, error_rate=0.5)
     assert window.add(4, 5, 0, 0.0) == ""
     assert window.add(5, 5, 0, 1.0) == ""  # 19
     assert window.add(0, 1, 1, 2.0) == f"11 of 20 requests failed within {ERROR_RATE_WINDOW_S:.0f}s"
@@ -56,7 +56,7 @@ def test_error_rate_below_the_threshold_does_not_trip():
 
 
 def test_all_successes_count_against_an_error_rate_and_end_a_row():
-    window = trigger(failures=3, error_rate=0.4, min_requests=1)
+    window = trigger(failures=3, error_rate=0.4)
     assert not any(window.add(2, 1, 1, 0.0) for _ in range(9))
 
 
@@ -65,8 +65,8 @@ def test_with_an_error_rate_one_failure_in_a_row_can_still_be_enough():
 
 
 def test_successes_never_trip_it():
-    window = trigger(failures=0, error_rate=0.1, min_requests=1)
-    window.add(0, 0, 0, 0.0)
+    window = trigger(failures=0, error_rate=0.1)
+    window.add(0, 19, 19, 0.0)
     assert window.add(1, 0, 0, 0.0) == ""
 
 

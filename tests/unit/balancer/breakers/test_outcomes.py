@@ -51,11 +51,11 @@ def test_successes_between_end_the_row():
 
 
 def test_each_success_counts_once_against_an_error_rate():
-    tally = OutcomeTally("web", BreakerRule(failures=0, error_rate=0.5, min_requests=1))
-    for _ in range(3):
+    tally = OutcomeTally("web", BreakerRule(failures=0, error_rate=0.5))
+    for _ in range(12):
         tally.succeeded(A)
-    results = [tally.failed(A, CONNECT, 0.0) for _ in range(3)]
-    assert results == ["", "", "3 of 6 requests failed within 10s"]
+    results = [tally.failed(A, CONNECT, 0.0) for _ in range(12)]
+    assert results == [""] * 11 + ["12 of 24 requests failed within 10s"]
 
 
 def test_a_trip_is_reported_once_and_a_status_without_the_server_keeps_its_counts():

@@ -8,9 +8,7 @@ from gslb.control.health.responses import AgentStatus
 from gslb.model import Agent, Balancer, Pool, Route, Server, State
 
 SERVERS = (Server("a", "10.0.0.1", 80), Server("b", "2001:db8::1", 80))
-POOL = Pool(
-    "web", SERVERS, ALGORITHMS.get("round_robin")(), agent=Agent(9777, 2.0, 0.5, b"state\n")
-)
+POOL = Pool("web", SERVERS, ALGORITHMS.get("round_robin")(), agent=Agent(9777, 2.0, b"state\n"))
 PLAIN = Pool("plain", SERVERS, ALGORITHMS.get("round_robin")())
 A, B = (AGENT, "web", "a"), (AGENT, "web", "b")
 
@@ -31,8 +29,8 @@ def test_every_server_of_a_pool_with_agents_is_asked():
         key: (one.url, one.check.send, one.interval_s, one.timeout_s)
         for key, one in targets.items()
     } == {
-        A: ("http://10.0.0.1:9777", b"state\n", 2.0, 0.5),
-        B: ("http://[2001:db8::1]:9777", b"state\n", 2.0, 0.5),
+        A: ("http://10.0.0.1:9777", b"state\n", 2.0, 2.0),
+        B: ("http://[2001:db8::1]:9777", b"state\n", 2.0, 2.0),
     }
 
 
