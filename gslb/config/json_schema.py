@@ -31,7 +31,7 @@ from pydantic.fields import FieldInfo
 
 from gslb.common.plugins import Registry
 from gslb.config.reference import describe_key
-from gslb.config.schema.cluster import ClusterFile, ZoneSection
+from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.region import RegionFile
 from gslb.health.check import CHECKS, CheckRule
 from gslb.model import HealthCheck
@@ -116,8 +116,6 @@ class _SchemaGenerator:
         """Return the schema of a `Section` or a dataclass."""
         fields = fields_of(model)
         properties = {key: self._key(field) for key, field in fields.items()}
-        if model is ZoneSection:  # see its validator
-            properties["records"] |= {**_one_key_of(file=TEXT), "type": ["array", "object"]}
         return _object(properties, (key for key, field in fields.items() if field.is_required()))
 
     def _key(self, field: FieldInfo) -> Schema:

@@ -18,7 +18,6 @@ from gslb.model.keys import IN_FILES, Internal, doc
 from gslb.model.types import Count, FilePath, ShortTime, Target, Url
 
 BODY_MAX_BYTES = 65_536  # a check sees only this much of a body
-DAYS_MAX = 3650  # the largest `min_days` for a certificate
 DAY_S = 86_400
 
 

@@ -5,11 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Annotated, Literal
 
-from annotated_types import MaxLen
-from pydantic import Strict
-
 from gslb.model.keys import doc
-from gslb.model.types import Name
 from gslb.model.units import Duration, DurationRange
 
 RECEIVERS_MAX = 32
@@ -20,7 +16,7 @@ Wait = Annotated[Duration, DurationRange("0s", "7d")]
 
 @dataclass(frozen=True, slots=True)
 class AlertRule:
-    """When a problem becomes an alert, and who receives it.
+    """When a problem becomes an alert, and how urgent it is.
 
     All rules have these keys, and some have more. The defaults of `for` and `level` are listed
     above.
@@ -37,10 +33,4 @@ class AlertRule:
             "wait"
         ),
     ] = "ticket"
-    receivers: Annotated[
-        tuple[Name, ...],
-        Strict(False),
-        MaxLen(RECEIVERS_MAX),
-        doc("the receivers of the alert; default: all"),
-    ] = ()
     enabled: Annotated[bool, doc("false disables the rule")] = True

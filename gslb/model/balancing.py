@@ -583,7 +583,6 @@ class Balancer:
         real_ip_header: The field in which ``trusted_proxies`` give the client's address.
         client_connections: The limit on one client's connections to each worker, or 0 for none.
         upgrades: The protocols to which a connection may be upgraded.
-        strict_targets: Whether the query must be valid, in addition to the path.
         via: Whether requests to servers get a Via field.
         admins: The admin addresses of all nodes, which no server may have.
         access: The clients that may send requests, or None for all.
@@ -604,7 +603,6 @@ class Balancer:
     real_ip_header: str = "x-forwarded-for"
     client_connections: int = 0
     upgrades: tuple[str, ...] = ("websocket",)
-    strict_targets: bool = False
     via: bool = False
     admins: tuple[tuple[str, int], ...] = ()
     limits: Limits = field(default_factory=Limits)

@@ -47,7 +47,6 @@ from gslb.errors import HttpError
 from gslb.http.client_address import NOBODY, client_key, parse_address
 from gslb.http.compression import Compression, coded_head, not_modified_head
 from gslb.http.region_hop import is_check
-from gslb.http.request_head import bad_request, is_strict_target
 from gslb.model import Balancer, BuiltinLimit, Respond, Route, Split
 from gslb.model.units import host_port
 
@@ -123,9 +122,7 @@ class Rules:
         # If only the conditions of a route rule a request out, it may still leave in a drain.
         checks = tuple(self._checks(_NOT_FOUND))
         self._no_route = self._not_found(checks)
-        self._unmatched = self._not_found(
-            (*self._validation(), *checks), self._leave_in_drain, self._restrict_client
-        )
+        self._unmatched = self._not_found(checks, self._leave_in_drain, self._restrict_client)
 
     def _not_found(self, checks: Sequence[Step], *shedding: Step) -> CompiledRoute:
         route = CompiledRoute(_NOT_FOUND, cast("ProxyPool", None), self._runtime)
@@ -156,7 +153,6 @@ class Rules:
 
         # The checks come first, so a refused request reaches no server, mirror or other region.
         route.checks = tuple(self._checks(config))
-        first = *self._validation(), *route.checks
         shedding: list[Step] = [
             self._leave_until_failback,
             self._leave_in_drain,
@@ -166,14 +162,10 @@ class Rules:
         if pools and not isinstance(config.action, Split):
             shedding.append(self._spillover.move)
         rules = tuple(self._request_steps(route, pools, breaker))
-        route.steps = *first, *rules
-        route.shedding_steps = *first, *shedding, *rules
+        route.steps = *route.checks, *rules
+        route.shedding_steps = *route.checks, *shedding, *rules
         route.response_steps = tuple(self._response_steps(route, pools))
         return route
-
-    def _validation(self) -> Iterator[Step]:
-        if self._runtime.balancer.strict_targets:
-            yield _validate_target
 
     def _checks(self, config: Route) -> Iterator[Step]:
         if self._access is not None or self._limiter.exempt:
@@ -285,11 +277,6 @@ def _has_sessions(pools: Iterable[ProxyPool]) -> bool:
 
 
 # The other steps of a request, in their order
-
-
-def _validate_target(exchange: HttpExchange) -> None:
-    if not is_strict_target(exchange.target):
-        raise bad_request("bad_target", "the query has a byte or an escape that is not allowed")
 
 
 def _verify_client(exchange: HttpExchange) -> None:

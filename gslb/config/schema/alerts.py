@@ -442,14 +442,3 @@ class AlertsSection(Section):
     repeat: LongTime = Field(
         14_400.0, description="time between two notifications of an alert that still fires"
     )
-
-    @model_validator(mode="after")
-    def _receivers_exist(self) -> AlertsSection:
-        for name in RulesSection.model_fields:
-            for receiver in getattr(self.rules, name).receivers:
-                if receiver not in self.receivers:
-                    names = ", ".join(self.receivers) or "none"
-                    raise refusal(
-                        f"rule {name}: there is no receiver {receiver!r}", f"known: {names}"
-                    )
-        return self

@@ -6,7 +6,7 @@ import re
 from typing import Annotated, Any, Literal
 
 from annotated_types import Ge, Le, MaxLen, MinLen
-from pydantic import AfterValidator, Field, PlainValidator, Strict, model_validator
+from pydantic import AfterValidator, Field, PlainValidator, Strict
 
 from gslb.common.packaged_data import geo_database
 from gslb.config.schema.acme import AcmeSection
@@ -217,27 +217,24 @@ class ZoneSection(Section):
     """A zone for which the edges are authoritative."""
 
     nameservers: Annotated[
-        dict[
-            Owner, Annotated[tuple[Address, ...], Strict(False), MaxLen(NAMESERVER_ADDRESSES_MAX)]
-        ],
+        dict[Owner, Annotated[tuple[Address, ...], MaxLen(NAMESERVER_ADDRESSES_MAX)]],
         MinLen(1),
         MaxLen(NAMESERVERS_MAX),
     ] = Field(
         description="the zone's name servers, with the addresses of those inside the zone (glue)"
     )
-    records: Annotated[tuple[RecordSection, ...], Strict(False), MaxLen(RECORDS_MAX)] = Field(
+    records: Annotated[tuple[RecordSection, ...], MaxLen(RECORDS_MAX)] = Field(
         (), description="static records; the addresses of services are not among them"
     )
     file: FilePath | None = Field(
         None,
         description=(
             "an RFC 1035 master file with more records; its SOA record provides the values that "
-            "aren't set here. `records: {file: path}` is equivalent"
+            "aren't set here"
         ),
     )
     updates: Annotated[
         tuple[UpdateKeySection, ...],
-        Strict(False),
         MaxLen(UPDATE_KEYS_MAX),
         AfterValidator(different_keys),
     ] = Field(
@@ -248,7 +245,6 @@ class ZoneSection(Section):
     )
     secondaries: Annotated[
         tuple[SecondarySection, ...],
-        Strict(False),
         MaxLen(SECONDARIES_MAX),
         AfterValidator(different_keys),
     ] = Field(
@@ -270,19 +266,6 @@ class ZoneSection(Section):
     minimum: Ttl = Field(
         60.0, description="how long resolvers may cache negative answers (RFC 2308)"
     )
-
-    @model_validator(mode="before")
-    @classmethod
-    def _file_for_records(cls, value: Any) -> Any:
-        """Treat ``records: {file: path}`` as ``file: path``.
-
-        The result is no longer JSON, which is why the fields above have ``Strict(False)``.
-        """
-        if isinstance(value, dict) and "file" not in value:
-            records = value.get("records")
-            if isinstance(records, dict) and set(records) == {"file"}:
-                return {**value, "records": [], "file": records["file"]}
-        return value
 
 
 # Secrets, reloads and logs

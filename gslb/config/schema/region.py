@@ -179,13 +179,6 @@ class BalancerSection(Section):
         ("websocket",),
         description="protocols that a client's connection may be upgraded to; `[]`: none",
     )
-    strict_targets: bool = Field(
-        default=False,
-        description=(
-            "whether requests are refused if their query has a `%` without two hex digits, or "
-            "bytes that are not ASCII"
-        ),
-    )
     via: bool = Field(
         default=False,
         description="whether requests to servers have `Via: 1.1 gslb`; nginx then doesn't compress "

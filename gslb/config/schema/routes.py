@@ -40,7 +40,7 @@ from gslb.model import (
 )
 from gslb.model.keys import Hint, Section, WrittenAs, refusal
 from gslb.model.routes import BodySize
-from gslb.model.types import PORT_MAX, URL_MAX, FieldName, Name, Networks, host_name
+from gslb.model.types import URL_MAX, FieldName, Name, Networks
 
 FIELDS_MAX = 32
 NETWORK_SETS_KEPT = 64
@@ -122,26 +122,13 @@ def _validate_location_template(text: str) -> str:
     return text
 
 
-def _validate_redirect_host(text: str) -> str:
-    if "{" in text or "*" in text:
-        raise refusal(f"{text!r} is not a host", "leave it out to keep the request's")
-    return host_name(text)
-
-
 class RedirectSection(Section):
-    """Redirects the client: to `to`, or to the same URL with some parts changed."""
+    """Redirects the client to another URL."""
 
-    to: Annotated[str, AfterValidator(_validate_location_template), Hint("template")] | None = (
-        Field(None, description="the target, with `{scheme}`, `{host}`, `{path}` and `{query}`")
+    to: Annotated[str, AfterValidator(_validate_location_template), Hint("template")] = Field(
+        "{path}?{query}",
+        description="the target, with `{scheme}`, `{host}`, `{path}` and `{query}`",
     )
-    scheme: Literal["http", "https"] | None = Field(
-        None, description="another scheme; its port is left out"
-    )
-    host: Annotated[str, AfterValidator(_validate_redirect_host), Hint("DNS name")] | None = Field(
-        None, description="another host"
-    )
-    port: Annotated[int, Ge(1), Le(PORT_MAX)] | None = Field(None, description="another port")
-    path: NewPath | None = Field(None, description="another path")
     prefix: Prefix | None = Field(
         None, description="replaces the path prefix that the route matches"
     )
@@ -151,36 +138,17 @@ class RedirectSection(Section):
 
     @model_validator(mode="after")
     def _validate(self) -> RedirectSection:
-        parts = ("scheme", "host", "port", "path")
-        written = self.model_fields_set - {"status"}
-        if not written:
+        if not self.model_fields_set - {"status"}:
             raise refusal(
                 "this redirect has no target",
-                'write to: "https://{host}{path}?{query}", or what changes',
+                'write to: "https://{host}{path}?{query}", or a prefix',
             )
-        if self.to is not None and written & set(parts):
-            raise refusal(
-                "`to` can't be combined with scheme, host, port or path",
-                "write either `to` or these",
-            )
-        if self.prefix is not None and "{path}" not in self.location:
+        if self.prefix is not None and "{path}" not in self.to:
             raise refusal("prefix can't be combined with another path", "write one of them")
         return self
 
-    @property
-    def location(self) -> str:
-        """The template of the Location field: ``to``, or else one made of the changed parts."""
-        if self.to is not None:
-            return self.to
-        start = ""
-        if self.scheme or self.host or self.port:
-            port = f":{self.port}" if self.port else ""
-            start = f"{self.scheme or '{scheme}'}://{self.host or '{host}'}{port}"
-        path = self.path or "{path}"
-        return f"{start}{path}{'&' if '?' in path else '?'}{{query}}"
-
     def rule(self) -> Redirect:
-        return Redirect(self.location, self.status, self.prefix)
+        return Redirect(self.to, self.status, self.prefix)
 
 
 class RespondSection(Section):
@@ -372,9 +340,7 @@ class RouteSection(Section):
             "requests stay together"
         ),
     )
-    redirect: RedirectSection | None = Field(
-        None, description="redirect the client to `to`, or to the same URL with some parts changed"
-    )
+    redirect: RedirectSection | None = Field(None, description="redirect the client to another URL")
     respond: RespondSection | None = Field(None, description="send a fixed response")
     rewrite: RewriteSection | None = Field(
         None, description="change the path for the server; the query stays"
@@ -478,7 +444,7 @@ class RouteSection(Section):
                 )
         if redirect is None:
             return
-        location = RedirectLocation(redirect.location)
+        location = RedirectLocation(redirect.to)
         if location.names_host and not self.match.hosts:
             remedy = "write the host in match, or the new host in the redirect"
             raise refusal_at(
@@ -487,7 +453,7 @@ class RouteSection(Section):
         if (
             not location.absolute
             and redirect.prefix is None
-            and redirect.location in {"{path}", "{path}?{query}"}
+            and redirect.to in {"{path}", "{path}?{query}"}
         ):
             raise refusal_at(
                 ("redirect",), "this redirects to the URL that was requested", "write what changes"

@@ -170,7 +170,7 @@ def _note_redirects(balancer: BalancerSection) -> Iterator[str]:
         if route.redirect is None or route.redirect.prefix is not None:
             continue
         for host in route.match.hosts or ("{host}",):
-            template = route.redirect.location.replace(host, "{host}")
+            template = route.redirect.to.replace(host, "{host}")
             if template.startswith("https://{host}{path}") and not route.match.conditions:
                 yield (
                     f"the route that redirects {host} to HTTPS does so for clients that use HTTPS, "

@@ -203,12 +203,7 @@ class AlertManager(Component):
         silenced = {rule for rule in present if self._silences.covers(rule, now_ms)}
         for name, receiver in self._receivers.items():
             level = receiver.settings.level
-            matching = [
-                event
-                for event in firing
-                if name in (rules[event.rule].receivers or self._receivers)
-                and level in {None, event.level}
-            ]
+            matching = [event for event in firing if level in {None, event.level}]
             unsilenced = [event for event in (*matching, *ended) if event.rule not in silenced]
             repeat_s = REMIND_S if receiver.is_alertmanager else self._plans.config.alerts.repeat
             if due := self._deduplicator.due(name, unsilenced, repeat_s, now, unix_s):

@@ -146,18 +146,13 @@ class ProblemList(Component):
         self._own = self._detect(rules, now, self._context.unix_s())
         self._publish(now)
 
-        def may_inhibit(problem: str, symptom: str) -> bool:
-            receivers = rules[problem].receivers
-            needed = rules[symptom].receivers
-            return not receivers or (bool(needed) and set(needed) <= set(receivers))
-
         merged = merge(self._context.node, self._problems_by_node(now), regions)
         out_of_service = self._out_of_service()
         problems = {key: problem for key, problem in merged.items() if problem.rule in rules}
         for key, problem in problems.items():
             if problem.level == "page" and site_of(problem.component) in out_of_service:
                 problems[key] = replace(problem, level="ticket")
-        problems = link_symptoms(problems, regions, may_inhibit)
+        problems = link_symptoms(problems, regions)
         roots = without_symptoms(problems)
         if len(roots) > SHOWN_MAX:
             _log_omission("the status of %s lists only the worst problems", self._context.node)

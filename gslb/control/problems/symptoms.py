@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 
 from gslb.control.problems.merge import ClusterProblem, Key, site_of, worst_first
@@ -76,9 +76,7 @@ def _may_hide(root: ClusterProblem, symptom: ClusterProblem) -> bool:
 
 
 def link_symptoms(
-    problems: Mapping[Key, ClusterProblem],
-    regions: Collection[str],
-    may_inhibit: Callable[[str, str], bool],
+    problems: Mapping[Key, ClusterProblem], regions: Collection[str]
 ) -> dict[Key, ClusterProblem]:
     """Return all problems, with `symptom_of` and `symptoms` filled in.
 
@@ -88,8 +86,6 @@ def link_symptoms(
     Args:
         problems: The merged problems.
         regions: The names of all regions.
-        may_inhibit: Takes the rules of a root cause and of a symptom. Returns whether all receivers
-            of the symptom's alerts also get those of the root cause.
     """
     indexed = _causes_by_symptom(problems.values())
     overloaded = {node for rule, node in problems if rule == "host_overloaded"}
@@ -107,11 +103,7 @@ def link_symptoms(
     causes: dict[Key, Key] = {}
     for key, problem in problems.items():
         for root in possible_causes(problem):
-            if (
-                root in problems
-                and _may_hide(problems[root], problem)
-                and may_inhibit(root[0], problem.rule)
-            ):
+            if root in problems and _may_hide(problems[root], problem):
                 causes[key] = root
                 break
     linked = dict(problems)

@@ -14,7 +14,6 @@ from gslb.health.check import (
     BODY_MAX_BYTES,
     CHECKS,
     DAY_S,
-    DAYS_MAX,
     ProbeReply,
     ProbeRequest,
     Result,
@@ -46,7 +45,6 @@ class HttpCheck:
         host: the Host field; "" is the server's own address.
         body: text that the first 64 KiB of the body must contain; "" accepts any body.
         headers: fields to send, as `Name: value`.
-        min_days: over TLS, the server is down if its certificate expires sooner than this.
     """
 
     path: str = "/"
@@ -55,7 +53,6 @@ class HttpCheck:
     host: str = ""
     body: str = ""
     headers: tuple[str, ...] = ()
-    min_days: int = 0
 
     def __post_init__(self) -> None:
         if not _PATH(self.path) or len(self.path) > TEXT_MAX:
@@ -86,8 +83,6 @@ class HttpCheck:
                 raise ValueError(
                     f"headers: a check can't set {line.partition(':')[0]}; use `host` for the host"
                 )
-        if not 0 <= self.min_days <= DAYS_MAX:
-            raise ValueError(f"min_days {self.min_days} is not from 0 to {DAYS_MAX}")
         if self.body and self.method == "HEAD":
             raise ValueError("body needs another method than HEAD, whose responses have no body")
 
@@ -117,8 +112,6 @@ class HttpCheck:
         if reply.expires_in_s is None:
             return Result(True, f"status {reply.status}")
         days = reply.expires_in_s / DAY_S
-        if days < self.min_days:
-            return Result(
-                False, f"its certificate expires in {days:.1f} days, min_days is {self.min_days}"
-            )
+        if days < 0:  # the handshake accepts this with `verify: false`
+            return Result(False, "its certificate has expired")
         return Result(True, f"status {reply.status}, its certificate is valid for {int(days)} days")

@@ -1,11 +1,11 @@
-"""tls: a server is up if its certificate is trusted and valid for long enough."""
+"""tls: a server is up if its certificate is trusted and valid."""
 
 from __future__ import annotations
 
 import re
 from dataclasses import dataclass
 
-from gslb.health.check import CHECKS, DAY_S, DAYS_MAX, Handshake, ProbeAction, ProbeReply, Result
+from gslb.health.check import CHECKS, DAY_S, Handshake, ProbeAction, ProbeReply, Result
 
 _HOST = re.compile(r"[A-Za-z0-9._-]{0,253}").fullmatch
 
@@ -18,17 +18,13 @@ class TlsCheck:
     Attributes:
         server_name: the name that the certificate must have, also sent as SNI; "" is the pool's, or
             the server's host.
-        min_days: the server is down if its certificate expires sooner than this.
     """
 
     server_name: str = ""
-    min_days: int = 0
 
     def __post_init__(self) -> None:
         if not _HOST(self.server_name):
             raise ValueError(f"server_name {self.server_name!r} is not a host name")
-        if not 0 <= self.min_days <= DAYS_MAX:
-            raise ValueError(f"min_days {self.min_days} is not from 0 to {DAYS_MAX}")
 
     def request(self) -> ProbeAction:
         return Handshake(self.server_name)
@@ -38,8 +34,6 @@ class TlsCheck:
         if reply.expires_in_s is None:
             return Result(False, "it presents no certificate")
         days = reply.expires_in_s / DAY_S
-        if days < self.min_days:
-            return Result(
-                False, f"its certificate expires in {days:.1f} days, min_days is {self.min_days}"
-            )
+        if days < 0:  # the handshake accepts this with `verify: false`
+            return Result(False, "its certificate has expired")
         return Result(True, f"its certificate is valid for {int(days)} days")

@@ -30,7 +30,7 @@ ROUTES: dict[str, list[dict[str, Any]]] = {
     "404 for other hosts": [{"match": {"host": WWW}, "pool": "web"}, {"respond": {"status": 404}}],
     "redirect for other hosts": [
         {"match": {"host": WWW}, "pool": "web"},
-        {"redirect": {"host": WWW}},
+        {"redirect": {"to": "{scheme}://" + WWW + "{path}?{query}"}},
     ],
     "403 for /.well-known": [
         {"match": {"path": "/.well-known/*"}, "respond": {"status": 403}},
@@ -91,7 +91,7 @@ SETTINGS: dict[str, tuple[str, ...]] = {
     "region_failover": ("proxy", "redirect", "refuse"),
     "routes": tuple(ROUTES),
     "limit for all": tuple(LIMITS),
-    "strict_targets, via": ("no", "yes"),
+    "via": ("no", "yes"),
     "sticky": tuple(STICKY),
     "pool": ("http", "tls", "tls unverified", "http2", "tls, http2", "proxy_protocol", "tls, proxy_protocol"),
     "pool options": tuple(POOL_OPTIONS),
@@ -290,8 +290,7 @@ class Files:
             "listen": listeners,
             "admin": f"{address}:{ports['admin']}",
             "region_failover": chosen["region_failover"],
-            "strict_targets": chosen["strict_targets, via"] == "yes",
-            "via": chosen["strict_targets, via"] == "yes",
+            "via": chosen["via"] == "yes",
             "routes": ROUTES[chosen["routes"]],
             "pools": {"web": self.pool(address)},
         }

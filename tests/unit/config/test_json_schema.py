@@ -74,7 +74,7 @@ RIGHT_AND_WRONG = [
     (cluster, "state: {redis: [{env: A}, redis://a]}", "state: {redis: [{url: redis://a}]}"),
     (cluster, "acme: {agree_to_terms: true}", "acme: {agree_to_terms: yes}"),
     (cluster, "alerts: {rules: {region_down: {for: 1m}}}", "alerts: {rules: {region_dwn: {}}}"),
-    (zone, "records: {file: a.zone}", "records: {path: a.zone}"),
+    (zone, "file: a.zone", "records: {file: a.zone}"),
     (zone, "records: [{name: a, type: A, data: 192.0.2.1}]", "records: [{name: a, type: A}]"),
     (service, "steering: [nearest]", "steering: [nearst]"),
     (service, "steering: [{nearest: null}]", "steering: nearest"),

@@ -300,12 +300,11 @@ def test_a_secret_that_is_none_is_refused(tmp_path, content, message):
 # Master files
 
 
-@pytest.mark.parametrize("setting", ["file: zone.txt", "records: {file: zone.txt}"])
-def test_a_master_file_brings_records(tmp_path, setting):
+def test_a_master_file_brings_records(tmp_path):
     (tmp_path / "zone.txt").write_text('$TTL 2h\nftp IN A 192.0.2.7\n    TXT "a b"\n')
     text = (
         CLUSTER[: CLUSTER.index("    records:")]
-        + f"    {setting}\n"
+        + "    file: zone.txt\n"
         + CLUSTER[CLUSTER.index("services:") :]
     )
     config = loaded(tmp_path, {"gslb.yaml": text})

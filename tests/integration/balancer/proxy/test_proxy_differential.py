@@ -115,7 +115,7 @@ STATED = {
     (
         "haproxy",
         "allowed: byte over 127 in the query",
-    ): "many clients send them; `strict_targets` refuses them, too",
+    ): "many clients send them",
     (
         "haproxy",
         "allowed: trailers that frame",

@@ -33,10 +33,9 @@ def get(target: bytes, host: bytes = b"a") -> bytes:
     return b"GET " + target + b" HTTP/1.1\r\nHost: " + host + b"\r\nConnection: close\r\n\r\n"
 
 
-async def test_odd_queries_are_forwarded_as_they_came_or_refused_if_wanted(start, backend):
+async def test_odd_queries_are_forwarded_as_they_came(start, backend):
     server = await backend()
     running = await start(plan_of(pool_of([server])))
-    strict = await start(plan_of(pool_of([server]), strict_targets=True))
     reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
     for query in ODD_QUERIES:
         target = b"/x?" + query
@@ -44,11 +43,6 @@ async def test_odd_queries_are_forwarded_as_they_came_or_refused_if_wanted(start
         assert (await one_response(reader))[0] == 200
         assert parsed(await talk(running.port, get(target))).status == 200
         assert [head.split(b" ")[1] for head in server.heads[-2:]] == [target, target]
-        refused = parsed(await talk(strict.port, get(target)))
-        valid = query == b"a=b?c=d"
-        assert (refused.status, refused.getheader("X-Gslb-Error")) == (
-            (200, None) if valid else (400, "bad_target")
-        )
     writer.close()
     for target in (b"/100%", "/Zürich".encode(), b"/x?a#b", b"/x?a\x7f"):
         assert parsed(await talk(running.port, get(target))).status == 400

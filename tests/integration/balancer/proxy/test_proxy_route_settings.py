@@ -738,7 +738,7 @@ async def test_response_headers_for_all_routes(region):
         route("/served"),
         route("/own", response_headers={"set": {"X-A": "route"}}),
         route("/denied", deny=[INSIDE]),
-        {"match": {"path": "/moved"}, "redirect": {"path": "/"}},
+        {"match": {"path": "/moved"}, "redirect": {"to": "/"}},
         {"match": {"path": "/fixed"}, "respond": {"headers": {"X-A": "route"}}},
         reply=OK.replace(b"Date", b"Server: s\r\nX-A: server\r\nDate"),
         response_headers={

@@ -171,8 +171,6 @@ async def secure(authority):
     ("names", "days", "check", "ok", "reason"),
     [
         (("127.0.0.1",), 100.5, TlsCheck(), True, "valid for 100 days"),
-        (("127.0.0.1",), 100.5, TlsCheck(min_days=30), True, "100 days"),
-        (("127.0.0.1",), 10.5, TlsCheck(min_days=30), False, "expires in 10.5"),
         (("www.example.com",), 100.5, TlsCheck("www.example.com"), True, "100 days"),
         (("www.example.com",), 100.5, TlsCheck(), False, "TLS failed"),
         (("www.example.com",), 100.5, TlsCheck("other.example.com"), False, "not valid for 'other"),
@@ -200,12 +198,9 @@ async def test_a_server_without_tls_fails(redis):
     assert not (await verdict(TlsCheck(), redis.port, timeout_s=0.5))[0]
 
 
-@pytest.mark.parametrize(
-    "options", [{"server_name": "a b"}, {"min_days": -1}, {"min_days": 10_000}]
-)
-def test_tls_check_rejects_invalid_options(options):
-    with pytest.raises(ValueError, match=next(iter(options))):
-        TlsCheck(**options)
+def test_tls_check_rejects_an_invalid_server_name():
+    with pytest.raises(ValueError, match="server_name"):
+        TlsCheck("a b")
 
 
 # Grpc

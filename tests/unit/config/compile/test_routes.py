@@ -56,7 +56,10 @@ def compiled(folder, route: str) -> Route:
             Route(path="/c/*", action=Split((("web", 90), ("api", 10)), "cookie:user")),
         ),
         (
-            "{match: {host: www.example.com, path: /o/*}, redirect: {scheme: https, prefix: /n/, status: 308}}",
+            (
+                "{match: {host: www.example.com, path: /o/*}, "
+                "redirect: {to: 'https://{host}{path}?{query}', prefix: /n/, status: 308}}"
+            ),
             Route(
                 hosts=("www.example.com", "127.0.0.1:8101"),
                 path="/o/*",
@@ -132,24 +135,24 @@ def test_routes_are_what_the_file_says(tmp_path, settings, route):
         ),
         ("{match: {path: /x}}", "no destination", "just one of pool"),
         (
-            "{match: {path: /x}, pool: web, redirect: {path: /y}}",
+            "{match: {path: /x}, pool: web, redirect: {to: /y}}",
             "both pool and redirect",
             "just one",
         ),
         (
-            "{match: {path: /x}, redirect: {path: /y}, mirror: {pool: web}}",
+            "{match: {path: /x}, redirect: {to: /y}, mirror: {pool: web}}",
             "mirror is for routes",
             "leave it out",
         ),
         ("{match: {path: /x}, redirect: {}}", "has no target", "write to"),
         (
-            "{match: {path: /x}, redirect: {scheme: https}}",
+            "{match: {path: /x}, redirect: {to: 'https://{host}{path}?{query}'}}",
             "any host that a client sends",
             "write the host",
         ),
         ("{match: {path: /x}, redirect: {to: 'ftp://x'}}", "not a valid location", "https://"),
         (
-            "{match: {path: /x}, redirect: {path: /y, status: 200}}",
+            "{match: {path: /x}, redirect: {to: /y, status: 200}}",
             "200 is not a valid value",
             "301",
         ),

@@ -11,9 +11,9 @@ STICKY = "      sticky: {}\n"
 SECRET = "secrets: {cookie: {env: KEY}}\n"
 TLS = '["0.0.0.0:80", {address: "0.0.0.0:443", tls: {certificates: [{certificate: a, key: b}]}}]'
 ROUTES = "  routes:\n    - {match: {host: %s}, %s}\n    - {match: {path: /*}, pool: web}\n  pools:"
-REDIRECT = "www.example.com", "redirect: {scheme: https, status: 308}"
+REDIRECT = "www.example.com", "redirect: {to: 'https://{host}{path}?{query}', status: 308}"
 ALL = "  routes: [{match: {path: /*}, pool: web}"
-MOVED = "old.example.com", "redirect: {host: www.example.com}"
+MOVED = "old.example.com", "redirect: {to: '{scheme}://www.example.com{path}?{query}'}"
 
 
 def notes_of(folder, **files):

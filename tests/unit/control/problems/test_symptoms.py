@@ -13,7 +13,7 @@ EU = "region_down", "eu"
 
 def explains(root, symptom, regions):
     problems = {key: ClusterProblem(*key, "page", 0.0, "") for key in (root, symptom)}
-    return link_symptoms(problems, regions, lambda *_: True)[symptom].symptom_of == root
+    return link_symptoms(problems, regions)[symptom].symptom_of == root
 
 
 @pytest.mark.parametrize(
@@ -61,7 +61,7 @@ PROBLEMS = made(
 
 
 def test_root_cause_absorbs_its_symptoms_and_takes_their_worst_level():
-    found = without_symptoms(link_symptoms(PROBLEMS, REGIONS, lambda *_: True))
+    found = without_symptoms(link_symptoms(PROBLEMS, REGIONS))
     assert [(one.rule, one.level, one.text) for one in found] == [
         ("region_down", "page", "region eu is down; 3 of 3 servers are down: refused"),
         ("latency", "ticket", "7 s"),
@@ -69,14 +69,8 @@ def test_root_cause_absorbs_its_symptoms_and_takes_their_worst_level():
     assert found[0].symptoms == (("error_rate", "eu web"), ("servers_down", "eu/web"))
 
 
-def test_symptom_is_not_linked_to_a_cause_that_may_not_inhibit_it():
-    found = link_symptoms(PROBLEMS, REGIONS, lambda _, symptom: symptom != "error_rate")
-    assert found["error_rate", "eu web"].symptom_of is None
-    assert found["servers_down", "eu/web"].symptom_of == EU
-
-
 def linked_to(*problems):
-    linked = link_symptoms({one.key: one for one in problems}, REGIONS, lambda *_: True)
+    linked = link_symptoms({one.key: one for one in problems}, REGIONS)
     return linked[problems[-1].key].symptom_of
 
 
@@ -114,7 +108,7 @@ def test_each_of_thousands_of_symptoms_finds_its_own_cause():
         *(("server_failing", f"{pool}/a", "ticket", "") for pool in pools),
         *(("error_rate", pool, "page", "") for pool in pools),
     )
-    roots = without_symptoms(link_symptoms(problems, REGIONS, lambda *_: True))
+    roots = without_symptoms(link_symptoms(problems, REGIONS))
     assert {root.component: root.symptoms for root in roots} == {
         f"{pool}/a": (("error_rate", pool),) for pool in pools
     }

@@ -105,9 +105,9 @@ def test_an_answer_of_the_dns_is_whole_when_its_length_says_so():
     assert not check.evaluate(ProbeReply(body=sent)).ok  # a question is no answer
 
 
-@pytest.mark.parametrize(("days", "ok"), [(30.0, True), (29.9, False), (-1.0, False)])
-def test_a_certificate_must_hold_for_long_enough(days, ok):
-    assert TlsCheck(min_days=30).evaluate(ProbeReply(expires_in_s=days * DAY_S)).ok is ok
+@pytest.mark.parametrize(("days", "ok"), [(0.1, True), (-1.0, False)])
+def test_a_certificate_must_not_have_expired(days, ok):
+    assert TlsCheck().evaluate(ProbeReply(expires_in_s=days * DAY_S)).ok is ok
     assert not TlsCheck().evaluate(ProbeReply()).ok
 
 
@@ -138,14 +138,12 @@ def test_headers_that_can_not_be_sent_are_refused(line):
         HttpCheck(headers=(line,))
 
 
-def test_a_certificate_that_ends_soon_takes_it_down_only_if_asked_to():
+def test_a_certificate_fails_the_check_only_once_it_has_expired():
     soon = ProbeReply(200, expires_in_s=3 * DAY_S + 60)
     assert HttpCheck().evaluate(soon) == Result(
         True, "status 200, its certificate is valid for 3 days"
     )
-    assert HttpCheck(min_days=7).evaluate(soon) == Result(
-        False, "its certificate expires in 3.0 days, min_days is 7"
-    )
+    assert not HttpCheck().evaluate(ProbeReply(200, expires_in_s=-60.0)).ok
 
 
 # Exec
