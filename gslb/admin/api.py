@@ -9,7 +9,6 @@ limits, so that no client can lock out another operator or the monitoring.
 from __future__ import annotations
 
 import asyncio
-import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
@@ -38,12 +37,11 @@ from gslb.admin.operators import (
     METRICS,
     OPEN_PATHS,
     READER,
-    SHARED,
+    SOCKET_USER,
     STREAM,
     V1,
     AccessRequest,
     Identity,
-    WrongTokens,
     denial,
     identify,
 )
@@ -159,7 +157,6 @@ class AdminApi:
 
     Args:
         node: Provides the node's state, and carries out its commands.
-        token: Returns the current `secrets.admin_token`, if there is one.
         access: Returns the current access settings.
         socket_path: The path of the node's Unix socket; "" if it has none.
         trusted: Whether these handlers serve the Unix socket.
@@ -169,7 +166,6 @@ class AdminApi:
     def __init__(
         self,
         node: NodeView,
-        token: Callable[[], str | None],
         access: Callable[[], AdminAccess],
         socket_path: str,
         *,
@@ -178,11 +174,9 @@ class AdminApi:
     ) -> None:
         self._outdated = outdated
         self._node = node
-        self._token = token
         self._access = access
         self._trusted = trusted
         self._has_socket = bool(socket_path)
-        self._wrong_tokens = WrongTokens()
         if socket_path:
             self._socket_permission_text = unix_socket.permission(socket_path)
         else:
@@ -266,8 +260,8 @@ class AdminApi:
         """Store the request's identity, and return an error response unless it is allowed."""
         access = self._access()
         token = token_of(request)
-        identity = self._identify(token, request) if token else None
-        request[IDENTITY] = identity or (SHARED if self._trusted else READER)
+        identity = identify(token, access.operators) if token else None
+        request[IDENTITY] = identity or (SOCKET_USER if self._trusted else READER)
         relies_on_token = identity and not self._trusted and _route(request) not in APPLY_PATHS
         if relies_on_token and (reason := self._outdated(request.method != hdrs.METH_GET)):
             return _error(503, reason)
@@ -293,7 +287,7 @@ class AdminApi:
             return _error(403, refused.text)
 
         # Asking for a token would be useless if the node has none configured.
-        if not self._token() and not access.operators:
+        if not access.operators:
             return _error(
                 403, f"{refused.text}; or create a token: gslb generate token NAME --scope operate"
             )
@@ -301,19 +295,6 @@ class AdminApi:
         message = "sign in, or send a token: Authorization: Bearer …"
         challenge = {hdrs.WWW_AUTHENTICATE: "Bearer"}
         return respond(ErrorResponse(message, remedy=refused.text), 401, challenge)
-
-    def _identify(self, token: str, request: web.Request) -> Identity | None:
-        """Return the owner of a token. An invalid token is counted against the client."""
-        client = request.remote or ""
-        now = time.monotonic()
-
-        # After too many wrong attempts, a client may be barred from trying the shared token.
-        configured = self._token() or ""
-        shared_token = configured if self._wrong_tokens.may_try(configured, client, now) else ""
-        identity = identify(token, self._access().operators, shared_token)
-        if identity is None:
-            self._wrong_tokens.add(client, now)
-        return identity
 
     async def _describe_session(self, request: web.Request) -> SignedIn:
         identity = request[IDENTITY]
@@ -516,7 +497,6 @@ async def _add_headers(_: web.Request, response: web.StreamResponse) -> None:
 
 def make_app(
     node: NodeView,
-    token: Callable[[], str | None],
     routes: Iterable[Callable[[Operations], None]] = (),
     *,
     access: Callable[[], AdminAccess] = AdminAccess,
@@ -528,7 +508,6 @@ def make_app(
 
     Args:
         node: Provides the node's state, and carries out its commands.
-        token: Returns the current `secrets.admin_token`, if there is one.
         routes: Functions that add the endpoints of components.
         access: Returns the current access settings.
         socket_path: The path of the node's Unix socket; "" if it has none.
@@ -537,7 +516,7 @@ def make_app(
     """
     # The socket file may have been deleted.
     socket_path = socket_path if Path(socket_path).is_socket() else ""
-    admin = AdminApi(node, token, access, socket_path, trusted=trusted, outdated=outdated)
+    admin = AdminApi(node, access, socket_path, trusted=trusted, outdated=outdated)
     admin_socket = unix_socket.describe(socket_path) if socket_path else None
 
     def version() -> NodeVersion:

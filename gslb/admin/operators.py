@@ -16,7 +16,6 @@ admin address that it knows (balancer/own_address.py).
 from __future__ import annotations
 
 import hmac
-from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass
 from hashlib import sha256
@@ -24,7 +23,7 @@ from hashlib import sha256
 from multidict import MultiMapping
 
 from gslb.balancer.routing.rewrite import FORWARDING
-from gslb.http.client_address import NOBODY, client_of, parse_address
+from gslb.http.client_address import parse_address
 from gslb.http.forwarding import VIA
 from gslb.http.request import host_name
 from gslb.model import Operator, Scope
@@ -38,25 +37,20 @@ CONFIG = "/config"
 STREAM = "/stream"  # lasts as long as a dashboard is open
 READING = frozenset({"GET", "HEAD"})  # the methods that change nothing
 
-# A token with fewer characters could be guessed, given enough attempts.
-GUESSABLE_MAX = 20
-WRONG_MAX = 20  # wrong tokens of one client in WRONG_S
-WRONG_S = 60.0
-CLIENTS_MAX = 4096  # clients whose wrong tokens are counted separately
 
 OTHER_SITE = "requests from other websites are refused"
 
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """A user of the API. `name` is "" if it is unverified, as with `secrets.admin_token`."""
+    """A user of the API. `name` is "" if it has sent no token."""
 
     name: str
     scope: Scope
 
 
 READER = Identity("", "read")  # on this host, without a token
-SHARED = Identity("", "operate")  # with the shared token
+SOCKET_USER = Identity("", "operate")  # on the Unix socket, without a token
 
 
 def fingerprint(token: str) -> str:
@@ -64,53 +58,17 @@ def fingerprint(token: str) -> str:
     return "sha256:" + sha256(token.encode("utf-8", "surrogatepass")).hexdigest()
 
 
-def identify(token: str, operators: Mapping[str, Operator], shared: str) -> Identity | None:
+def identify(token: str, operators: Mapping[str, Operator]) -> Identity | None:
     """Return the owner of a token; None if it is invalid.
 
     The token is compared with every operator's, each in constant time, to prevent timing attacks.
-
-    Args:
-        token: The token in the request.
-        operators: The configured operators, by name.
-        shared: `secrets.admin_token`, or "".
     """
     digest = fingerprint(token)
     identity = None
     for name, operator in operators.items():
         if hmac.compare_digest(digest, operator.token):
             identity = Identity(name, operator.scope)
-    if shared and hmac.compare_digest(digest, fingerprint(shared)):
-        return SHARED
     return identity
-
-
-class WrongTokens:
-    """Counts each client's invalid tokens, to protect a short `secrets.admin_token` from guessing.
-
-    The limit never applies to tokens that are too long to guess, so an attacker can't lock out
-    operators who share the attacker's address.
-    """
-
-    def __init__(self) -> None:
-        self._window_began_at = 0.0
-        self._counts = Counter[bytes]()
-
-    def add(self, address: str, now: float) -> None:
-        """Count an invalid token. `now` is in seconds on the monotonic clock."""
-        if now - self._window_began_at >= WRONG_S:
-            self._window_began_at = now
-            self._counts.clear()
-        self._counts[self._counter_key(address)] += 1
-
-    def may_try(self, shared: str, address: str, now: float) -> bool:
-        """Return whether this client's token may be compared with the shared token."""
-        is_exempt = len(shared) >= GUESSABLE_MAX or now - self._window_began_at >= WRONG_S
-        return is_exempt or self._counts[self._counter_key(address)] < WRONG_MAX
-
-    def _counter_key(self, address: str) -> bytes:
-        """Return the key of a client's counter. When the table is full, new clients share one."""
-        client = client_of(parse_address(address) or NOBODY)
-        return client if client in self._counts or len(self._counts) < CLIENTS_MAX else b""
 
 
 # Permissions

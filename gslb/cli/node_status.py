@@ -268,7 +268,7 @@ def _process_rows(node: NodeStatus) -> _Rows:
         )
         yield "old worker", state("draining"), reason
     if node.admin_socket is None:
-        yield "admin socket", "[yellow]none[/]", "changes need the admin token; see the node's log"
+        yield "admin socket", "[yellow]none[/]", "changes need a token; see the node's log"
     for task in node.failed_tasks:
         reason = (
             f"{task.failures} times in {task.since_s:.0f} s, "

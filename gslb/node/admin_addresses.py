@@ -51,7 +51,6 @@ class AdminAddresses:
             trusted = sock.family == socket.AF_UNIX
             app = make_app(
                 view,
-                lambda: self._reloads.plans.config.secrets.admin_token,
                 routes,
                 access=lambda: self._reloads.plans.config.admin,
                 outdated=self._reloads.outdated,

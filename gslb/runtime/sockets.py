@@ -343,7 +343,7 @@ def open_admin_socket(
             os.close(opened)
     except (OSError, NodeError) as error:
         log.warning(
-            "can't create the socket %s: commands that change something need the admin token",
+            "can't create the socket %s: commands that change something need a token",
             path,
             extra={"reason": str(error)},
         )

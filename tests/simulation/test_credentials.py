@@ -276,19 +276,3 @@ def test_a_token_from_another_host_can_not_roll_back(new_cluster, monkeypatch):
     url = f"http://{address('edge-1')}:9470"
     with cluster.on("dublin"), pytest.raises(client.NodeRefused, match="needs the deploy key"):
         client.request_json(url, "/rollback", method="POST")
-
-
-def test_a_replaced_admin_token_is_refused_without_a_restart(new_cluster, monkeypatch):
-    cluster = with_bundles(new_cluster)
-    cluster.file("gslb.yaml").set("edge/admin/listen", "0.0.0.0:9470")
-    cluster.file("admin.key").path.write_text("a" * 32)
-    cluster.file("gslb.yaml").add("secrets", {"admin_token": {"file": "admin.key"}})
-    start(cluster)
-    cluster.wait(DISCOVERY_S)
-    write_on(cluster, "edge-1", "admin.key", "b" * 32)
-    monkeypatch.setenv("GSLB_ADMIN_TOKEN", "a" * 32)
-    url = f"http://{address('edge-1')}:9470"
-    with cluster.on("dublin"):
-        client.request_json(url, "/reload", method="POST")
-        with pytest.raises(client.NodeRefused):
-            client.request_json(url, "/reload", method="POST")

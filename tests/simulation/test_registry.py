@@ -12,6 +12,7 @@ import pytest
 from aiohttp import web
 
 from gslb.admin import client, unix_socket
+from gslb.admin.operators import fingerprint
 from gslb.control.balancing.servers.component import PLAN_INTERVAL_S
 from tests.simulation.applications import Shop
 from tests.simulation.cluster import ADMIN_PORTS, address, admin_url
@@ -38,8 +39,8 @@ def cluster(new_cluster):
     cluster = new_cluster(region_count=1, servers_per_region=3)
     configure(cluster)
     remove_redis(cluster)
-    cluster.file("token").path.write_text(TOKEN)
-    cluster.file("gslb.yaml").add("secrets", {"admin_token": {"file": "token"}})
+    operator = {"token": fingerprint(TOKEN), "scope": "operate"}
+    cluster.file("gslb.yaml").add("admin", {"operators": {"ada": operator}})
     cluster.add(SPARE, Server)
     start_without_edge(cluster)
     return cluster

@@ -65,7 +65,6 @@ def fingerprints(config: Config, *, edge: bool) -> dict[str, str]:
     if secrets.cookie or not edge:  # an edge can do without it
         result["cookie"] = fingerprint(secrets.cookie)
     if edge:
-        result["admin_token"] = fingerprint(secrets.admin_token)
         result["dns_cookie"] = fingerprint(secrets.dns_cookie)
         result["update_keys"] = fingerprint(
             {

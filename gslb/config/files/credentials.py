@@ -39,8 +39,6 @@ def credentials_of(config: Config) -> Iterator[Credential]:
     secrets = config.secrets
     yield from (Credential("cluster-key", key) for key in secrets.cluster)
     yield from (Credential("cookie-key", key) for key in secrets.cookie)
-    if secrets.admin_token:
-        yield Credential("admin-token", secrets.admin_token)
     for name, keys in config.node_keys.items():
         yield from (Credential(f"node-key/{name}", key) for key in keys)
     for origin, zone in config.zones.items():
@@ -84,7 +82,7 @@ def credential_findings(old: Config, new: Config) -> list[ConfigFinding]:
 
 def _has_operator(config: Config) -> bool:
     scopes = (operator.scope for operator in config.admin.operators.values())
-    return "operate" in scopes or bool(config.secrets.admin_token)
+    return "operate" in scopes
 
 
 # The cluster key and the cookie key must be equal on all nodes, but nodes switch one after another.
@@ -99,7 +97,6 @@ def on_trial(candidate: Config, confirmed: Config) -> Config:
         update={
             "cluster": own.cluster,
             "cookie": own.cookie,
-            "admin_token": own.admin_token,
             "node": own.node,
         }
     )

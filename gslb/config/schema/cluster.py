@@ -329,12 +329,6 @@ class SecretsSection(Section):
         validate_default=True,
         description="the directory with the DNSSEC keys; it has the same files on every edge",
     )
-    admin_token: Secret = Field(
-        None,
-        repr=False,
-        description="a token for the admin API that several people share; `admin.operators` have "
-        "their own: see docs/howto/admin.md",
-    )
 
 
 class ReloadSection(Section):
@@ -409,7 +403,7 @@ class ClusterFile(Section):
         AlertsSection(), description="alert rules and receivers: see docs/howto/alerts.md"
     )
     secrets: SecretsSection = Field(
-        {}, validate_default=True, description="keys of the cluster, and the admin token"
+        {}, validate_default=True, description="the keys of the cluster"
     )
     node_keys: Annotated[dict[Name, PublicKeys], MaxLen(2 * REGIONS_MAX)] = Field(
         {},

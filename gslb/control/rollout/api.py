@@ -177,7 +177,7 @@ class RolloutApi(Component):
 
 def _lockout(token: str, config: Config) -> list[ConfigFinding]:
     """Return a finding if the token of this request could no longer operate the cluster."""
-    identity = identify(token, config.admin.operators, config.secrets.admin_token or "")
+    identity = identify(token, config.admin.operators)
     if not token or (identity is not None and identity.scope == "operate"):
         return []
     text = "your own token could no longer operate the cluster"

@@ -252,9 +252,6 @@ class ClusterChange:
         self._main.put(["admin", "operators"], own or "recovery", entry)
         for name in others:
             self._main.remove(["admin", "operators"], name.__eq__)
-        if config.secrets.admin_token:  # all hosts have it
-            self._main.remove(["secrets"], "admin_token".__eq__)
-            others.append("secrets.admin_token")
         return others
 
     # Writing

@@ -11,6 +11,8 @@ import re
 import socket
 import subprocess
 import zlib
+from dataclasses import replace
+from functools import partial
 from types import SimpleNamespace
 
 import aiohttp
@@ -136,6 +138,12 @@ async def serving(app, sock):
     await server.close()
 
 
+def with_operator(token, access=AdminAccess):
+    """Return the current settings, with one more operator who has this token."""
+    carol = Operator(operators.fingerprint(token), "operate")
+    return replace(access(), operators={**access().operators, "carol": carol})
+
+
 @pytest.fixture
 async def serve(tmp_path):
     async with contextlib.AsyncExitStack() as stack:
@@ -147,7 +155,12 @@ async def serve(tmp_path):
             if not trusted:
                 sock.close()  # its file is still there
                 sock = socket.create_server(("127.0.0.1", 0))
-            app = make_app(node, lambda: token, access=access, socket_path=path, trusted=trusted)
+            app = make_app(
+                node,
+                access=partial(with_operator, token, access) if token else access,
+                socket_path=path,
+                trusted=trusted,
+            )
             await stack.enter_async_context(serving(app, sock))
             connector = aiohttp.UnixConnector(path) if trusted else None
             client = await stack.enter_async_context(aiohttp.ClientSession(connector=connector))
@@ -291,13 +304,13 @@ async def test_a_refused_configuration_lists_every_problem_and_changes_nothing(o
 async def test_a_reload_request_has_its_author(serve):
     api = await serve("sesame")
     assert (await said(api, "/v1/reload", method="POST", headers=TOKEN))[0] == 200
-    assert api.node.order == (set(), False, "")
+    assert api.node.order == (set(), False, "carol")
     assert (
         await said(
             api, "/v1/reload?accept=a,b/c&skip_canary=yes&author=ada", method="POST", headers=TOKEN
         )
     )[0] == 200
-    assert api.node.order == ({"a", "b/c"}, True, "ada")
+    assert api.node.order == ({"a", "b/c"}, True, "carol for ada")
 
 
 async def test_only_the_unix_socket_rolls_back(serve, own):
@@ -371,17 +384,6 @@ async def test_junk_is_survived(api, junk):
     assert b"200" not in answer[:12]
     assert b"Traceback" not in answer
     assert (await said(api, "/v1/status"))[0] == 200
-
-
-async def test_who_guesses_a_short_token_is_refused_with_the_right_one_too(serve):
-    api = await serve("sesame")
-    assert (await api.ask("/v1/session", headers=TOKEN))[1]["may_operate"]
-    for _ in range(operators.WRONG_MAX):
-        refusal = await said(
-            api, "/v1/reload", method="POST", headers={"Authorization": "Bearer wrong"}
-        )
-    assert await said(api, "/v1/reload", method="POST", headers=TOKEN) == refusal
-    assert api.node.reloads == 0
 
 
 # Who may
@@ -644,7 +646,9 @@ async def test_anonymous_dashboard_stream_limit_does_not_block_operators(monkeyp
         return cluster_view(facts())
 
     app = make_app(
-        Node(), lambda: "sesame", [page_feed.DashboardFeed(SimpleNamespace(view=view)).add_routes]
+        Node(),
+        [page_feed.DashboardFeed(SimpleNamespace(view=view)).add_routes],
+        access=partial(with_operator, "sesame"),
     )
     sock = socket.create_server(("127.0.0.1", 0))
     url = f"http://127.0.0.1:{sock.getsockname()[1]}/v1/stream"

@@ -117,4 +117,4 @@ def test_the_socket_is_opened_however_long_its_path_is(tmp_path, runtime):
 def test_a_node_whose_folder_takes_no_socket_says_so(tmp_path, caplog):
     assert open_admin_socket(tmp_path / "gone", {}, Inherited()) == ([], "")
     assert f"can't create the socket {tmp_path}/gone/gslb-gone.sock: " in caplog.text
-    assert "need the admin token" in caplog.text
+    assert "need a token" in caplog.text

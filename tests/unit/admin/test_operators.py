@@ -3,12 +3,9 @@
 import pytest
 from multidict import CIMultiDict
 
-from gslb.admin import operators
 from gslb.admin.operators import (
-    SHARED,
     AccessRequest,
     Identity,
-    WrongTokens,
     denial,
     fingerprint,
     identify,
@@ -46,7 +43,6 @@ def refused(
     [
         ("a-token", ADA),
         ("b-token", BOB),
-        ("sesame", SHARED),
         ("", None),
         ("a-toke", None),
         ("a-token ", None),
@@ -55,8 +51,7 @@ def refused(
     ],
 )
 def test_a_token_has_one_owner(token, operator):
-    assert identify(token, OPERATORS, "sesame") == operator
-    assert identify("", OPERATORS, "") is None
+    assert identify(token, OPERATORS) == operator
 
 
 # From elsewhere
@@ -91,7 +86,7 @@ def test_whatever_else_needs_a_token(path):
 def test_a_change_needs_the_scope_for_it():
     for method in ("POST", "PUT", "DELETE", "PATCH", "OPTIONS", "get"):
         assert "set `scope: operate`" in refused(method, "/reload", BOB, is_local=True)
-        assert refused(method, "/reload", ADA) == refused(method, "/reload", SHARED) == ""
+        assert refused(method, "/reload", ADA) == ""
 
 
 def test_reading_the_configuration_needs_the_same_rights_as_a_change():
@@ -144,37 +139,3 @@ def test_dns_rebinding_and_proxied_requests_do_not_count_as_local():
     assert "admin address" in refused(
         "POST", "/session", headers={"Via": "1.1 gslb"}, is_local=True
     )
-
-
-# Wrong tokens
-
-
-def guess(wrong_tokens, address, times, now=0.0):
-    for _ in range(times):
-        wrong_tokens.add(address, now)
-
-
-def test_a_short_token_can_not_be_guessed_and_a_long_one_always_counts():
-    wrong_tokens = WrongTokens()
-    long = "x" * operators.GUESSABLE_MAX
-    guess(wrong_tokens, "192.0.2.1", operators.WRONG_MAX - 1)
-    assert wrong_tokens.may_try("sesame", "192.0.2.1", 1.0)
-    guess(wrong_tokens, "192.0.2.1", 1)
-    assert not wrong_tokens.may_try("sesame", "192.0.2.1", 1.0)
-    assert wrong_tokens.may_try(long, "192.0.2.1", 1.0) and wrong_tokens.may_try(
-        "sesame", "192.0.2.2", 1.0
-    )
-    assert wrong_tokens.may_try("sesame", "192.0.2.1", operators.WRONG_S)
-
-
-def test_a_client_with_many_addresses_is_one_and_the_table_is_bounded(monkeypatch):
-    monkeypatch.setattr(operators, "CLIENTS_MAX", 3)
-    wrong_tokens = WrongTokens()
-    for number in range(operators.WRONG_MAX):
-        wrong_tokens.add(f"2001:db8::{number:x}", 0.0)
-    assert not wrong_tokens.may_try("sesame", "2001:db8::ffff", 1.0)
-    for number in range(operators.WRONG_MAX + 3):
-        wrong_tokens.add(f"192.0.2.{number}", 0.0)
-    # there is no room: all others share one count
-    assert not wrong_tokens.may_try("sesame", "192.0.2.200", 1.0)
-    assert len(wrong_tokens._counts) <= 4

@@ -195,11 +195,11 @@ def test_a_config_travels_between_processes(tmp_path):
 
 def test_secrets_come_from_files_and_the_environment_and_are_not_shown(tmp_path):
     (tmp_path / "cookie").write_text("from-a-file\n")
-    text = CLUSTER + "secrets: {cookie: {file: cookie}, admin_token: {env: TOKEN}}\n"
+    text = CLUSTER + "secrets: {cookie: {file: cookie}, dns_cookie: {env: TOKEN}}\n"
     config = loaded(tmp_path, {"gslb.yaml": text}, TOKEN="from-the-environment")
     assert config.secrets.cookie == ("from-a-file",)
-    assert config.secrets.admin_token == "from-the-environment"
-    assert config.secrets.dns_cookie is None
+    assert config.secrets.dns_cookie == "from-the-environment"
+    assert config.secrets.node is None
     assert "from-a" not in repr(config) + str(config)
 
 

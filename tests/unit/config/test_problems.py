@@ -605,7 +605,7 @@ MISTAKES = [
     (
         G,
         "log: {",
-        "secrets: {admin_token: {env: UNSET}}§\nlog: {",
+        "secrets: {dns_cookie: {env: UNSET}}§\nlog: {",
         "the variable UNSET is not set",
         "its own secret",
     ),

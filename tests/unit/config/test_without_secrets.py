@@ -17,7 +17,6 @@ secrets:
   node: {file: node.key}
   cookie: {env: COOKIE_KEY}
   dns_cookie: {file: $CREDENTIALS_DIRECTORY/dns}
-  admin_token: {env: ADMIN_TOKEN}
 node_keys: {edge-1: [], edge-2: [], west: [], east: []}
 alerts:
   receivers:

@@ -28,7 +28,6 @@ KINDS = {
     "cluster_key": "cluster key",
     "old_cluster_keys": "list of cluster keys",
     "deploy_keys": "deploy.pub",
-    "admin_token": "admin token",
     "cookie": "cookie key",
     "dns_cookie": "DNS cookie key",
     "update_keys": "key for dynamic updates",
@@ -41,7 +40,7 @@ _DEFAULT_REMEDY = "give all nodes the intended one, and reload them"
 _INSTALL = "run `gslb hosts install` in the current folder, or give all nodes the intended {}"
 _REMEDIES = {
     **dict.fromkeys(
-        ("cluster_key", "old_cluster_keys", "deploy_keys", "admin_token", "update_keys"),
+        ("cluster_key", "old_cluster_keys", "deploy_keys", "update_keys"),
         _INSTALL.format("one, and reload them"),
     ),
     "cookie": "sessions are lost; " + _INSTALL.format("`secrets.cookie`, and reload them"),

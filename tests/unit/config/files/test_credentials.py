@@ -23,7 +23,6 @@ def ada(token, scope="read"):
         (ada("1"), ada("1", "operate"), "operator/ada"),
         (config_with(cluster=("a",)), config_with(cluster=("a", "b")), "cluster-key"),
         (config_with(cookie=("a",)), config_with(cookie=("b",)), "cookie-key"),
-        (config_with(), config_with(admin_token="a"), "admin-token"),
         (config_with(), config_with(updates="k"), "tsig-key/z/k"),
         (config_with(), config_with(secondaries="k"), "tsig-key/z/k"),
         (
