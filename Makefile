@@ -11,7 +11,7 @@ unexport PYTHONDONTWRITEBYTECODE  # without cached bytecode the tests need a fif
 
 # Both environment targets write to .venv.
 .NOTPARALLEL:
-.PHONY: help .venv demo lint reference format lint-ci docs test test-all bench simulate recording dist audit lock clean
+.PHONY: help .venv demo lint reference size format lint-ci docs test test-all bench simulate recording dist audit lock clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z.-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## */\t/' | expand -t 12
@@ -63,6 +63,9 @@ reference: .venv/.runtime  ## regenerate docs/reference/configuration.md and doc
 	@sed -i '/^<!-- Generated/,$$d' docs/reference/configuration.md
 	@$(BIN)/python -m gslb.config.reference >> docs/reference/configuration.md
 	@$(BIN)/python -m gslb.common.telemetry > docs/reference/metrics.md
+
+size: .venv/.runtime  ## count the lines of gslb/ and of the tests, and the configuration keys, options and alerts
+	@$(BIN)/python .ci/size.py
 
 format: .venv/.tools .cache/biome/.installed  ## format the Python code, the JavaScript and the CSS
 	$(BIN)/ruff format .
