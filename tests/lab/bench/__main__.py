@@ -19,12 +19,17 @@ from tests.lab.bench import dns_answers, floods, footprint, health_checks, publi
 from tests.lab.bench.cluster import GSLB
 from tests.lab.bench.comparison import Options, Row, say
 from tests.lab.bench.machine import LOAD_CORE, NotMeasuredError, Processes, interrupted
-from tests.lab.bench.proxy import measure
+from tests.lab.bench.proxy import instructions, measure
 from tests.lab.bench.proxy.scenarios import SCENARIOS
 from tests.lab.bench.proxy.servers import PEERS
 from tests.support.private_network import enter_private_network
 
-MAIN = (*SCENARIOS, "footprint", "dns")
+PROXY_GROUPS = {
+    "cpu": measure.cpu_rows,
+    "memory": measure.memory_rows,
+    "instructions": instructions.rows,
+}
+MAIN = (*PROXY_GROUPS, "footprint", "dns")
 GROUPS = {
     "footprint": footprint.rows,
     "dns": dns_answers.steered_rows,
@@ -37,9 +42,12 @@ GROUPS = {
 
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--only", nargs="+", choices=[*SCENARIOS, *GROUPS], default=MAIN)
+    parser.add_argument("--only", nargs="+", choices=[*PROXY_GROUPS, *GROUPS], default=MAIN)
+    parser.add_argument(
+        "--scenarios", nargs="+", choices=SCENARIOS, default=SCENARIOS, help="of the proxy"
+    )
     parser.add_argument("--peers", nargs="*", choices=PEERS, default=PEERS, help="of the proxy")
-    parser.add_argument("--rounds", type=int, default=8)
+    parser.add_argument("--rounds", type=int, default=7)
     parser.add_argument(
         "--against", type=Path, metavar="FOLDER", help="also measure this checkout, from its .venv"
     )
@@ -47,15 +55,17 @@ def parse_arguments() -> argparse.Namespace:
         "--publish", action="store_true", help="write the results into the documentation"
     )
     asked = parser.parse_args()
-    if asked.publish and (asked.only != MAIN or asked.peers != PEERS):
-        parser.error("--publish needs a whole run: remove --only and --peers")
+    if asked.publish and (
+        asked.only != MAIN or asked.scenarios != SCENARIOS or asked.peers != PEERS
+    ):
+        parser.error("--publish needs a whole run: remove --only, --scenarios and --peers")
     return asked
 
 
 def run(names: list[str], options: Options) -> dict[str, list[Row]]:
     """Measures these groups of rows, each with servers of its own, and prints the results."""
     addresses = enter_private_network()
-    groups = {name: partial(measure.rows, each, addresses) for name, each in SCENARIOS.items()}
+    groups = {name: partial(rows, addresses) for name, rows in PROXY_GROUPS.items()}
     groups |= GROUPS
     results: dict[str, list[Row]] = {name: [] for name in names}
     for name in names:
@@ -76,17 +86,19 @@ def main() -> int:
     builds = {"gslb": GSLB}
     if asked.against:
         builds["other-checkout"] = str(asked.against.resolve() / ".venv/bin/gslb")
+    options = Options(builds, tuple(asked.peers), tuple(asked.scenarios), asked.rounds)
     signal.signal(signal.SIGTERM, interrupted)
     os.environ["PATH"] += ":/usr/sbin:/sbin"
     os.sched_setaffinity(0, {LOAD_CORE})
 
     started = time.monotonic()
     try:
-        results = run(asked.only, Options(builds, tuple(asked.peers), asked.rounds))
+        results = run(asked.only, options)
     except NotMeasuredError as error:
         say(f"not measured: {error}")
         return 1
     if asked.publish:
+        print(publish.summary(results))
         publish.write(footprint.ROOT, results, publish.describe_machine())
     say(f"took {time.monotonic() - started:.0f} s")
     return 0

@@ -22,10 +22,10 @@ from tests.lab.bench.comparison import say
 from tests.lab.bench.machine import (
     NotMeasuredError,
     Processes,
-    free_port,
     settle,
     wait_for,
 )
+from tests.support.sandbox import free_port
 
 SERVICE = "www.example.com"
 GSLB = str(Path(sys.executable).with_name("gslb"))

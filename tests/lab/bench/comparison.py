@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import statistics
 import sys
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 
 Run = Callable[[], float]  # returns the CPU time for each answer, in µs
 
@@ -16,6 +16,7 @@ class Options:
 
     builds: Mapping[str, str]  # the program `gslb` of each checkout, by its name in the results
     peers: tuple[str, ...]  # of the proxy
+    scenarios: tuple[str, ...]  # of the proxy
     rounds: int
 
 
@@ -26,23 +27,44 @@ class Row:
     what: str
     unit: str
     figures: Mapping[str, float]
+    # The result of each round, if the figures are medians.
+    samples: Mapping[str, Sequence[float]] = field(default_factory=dict)
 
     def figure(self, name: str) -> str:
+        """A median comes with its range, and has two digits, because a third would be noise."""
         value = self.figures[name]
+        if samples := self.samples.get(name):
+            low, high = _two_digits(min(samples)), _two_digits(max(samples))
+            return f"{_two_digits(value)} {self.unit} ({low} to {high})"
         digits = 1 if value < 20 else 0
         return f"{value:,.{digits}f} {self.unit}"
 
-    def ratio(self, name: str) -> float:
-        return self.figures["gslb"] / self.figures[name]
+    def ratios(self, name: str, peer: str) -> list[float]:
+        """The ratio in each round, which cancels out the machine's speed at that time."""
+        pairs = zip(self.samples[name], self.samples[peer], strict=True)
+        return [ours / theirs for ours, theirs in pairs]
+
+    def ratio(self, peer: str) -> str:
+        """gslb's figure as a multiple of the peer's."""
+        if not self.samples:
+            ratio = self.figures["gslb"] / self.figures[peer]
+            return f"{ratio:.2f}" if ratio < 2 else _two_digits(ratio)
+        ratios = self.ratios("gslb", peer)
+        return f"{statistics.median(ratios):.1f} ({min(ratios):.1f} to {max(ratios):.1f})"
 
     def __str__(self) -> str:
         lines = [self.what]
         for name, value in self.figures.items():
-            line = f"  {name:<22}{self.figure(name):>12}"
+            line = f"  {name:<24}{self.figure(name):<28}"
             if name != "gslb" and value:
-                line += f"   gslb: {self.ratio(name):.2f} times"
-            lines.append(line)
+                line += f"gslb: {self.ratio(name)} times"
+            lines.append(line.rstrip())
         return "\n".join(lines)
+
+
+def _two_digits(value: float) -> str:
+    rounded = float(f"{value:.2g}")
+    return f"{rounded:,.{1 if rounded < 10 else 0}f}"
 
 
 def say(text: str) -> None:
@@ -50,12 +72,19 @@ def say(text: str) -> None:
     sys.stderr.write(f"bench: {text}\n")
 
 
-def by_turns(what: str, runs: Mapping[str, Run], rounds: int) -> Row:
-    """The mean of short rounds in alternating order, because a virtual machine's speed changes within seconds."""
-    samples: dict[str, list[float]] = {name: [] for name in runs}
-    order = list(runs)
-    for _ in range(rounds):
-        for name in order:
-            samples[name].append(runs[name]())
+def by_turns(rows: Mapping[str, Mapping[str, Run]], rounds: int) -> Iterator[Row]:
+    """The medians of short runs, which are given by row and server.
+
+    A virtual machine's speed changes within seconds. So each round has one run of every server in every row, and the
+    next round has the opposite order.
+    """
+    samples = {what: {name: list[float]() for name in runs} for what, runs in rows.items()}
+    order = [(what, name) for what, runs in rows.items() for name in runs]
+    for number in range(1, rounds + 1):
+        say(f"round {number} of {rounds}")
+        for what, name in order:
+            samples[what][name].append(rows[what][name]())
         order.reverse()
-    return Row(what, "µs", {name: statistics.mean(each) for name, each in samples.items()})
+    for what, by_name in samples.items():
+        medians = {name: statistics.median(each) for name, each in by_name.items()}
+        yield Row(what, "µs", medians, by_name)

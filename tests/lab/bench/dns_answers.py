@@ -25,16 +25,17 @@ def steered_rows(processes: Processes, options: Options) -> Iterator[Row]:
     servers["gdnsd"] = peers.gdnsd(processes)
     servers["Knot"] = peers.knot(processes, geo_database(), signs=False)
 
+    rows = {}
     for what, send, file in (
         ("identical queries", load.dnsperf, "queries"),
         ("a mix as resolvers send it", load.resolvers, "resolvers"),
         ("random client subnets", load.resolvers, "subnets"),
     ):
-        runs = {
+        rows[what] = {
             name: partial(send, server.pids, server.port, folder / file, SECONDS)
             for name, server in servers.items()
         }
-        yield by_turns(what, runs, options.rounds)
+    yield from by_turns(rows, options.rounds)
 
 
 def zone_rows(processes: Processes, options: Options) -> Iterator[Row]:
@@ -56,7 +57,7 @@ def signed_rows(processes: Processes, options: Options) -> Iterator[Row]:
         name: partial(load.dnsperf, server.pids, server.port, queries, SECONDS, "-D")
         for name, server in servers.items()
     }
-    yield by_turns("a signed answer", runs, options.rounds)
+    yield from by_turns({"a signed answer": runs}, options.rounds)
     # dnsperf takes a truncated answer, as the rate limit sends it, for a complete one.
     if (
         b"\ngslb_dns_truncated_total 0.0"
@@ -79,4 +80,5 @@ def many_names_rows(processes: Processes, options: Options) -> Iterator[Row]:
     first = ask(folder / "many", 60, "-n", "1", in_flight=100)
     yield Row("the first query for a name", "µs", {"gslb": first})
     many, one = (partial(ask, folder / file, SECONDS) for file in ("many", "one"))
-    yield by_turns(f"{NAMES:,} names in turn", {"gslb": many, "one name": one}, options.rounds)
+    runs = {"gslb": many, "one name": one}
+    yield from by_turns({f"{NAMES:,} names in turn": runs}, options.rounds)

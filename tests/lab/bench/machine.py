@@ -22,25 +22,9 @@ SERVER_CORE, LOAD_CORE = 0, 1
 STOP_S = 12.0
 PR_SET_PDEATHSIG = 1
 
-# below the ephemeral ports, which the load's connections take
-_unused_ports = iter(range(31_000, 32_768))
-
 
 class NotMeasuredError(Exception):
     """A figure that could not be had, and why."""
-
-
-def free_port() -> int:
-    """A port of 127.0.0.1 that is free for TCP and UDP, and that no earlier call has returned."""
-    for port in _unused_ports:
-        with socket.socket() as tcp, socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as udp:
-            try:
-                tcp.bind(("127.0.0.1", port))
-                udp.bind(("127.0.0.1", port))
-            except OSError:
-                continue
-            return port
-    raise NotMeasuredError("no port is free for both TCP and UDP")
 
 
 def wait_for(
@@ -86,6 +70,13 @@ class Processes:
             process.terminate()
         for process in tuple(self._running):
             self.stop(process)
+
+    def group(self, name: str) -> Processes:
+        """Returns a separate set of processes, in a new subfolder."""
+        folder = self.folder / name
+        folder.mkdir()
+        folder.chmod(0o755)  # nginx's worker is another user
+        return Processes(folder)
 
     def start(
         self, name: str, command: Sequence[str], core: int | str = SERVER_CORE

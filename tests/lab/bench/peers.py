@@ -11,10 +11,10 @@ from tests.lab.bench.machine import (
     SERVER_CORE,
     Processes,
     accepts,
-    free_port,
     tree,
     wait_for,
 )
+from tests.support.sandbox import free_port
 
 
 @dataclass(frozen=True, slots=True)

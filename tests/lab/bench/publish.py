@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import platform
 import re
+import statistics
 import subprocess
 import textwrap
 import time
@@ -26,7 +27,7 @@ VERSION_COMMANDS = {
 # The chart, in pixels
 WIDTH = 720
 BARS_LEFT = 90
-BAR_WIDTH_MAX = 490
+BAR_WIDTH_MAX = 420
 LINE = 20
 
 
@@ -43,33 +44,42 @@ def describe_machine() -> str:
 def write(root: Path, results: Mapping[str, Sequence[Row]], machine: str) -> None:
     """Replaces the results in the documents of the checkout at `root`."""
     date = time.strftime("%Y-%m-%d")
-    cpu = {name: results[name][0] for name in SCENARIOS}
-    _, proxy_memory = results["full-h2"]
+    cpu = results["cpu"]
     edge, region = results["footprint"]
-    _, resolver_mix, _ = results["dns"]
 
-    (root / "docs/concepts/performance.svg").write_text(chart(list(cpu.values())))
+    (root / "docs/concepts/performance.svg").write_text(chart(cpu))
     _replace_results(
         root / "docs/concepts/performance.md",
-        _wrap(f"One run on {date}, on {machine}."),
+        _wrap(f"Measured on {date}, on {machine}. {_legend(cpu[0])}"),
         "![The CPU time of a request, as in the table below](performance.svg)",
-        _table("CPU time of a request", list(cpu.values()), PROXIES),
+        _table("CPU time of a request", [*cpu, *results["memory"]], PROXIES),
         _table("CPU time of a DNS answer", results["dns"], NAME_SERVERS),
+        _counts_table(results["instructions"]),
         _wrap(
             f"With the sample configuration, {edge.what} uses {edge.figure('gslb')} of memory, and "
-            f"{region.what} {region.figure('gslb')}. With one worker, after the HTTP/2 load: "
-            f"{_listed(proxy_memory, PROXIES)}."
+            f"{region.what} {region.figure('gslb')}."
         ),
     )
-    _replace_results(
-        root / "README.md",
-        _table(f"CPU time of a request, {date}", [cpu["full-h1"], cpu["full-h2"]], PROXIES),
-        _wrap(
-            f"A steered DNS answer takes {resolver_mix.figure('gslb')} with the optional C module "
-            f"({_listed(resolver_mix, NAME_SERVERS[1:])}). An edge uses {edge.figure('gslb')} of "
-            f"memory (PSS), and {region.what} {region.figure('gslb')}."
-        ),
+    _replace_results(root / "README.md", summary(results))
+
+
+def summary(results: Mapping[str, Sequence[Row]]) -> str:
+    """The results for the README."""
+    cpu = dict(zip(SCENARIOS, results["cpu"], strict=True))
+    rows = [cpu["full-h1"], cpu["full-h2"], *results["memory"]]
+    edge, region = results["footprint"]
+    _, resolver_mix, _ = results["dns"]
+    table = _table(f"CPU time of a request, {time.strftime('%Y-%m-%d')}", rows, PROXIES)
+    text = _wrap(
+        f"{_legend(rows[0])} A steered DNS answer takes {resolver_mix.figure('gslb')} with the "
+        f"optional C module; {_listed(resolver_mix, NAME_SERVERS[1:])}. An edge uses "
+        f"{edge.figure('gslb')} of memory (PSS), and {region.what} {region.figure('gslb')}."
     )
+    return f"{table}\n\n{text}"
+
+
+def _legend(row: Row) -> str:
+    return f"Times are medians of {len(row.samples['gslb'])} interleaved runs, with their range."
 
 
 def _replace_results(path: Path, *paragraphs: str) -> None:
@@ -92,13 +102,28 @@ def _table(title: str, rows: Sequence[Row], names: Sequence[str]) -> str:
     """A column for each name, and one for the ratio to the first peer."""
     peer = names[1]
     lines = [[title, *names, f"gslb / {peer}"], ["---"] + ["---:"] * (len(names) + 1)]
-    lines += [[row.what, *map(row.figure, names), f"{row.ratio(peer):.2f}"] for row in rows]
+    lines += [[row.what, *map(row.figure, names), row.ratio(peer)] for row in rows]
+    return _markdown(lines)
+
+
+def _counts_table(rows: Sequence[Row]) -> str:
+    lines = [
+        ["Python's work for a request", "calls", "bytecode instructions"],
+        ["---", "---:", "---:"],
+    ]
+    for calls, instructions in zip(rows[::2], rows[1::2], strict=True):
+        counts = calls.figures["gslb"], round(instructions.figures["gslb"], -1)
+        lines.append([calls.what, *(f"{count:,.0f}" for count in counts)])
+    return _markdown(lines)
+
+
+def _markdown(lines: Sequence[Sequence[str]]) -> str:
     return "\n".join(f"| {' | '.join(cells)} |" for cells in lines)
 
 
 def chart(rows: Sequence[Row]) -> str:
     """An SVG with a group of bars for each row. All bars have one scale: multiples of nginx's time."""
-    longest = max(row.figures[name] / row.figures["nginx"] for row in rows for name in PROXIES)
+    longest = max(statistics.median(row.ratios(name, "nginx")) for row in rows for name in PROXIES)
     y = 28
     title = "CPU time of a request, relative to nginx (shorter is better)"
     shapes = [f'<text x="16" y="{y}" font-size="16">{title}</text>']
@@ -107,13 +132,13 @@ def chart(rows: Sequence[Row]) -> str:
         shapes.append(f'<text x="16" y="{y}" font-weight="bold">{row.what}</text>')
         for name in PROXIES:
             y += LINE
-            ratio = row.figures[name] / row.figures["nginx"]
+            ratio = statistics.median(row.ratios(name, "nginx"))
             width = round(BAR_WIDTH_MAX * ratio / longest)
             colour = "#2563eb" if name == "gslb" else "#a8b1bd"
             shapes += [
                 f'<text x="16" y="{y}">{name}</text>',
                 f'<rect x="{BARS_LEFT}" y="{y - 12}" width="{width}" height="15" fill="{colour}"/>',
-                f'<text x="{BARS_LEFT + width + 6}" y="{y}">{ratio:.2f} ({row.figure(name)})</text>',
+                f'<text x="{BARS_LEFT + width + 6}" y="{y}">{ratio:.1f}: {row.figure(name)}</text>',
             ]
     opening = (
         f'<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" viewBox="0 0 {WIDTH} {y + LINE}" '

@@ -16,11 +16,12 @@ import dns.message
 import dns.rdatatype
 import pytest
 
+from gslb.balancer.proxy.proxy import Proxy
 from tests.lab.bench import dns_load, load, publish
-from tests.lab.bench.comparison import Row
+from tests.lab.bench.comparison import Row, by_turns
 from tests.lab.bench.footprint import ROOT
-from tests.lab.bench.machine import NotMeasuredError, cpu_seconds, free_port, memory_mib
-from tests.lab.bench.proxy import users
+from tests.lab.bench.machine import NotMeasuredError, cpu_seconds, memory_mib, wait_for
+from tests.lab.bench.proxy import instructions, tracer, users
 from tests.lab.bench.proxy.scenarios import SCENARIOS
 
 
@@ -97,23 +98,78 @@ def test_only_the_response_of_the_users_server_to_its_request_counts(status, ser
         answer(status, server, user)
 
 
+def test_rows_and_servers_take_turns_and_an_outlier_only_widens_the_range():
+    rounds = [(101, 50, 7.94), (8.2, 61, 126), (1234, 49, 7.5)]  # the second in reverse order
+    run = (time_us for each in rounds for time_us in each).__next__
+
+    proxy, dns = by_turns({"proxy": {"gslb": run, "nginx": run}, "dns": {"gslb": run}}, 3)
+
+    assert proxy.figure("gslb") == "130 µs (100 to 1,200)"
+    assert proxy.ratio("nginx") == "2.1 (2.0 to 25.2)"
+    assert dns.figure("gslb") == "7.9 µs (7.5 to 8.2)"
+
+
+COUNTED = """
+import os
+def serve():
+    os.write(1, b".")
+class Proxy:
+    def _sweep(self):
+        serve()
+while os.read(0, 1):
+    Proxy()._sweep()
+    serve()
+"""
+
+
+def test_the_tracer_counts_only_on_demand_and_leaves_out_the_sweep(tmp_path):
+    (tmp_path / "program").write_text(COUNTED)
+    command = [sys.executable, "-P", tracer.__file__, "program"]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with subprocess.Popen(command, cwd=tmp_path, **pipes) as process:
+
+        def three_requests():
+            os.write(process.stdin.fileno(), b"123")
+            process.stdout.read(6)
+            # Python would miss a signal that came just before the next read.
+            wait_for("the next read", lambda: state(process.pid) == "S")
+
+        three_requests()
+        counts = instructions.count(process.pid, tmp_path, three_requests)["__main__:serve"]
+
+    assert counts["calls"] == 3
+    assert 3 * 5 < counts["instructions"] < 3 * 15
+    assert Proxy._sweep.__qualname__ == tracer.PERIODIC
+
+
 def test_publishing_replaces_the_results_and_keeps_the_rest(tmp_path):
     documents = "README.md", "docs/concepts/performance.md"
     (tmp_path / "docs/concepts").mkdir(parents=True)
     for name in documents:
         shutil.copy(ROOT / name, tmp_path / name)
     figures = {"gslb": 90, "nginx": 60, "HAProxy": 70, "Caddy": 1200, "gdnsd": 5, "Knot": 6}
-    row = Row("a row", "µs", figures)
-    results = {name: [row, row] for name in (*SCENARIOS, "footprint")} | {"dns": [row] * 3}
+    row = Row("a row", "µs", figures, {name: [each] for name, each in figures.items()})
+    memory = Row("memory", "MiB", figures)
+    results = {
+        "cpu": [row] * len(SCENARIOS),
+        "memory": [memory],
+        "instructions": [row] * 2,
+        "footprint": [memory] * 2,
+        "dns": [row] * 3,
+    }
 
     publish.write(tmp_path, results, "a machine")
 
     for name in documents:
         text = (tmp_path / name).read_text()
-        assert "| a row | 90 µs | 60 µs | 70 µs | 1,200 µs | 1.50 |" in text
+        assert "| a row | 90 µs (90 to 90) | 60 µs (60 to 60) |" in text
+        assert "| memory | 90 MiB | 60 MiB | 70 MiB | 1,200 MiB | 1.50 |" in text
         assert "| full stack" not in text
         assert text.endswith((ROOT / name).read_text()[-500:])
-    assert ">20.00 (1,200 µs)<" in (tmp_path / "docs/concepts/performance.svg").read_text()
+    assert (
+        ">20.0: 1,200 µs (1,200 to 1,200)<"
+        in (tmp_path / "docs/concepts/performance.svg").read_text()
+    )
 
 
 def test_cpu_time_and_memory_are_read_from_this_kernel():
@@ -157,7 +213,3 @@ def test_nothing_outlives_the_bench(tmp_path, number):
 
 def state(pid):
     return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
-
-
-def test_free_port_returns_an_unprivileged_port():
-    assert 1024 < free_port() < 65536

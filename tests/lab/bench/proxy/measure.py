@@ -1,4 +1,4 @@
-"""Measures the proxies in one scenario, and verifies that each has the features of that scenario."""
+"""Measures the proxies in each scenario, and verifies that each has the features of that scenario."""
 
 from __future__ import annotations
 
@@ -7,7 +7,8 @@ import http.client
 import socket
 import ssl
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
 from http import HTTPStatus
 
 from tests.lab.bench.comparison import Options, Row, by_turns
@@ -22,30 +23,53 @@ from tests.lab.bench.machine import (
     wait_for,
 )
 from tests.lab.bench.proxy import servers, users
-from tests.lab.bench.proxy.scenarios import BURST, HOST, HSTS, PREFIXES, Scenario
+from tests.lab.bench.proxy.scenarios import BURST, HOST, HSTS, PREFIXES, SCENARIOS, Scenario
 from tests.support.private_network import Addresses
 
 LOG_DELAY_S = 0.25  # gslb writes its access log this much later, which must be counted
 
 
-def rows(
+def cpu_rows(addresses: Addresses, processes: Processes, options: Options) -> Iterator[Row]:
+    """The CPU time of a request in each scenario, in all processes of a proxy."""
+    with contextlib.ExitStack() as groups:
+        loads = {}
+        for name in options.scenarios:
+            group = groups.enter_context(processes.group(name))
+            loads[SCENARIOS[name]] = _start(SCENARIOS[name], addresses, group, options)
+
+        runs = {
+            scenario.title: {name: load.run for name, load in by_name.items()}
+            for scenario, by_name in loads.items()
+        }
+        rows = list(by_turns(runs, options.rounds))
+        for scenario, by_name in loads.items():
+            if scenario.full_stack:
+                for load in by_name.values():
+                    load.verify_features()
+    yield from rows
+
+
+def memory_rows(addresses: Addresses, processes: Processes, options: Options) -> Iterator[Row]:
+    """The memory after one scenario. It runs alone, because instances of a program share pages."""
+    loads = _start(SCENARIOS["full-h2"], addresses, processes, options)
+    for load in loads.values():
+        for _ in range(options.rounds):
+            load.run()
+    memory = {name: load.memory_mib() for name, load in loads.items()}
+    yield Row("memory after the HTTP/2 load", "MiB", memory)
+
+
+def _start(
     scenario: Scenario, addresses: Addresses, processes: Processes, options: Options
-) -> Iterator[Row]:
-    """The CPU time of a request, and the memory afterwards. Both count all processes of a proxy."""
+) -> dict[str, Load]:
+    """Starts the backends and all proxies, and returns the users of each."""
     site = servers.start_site(processes, scenario, addresses.host(1))
     proxies = [servers.gslb(site, name, program) for name, program in options.builds.items()]
     proxies += [servers.PEERS[name](site) for name in options.peers]
     loads = {proxy.name: Load(site, proxy, addresses) for proxy in proxies}
     for load in loads.values():
         load.prepare()
-
-    cpu = by_turns(scenario.title, {name: load.run for name, load in loads.items()}, options.rounds)
-    memory = {proxy.name: memory_mib(tree(proxy.pid)) for proxy in proxies}
-    if scenario.full_stack:
-        for load in loads.values():
-            load.verify_features()
-    yield cpu
-    yield Row("memory after the load", "MiB", memory)
+    return loads
 
 
 class Load:
@@ -77,22 +101,32 @@ class Load:
 
     def run(self) -> float:
         """One round on new connections. Returns the CPU time of a request in µs, without the handshakes."""
+        with self.connected() as play:
+            pids = tree(self._proxy.pid)
+            before_s = cpu_seconds(pids)
+            play()
+            spent_s = cpu_seconds(pids) - before_s
+        return spent_s / (self._scenario.users * users.REQUESTS) * 1e6
+
+    @contextlib.contextmanager
+    def connected(self) -> Iterator[Callable[[], None]]:
+        """Connects the users, and yields a function that sends the requests of one round."""
         scenario = self._scenario
         with self._naming_the_proxy(), contextlib.ExitStack() as sockets:
             clients = []
             for user in range(scenario.users):
                 sock = sockets.enter_context(self._connect(user, http2=scenario.http2))
                 clients.append(users.Http2Client(sock) if scenario.http2 else users.Client(sock))
+            yield partial(self._play, clients)
 
-            pids = tree(self._proxy.pid)
-            before_s = cpu_seconds(pids)
-            users.play(clients, self._scripts, scenario.in_flight)
-            if scenario.full_stack:
-                time.sleep(LOG_DELAY_S)
-            spent_s = cpu_seconds(pids) - before_s
-        count = scenario.users * users.REQUESTS
-        self._requests += count
-        return spent_s / count * 1e6
+    def _play(self, clients: list[users.Client]) -> None:
+        users.play(clients, self._scripts, self._scenario.in_flight)
+        self._requests += len(clients) * users.REQUESTS
+        if self._scenario.full_stack:
+            time.sleep(LOG_DELAY_S)
+
+    def memory_mib(self) -> float:
+        return memory_mib(tree(self._proxy.pid))
 
     def verify_features(self) -> None:
         """Checks the log, the routes, HSTS and the rate limit. Every response has shown that sessions are sticky."""

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from tests.lab.bench.machine import LOAD_CORE, SERVER_CORE, Processes, accepts, free_port, wait_for
+from tests.lab.bench.machine import LOAD_CORE, SERVER_CORE, Processes, accepts, wait_for
 from tests.lab.bench.proxy.scenarios import (
     BURST,
     HOST,
@@ -20,6 +20,7 @@ from tests.lab.bench.proxy.scenarios import (
     Scenario,
 )
 from tests.lab.bench.proxy.users import LARGE_BODY
+from tests.support.sandbox import free_port
 
 CIPHER = "TLS_AES_128_GCM_SHA256"  # Caddy's choice, which can't be configured
 OPENSSL_CONF = f"""openssl_conf = main
@@ -155,7 +156,7 @@ def _start_nginx(site: Site, name: str, http: str, core: int) -> int:
     return site.start(name, "nginx", "-p", config.parent, "-e", "stderr", "-c", config, core=core)
 
 
-def gslb(site: Site, name: str, program: str) -> Proxy:
+def gslb(site: Site, name: str, *command: str | Path) -> Proxy:
     """A region node, or an edge that forwards. It has no Redis."""
     port = free_port()
     folder = site.processes.folder / name
@@ -192,7 +193,7 @@ def gslb(site: Site, name: str, program: str) -> Proxy:
     site.write(f"{name}/cookie.key", secrets.token_hex(32))
     site.write(f"{name}/gslb.yaml", json.dumps(cluster, indent=1))  # JSON is YAML 1.2
     site.write(f"{name}/eu.yaml", json.dumps(region, indent=1))
-    return Proxy(name, site.start(name, program, *node, "--config", folder), port, log)
+    return Proxy(name, site.start(name, *command, *node, "--config", folder), port, log)
 
 
 def _gslb_balancer(site: Site, listener: dict[str, Any], log: Path) -> dict[str, Any]:
