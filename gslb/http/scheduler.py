@@ -211,7 +211,7 @@ class WriteBatch:
         else:
             self._messages[transport] = data
             if len(self._messages) >= BATCH_MESSAGES_MAX:
-                self._flush_all()
+                self.flush_all()
 
     def flush(self, transport: asyncio.Transport) -> None:
         """Write the message that waits for this transport, if there is one."""
@@ -221,9 +221,10 @@ class WriteBatch:
 
     def _end_turn(self) -> None:
         self._is_scheduled = False
-        self._flush_all()
+        self.flush_all()
 
-    def _flush_all(self) -> None:
+    def flush_all(self) -> None:
+        """Write all messages that wait."""
         while self._messages:  # after an error, go on with the others
             with Contained("a write of the batch"):
                 for transport in tuple(self._messages):

@@ -143,7 +143,7 @@ class RateCounter(ABC):
         self._prefix = f"{limit.name}:{digest}:".encode()
 
     @abstractmethod
-    def admit(self, key: bytes, now: float, unix_s: float) -> float:
+    def admit(self, key: bytes, now: float, wall_clock: Callable[[], float]) -> float:
         """Count a request and return 0.0, or return the seconds until one is admitted. O(1)."""
 
     @abstractmethod
@@ -183,7 +183,7 @@ class _BucketCounter(RateCounter):
         super().__init__(limit, table)
         self._bucket = TokenBucket(limit.rate, limit.burst + _CLOCK_SLACK_S * limit.rate)
 
-    def admit(self, key: bytes, now: float, unix_s: float) -> float:
+    def admit(self, key: bytes, now: float, wall_clock: Callable[[], float]) -> float:
         counter = self._prefix + key
         table = self._table
         slot = table.slot(counter, now)
@@ -212,8 +212,8 @@ class _WindowCounter(RateCounter):
         super().__init__(limit, table)
         self._window = SlidingWindow(limit.count, limit.period_s)
 
-    def admit(self, key: bytes, now: float, unix_s: float) -> float:
-        number, elapsed = divmod(unix_s / self._window.window_s, 1.0)
+    def admit(self, key: bytes, now: float, wall_clock: Callable[[], float]) -> float:
+        number, elapsed = divmod(wall_clock() / self._window.window_s, 1.0)
         previous = self._table.get(b"%b%d:%b" % (self._prefix, number - 1, key), now)
         counter = b"%b%d:%b" % (self._prefix, number, key)
         slot = self._table.slot(counter, now)

@@ -289,6 +289,13 @@ class HttpExchange(Request):
     def session_found(self, session: SessionLookup) -> None:
         self.session = session
 
+    def session_resumed(self, session: SessionLookup, server: Server, message: bytes) -> None:
+        """Do `session_found`, `server_picked` and `rewritten` in one call, for the hot path."""
+        self.session = session
+        self.server = server
+        self.original = self.original or self.request.message
+        self.request.edited(message)
+
     def lookup_changed(self, lookup: Lookup | None) -> None:
         """Note the lookup of its session that the request is to wait for; None for none."""
         self.lookup = lookup

@@ -259,7 +259,7 @@ class Limiter:
                 return None
             key = exact_key or rate.key.of(exchange, route_id)
             # Not the start of the request: other workers may have counted later ones since then.
-            wait_s = rate.counter.admit(key, runtime.clock(), runtime.wall_clock())
+            wait_s = rate.counter.admit(key, runtime.clock(), runtime.wall_clock)
             return self._refuse(name, rate.refusal(wait_s)) if wait_s else None
 
         return limit_rate

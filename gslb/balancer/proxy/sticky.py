@@ -137,11 +137,8 @@ class StickySessions:
         if settled is not None and self._runtime.wall_s < settled.until:
             server = pool.state.session_server(settled.server_id)
             if server is not None and not pool.state.full(server.id):
-                exchange.session_found(settled.session)
-                exchange.server_picked(server)
-                exchange.rewritten(
-                    message[: found.start()] + settled.forwarded + message[found.end() :]
-                )
+                message = message[: found.start()] + settled.forwarded + message[found.end() :]
+                exchange.session_resumed(settled.session, server, message)
                 return
 
         self.pick(exchange)

@@ -423,7 +423,7 @@ class _HeldResponse:
 class Upstream(SocketReader, asyncio.Protocol):
     """A connection to a server, which serves one request at a time.
 
-    A request calls `begin`, and then writes itself to the connection. The upstream parses the
+    A request calls `send`, and writes the rest of its body itself. The upstream parses the
     response, and passes it to the request and its writer. After a complete response, it returns to
     the idle connections of its server if it can be reused. phases.py has its phases.
 
@@ -579,13 +579,11 @@ class Upstream(SocketReader, asyncio.Protocol):
 
     # A request
 
-    def begin(self, request: ResponseReceiver) -> None:
-        """Serve `request` from now on. The request writes itself to the connection."""
+    def send(self, request: ResponseReceiver, message: bytes, *, may_wait: bool) -> None:
+        """Send a request. If it `may_wait` in the WriteBatch, no more of its body may follow."""
         self.request = request
         self.phase = REQUEST_SENT
 
-    def write(self, message: bytes, *, may_wait: bool) -> None:
-        """Send a request. If it `may_wait` in the WriteBatch, no more of its body may follow."""
         # The request keeps its message, because a retry may take it to another server or region.
         if host := self.connections.host_field:
             message = with_host(message, host)

@@ -239,9 +239,8 @@ class UpstreamRequest:
         self.upstream = upstream
         self.phase = WAITING
         self.deadline = self.pool.try_deadline  # type: ignore[union-attr]  # set by `try_server`
-        upstream.begin(self)
         # The result of `has_safe_idle` holds only for this moment.
-        upstream.write(self.message, may_wait=not self.body_left and self.method in IDEMPOTENT)
+        upstream.send(self, self.message, may_wait=not self.body_left and self.method in IDEMPOTENT)
 
     def response_done(self, status_line: bytes) -> None:
         """Count a complete response, whose connection is free again.

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
+from operator import attrgetter
 from time import monotonic
 from typing import Any, cast
 
@@ -37,6 +38,9 @@ UNDECODED = 1  # a reason to pause reading: see SocketReader
 WRITE_BUFFER_BYTES = 65_536
 
 _scheduled = NodeLocal[list["Multiplexer"]](list)  # see `flush_soon`
+_has_input = attrgetter("_has_input")
+_has_ready_streams = attrgetter("ready")
+_has_output = attrgetter("_output")
 
 
 class Multiplexer(asyncio.Protocol, ABC):
@@ -155,10 +159,13 @@ class Multiplexer(asyncio.Protocol, ABC):
             scheduled += [connection for connection in later if not connection.reads_to_end]
             if scheduled:
                 scheduled[0].loop.call_soon(Multiplexer._flush, scheduled)
-        _each(Multiplexer._decode, [connection for connection in due if connection._has_input])  # noqa: SLF001 - of this class
-        _each(Multiplexer._deliver, [connection for connection in due if connection.ready])
+        _each(Multiplexer._decode, list(filter(_has_input, due)))
+        if ready := list(filter(_has_ready_streams, due)):
+            _each(Multiplexer._deliver, ready)
+            # This is already the end of the turn, so the batch would wait for the next one.
+            get_scheduler().write_batch.flush_all()
         _each(Multiplexer._encode, due)
-        _each(Multiplexer._write, [connection for connection in due if connection._output])  # noqa: SLF001 - of this class
+        _each(Multiplexer._write, list(filter(_has_output, due)))
 
     def _decode(self) -> None:
         """Decode buffered input, until it is used up or this turn's limits are reached."""

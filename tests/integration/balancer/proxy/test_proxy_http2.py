@@ -17,7 +17,7 @@ from gslb.http.http2.window import STREAM_WINDOW_BYTES, STREAM_WINDOW_BYTES_MAX
 from gslb.model import Queue, Timeouts
 from tests.support.http2_client import Http2Client, frame
 from tests.support.http2_server import answer_ok, serving
-from tests.support.proxy_harness import FAST, OK, fields_of, pool_of, read_head, until
+from tests.support.proxy_harness import FAST, OK, busy_turn, fields_of, pool_of, read_head, until
 
 pytestmark = pytest.mark.quick_clock
 
@@ -431,6 +431,23 @@ async def test_a_burst_of_streams_is_decoded_and_delivered_in_turn_with_others(
         assert [(await client.reply(stream)).status for stream in streams] == [200] * 40
     assert [turn for turn in turns if turn[0]][:2] == first_turns
     assert len(server.heads) == 40
+
+
+async def test_a_request_leaves_in_the_turn_in_which_it_is_decoded(http2, backend, monkeypatch):
+    running = await http2(await backend())
+    flush = multiplexer.Multiplexer._flush
+    unsent = []
+
+    def flush_in_busy_turn(scheduled):
+        batch = busy_turn()
+        flush(scheduled)
+        unsent.extend(batch.values())
+
+    async with Http2Client(running.port) as client:
+        await client.get()  # only requests on a reused connection are batched
+        monkeypatch.setattr(multiplexer.Multiplexer, "_flush", staticmethod(flush_in_busy_turn))
+        assert (await client.get()).status == 200
+    assert not unsent
 
 
 async def test_an_idle_connection_is_closed(http2, backend):

@@ -76,8 +76,12 @@ WINDOW = replace(BUCKET, algorithm="sliding_window")
 BOTH = pytest.mark.parametrize("limit", [BUCKET, WINDOW], ids=lambda limit: limit.algorithm)
 
 
+def admit(counter, key, now):
+    return counter.admit(key, now, lambda: now)
+
+
 def admitted(counter: RateCounter, count: int, now: float = 100.0, key: bytes = b"k") -> int:
-    return sum(counter.admit(key, now, now) == 0.0 for _ in range(count))
+    return sum(admit(counter, key, now) == 0.0 for _ in range(count))
 
 
 @BOTH
@@ -99,7 +103,7 @@ def test_four_workers_decide_like_one(limit, requests):
     now = 100.0
     for worker, pause_s in requests:
         now += pause_s
-        assert workers[worker].admit(b"k", now, now) == alone.admit(b"k", now, now)
+        assert admit(workers[worker], b"k", now) == admit(alone, b"k", now)
 
 
 @BOTH
@@ -110,9 +114,9 @@ def test_a_client_that_waits_as_told_is_admitted_but_never_at_twice_the_limit(li
     times = []
     for pause_s in pauses:
         now += pause_s
-        if wait_s := counter.admit(b"k", now, now):
+        if wait_s := admit(counter, b"k", now):
             now += wait_s + 1e-6
-            assert counter.admit(b"k", now, now) == 0.0
+            assert admit(counter, b"k", now) == 0.0
         times.append(now)
         assert sum(at > now - 10.0 for at in times) <= 24
 
