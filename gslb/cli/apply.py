@@ -20,7 +20,6 @@ from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK
 from gslb.cli.cluster import find_access, host_urls, node_urls
 from gslb.cli.options import (
     DIRECTORY,
-    FILE,
     accept_findings_option,
     json_option,
     own_config_option,
@@ -40,7 +39,7 @@ from gslb.config.files.bundle import (
 )
 from gslb.config.files.bundle_texts import packed_for_bundle
 from gslb.config.files.credentials import LOCKOUT
-from gslb.config.files.deploy_keys import PRIVATE_FILE, DeployKey, read_public_keys
+from gslb.config.files.deploy_keys import KEY_VARIABLE, PRIVATE_FILE, DeployKey, read_public_keys
 from gslb.config.files.revisions import AUTHOR_MAX
 from gslb.config.files.source import KeyChecks
 from gslb.config.files.texts import ConfigTexts, Revision
@@ -54,25 +53,14 @@ from gslb.errors import ConfigError, GslbError, InvalidBundle
 from gslb.model.findings import ConfigFinding, accept_option, parse_names
 from gslb.model.identifiers import NodeId, is_region_node
 
-KEY_VARIABLE = "GSLB_DEPLOY_KEY_FILE"
 ACCEPTED_MAX = 8000  # characters; a manifest also needs room for the names of the nodes
 NO_IMPACT = "no client moves, and every name keeps its answers"
 DRY_RUN = "Nothing was changed: this is a dry run."
 
 _cluster_options = together(
-    click.option(
-        "--key",
-        "key_file",
-        type=FILE,
-        envvar=KEY_VARIABLE,
-        help=f"The file with the private deploy key [default: {PRIVATE_FILE} beside the configuration].",
-    ),
     accept_findings_option,
     click.option("--yes", "-y", is_flag=True, help="Don't ask for confirmation."),
     click.option("--dry-run", is_flag=True, help="Show the plan, and change nothing."),
-    click.option(
-        "--author", help="The name for the history [default: the name of this user account]."
-    ),
     click.option(
         "--node",
         "nodes",
@@ -95,17 +83,15 @@ class _Options:
     """The options that both commands have."""
 
     directory: Path
-    key_file: Path | None = None
     accept: Sequence[str] = ()
     yes: bool = False
     dry_run: bool = False
-    author: str | None = None
     nodes: Sequence[str] = ()
     without: Sequence[str] = ()
 
     @property
     def key_path(self) -> Path:
-        return self.key_file or self.directory.resolve().parent / PRIVATE_FILE
+        return Path(os.environ.get(KEY_VARIABLE) or self.directory.resolve().parent / PRIVATE_FILE)
 
 
 def _version_name(version: str) -> str:
@@ -163,7 +149,9 @@ def rollback(as_json: bool, **options: Any) -> int:
     """
     chosen = _Options(**options)
     is_in_folder = (
-        chosen.key_file or os.access(chosen.key_path, os.F_OK) or find_access(chosen.directory)
+        os.environ.get(KEY_VARIABLE)
+        or os.access(chosen.key_path, os.F_OK)
+        or find_access(chosen.directory)
     )
     command = _roll_back if is_in_folder else _roll_back_host
     return _run(lambda session: command(session, chosen), as_json=as_json)
@@ -172,22 +160,17 @@ def rollback(as_json: bool, **options: Any) -> int:
 # For the recovery from a compromise
 
 
-def _recovery_options(directory: Path, **options: Any) -> _Options:
-    key_file = os.environ.get(KEY_VARIABLE)
-    return _Options(directory=directory, key_file=Path(key_file) if key_file else None, **options)
-
-
 def apply_at_once(directory: Path, accept: Sequence[str], tokens: Sequence[str]) -> None:
     """Do what ``gslb apply --skip-canary --yes`` does, with no way back. Raises `GslbError`."""
     session = RolloutSession(as_json=False, other_tokens=tokens)
-    options = _recovery_options(directory, accept=[*accept, f"{LOCKOUT}/own"], yes=True)
+    options = _Options(directory=directory, accept=[*accept, f"{LOCKOUT}/own"], yes=True)
     session.say(_apply(session, options, skip_canary=True, is_final=True))
 
 
 def confirmed_texts(directory: Path, urls: Sequence[str]) -> dict[str, bytes] | None:
     """Return the texts of the newest confirmed bundle; None unless one of these edges has them."""
     session = RolloutSession(as_json=False)
-    options = _recovery_options(directory, nodes=urls)
+    options = _Options(directory=directory, nodes=urls)
     with contextlib.suppress(GslbError):
         key = DeployKey.read(options.key_path)
         _connect(session, options)
@@ -236,7 +219,7 @@ def _draft(session: RolloutSession, options: _Options, cluster: str, **fields: A
         cluster=cluster,
         version=_next_version(session),
         parent=max(view.own.newest for view in session.views),
-        author=(options.author or client.operator())[:AUTHOR_MAX],
+        author=client.operator()[:AUTHOR_MAX],
         accepted=tuple(sorted(parse_names(accepted))),
         **fields,
     )
@@ -543,7 +526,7 @@ def _roll_back(session: RolloutSession, options: _Options) -> str:
 
 def _roll_back_host(session: RolloutSession, options: _Options) -> str:
     """Roll back the nodes of this host, and return the summary of a success."""
-    query = {"accept": ",".join(options.accept), "author": options.author or client.operator()}
+    query = {"accept": ",".join(options.accept), "author": client.operator()}
     given = [host_urls(options.directory, node) for node in options.nodes or [""]]
     session.connect([url for urls in given for url in urls.values()])
     urls = {view.node: session.url(text) for text, view in session.overviews.items()}

@@ -44,9 +44,6 @@ override_options = together(
     ),
     click.option("--reason", default="", help="The reason, which is shown with the override."),
     click.option(
-        "--author", default=None, help="Who sets the override [default: the current user]."
-    ),
-    click.option(
         "--break-glass",
         is_flag=True,
         help="Ignore the `safety` rules. This is recorded in the history.",
@@ -184,7 +181,7 @@ def _override(
     if not as_json:
         _print_cost(cost)
 
-    body["author"] = body.get("author") or client.operator()
+    body["author"] = client.operator()
     responses, refusing = _send(urls, body, skip_unaware=not node)
     if cost_node in responses.documents:
         responses.documents[cost_node] |= json_fields(cost)

@@ -36,7 +36,7 @@ def use_bundles(cluster: Cluster) -> None:
 
 def apply_command(cluster: Cluster, *options: str) -> list[str]:
     """Return the arguments that apply the operator's configuration."""
-    return ["apply", str(config_directory(cluster)), "--yes", "--author", "ada", *options]
+    return ["apply", str(config_directory(cluster)), "--yes", *options]
 
 
 def rollback_command(cluster: Cluster, *options: str) -> list[str]:

@@ -142,7 +142,7 @@ def test_apply_goes_in_waves_and_rollback_undoes_it(new_cluster):
     events = cluster.api("/events", on="dublin")["events"]
     applied = [event for event in events if event["state"] == "applied"]
     assert applied
-    assert all("ada" in json.dumps(event) for event in applied)
+    assert all(client.operator() in json.dumps(event) for event in applied)
     assert all("zones.example.com.records" in json.dumps(event) for event in applied)
 
     apply(cluster, 2, "--skip-canary")
@@ -284,7 +284,7 @@ def test_after_a_killed_command_the_nodes_go_back_and_one_that_returns_takes_not
     interrupted_apply(cluster, "dublin-a", after_s=1)
     assert releases(cluster) == {"2"}
     refused = run(cluster, *apply_command(cluster), exit_code=1)
-    assert "ada is applying" in refused["summary"]
+    assert f"{client.operator()} is applying" in refused["summary"]
 
     cluster.start("edge-2")
     cluster.wait(LEASE_S)
@@ -376,7 +376,7 @@ def test_of_two_confirmations_across_a_partition_the_higher_wins_and_says_so(new
     cluster.until(lambda: versions(cluster) == {FUTURE}, CATCH_UP_S)
     cluster.wait(2)
     [text] = [one.text for one in cluster.status().problems if one.rule == "config_refused"]
-    assert f"{FUTURE} of bob has replaced {second} of ada" in text
+    assert f"{FUTURE} of bob has replaced {second} of {client.operator()}" in text
 
 
 # Nodes that can't take part

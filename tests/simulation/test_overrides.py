@@ -43,14 +43,15 @@ def region(new_cluster):
     return cluster
 
 
-def test_a_drain_is_obeyed_and_shown_everywhere_until_it_is_removed(new_cluster):
+def test_a_drain_is_obeyed_and_shown_everywhere_until_it_is_removed(new_cluster, monkeypatch):
     cluster = new_cluster(servers_per_region=1)
     configure(cluster)
     start(cluster)
     assert dns_region(cluster) == redirect_region(cluster) == "dublin"
-    cluster.output("drain", "dublin", "--reason", "new disks", "--author", "ada")
-    assert dns_region(cluster) == redirect_region(cluster) == "virginia"
     author = f'"{client.operator()} for ada"'
+    monkeypatch.setenv("SUDO_USER", "ada")
+    cluster.output("drain", "dublin", "--reason", "new disks")
+    assert dns_region(cluster) == redirect_region(cluster) == "virginia"
     reason = region_status(cluster, "dublin")["reason"]
     assert f'an override forces it: "new disks", set by {author}' in reason
     assert cluster.metric('gslb_overrides{action="drain"}') == 1

@@ -13,15 +13,16 @@ from tests.simulation.config_edits import set_steering, use_geo_database
 from tests.simulation.network import DNS_PORT, network
 from tests.simulation.trace import NEAREST
 
-DRAIN = "drain", "dublin", "--reason", "new disks", "--author", "ada"
+DRAIN = "drain", "dublin", "--reason", "new disks"
 
 
 @pytest.mark.slow
-def test_an_override_and_the_new_state_of_its_region_are_events(new_cluster):
+def test_an_override_and_the_new_state_of_its_region_are_events(new_cluster, monkeypatch):
     cluster = new_cluster()
     cluster.start()
     cluster.wait(DISCOVERY_S)  # until then, a node distrusts its clock and stores no events
     drained_at = time.time()
+    monkeypatch.setenv("SUDO_USER", "ada")
     cluster.output(*DRAIN)
     cluster.wait(2)  # a distant node writes its events, and the edge polls once a second
     events = {
@@ -37,12 +38,15 @@ def test_an_override_and_the_new_state_of_its_region_are_events(new_cluster):
 
 
 @pytest.mark.slow
-def test_a_drain_is_remembered_after_its_edge_has_died_and_redis_has_lost_it(new_cluster):
+def test_a_drain_is_remembered_after_its_edge_has_died_and_redis_has_lost_it(
+    new_cluster, monkeypatch
+):
     cluster = new_cluster(edge_count=2, servers_per_region=1)
     network.hosts["edge-2"].clock_error_s = 3600
     cluster.start()
     cluster.wait(DISCOVERY_S)
     assert ("clock_skew", "edge-2") in cluster.problems("edge-2")
+    monkeypatch.setenv("SUDO_USER", "ada")
     cluster.output(*DRAIN, on="edge-2")
     cluster.wait(2)
     cluster.kill("edge-2", "redis")
@@ -72,7 +76,9 @@ def test_a_drain_is_remembered_after_its_edge_has_died_and_redis_has_lost_it(new
 
 
 @pytest.mark.slow
-def test_the_history_shows_where_the_clients_of_a_drained_region_went(new_cluster, tmp_path):
+def test_the_history_shows_where_the_clients_of_a_drained_region_went(
+    new_cluster, tmp_path, monkeypatch
+):
     cluster = new_cluster(servers_per_region=1)
     use_geo_database(cluster, tmp_path / "geo.mmdb", {"0.0.0.0/0": "US", "141.0.0.0/8": "DE"})
     cluster.start()
@@ -83,6 +89,7 @@ def test_the_history_shows_where_the_clients_of_a_drained_region_went(new_cluste
         )
         assert answer == [address("dublin-a")]
     cluster.until(lambda: cluster.api("/clients")["measured"], within_s=16, poll_s=1)
+    monkeypatch.setenv("SUDO_USER", "ada")
     cluster.output(*DRAIN)
     moved = "clients of dublin moved to virginia"
     cluster.until(lambda: moved in cluster.output("history"), within_s=10, poll_s=1)

@@ -48,13 +48,14 @@ def sent_by_the_edge(cluster):
 
 
 @pytest.mark.slow
-def test_the_reasons_of_silences_and_overrides_are_quoted(new_cluster):
+def test_the_reasons_of_silences_and_overrides_are_quoted(new_cluster, monkeypatch):
     """Another node may have set them. The dashboard shows `GET /cluster` as it is."""
     cluster = new_cluster()
     cluster.start()
     cluster.wait_ready()
     cluster.output("alerts", "silence", "latency", "--reason", 'x"; run y')
-    cluster.output("drain", "dublin", "--reason", 'x"; run y', "--author", "the admin")
+    monkeypatch.setenv("SUDO_USER", "the admin")
+    cluster.output("drain", "dublin", "--reason", 'x"; run y')
     [override] = cluster.status().overrides
     assert override.reason == '"x\'; run y"'
     assert override.author.endswith('the admin"')

@@ -114,7 +114,7 @@ def verified_manifest(signed: str, keys: Sequence[str], cluster: str) -> Manifes
     if not _is_signed(signed, keys):
         raise InvalidBundle(
             f"the bundle isn't signed with a key in this node's {PUBLIC_FILE}: "
-            "use another --key, or add its public key to that file"
+            "use another deploy key, or add its public key to that file"
         )
     try:
         manifest = manifest_of(signed)

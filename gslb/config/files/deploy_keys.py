@@ -18,6 +18,7 @@ from gslb.errors import ConfigError, ConfigProblem, GslbError
 
 PRIVATE_FILE = "deploy.key"
 PUBLIC_FILE = "deploy.pub"
+KEY_VARIABLE = "GSLB_DEPLOY_KEY_FILE"
 PUBLIC_KEYS_MAX = 16
 FILE_BYTES_MAX = 16_384
 KEY_BYTES = 32
@@ -44,8 +45,8 @@ class DeployKey:
             match = _PRIVATE_KEY.fullmatch(_read(path).strip())
         except OSError as error:
             raise GslbError(
-                f"can't read the deploy key {path}: {error.strerror}; name its file with --key, "
-                "or see docs/howto/apply.md if it is lost"
+                f"can't read the deploy key {path}: {error.strerror}; name its file in "
+                f"{KEY_VARIABLE}, or see docs/howto/apply.md if it is lost"
             ) from None
         if match is None:
             raise GslbError(f"{path} is not a private deploy key; {GENERATE}")
