@@ -55,17 +55,6 @@ server_options = together(
         help="The maximum number of concurrent requests per node; 0 for no limit.",
     ),
     click.option(
-        "--health-check-url",
-        metavar="URL",
-        help="A health check for this server: /path, or http://host:port/path.",
-    ),
-    click.option("--timeout-ms", type=int, help="The timeout of the health check."),
-    click.option(
-        "--protocol",
-        type=click.Choice(["http", "https", "tcp"]),
-        help="With tcp, health checks only open a connection.",
-    ),
-    click.option(
         "--priority",
         type=int,
         help="The available servers with the lowest number get all requests.",
@@ -169,8 +158,6 @@ def _add_action_command(verb: str, help_text: str) -> None:
         return _send_change(url, f"{path}/{verb}", "POST", as_json=as_json)
 
 
-_add_action_command("drain", "Send no new requests to a server; active requests finish.")
-_add_action_command("undrain", "Send requests to a drained server again.")
 _add_action_command("reset", "Undo all changes to a server since it was configured or added.")
 _add_action_command(
     "remove",

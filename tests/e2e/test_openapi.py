@@ -43,8 +43,6 @@ CHANGES = {
     "POST /v1/silence": ("/v1/silence", {"rule": "latency"}),
     "POST /v1/servers": ("/v1/servers", ADDED),
     "PATCH /v1/servers/{pool}/{server_id}": (SERVER, {"weight": 7}),
-    "POST /v1/servers/{pool}/{server_id}/drain": (f"{SERVER}/drain", None),
-    "POST /v1/servers/{pool}/{server_id}/undrain": (f"{SERVER}/undrain", None),
     "POST /v1/servers/{pool}/{server_id}/reset": (f"{SERVER}/reset", None),
     "DELETE /v1/servers/{pool}/{server_id}": ("/v1/servers/web/new", None),
     "POST /v1/reload": ("/v1/reload?accept=clients-move", None),

@@ -246,7 +246,7 @@ class Recorder:
         for name in ("old", "new"):
             run("servers add", f"pods --id {name} --host {address('dublin-web-1')} --port 80")
             if name == "old":
-                for verb in ("drain", "undrain", "reset", "remove"):
+                for verb in ("reset", "remove"):
                     run(f"servers {verb}", "pods/old")
         run("servers set", "pods/new --weight 2")
 

@@ -137,10 +137,10 @@ def test_discovered_servers_stay_while_dns_fails_even_after_a_restart(cluster, r
 @pytest.mark.slow
 def test_a_discovered_server_can_be_drained(cluster, resolver):
     server = f"web/{address(FIRST)}:{HTTP_PORT}"
-    cluster.output("servers", "drain", server, on="dublin")
+    cluster.output("drain", f"dublin/{server}", on="dublin")
     assert set(responding_servers(cluster)) == {SECOND}
     assert address(FIRST) in cluster.output("servers", on="dublin")
-    cluster.output("servers", "undrain", server, on="dublin")
+    cluster.output("undrain", f"dublin/{server}", on="dublin")
     wait_for_servers(cluster, FIRST, SECOND)
 
 

@@ -144,7 +144,7 @@ def test_a_removed_server_finishes_its_requests_and_no_client_notices(cluster):
     server = cluster.add("slow", SlowServer)
     cluster.start("slow")
     for name in CONFIGURED:
-        assert call(cluster, "POST", f"/servers/web/{name}/drain")[0] == 200
+        assert call(cluster, "PATCH", f"/servers/web/{name}", {"status": "MAINTENANCE"})[0] == 200
     assert register(cluster, "slow", host=address("slow"), health_check_url="/health")[0] == 201
     cluster.wait(1)
     assert set(responding_servers(cluster)) == {"slow"}
@@ -158,7 +158,7 @@ def test_a_removed_server_finishes_its_requests_and_no_client_notices(cluster):
     cluster.until(lambda: server_entry(cluster, "slow")["active_connections"] == 2, within_s=2)
 
     for name in CONFIGURED:
-        assert call(cluster, "POST", f"/servers/web/{name}/undrain")[0] == 200
+        assert call(cluster, "POST", f"/servers/web/{name}/reset")[0] == 200
     status, removed = call(cluster, "DELETE", "/servers/web/slow")
     assert (status, removed["removed"]) == (200, True)
     wait_for_servers(cluster, *CONFIGURED)
@@ -221,17 +221,16 @@ def test_a_corrupt_database_is_renamed_and_reported_and_a_missing_one_is_recreat
 @pytest.mark.slow
 def test_a_refused_command_says_what_is_wrong(cluster):
     for command, exit_code, message in (
-        ("drain web/nobody", 1, "no server 'nobody' in pool 'web'"),
-        (f"drain {FIRST}", 2, "write POOL/ID"),
+        ("reset web/nobody", 1, "no server 'nobody' in pool 'web'"),
+        (f"reset {FIRST}", 2, "write POOL/ID"),
         (f"remove web/{FIRST}", 1, "configured or discovered"),
         (f"set web/{FIRST}", 2, "nothing to change"),
         (f"set web/{FIRST} --weight -1", 2, "weight"),
         ("add wed --host 127.0.0.1 --port 9", 2, "no pool 'wed'; known: web"),
-        ("add web --host 127.0.0.1 --port 9 --protocol udp", 2, "udp"),
     ):
         arguments = *command.split(), "--region", "dublin"
         assert message in servers_command(cluster, *arguments, exit_code=exit_code)
-    servers_command(cluster, "drain", f"web/{FIRST}", "--region", "nowhere", exit_code=2)
+    servers_command(cluster, "reset", f"web/{FIRST}", "--region", "nowhere", exit_code=2)
     servers_command(cluster, "list", exit_code=2)
 
 
@@ -243,7 +242,7 @@ def test_commands_find_the_region_of_their_host_and_an_edge_refers_to_it(new_clu
     cluster.file("virginia.yaml").set("balancer/admin", "127.0.0.1:9472")
     cluster.start("edge-1", "dublin")
     cluster.wait(1)
-    assert "nobody" in servers_command(cluster, "drain", "web/nobody", exit_code=1)
+    assert "nobody" in servers_command(cluster, "reset", "web/nobody", exit_code=1)
     with pytest.raises(client.NodeRefused, match="to a region's node") as refusal:
         cluster.api("/servers")
     assert refusal.value.status == 404
@@ -252,11 +251,12 @@ def test_commands_find_the_region_of_their_host_and_an_edge_refers_to_it(new_clu
 
 
 def test_a_drained_server_gets_no_new_requests(cluster):
-    assert call(cluster, "POST", f"/servers/web/{FIRST}/drain")[1]["status"] == "MAINTENANCE"
+    _, server = call(cluster, "PATCH", f"/servers/web/{FIRST}", {"status": "MAINTENANCE"})
+    assert server["status"] == "MAINTENANCE"
     assert set(responding_servers(cluster)) == {SECOND, THIRD}
     assert node_status(cluster, "dublin")["servers"][f"web/{FIRST}"]["state"] == "draining"
     assert cluster.api("/summary", on="dublin")["active_servers"] == 2
-    assert call(cluster, "POST", f"/servers/web/{FIRST}/undrain")[1]["status"] == "ACTIVE"
+    assert call(cluster, "POST", f"/servers/web/{FIRST}/reset")[1]["status"] == "ACTIVE"
     cluster.wait(PLAN_INTERVAL_S)
     assert set(responding_servers(cluster)) == set(CONFIGURED)
     assert registry(cluster)["rows"] == 0
@@ -304,7 +304,7 @@ def test_an_invalid_request_gets_an_error_that_names_the_field(cluster):
         ("GET", "/web/nobody", None, 404, None),
         ("GET", "/nobody", None, 404, None),
         ("GET", "/web/nobody/metrics", None, 404, None),
-        ("POST", "/web/nobody/drain", None, 404, None),
+        ("POST", "/web/nobody/reset", None, 404, None),
         ("PUT", f"/web/{FIRST}", {}, 405, None),
     ):
         received, error = call(cluster, method, f"/servers{path}", body)

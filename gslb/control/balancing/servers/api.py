@@ -5,9 +5,7 @@ Permissions are checked in admin/api.py.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-
-from gslb.admin.handlers import Function, Operations, Reply
+from gslb.admin.handlers import Operations, Reply
 from gslb.admin.request_schema import ServersQuery
 from gslb.common.json_documents import json_fields
 from gslb.control.balancing.servers.component import ServerRegistry
@@ -23,15 +21,10 @@ from gslb.control.balancing.servers.responses import (
 )
 from gslb.control.problems.traffic.models import TrafficSummary
 from gslb.errors import ChangeRefused
-from gslb.model import MAINTENANCE, ServerKey
+from gslb.model import ServerKey
 from gslb.runtime.component import Component
 
-# The summary of each action, and the settings that it changes. None restores the configured value.
-ACTIONS: Mapping[str, tuple[str, PartialSettings]] = {
-    "drain": ("Drain a server: send it no new requests", {"status": MAINTENANCE}),
-    "undrain": ("Send requests to a drained server again", {"status": None}),
-    "reset": ("Revert all changes to a server", dict.fromkeys(CHANGEABLE)),
-}
+_RESET: PartialSettings = dict.fromkeys(CHANGEABLE)  # None restores the configured value
 SERVER_PATH = "/servers/{pool}/{server_id}"
 
 
@@ -78,8 +71,13 @@ class ServersApi(Component):
             self._preview_remove,
         )
         api.get(f"{SERVER_PATH}/metrics", "Recent samples of a server's traffic", self._history)
-        for name, (summary, changes) in ACTIONS.items():
-            api.change("POST", f"{SERVER_PATH}/{name}", summary, *self._action_handlers(changes))
+        api.change(
+            "POST",
+            f"{SERVER_PATH}/reset",
+            "Revert all changes to a server",
+            self._reset,
+            self._preview_reset,
+        )
 
     def _summary(self) -> TrafficSummary:
         return self._registry.summary()
@@ -134,19 +132,14 @@ class ServersApi(Component):
         key = ServerKey(pool, server_id)
         return self._registry.preview(key, self._registry.removal(key))
 
-    def _action_handlers(self, changes: PartialSettings) -> tuple[Function, Function]:
-        """Return the handler that applies `changes` to a server, and the one for a dry run."""
+    async def _reset(self, pool: str, server_id: str) -> ServerDetails:
+        key = ServerKey(pool, server_id)
+        await self._registry.change(key, _RESET)
+        return self._registry.server(key)
 
-        async def apply(pool: str, server_id: str) -> ServerDetails:
-            key = ServerKey(pool, server_id)
-            await self._registry.change(key, changes)
-            return self._registry.server(key)
-
-        def preview(pool: str, server_id: str) -> ServerPreview:
-            key = ServerKey(pool, server_id)
-            return self._registry.preview(key, self._registry.modification(key, changes))
-
-        return apply, preview
+    def _preview_reset(self, pool: str, server_id: str) -> ServerPreview:
+        key = ServerKey(pool, server_id)
+        return self._registry.preview(key, self._registry.modification(key, _RESET))
 
 
 def no_servers() -> ChangeRefused:
