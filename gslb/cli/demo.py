@@ -40,18 +40,13 @@ HEALTHY_MAX_S = 10.0
 
 @click.command()
 @click.option(
-    "--redis",
-    metavar="URL",
-    help="Share state through this Redis [default: a temporary one].",
-)
-@click.option(
     "--config",
     "directory",
     type=DIRECTORY,
     default=packaged_data.regions_directory,
     help="A configuration whose nodes and servers are all on this host [default: the sample].",
 )
-def demo(redis: str | None, directory: Path) -> int:
+def demo(directory: Path) -> int:
     """Run two edges, all regions, sample servers and visitors on this host.
 
     Prints the address of the dashboard, where you can kill a region and watch its clients move.
@@ -72,11 +67,11 @@ def demo(redis: str | None, directory: Path) -> int:
         )
     lock = demo_lock(edge_settings(config, edges[0]).admin)
     signals = _Signals()
-    with lock, private_folder() as folder, contextlib.ExitStack() as stack:
-        if redis:
-            store = DemoStore("the Redis of --redis", redis)
-        else:
-            store = stack.enter_context(shared_store(folder, give_up=lambda: signals.stop))
+    with (
+        lock,
+        private_folder() as folder,
+        shared_store(folder, give_up=lambda: signals.stop) as store,
+    ):
         cluster = Cluster(config, directory, folder, [store.url], edges)
         return _run_live(cluster, regions, service, store, signals)
 

@@ -53,7 +53,6 @@ COMMANDS_BY_TASK = {
         ("explain", "node", "Show which region a client gets, and why."),
         ("alerts", "alerts", "Show and silence alerts."),
         ("history", "history", "Show past failures, overrides and events."),
-        ("geo", "geo", "Look up the location of an address."),
     ),
     "Move traffic": (
         ("drain", "overrides", "Send no new clients to a region or a server."),

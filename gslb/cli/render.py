@@ -61,7 +61,7 @@ def table(*columns: str) -> Table:
     return Table(*columns, box=None, pad_edge=False, header_style="bold")
 
 
-def format_location(location: NamedLocation) -> str:
+def _format_location(location: NamedLocation) -> str:
     """Format a GeoIP location on one line."""
     parts = filter(None, (location.country, location.subdivision, location.continent))
     name = f", {location.name}" if location.name else ""
@@ -136,7 +136,7 @@ def _describe_client(explanation: Explanation) -> str:
     """Describe a client's location, autonomous system and networks."""
     text = "not in the GeoIP database"
     if explanation.location:
-        text = format_location(explanation.location)
+        text = _format_location(explanation.location)
     if explanation.asn:
         text += f"; AS{explanation.asn} {explanation.asn_organization}"
     if explanation.networks:

@@ -211,7 +211,6 @@ class Recorder:
         Path("empty").mkdir()
         with contextlib.chdir("empty"):
             self._run("generate keys --deploy", "--config .")
-        self._run("geo lookup", "81.2.69.142 --config config")
         self._run("dnssec init", f"{ZONE} --config config")
         cluster.file("gslb.yaml").update(f"zones/{ZONE}", dnssec=True)
         self._run("check", "--config config")

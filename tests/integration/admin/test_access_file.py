@@ -154,7 +154,7 @@ def test_commands_in_the_folder_of_init_need_neither_options_nor_secrets(edge, m
     assert gslb(f"init new --domain app.example.com --edge 192.0.2.53 {region}").exit_code == 0
     monkeypatch.chdir("new")
     write_access(edge.url, edge.fingerprint)
-    for command in ("check", "zone delegation app.example.com", "geo lookup 141.20.0.1"):
+    for command in ("check", "zone delegation app.example.com"):
         assert gslb(command).exit_code == 0
     gslb("plan")
     assert edge.tokens == ["Bearer secret"]

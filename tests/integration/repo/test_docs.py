@@ -147,7 +147,7 @@ def test_a_documented_target_exists(where: str, line: str) -> None:
         "edge --nam edge-1",
         "edge",
         "explain www.example.com",
-        "geo lokup 1.2.3.4",
+        "zone clams",
         "check config extra",
         "drill x --kind y",
     ],
