@@ -29,7 +29,7 @@ tests:
       - {series: 'gslb_alert_firing{instance="e1", level="page", rule="region_down", subject="eu"}', values: '1x5'}
       - {series: 'gslb_alert_firing{instance="e2", level="page", rule="region_down", subject="eu"}', values: '1x5'}
       - {series: 'gslb_alert_firing{instance="e1", level="page", rule="latency", subject="eu/web"}', values: '0x5'}
-      - {series: 'gslb_alert_firing{instance="e1", level="ticket", rule="forced_up", subject="us"}', values: '1x5'}
+      - {series: 'gslb_alert_firing{instance="e1", level="ticket", rule="override_stale", subject="us"}', values: '1x5'}
     alert_rule_test:
       - eval_time: 10s
         alertname: GslbPage
@@ -39,8 +39,8 @@ tests:
       - eval_time: 10s
         alertname: GslbTicket
         exp_alerts:
-          - exp_labels: {rule: forced_up, subject: us, severity: warning}
-            exp_annotations: {summary: "forced_up us: run gslb status"}
+          - exp_labels: {rule: override_stale, subject: us, severity: warning}
+            exp_annotations: {summary: "override_stale us: run gslb status"}
   - name: all edges dead page
     interval: 5s
     input_series:

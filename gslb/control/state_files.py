@@ -31,4 +31,5 @@ class StateFiles(Component):
             text = (
                 f"{self._node} can't save {', '.join(unsaved)} in {self._directory.path}: {error}"
             )
-            yield Problem("state_unsaved", f"{self._node} disk", text)
+            # A full disk has the same component, so that both are one problem.
+            yield Problem("resource_shortage", f"{self._node} disk {self._directory.path}", text)

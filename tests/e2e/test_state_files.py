@@ -14,6 +14,7 @@ pytestmark = [pytest.mark.e2e]
 def test_a_node_without_a_usable_disk_starts_and_says_so(small):
     """Nobody can make a folder in /proc, not even root."""
     small.file("gslb.yaml").set("state/directory", "/proc/gslb")
+    small.file("gslb.yaml").add("alerts", {"rules": {"resource_shortage": {"for": "0s"}}})
     words = [
         sys.executable,
         "-m",
@@ -36,7 +37,7 @@ def test_a_node_without_a_usable_disk_starts_and_says_so(small):
         try:
             until(lambda: small.region_of() == "eu-west", 20, "answers")
             until(
-                lambda: "state_unsaved" in [one["rule"] for one in small.status()["alerts"]],
+                lambda: "resource_shortage" in [one["rule"] for one in small.status()["alerts"]],
                 10,
                 "an alert",
             )

@@ -189,7 +189,7 @@ def test_refused_claims_are_shown_until_a_reload_allows_them(new_cluster):
     virginia.claims = [claim(IN_VIRGINIA), claim(NEW, namespace="team-b")]
     run(cluster)
     assert region_of(cluster, NEW) == "dublin"
-    assert ("claims_refused", "virginia") in cluster.problems()
+    assert ("claims_invalid", "virginia") in cluster.problems()
     assert "team-b" in node_report(cluster)
     cluster.file("gslb.yaml").update(f"services/{APPS}", namespaces=["shop", "team-*"])
     reload(cluster)
@@ -202,7 +202,7 @@ def test_a_name_that_two_namespaces_claim_is_reported_until_a_service_settles_it
     run(cluster)
     assert cluster.problems() == set()
     dublin.claims = [claim(IN_BOTH), claim(IN_VIRGINIA, namespace="team-x")]
-    cluster.until(lambda: cluster.problems() == {("claims_conflict", APPS)}, 5)
+    cluster.until(lambda: cluster.problems() == {("claims_invalid", f"{APPS} conflict")}, 5)
     [listed] = cluster.api(f"/claims?search={IN_VIRGINIA}")["names"]
     assert listed["namespaces"] == ["shop", "team-x"]
 
@@ -210,7 +210,7 @@ def test_a_name_that_two_namespaces_claim_is_reported_until_a_service_settles_it
     cluster.file("gslb.yaml").update("services", **{IN_VIRGINIA: service})
     reload(cluster)
     moves_to(cluster, "virginia", IN_VIRGINIA)
-    cluster.until(lambda: cluster.problems() == {("claims_refused", "dublin")}, 5)
+    cluster.until(lambda: cluster.problems() == {("claims_invalid", "dublin")}, 5)
 
 
 def test_a_new_edge_is_ready_when_it_has_the_claims(new_cluster):
@@ -442,7 +442,7 @@ def test_100_000_ingresses_of_one_namespace_leave_room_for_10_000_other_names(ne
     assert claims_status(cluster)["virginia"]["full_namespaces"] == ["flood"]
     for label in ("n0", "n9999", "x0"):
         assert region_of(cluster, f"{label}.apps.{ZONE}") == "virginia"
-    assert ("claims_refused", "virginia") in cluster.problems()
+    assert ("claims_invalid", "virginia") in cluster.problems()
     assert cluster.logged("watcher-2", "is reached: omitting the newest of flood")
     assert "namespace flood" in node_report(cluster)
 
@@ -522,7 +522,7 @@ def test_names_beyond_the_limit_of_the_chain_are_reported_and_stay_valid(new_clu
     cluster, _, _ = prepare(new_cluster)
     sign(cluster)
     run(cluster)
-    cluster.until(lambda: cluster.problems() == {("claims_refused", ZONE)}, 5)
+    cluster.until(lambda: cluster.problems() == {("claims_invalid", ZONE)}, 5)
     cluster.wait(WITHIN_S)
     regions, are_real = zip(
         *(validated(cluster, each) for each in (IN_BOTH, IN_VIRGINIA)), strict=True

@@ -141,7 +141,7 @@ def test_the_command_for_a_dead_server_that_is_forced_up_ends_the_override(new_c
     cluster = started(new_cluster)
     cluster.output("override", "force", "up", "dublin/web/dublin-web-1", "--reason", "test")
     cluster.kill("dublin-web-1")
-    run(cluster, cluster.until(lambda: shown(cluster, "forced_up"), within_s=15))
+    run(cluster, cluster.until(lambda: shown(cluster, "override_stale"), within_s=15))
     cluster.until(lambda: cluster.problems() == {("servers_down", "dublin/web")}, within_s=5)
 
 

@@ -117,7 +117,9 @@ def test_with_manual_failback_a_region_waits_for_the_operator(new_cluster):
     cluster = new_cluster(servers_per_region=1)
     configure(cluster)
     remove_redis(cluster)
-    cluster.file("gslb.yaml").update("alerts", rules={"override_stale": {"keep": "0s"}})
+    cluster.file("gslb.yaml").update(
+        "alerts", rules={"override_stale": {"for": "0s", "keep": "0s"}}
+    )
     cluster.file("dublin.yaml").add("failback", "manual")
     start(cluster)
     cluster.kill("dublin")

@@ -117,7 +117,7 @@ def test_bad_configurations_are_refused_even_by_an_edge_that_restarts(new_cluste
 @pytest.mark.slow
 def test_a_full_disk_is_reported_and_an_override_works_despite_it(new_cluster):
     trace = play(
-        new_cluster, Step(Action.FILL_DISK, "edge-1", 20, 15), Step(Action.DRAIN, "dublin", 22, 5)
+        new_cluster, Step(Action.FILL_DISK, "edge-1", 20, 75), Step(Action.DRAIN, "dublin", 22, 5)
     )
     assert regions_of_berlin(trace) == ["dublin", "virginia", "dublin"]
     assert any("No space left on device" in line for line in trace.log)

@@ -135,7 +135,7 @@ def test_while_the_signer_crashes_the_last_signed_zone_stays_in_service(new_clus
     restart(cluster)
     assert validated(CHALLENGE, "TXT") == ['"old"']
     assert validated(NEAREST)
-    cluster.until(lambda: ("signing_failed", ZONE) in cluster.problems(), within_s=10)
+    cluster.until(lambda: ("dnssec_failed", ZONE) in cluster.problems(), within_s=10)
 
     cluster.file("gslb.yaml").update(f"zones/{ZONE}", records=[MAIL])
     cluster.deploy()
@@ -143,7 +143,7 @@ def test_while_the_signer_crashes_the_last_signed_zone_stays_in_service(new_clus
     assert validated(f"mail.{ZONE}") == []
 
     monkeypatch.undo()
-    cluster.until(lambda: ("signing_failed", ZONE) not in cluster.problems(), within_s=15)
+    cluster.until(lambda: ("dnssec_failed", ZONE) not in cluster.problems(), within_s=15)
     assert validated(CHALLENGE, "TXT") == ['"new"', '"old"']
 
 
@@ -233,7 +233,7 @@ def test_a_clock_that_was_ahead_costs_no_signatures(new_cluster, monkeypatch):
     cluster.kill("redis")
     break_signers(monkeypatch)
     restart(cluster, 60 * DAY_S)
-    cluster.until(lambda: ("signing_failed", ZONE) in cluster.problems(), within_s=15, poll_s=1)
+    cluster.until(lambda: ("dnssec_failed", ZONE) in cluster.problems(), within_s=15, poll_s=1)
     restart(cluster)
     assert validated(NEAREST)
 

@@ -74,11 +74,13 @@ def test_a_state_file_that_cannot_be_written_is_an_alert_and_is_saved_later(new_
     obstacle = folder / ".alerts.new"  # the file is written under this name, and then renamed
     obstacle.mkdir()
     cluster.output("alerts", "silence", "flapping", "--for", "1h")
-    cluster.until(lambda: "state_unsaved" in [rule for rule, _ in cluster.alerts()], within_s=3)
-    assert any("can't save alerts in" in one["text"] for one in cluster.api("/status")["alerts"])
+    cluster.until(lambda: "resource_shortage" in [rule for rule, _ in cluster.alerts()], within_s=3)
+    assert any("can't save alerts in" in one["text"] for one in cluster.api("/alerts")["alerts"])
 
     obstacle.rmdir()
-    cluster.until(lambda: "state_unsaved" not in dict(cluster.problems()), within_s=11, poll_s=1)
+    cluster.until(
+        lambda: "resource_shortage" not in dict(cluster.problems()), within_s=11, poll_s=1
+    )
     assert b"flapping" in (folder / "alerts").read_bytes()
 
 

@@ -233,15 +233,11 @@ class RulesSection(Section):
         description="observers disagree about a region, or none has a fresh view of it",
     )
     override_stale: AlertRule = Field(
-        AlertRule(),
-        description=(
-            "an override without an expiry is older than a day, or a recovered region is held for "
-            "manual `failback`"
-        ),
-    )
-    forced_up: AlertRule = Field(
         AlertRule(for_s=60.0),
-        description="an override keeps a region or a server up although its check fails",
+        description=(
+            "an override keeps something up although its check fails, or has no expiry and is "
+            "older than a day, or a recovered region is held for manual `failback`"
+        ),
     )
     servers_down: AlertRule = Field(
         AlertRule(for_s=300.0),
@@ -280,7 +276,10 @@ class RulesSection(Section):
     )
     resource_shortage: AlertRule = Field(
         AlertRule(for_s=60.0),
-        description="file descriptors, disk or memory of a node are nearly used up",
+        description=(
+            "file descriptors, disk or memory of a node are nearly used up, or it can't write to "
+            "its state directory"
+        ),
     )
     host_overloaded: AlertRule = Field(
         AlertRule(for_s=60.0),
@@ -308,11 +307,12 @@ class RulesSection(Section):
             "record has no address"
         ),
     )
-    signing_failed: AlertRule = Field(
+    dnssec_failed: AlertRule = Field(
         AlertRule(for_s=60.0),
         description=(
-            "an edge can't sign a zone, or can't use its key files. It pages if changes are not "
-            "served, or if signatures are missing or expire within 14 days"
+            "an edge can't sign a zone or use its key files. It pages if changes are not served, "
+            "if signatures are missing or expire within 14 days, or if no DS record of the parent "
+            "zone matches a key"
         ),
     )
     store_unreachable: AlertRule = Field(
@@ -360,17 +360,12 @@ class RulesSection(Section):
         AlertRule(for_s=300.0),
         description="a claimed name has no ready endpoint in any region",
     )
-    claims_refused: AlertRule = Field(
+    claims_invalid: AlertRule = Field(
         AlertRule(for_s=60.0),
-        description="a Kubernetes cluster claims names that it may not claim, or too many",
-    )
-    claims_conflict: AlertRule = Field(
-        AlertRule(for_s=60.0),
-        description="several Kubernetes namespaces claim the same name",
-    )
-    dnssec_ds: AlertRule = Field(
-        AlertRule(level="page"),
-        description="the parent zone has DS records for a zone, but none matches a key of an edge",
+        description=(
+            "a Kubernetes namespace claims names that it may not claim, too many, or the same as "
+            "another one"
+        ),
     )
     certificate_renewal: ExpiryRule = Field(
         ExpiryRule(for_s=600.0),
@@ -394,9 +389,6 @@ class RulesSection(Section):
     )
     geo_database_old: AlertRule = Field(
         AlertRule(), description="an edge's GeoIP database is more than a year old"
-    )
-    state_unsaved: AlertRule = Field(
-        AlertRule(), description="a file of the state directory can't be written, as on a full disk"
     )
     scaling_suspended: AlertRule = Field(
         AlertRule(for_s=30.0),

@@ -44,7 +44,7 @@ RULE_PAGES_MAX = 50  # a rule with so many pages leaves that part to the other r
 PAGE_FOR_MAX_S = 60.0
 UNOBSERVED_MAX_S = 3600.0  # after this time, an alert is resolved although nobody can confirm it
 # By rule, the rule that reports the same fault of the same component once the first no longer does.
-SUCCESSORS = {"region_down": "forced_up", "node_unreachable": "node_missing"}
+SUCCESSORS = {"region_down": "override_stale", "node_unreachable": "node_missing"}
 STARTUP_GRACE_S = 10.0  # a node that starts receives the reports of the others within this time
 TEXT_MAX = 1000
 # A problem that starts this much later than its pending alert is a new one: a rolling deployment

@@ -39,7 +39,7 @@ def forgotten_overrides(
             descriptions.setdefault(override.target, []).append(description)
     for target, texts in descriptions.items():
         text = f"{target} {'; it '.join(texts)}"
-        yield Problem("override_stale", target, text)
+        yield Problem("override_stale", f"{target} forgotten", text)
 
 
 def _describe(override: Override, since: str) -> str:
@@ -79,7 +79,8 @@ def forced_up(failing: Iterable[tuple[Override, str, str]]) -> Iterator[Problem]
         else:
             names = some_names(errors)
             text = f"{target} is forced up{by}, but the checks of {names} fail: {error}"
-        yield Problem("forced_up", target, text)
+        # Only this component has no suffix, so only this problem continues a `region_down` alert.
+        yield Problem("override_stale", target, text)
 
 
 def failback_pending(active: Iterable[Override], status: Status, now_ms: int) -> Iterator[Problem]:

@@ -15,9 +15,8 @@ from gslb.control.problems.merge import ClusterProblem
 from gslb.health.overrides import Override
 from gslb.model.identifiers import NodeId, OverrideTarget
 
-_OVERRIDE_RULES = frozenset({"override_stale", "forced_up"})
 _OUTLIER_RULES = frozenset({"server_slow", "server_failing"})
-_CLAIM_RULES = frozenset({"claims_refused", "claims_conflict", "claims_unready"})
+_CLAIM_RULES = frozenset({"claims_invalid", "claims_unready"})
 # These commands query the region's own node, so they are suggested only there.
 _REGION_COMMANDS = {
     "servers_down": "servers",
@@ -49,14 +48,14 @@ class CommandBuilder:
 
     def _remedy(self, problem: ClusterProblem) -> list[str]:
         """Return the arguments of a command that changes something, if there is a safe one."""
-        target = problem.component.removesuffix(" failback")
+        target = problem.component.removesuffix(" failback").removesuffix(" forgotten")
         if problem.stale:
             return []
         if problem.rule in _OUTLIER_RULES and self._is_known_server(problem):
             return ["drain", target]
-        if problem.rule in _OVERRIDE_RULES:
+        if problem.rule == "override_stale":
             overrides = [override for override in self.overrides if override.target == target]
-            if problem.rule == "forced_up":
+            if problem.component == target:  # it is forced up
                 overrides = [override for override in overrides if override.action == "up"]
             else:
                 overrides = [override for override in overrides if not override.expires_ms]

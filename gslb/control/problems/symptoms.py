@@ -46,7 +46,6 @@ SYMPTOMS = {
     "server_failing": "error_rate",
     "region_degraded": "error_rate",
     "server_slow": "latency",
-    "resource_shortage": "state_unsaved",
     "node_unreachable": "name_server_unreachable",
     "node_missing": "name_server_unreachable",
     "host_overloaded": "name_server_unreachable",

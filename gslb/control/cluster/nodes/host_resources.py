@@ -79,7 +79,7 @@ def _disks(context: NodeContext, plan: Plan) -> Iterator[Supply]:
     ]
     devices = set()
     for folder in (context.directory.path, *log_folders):
-        with contextlib.suppress(OSError):  # the alert `state_unsaved` and the log report it
+        with contextlib.suppress(OSError):  # control/state_files.py and the log report it
             device = folder.stat().st_dev
             disk = os.statvfs(folder)
             if device not in devices:

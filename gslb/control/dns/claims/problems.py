@@ -47,7 +47,7 @@ def claims_refused(region: str, claims: RegionClaims) -> Iterator[Problem]:
             f"too many objects in {some_names(claims.full_namespaces)}: the newest are ignored"
         )
     if texts:
-        yield Problem("claims_refused", region, f"region {region} has {'; and '.join(texts)}")
+        yield Problem("claims_invalid", region, f"region {region} has {'; and '.join(texts)}")
 
 
 def claims_conflict(service: str, conflicts: Mapping[str, Sequence[str]]) -> Problem:
@@ -56,7 +56,7 @@ def claims_conflict(service: str, conflicts: Mapping[str, Sequence[str]]) -> Pro
     text = f"the namespaces {some_names(conflicts[name])} claim {name}, and share its clients"
     if len(conflicts) > 1:
         text += f"; {len(conflicts):,} names of {service} have such a conflict"
-    return Problem("claims_conflict", service, text)
+    return Problem("claims_invalid", f"{service} conflict", text)
 
 
 def claims_unready(service: str, names: Sequence[str]) -> Problem:
@@ -71,4 +71,4 @@ def claims_not_in_zone(zone: str, namespaces: Sequence[str]) -> Problem:
         f"zone {zone} has no room for all names of {some_names(namespaces)}: secondaries and "
         "validating resolvers may give the wildcard's answer for the rest"
     )
-    return Problem("claims_refused", zone, text)
+    return Problem("claims_invalid", zone, text)

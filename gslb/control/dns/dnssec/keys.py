@@ -260,14 +260,14 @@ class DnssecKeys(Component):
         for zone, error in self._file_errors.items():
             text = f"{{nodes}} can't use the key files of {zone}: {error}"
             yield Problem(
-                "signing_failed", f"{zone} keys", text, "" if zone in self._keys else "page"
+                "dnssec_failed", f"{zone} keys", text, "" if zone in self._keys else "page"
             )
         for zone in sorted(zone for zone, one in self._progress.items() if one.has_broken_chain):
             text = (
                 f"the DS records of {zone} in the parent zone match no key at {{nodes}}: "
                 "validating resolvers answer SERVFAIL"
             )
-            yield Problem("dnssec_ds", zone, text)
+            yield Problem("dnssec_failed", f"{zone} DS", text, "page")
 
     def describe(self) -> KeysStatus:
         zones = {zone: self._status(zone) for zone in self._keys.keys() & self._plans.config.zones}

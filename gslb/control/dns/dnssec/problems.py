@@ -26,7 +26,7 @@ def signing_problem(
             state = f"the signatures of {zone} have expired"
         reason = error or "the signer is still working"
         text = f"{state} at {{nodes}}, so resolvers get SERVFAIL there: {reason}"
-        return Problem("signing_failed", zone, text, "page" if error else "")
+        return Problem("dnssec_failed", zone, text, "page" if error else "")
     if not error:
         return None
 
@@ -35,4 +35,4 @@ def signing_problem(
         effect += ", and changes to it are not served"
     text = f"{zone} can't be signed at {{nodes}}; {effect}: {error}"
     is_urgent = has_unsigned_changes or left_s < EXPIRY_PAGE_S
-    return Problem("signing_failed", zone, text, "page" if is_urgent else "")
+    return Problem("dnssec_failed", zone, text, "page" if is_urgent else "")

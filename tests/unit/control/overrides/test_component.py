@@ -291,7 +291,9 @@ def test_a_time_for_sessions_that_would_have_no_effect_is_refused(
         Node(tmp_path).apply(target, action, sessions_until_s=60.0, **options)
 
 
-@pytest.mark.parametrize(("action", "rules"), [("up", ["forced_up"]), ("down", []), ("drain", [])])
+@pytest.mark.parametrize(
+    ("action", "rules"), [("up", ["override_stale"]), ("down", []), ("drain", [])]
+)
 def test_a_failing_region_is_reported_as_forced_up_only_if_it_is(tmp_path, action, rules):
     node = Node(tmp_path)
     node.apply("us-east", action)

@@ -47,7 +47,7 @@ def test_override_without_expiry_is_reported_as_forgotten_after_a_day(target, ac
     made = orders((target, action, "ada", "canary", 0))
     assert forgotten(made, 23) == []
     [problem] = forgotten(made, 24)
-    assert (problem.rule, problem.component) == ("override_stale", target)
+    assert (problem.rule, problem.component) == ("override_stale", f"{target} forgotten")
     assert problem.text == f"{target} {says} since yesterday 17:02 UTC, by ada: canary"
     assert "since 2026-12-23 17:02 UTC" in forgotten(made, 48)[0].text
 

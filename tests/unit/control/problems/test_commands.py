@@ -48,11 +48,11 @@ def command(rule, component, *, on="edge-1", by="eu/a", stale=False):
         ("server_slow", "eu/web", {"on": "eu/a"}, "gslb history --subject eu"),
         ("server_slow", "eu/web/discovered", {}, "gslb history --subject eu"),
         ("server_slow", "eu/web/discovered", {"on": "eu/a"}, "gslb drain eu/web/discovered"),
-        ("forced_up", "eu/web/a", {}, "gslb undrain eu/web/a"),
-        ("forced_up", "u*", {"by": "edge-1"}, ""),
-        ("override_stale", "u*", {"by": "edge-1"}, "gslb undrain 'u*'"),
+        ("override_stale", "eu/web/a", {}, "gslb undrain eu/web/a"),
+        ("override_stale", "u*", {"by": "edge-1"}, ""),
+        ("override_stale", "u* forgotten", {"by": "edge-1"}, "gslb undrain 'u*'"),
         ("override_stale", "u* failback", {"by": "edge-1"}, "gslb undrain 'u*'"),
-        ("override_stale", "eu", {}, "gslb override weight eu auto"),
+        ("override_stale", "eu forgotten", {}, "gslb override weight eu auto"),
     ],
 )
 def test_the_command_for_a_problem(rule, component, options, expected):

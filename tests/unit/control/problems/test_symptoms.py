@@ -36,9 +36,6 @@ def explains(root, symptom, regions):
         (("server_failing", "eu/web/web-1"), ("error_rate", "eu web"), True),
         (("servers_down", "eu/web"), ("capacity_short", "eu"), True),
         (("servers_down", "eu/web"), ("capacity_short", "us"), False),
-        (("resource_shortage", "eu/a disk /var/lib/gslb"), ("state_unsaved", "eu/a disk"), True),
-        (("resource_shortage", "eu/a memory the host"), ("state_unsaved", "eu/a disk"), False),
-        (("resource_shortage", "eu/b disk /var/lib/gslb"), ("state_unsaved", "eu/a disk"), False),
     ],
 )
 def test_explains_matches_root_causes_to_their_symptoms(problem, symptom, explained):
