@@ -18,7 +18,6 @@ from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, show
 from gslb.cli.cluster import active_config, current_texts, edge_urls, load_settings, texts_of
 from gslb.cli.options import (
     DIRECTORY,
-    FILE,
     config_option,
     duration,
     exit_on_signals,
@@ -29,7 +28,6 @@ from gslb.cli.terminal import escape, new_console
 from gslb.common.linux import require_linux
 from gslb.errors import NodeError
 from gslb.tools.drill.history import DrillHistory, DrillResult
-from gslb.tools.drill.html_report import html_report
 from gslb.tools.drill.report import (
     BALANCER_RUNNING_KINDS,
     FAILOVER_KINDS,
@@ -37,7 +35,6 @@ from gslb.tools.drill.report import (
     LIVE_KINDS,
     LOCAL_KINDS,
     SERVER_FAULT_MIN_S,
-    Drill,
     DrillReport,
     DrillSeries,
     DrillSpec,
@@ -84,7 +81,6 @@ def _default_state_directory() -> Path:
     metavar="HOST",
     help="The service that the clients use [default: the first one in REGION].",
 )
-@click.option("--html", type=FILE, help="Also write the report as an HTML page.")
 @click.option(
     "--min-capacity",
     type=click.FloatRange(0, 100),
@@ -92,14 +88,6 @@ def _default_state_directory() -> Path:
     show_default=True,
     metavar="PERCENT",
     help="Refuse the drill if less capacity would be left.",
-)
-@click.option(
-    "--abort-below",
-    type=click.FloatRange(0, 100),
-    default=90,
-    show_default=True,
-    metavar="PERCENT",
-    help="The success rate below which no drill starts, and a live drill is aborted.",
 )
 @click.option("--history", is_flag=True, help="Show the results of earlier drills.")
 @click.option(
@@ -152,14 +140,13 @@ def drill(
         require_linux()
     kinds = _choose_kinds(options["kinds"], live=live, is_series=bool(runs))
     min_capacity = options["min_capacity"] / 100
-    min_success = options["abort_below"] / 100
-    spec = DrillSpec(region, kinds[0], duration_s, min_capacity, min_success, options["service"])
+    spec = DrillSpec(region, kinds[0], duration_s, min_capacity, options["service"])
     try:
         if runs:
             return drills.run_series(spec, kinds, runs)
         if live:
-            return drills.run_live(spec, node, options["html"])
-        return drills.run_local(spec, options["html"])
+            return drills.run_live(spec, node)
+        return drills.run_local(spec)
     except PreCheckFailed as error:
         click.echo(f"the drill can't start now: {error}", err=True)
         return EXIT_FAILURE
@@ -179,27 +166,25 @@ class _Drills:
         self._as_json = as_json
         self._history = DrillHistory(state_directory)
 
-    def run_local(self, spec: DrillSpec, html: Path | None) -> int:
+    def run_local(self, spec: DrillSpec) -> int:
         texts = current_texts(self._directory)
         config = load_settings(texts)
         with _progress() as progress:
-            [(report, records)] = local_drills(StandIn(config, texts), spec, progress)
-        return self._finish(report, records, f"{config.cluster} (local)", html)
+            [report] = local_drills(StandIn(config, texts), spec, progress)
+        return self._finish(report, f"{config.cluster} (local)")
 
-    def run_live(self, spec: DrillSpec, node: str | None, html: Path | None) -> int:
+    def run_live(self, spec: DrillSpec, node: str | None) -> int:
         urls = edge_urls(self._directory, node)
         responding, active = active_config(urls)
         urls.sort(key=lambda url: url != responding)
         config = load_settings(texts_of(active, self._directory))
         target = LiveTarget(config, active.node, urls, spec)
         with self._history.lock(), _progress() as progress:
-            report, records = run_drill(target, spec, progress)
-        return self._finish(report, records, f"{config.cluster} (live)", html)
+            report = run_drill(target, spec, progress)
+        return self._finish(report, f"{config.cluster} (live)")
 
-    def _finish(self, report: DrillReport, records: Drill, cluster: str, html: Path | None) -> int:
+    def _finish(self, report: DrillReport, cluster: str) -> int:
         show(report, _print_report, as_json=self._as_json)
-        if html is not None:
-            html.write_text(html_report(report, records), encoding="utf-8")
         try:
             self._history.add(report, time.time(), cluster)
         except NodeError as error:  # the drill has its result anyway
@@ -216,7 +201,7 @@ class _Drills:
                 stand_in = StandIn(config, texts)
                 reports = []
                 results = local_drills(stand_in, replace(spec, kind=kind), progress, runs)
-                for number, (report, _) in enumerate(results, 1):
+                for number, report in enumerate(results, 1):
                     verdict = "passed" if report.ok else "; ".join(report.violations)
                     progress(f"{kind}: {number} of {runs}, {verdict}")
                     reports.append(report)

@@ -123,9 +123,7 @@ def test_clients_that_stay_in_their_fence_are_explained_and_fail_no_drill(box):
 
 
 def test_a_region_that_loses_its_servers_is_drilled_and_leaves_nothing_behind(box, tmp_path):
-    done = drill(
-        box, "--kind", "servers", "--for", "6s", "--json", "--html", str(tmp_path / "page.html")
-    )
+    done = drill(box, "--kind", "servers", "--for", "6s", "--json")
     assert done.stdout, done.stderr
     report = json.loads(done.stdout)
     assert done.exit_code == 0, report["violations"]
@@ -137,8 +135,6 @@ def test_a_region_that_loses_its_servers_is_drilled_and_leaves_nothing_behind(bo
     assert measurements["requests"] > 20
     assert set(measurements["success"]) == {"TTL-respecting", "TTL-ignoring", "front door"}
     assert min(measurements["success"].values()) >= 0.999
-    # an event of the edge
-    assert "region eu-west is down" in (tmp_path / "page.html").read_text()
     assert ours(tmp_path) == []
     assert "eu-west" in box.gslb_here("drill", "--history").stdout
     assert json.loads(box.gslb_here("drill", "--history", "--json").stdout)[-1]["kind"] == "servers"
@@ -246,7 +242,7 @@ def test_a_real_cluster_is_drilled_with_an_override_that_is_removed_afterwards(
             "--config",
             str(box.config),
         ]
-        ended = started([*words, "--abort-below", "0"], tmp_path)  # its clients wait only 1 s
+        ended = started(words, tmp_path)
         try:
             until(lambda: box.status()["overrides"] != [], 20, "the region is taken out")
         finally:

@@ -217,8 +217,7 @@ class Recorder:
         self._run("zone delegation", f"{ZONE} --config config")
 
         # A drill needs threads and real processes, so its measurements are invented.
-        measurements = sample_drill.drill()
-        drill.local_drills = lambda *_: [(evaluate(measurements), measurements)]
+        drill.local_drills = lambda *_: [evaluate(sample_drill.drill())]
         for command in ("drill", "drill --runs=1", "drill --history"):
             self._run(command, "dublin --config config --state-directory drills")
 

@@ -23,9 +23,6 @@ export class ApiError extends Error {
 
 export const isUnauthorized = (error) => error instanceof ApiError && error.status === 401;
 
-// A drill report embeds its data, and sets `respond(path, query)` to take the place of the node.
-export const offline = { respond: null };
-
 // The token is not in a cookie, because browsers send cookies to every port of a host.
 function authorization() {
   const token = sessionStorage.getItem(TOKEN_KEY);
@@ -33,7 +30,6 @@ function authorization() {
 }
 
 async function request(method, path, query, body) {
-  if (offline.respond) return offline.respond(path, query);
   const headers = authorization();
   if (body) headers["Content-Type"] = "application/json";
   const url = API_PREFIX + (query ? `${path}?${new URLSearchParams(query)}` : path);

@@ -56,13 +56,6 @@ function eventMarks(events, range) {
   return marks.map((mark) => h("i.mark", { "--x": mark.x }, icon(mark.iconName)));
 }
 
-// The events of a drill have a label. One with `until` is drawn as a band.
-function annotation(event, range) {
-  const left = clamp(position(range, event.at), 0, 1);
-  const right = clamp(position(range, event.until || event.at), 0, 1);
-  return h("i.annotation", { "--x": left, "--width": right - left }, h("span", {}, event.label));
-}
-
 function variation(values) {
   const numbers = values.map((value) => value ?? 0);
   return Math.max(...numbers) - Math.min(...numbers);
@@ -181,7 +174,6 @@ function spanLinks(range, selected_ms) {
 }
 
 // #time/CENTER/SECONDS. CENTER is "now", or a time in UTC. Alerts link to this URL.
-// Returns the header, the timeline and the list of events, which the drill report uses, too.
 async function render(center = "now", span_s = "") {
   const span = 1000 * (Number(span_s) || DEFAULT_SPAN_S);
   const now_ms = nodeTime();
@@ -200,14 +192,7 @@ async function render(center = "now", span_s = "") {
   const timeline = h("div.timeline");
   if (hasData) {
     const { rows, showValues } = chartRows(series, range);
-    const labelled = events.filter((event) => event.label).reverse();
-    const unlabelled = events.filter((event) => !event.label).reverse();
-    timeline.append(
-      ...labelled.map((event) => annotation(event, range)),
-      ...eventMarks(unlabelled, range),
-      ...rows,
-      timeAxis(range),
-    );
+    timeline.append(...eventMarks([...events].reverse(), range), ...rows, timeAxis(range));
     addCursor(timeline, series.times, range, selected_ms, (index) => {
       showValues(index);
       cursorTime.textContent = timestamp(series.times[index], true);

@@ -11,10 +11,8 @@ from gslb.admin.explanation import Explanation
 from gslb.control.alerts.models import AlertsResponse, AlertSummary
 from gslb.control.health.responses import MonitoredRegion, ResolvedTarget
 from gslb.control.status.cluster_responses import ClusterResponse
-from gslb.control.status.history.models import EventResponse, EventsResponse
 from gslb.health.overrides import ActiveOverride
 
-EVENTS_MAX = 300
 ALL_RULES = "*"
 
 
@@ -46,11 +44,6 @@ class DrilledEdge:
     def unix_s(self) -> float:
         """Return the Unix time by the edge's clock, which also timestamps its events."""
         return client.request(self.url, "/cluster", ClusterResponse).at
-
-    def events_since(self, from_s: float) -> Sequence[EventResponse]:
-        """Return the grouped events since a Unix time, newest first."""
-        query = {"from": f"{from_s:.3f}", "grouped": "yes", "limit": str(EVENTS_MAX)}
-        return client.request(self.url, "/events", EventsResponse, **query).events
 
     def is_fenced_in(self, service: str, address: str, region: str) -> bool:
         """Return whether a fence leaves the client at `address` no other region than `region`."""

@@ -12,7 +12,6 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
-from gslb.control.status.history.models import EventResponse
 from gslb.model.balancing import Timeouts
 from gslb.tools.demo.server_faults import SERVER_FAULTS
 
@@ -60,7 +59,6 @@ class DrillSpec:
         kind: One of LOCAL_KINDS or LIVE_KINDS.
         duration_s: The duration of the fault.
         min_capacity: The share of a real cluster's capacity that must remain.
-        abort_below: The minimum success rate. Below it, drills don't start and live drills abort.
         service: The service that clients use; None for the first one with the region.
     """
 
@@ -68,7 +66,6 @@ class DrillSpec:
     kind: str
     duration_s: float
     min_capacity: float = 0.5
-    abort_below: float = 0.9
     service: str | None = None
 
 
@@ -116,8 +113,6 @@ class Drill:
         states: The failed region's state changes as (time, state), as observed on an edge.
         description: A human-readable description of the fault.
         aborted: Why the drill was aborted; "" if it wasn't.
-        started_unix_s: The Unix time of the fault, by the clock of that edge.
-        events: The events that this edge has for the time of the drill.
         notes: Describes the clients that don't fail over, by design.
         is_host_fenced_in: Whether a fence keeps this host's requests in the failed region.
         stays_because: As in ClientEnvironment.
@@ -131,8 +126,6 @@ class Drill:
     states: Sequence[tuple[float, str]]
     description: str = ""
     aborted: str = ""
-    started_unix_s: float = 0.0
-    events: Sequence[EventResponse] = ()
     notes: Sequence[str] = ()
     is_host_fenced_in: bool = False
     stays_because: str = ""

@@ -15,7 +15,6 @@ from gslb.admin.access_file import AdminUrl
 from gslb.common.distance import travel_allowance_s
 from gslb.config.compile.plan import compile_plan
 from gslb.config.schema.config import Config
-from gslb.control.status.history.models import EventResponse
 from gslb.errors import GslbError, NodeError
 from gslb.model import UNIX
 from gslb.tools.demo.clients import NoAnswer
@@ -62,6 +61,8 @@ EXPIRY_MARGIN_S = 60
 # Each edge is asked this often to remove the override.
 HEAL_TRIES = 2
 
+# Below this success rate, no drill starts, and a live drill is aborted.
+ABORT_BELOW = 0.9
 # The success rate over this time decides whether a drill is aborted. The message then names the
 # failures among the latest requests.
 SUCCESS_WINDOW_S = 3.0
@@ -284,18 +285,13 @@ def _silenced(target: DrillTarget, spec: DrillSpec) -> Iterator[None]:
 # One drill
 
 
-def run_drill(
-    target: DrillTarget, spec: DrillSpec, progress: Progress
-) -> tuple[DrillReport, Drill]:
+def run_drill(target: DrillTarget, spec: DrillSpec, progress: Progress) -> DrillReport:
     """Run one drill on a running cluster. The fault is always ended, even after an error.
 
     Args:
         target: The cluster.
         spec: The drill to run.
         progress: Receives progress messages.
-
-    Returns:
-        The report, and the records on which it is based.
 
     Raises:
         PreCheckFailed: If the cluster isn't ready for a drill.
@@ -317,7 +313,7 @@ def run_drill(
         # Stop the clients even if the fault is refused.
         stack.callback(clients.stop)
         clients.start(state)
-        _wait_until_served(clients, spec)
+        _wait_until_served(clients)
 
         # Keep the fault up for the whole duration, unless it hurts a real cluster too much.
         started = time.monotonic()
@@ -329,7 +325,7 @@ def run_drill(
                 success = 1.0
                 if target.live and since_s > SUCCESS_WINDOW_S:
                     success = clients.success(SUCCESS_WINDOW_S)
-                if success < spec.abort_below:
+                if success < ABORT_BELOW:
                     reasons = "; ".join(failures(clients.requests[-ABORT_REQUESTS_MAX:]))
                     abort_reason = (
                         f"aborted after {since_s:.1f} s: "
@@ -350,21 +346,15 @@ def run_drill(
             _wait_for_recovery(clients, spec.region, started, ended)
         clients.stop()
 
-        # Convert the start of the fault to the edge's clock, which its events and dashboard use.
+        # Convert the start of the fault to the edge's clock, which its dashboard uses.
         now_s = _node_time(target)
         started_unix_s = now_s - (time.monotonic() - started)
-        events = _events(target, started_unix_s - BEFORE_S)
 
-    drill = replace(
-        _collect_records(clients, spec, started, ended, description, abort_reason),
-        started_unix_s=started_unix_s,
-        events=events,
-    )
-    report = evaluate(drill)
+    report = evaluate(_collect_records(clients, spec, started, ended, description, abort_reason))
     url = str(target.edge.url)
     if target.live and not url.startswith(UNIX):
         report = replace(report, dashboard_url=dashboard_url(url, started_unix_s, now_s))
-    return report, drill
+    return report
 
 
 def _node_time(target: DrillTarget) -> float:
@@ -375,19 +365,11 @@ def _node_time(target: DrillTarget) -> float:
         return time.time()
 
 
-def _events(target: DrillTarget, from_s: float) -> Sequence[EventResponse]:
-    """Fetch the node's events since `from_s`. There are none if the node doesn't answer."""
-    try:
-        return target.edge.events_since(from_s)
-    except (client.NodeUnreachable, client.NodeRefused):
-        return ()
-
-
-def _wait_until_served(clients: ClientSimulator, spec: DrillSpec) -> None:
+def _wait_until_served(clients: ClientSimulator) -> None:
     """Let the clients run before the fault. Raise PreCheckFailed if some are not served."""
     time.sleep(BEFORE_S)
     deadline = time.monotonic() + BEFORE_MAX_S
-    while problem := clients.unserved(spec.abort_below):
+    while problem := clients.unserved(ABORT_BELOW):
         if time.monotonic() >= deadline:
             raise PreCheckFailed(f"clients are not served: {problem}")
         time.sleep(POLL_INTERVAL_S)
@@ -447,7 +429,7 @@ def _collect_records(
 
 def local_drills(
     stand_in: StandIn, spec: DrillSpec, progress: Progress, runs: int = 1
-) -> Iterator[tuple[DrillReport, Drill]]:
+) -> Iterator[DrillReport]:
     """Run a drill `runs` times on this host.
 
     The runs share one cluster, unless they kill Redis, or end before all clients have returned.
