@@ -21,8 +21,8 @@ from gslb.cli.cluster import find_access, host_urls, node_urls
 from gslb.cli.options import (
     DIRECTORY,
     accept_findings_option,
+    config_option,
     json_option,
-    own_config_option,
     together,
 )
 from gslb.cli.reload import wait_for_trial
@@ -136,7 +136,7 @@ def apply(skip_canary: bool, as_json: bool, **options: Any) -> int:
 
 
 @click.command()
-@own_config_option
+@config_option
 @_cluster_options
 def rollback(as_json: bool, **options: Any) -> int:
     """Return to the previous confirmed configuration.

@@ -12,7 +12,7 @@ import click
 
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, show
 from gslb.cli.cluster import current_texts, load_settings
-from gslb.cli.options import json_option, own_config_option
+from gslb.cli.options import config_option, json_option
 from gslb.common.json_documents import dumps
 from gslb.config.files.key_directory import KeyDirectory
 from gslb.config.files.zone_names import by_zone, nameservers
@@ -60,7 +60,7 @@ parent_option = click.option(
     help="Query the parent zone's name servers and the edges, and report problems.",
 )
 @parent_option
-@own_config_option
+@config_option
 @json_option
 def delegation(
     zone: str,

@@ -13,7 +13,7 @@ import click
 
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, request_all, show
 from gslb.cli.cluster import current_texts, edge_urls, load_settings
-from gslb.cli.options import FILE, json_option, node_option, own_config_option, together
+from gslb.cli.options import FILE, config_option, json_option, node_option, together
 from gslb.common.text import one_line
 from gslb.config.files.key_directory import COPY_AGAIN, KeyDirectory
 from gslb.control.dns.dnssec.models import KeyCondition, KeysStatus, ZoneKeyStatus
@@ -96,7 +96,7 @@ class EdgeStatuses:
 
 zone_options = together(
     click.argument("zone", callback=lambda _, __, name: name.lower().removesuffix(".")),
-    own_config_option,
+    config_option,
     json_option,
 )
 force_option = click.option(

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import click
 
-from gslb.cli.options import json_option, own_config_option
+from gslb.cli.options import config_option, json_option
 from gslb.config.files.deploy_keys import PRIVATE_FILE, PUBLIC_FILE, DeployKey
 from gslb.errors import SECRET_PERMISSIONS, ConfigError, GslbError, UnknownName
 from gslb.tools.credentials import NodeKeyPair, generate_key_pair, new_token
@@ -33,7 +33,7 @@ class GeneratedToken:
     is_flag=True,
     help="Write a new key for `gslb apply` to deploy.key and deploy.pub in this directory instead.",
 )
-@own_config_option
+@config_option
 @json_option
 def keys(names: tuple[str, ...], deploy: bool, directory: Path, as_json: bool) -> None:
     """Generate signing keys, so that no host can impersonate another.

@@ -17,7 +17,7 @@ from typing import Any, NoReturn
 import click
 
 from gslb import __version__
-from gslb.cli.options import own_config_option, state_option, together
+from gslb.cli.options import config_option, state_option, together
 from gslb.cli.process import normalize_process
 from gslb.common import linux
 from gslb.common.host_errors import describe_os_error, describe_shortage
@@ -132,7 +132,7 @@ def cli() -> None:
 
 
 start_options = together(
-    own_config_option,
+    config_option,
     click.option(
         "--node-id",
         default=None,
@@ -186,7 +186,7 @@ def region(**options: Any) -> int:
 
 @click.command()
 @click.option("--region", required=True, help="The region that this Kubernetes cluster is.")
-@own_config_option
+@config_option
 @click.option(
     "--node-id",
     default=platform.node,

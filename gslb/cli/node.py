@@ -15,7 +15,7 @@ from gslb.cli import render
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, show
 from gslb.cli.check_results import CheckErrors, CheckSummary, print_check_summary
 from gslb.cli.cluster import current_texts, edge_urls, find_access, load_settings
-from gslb.cli.options import DIRECTORY, json_option, node_options, own_config_option, secrets_option
+from gslb.cli.options import DIRECTORY, config_option, json_option, node_options, secrets_option
 from gslb.config.compile.plan import compile_plan, edge_settings, geo_source
 from gslb.config.files.source import KeyChecks
 from gslb.config.load import load
@@ -32,7 +32,7 @@ from gslb.steering.geo.locate import Locator
 
 @click.command()
 @click.argument("bundle", type=DIRECTORY, required=False, metavar="[DIR]")
-@own_config_option
+@config_option
 @click.option(
     "--for", "node", metavar="NAME", help="Check the certificates of this edge or region only."
 )

@@ -12,7 +12,6 @@ from typing import TypeVar
 
 import click
 
-from gslb.common import packaged_data
 from gslb.model.units import parse_duration
 
 DIRECTORY = click.Path(file_okay=False, path_type=Path)
@@ -79,12 +78,11 @@ def _has_config(directory: Path) -> bool:
 
 
 def is_sample(directory: Path) -> bool:
-    """Return whether this is our sample: the installed one, or that in a copy of gslb's source."""
-    in_source = directory == OWN_DIRECTORY and os.access("gslb/__main__.py", os.F_OK)
-    return in_source or directory == packaged_data.regions_directory()
+    """Return whether this is the demo's configuration, in a copy of gslb's source."""
+    return directory == OWN_DIRECTORY and os.access("gslb/__main__.py", os.F_OK)
 
 
-def _default_directory(fallback: Path) -> Path:
+def _default_directory() -> Path:
     """Return the directory for a command without ``--config``. cluster.py continues from there."""
     if _has_config(CLUSTER_DIRECTORY) or os.access("access.json", os.F_OK):
         return CLUSTER_DIRECTORY
@@ -92,24 +90,17 @@ def _default_directory(fallback: Path) -> Path:
         return OWN_DIRECTORY
     if _has_config(INSTALLED_DIRECTORY):
         return INSTALLED_DIRECTORY
-    return OWN_DIRECTORY if _has_config(OWN_DIRECTORY) else fallback
+    return OWN_DIRECTORY
 
 
-def _config_option(fallback: Path) -> Callable[[F], F]:
-    return click.option(
-        "--config",
-        "directory",
-        type=DIRECTORY,
-        envvar="GSLB_CONFIG",
-        callback=lambda _, __, directory: directory or _default_directory(fallback),
-        help="The configuration directory [default: $GSLB_CONFIG, config/, regions/ or /etc/gslb].",
-    )
-
-
-config_option = _config_option(packaged_data.regions_directory())
-# Never falls back to the installed sample: a node stores its state next to its configuration, and
-# errors in the sample are not the user's.
-own_config_option = _config_option(OWN_DIRECTORY)
+config_option = click.option(
+    "--config",
+    "directory",
+    type=DIRECTORY,
+    envvar="GSLB_CONFIG",
+    callback=lambda _, __, directory: directory or _default_directory(),
+    help="The configuration directory [default: $GSLB_CONFIG, config/, regions/ or /etc/gslb].",
+)
 
 # Options of several commands
 

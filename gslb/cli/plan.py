@@ -22,7 +22,7 @@ from gslb.admin.access_file import AdminUrl
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK
 from gslb.cli.cluster import current_texts, find_access, node_urls
 from gslb.cli.delegation import parent_option, server_address
-from gslb.cli.options import json_option, node_option, own_config_option, secrets_option
+from gslb.cli.options import config_option, json_option, node_option, secrets_option
 from gslb.cli.render import console, table
 from gslb.cli.terminal import escape, new_console
 from gslb.common import packaged_data
@@ -87,7 +87,7 @@ class _Loaded:
 
 
 @click.command()
-@own_config_option
+@config_option
 @click.option(
     "--against",
     metavar="FOLDER|SERVER",

@@ -35,7 +35,10 @@ from gslb.model.keys import Section
 
 FILES_MAX = 1000
 CREDENTIALS = "$CREDENTIALS_DIRECTORY"
-NAME_FOLDER = "give the directory of gslb.yaml with --config or GSLB_CONFIG"
+NAME_FOLDER = (
+    "run this in the cluster's folder, or give the directory of gslb.yaml with --config or "
+    "GSLB_CONFIG"
+)
 SECRET_BYTES_MAX = 4096
 REMOVALS_MAX = 20  # rounds of removing invalid values from a file
 

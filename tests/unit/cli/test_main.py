@@ -26,11 +26,17 @@ def run(monkeypatch, tmp_path):
     return CliRunner().invoke
 
 
-def test_check_names_the_folder_and_never_takes_the_sample_for_yours(run, tmp_path):
-    missing = run(cli, ["check"])
+@pytest.mark.parametrize(
+    "line", ["check", "status", "drain eu-west", "servers", "explain www.example.com --client ::1"]
+)
+def test_outside_a_clusters_folder_no_command_uses_the_sample(run, line):
+    missing = run(cli, line.split())
     assert missing.exit_code == 2
     assert "regions: can't read the directory" in missing.output
     assert "--config or GSLB_CONFIG" in missing.output
+
+
+def test_check_names_the_folder(run, tmp_path):
     (tmp_path / "regions").mkdir()
     write(Path("regions"), FILES)
     assert run(cli, ["check"]).output.startswith("regions is valid: cluster test;")
