@@ -39,7 +39,13 @@ from gslb.config.files.bundle import (
 )
 from gslb.config.files.bundle_texts import packed_for_bundle
 from gslb.config.files.credentials import LOCKOUT
-from gslb.config.files.deploy_keys import KEY_VARIABLE, PRIVATE_FILE, DeployKey, read_public_keys
+from gslb.config.files.deploy_keys import (
+    KEY_VARIABLE,
+    PRIVATE_FILE,
+    DeployKey,
+    has_public_keys,
+    read_public_keys,
+)
 from gslb.config.files.revisions import AUTHOR_MAX
 from gslb.config.files.source import KeyChecks
 from gslb.config.files.texts import ConfigTexts, Revision
@@ -92,6 +98,12 @@ class _Options:
     @property
     def key_path(self) -> Path:
         return Path(os.environ.get(KEY_VARIABLE) or self.directory.resolve().parent / PRIVATE_FILE)
+
+    @property
+    def is_in_folder(self) -> bool:
+        """Whether the command has an operator's files, unlike on a node's host."""
+        has_key = os.environ.get(KEY_VARIABLE) or os.access(self.key_path, os.F_OK)
+        return bool(has_key or find_access(self.directory))
 
 
 def _version_name(version: str) -> str:
@@ -148,12 +160,7 @@ def rollback(as_json: bool, **options: Any) -> int:
     The exit codes are those of `gslb apply`.
     """
     chosen = _Options(**options)
-    is_in_folder = (
-        os.environ.get(KEY_VARIABLE)
-        or os.access(chosen.key_path, os.F_OK)
-        or find_access(chosen.directory)
-    )
-    command = _roll_back if is_in_folder else _roll_back_host
+    command = _roll_back if chosen.is_in_folder else _roll_back_host
     return _run(lambda session: command(session, chosen), as_json=as_json)
 
 
@@ -416,6 +423,11 @@ def _apply(
     """Carry out ``gslb apply``, and return the summary of a success."""
     texts = ConfigTexts(options.directory)
     config = _load(texts)
+    if not options.is_in_folder and not has_public_keys(options.directory):
+        raise GslbError(
+            f"there is no deploy key {options.key_path}. If the cluster has none, copy the files "
+            "to each host and run `gslb reload` there, or add one: see docs/howto/apply.md#reloading"
+        )
     packed = packed_for_bundle(texts)
     digest = digest_of(packed)
     key = DeployKey.read(options.key_path)

@@ -166,6 +166,8 @@ class Server(Program):
         requests: The heads of the requests that it has received, including health checks.
     """
 
+    port = HTTP_PORT
+
     def __init__(self, host: Host) -> None:
         super().__init__(host)
         self.statuses = {"/health": 200}
@@ -174,7 +176,7 @@ class Server(Program):
         self.requests: list[str] = []
 
     async def main(self) -> None:
-        await self._listen(partial(_ServerConnection, self), HTTP_PORT)
+        await self._listen(partial(_ServerConnection, self), self.port)
 
     def receive(self, head: str, transport: asyncio.Transport) -> None:
         self.requests.append(head)
