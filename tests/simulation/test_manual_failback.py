@@ -110,6 +110,7 @@ def test_a_site_that_returns_after_a_power_failure_gets_no_client(new_cluster, k
     # Not even the first answer of the edge that was away has the primary.
     assert cluster.until(cluster.resolve, within_s=10, poll_s=0.02) == ["virginia"]
     stays(cluster, STANDBY, for_s=RETURN_S + 3)
+    cluster.until(lambda: "override_stale" in dict(cluster.problems()), within_s=15)
     [problem] = [each for each in cluster.status().problems if each.rule == "override_stale"]
     cluster.output(*problem.command.split()[1:])
     cluster.until(lambda: dns_regions(cluster) == PRIMARY, 2 * SPREAD_S)

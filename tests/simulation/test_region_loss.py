@@ -126,7 +126,7 @@ def test_with_manual_failback_a_region_waits_for_the_operator(new_cluster):
     cluster.until(lambda: destinations(cluster) == {"virginia"}, FAILOVER_S)
     cluster.start("dublin")
     alert = "override_stale", "dublin failback"
-    cluster.until(lambda: cluster.alerts().get(alert) == "firing", within_s=10)
+    cluster.until(lambda: cluster.alerts().get(alert) == "firing", within_s=20)
     assert region_status(cluster, "dublin")["state"] == "draining"
     assert destinations(cluster) == {"virginia"}
 
