@@ -53,7 +53,7 @@ from gslb.config.load import load
 from gslb.config.schema.config import Config
 from gslb.control.rollout.bundles.models import BundlePreview
 from gslb.control.rollout.commit import Commit, NodeProgress, next_serial
-from gslb.control.rollout.models import CandidateState
+from gslb.control.rollout.models import CandidateState, RolloutOverview
 from gslb.control.rollout.transitions import LEASE_S
 from gslb.errors import ConfigError, GslbError, InvalidBundle
 from gslb.model.findings import ConfigFinding, accept_option, parse_names
@@ -196,12 +196,19 @@ def _connect(session: RolloutSession, options: _Options, ignored: Collection[str
         url for node in options.nodes or [""] for url in node_urls(options.directory, node).values()
     ]
     session.connect(urls, [*options.without, *ignored])
-    known = {*session.heard, *(node for view in session.views for node in view.unreachable)}
+    known = {*session.heard, *_unreachable(session.views, session.heard)}
     known |= {NodeId.parse(node).name for node in known}
     if unknown := sorted({*options.without} - known):
         raise GslbError(
             f"--without: the cluster has no {unknown[0]}, but {', '.join(sorted(known))}"
         )
+
+
+def _unreachable(views: Sequence[RolloutOverview], heard: Collection[str]) -> list[str]:
+    """Return the nodes and regions that an edge misses, and that no other one has heard from."""
+    missed = {node for view in views for node in view.unreachable}
+    # One edge may miss a whole region, of which another knows the nodes.
+    return sorted(missed - {*heard, *(NodeId.parse(node).name for node in heard)})
 
 
 def _confirmed(session: RolloutSession, options: _Options, key: DeployKey) -> Manifest | None:
@@ -217,7 +224,13 @@ def _confirmed(session: RolloutSession, options: _Options, key: DeployKey) -> Ma
     return None
 
 
-def _draft(session: RolloutSession, options: _Options, cluster: str, **fields: Any) -> Manifest:
+def _draft(
+    session: RolloutSession,
+    options: _Options,
+    cluster: str,
+    confirmed: Manifest | None,
+    **fields: Any,
+) -> Manifest:
     """Return the manifest of a new attempt, for its preview."""
     accepted = ",".join(options.accept)
     if len(accepted) > ACCEPTED_MAX:
@@ -227,6 +240,7 @@ def _draft(session: RolloutSession, options: _Options, cluster: str, **fields: A
         version=_next_version(session),
         parent=max(view.own.newest for view in session.views),
         author=client.operator()[:AUTHOR_MAX],
+        ancestors=confirmed.history if confirmed else (),
         accepted=tuple(sorted(parse_names(accepted))),
         **fields,
     )
@@ -353,14 +367,11 @@ def _commit(
         canary_s=config.reload.canary,
     )
     has_redis = any(view.has_redis for view in session.views)
-    absent = {node for view in session.views for node in view.unreachable}
+    views = session.views  # those of edges that fall silent during the commit count, too
     commit = session.drive(commit, key, packed)
 
-    # One edge may miss a whole region, of which another knows the nodes.
-    absent -= {*commit.nodes, *(NodeId.parse(node).name for node in commit.nodes)}
-    unreachable = dict.fromkeys(
-        sorted(filter(commit.has_a_say, absent)), NodeProgress("unreachable")
-    )
+    absent = _unreachable(views, commit.nodes)
+    unreachable = dict.fromkeys(filter(commit.has_a_say, absent), NodeProgress("unreachable"))
     commit = replace(commit, nodes={**commit.nodes, **unreachable})
     session.result.nodes = commit.nodes
     if not commit.has_succeeded:
@@ -445,8 +456,8 @@ def _apply(
     ):
         session.result.version = confirmed.version
         summary = f"Nothing to change: all reachable nodes use version {confirmed.version}."
-        absent = set.intersection(*({*view.unreachable} for view in session.views))
-        return f"{summary} Unreachable: {', '.join(sorted(absent))}." if absent else summary
+        absent = _unreachable(session.views, session.heard)
+        return f"{summary} Unreachable: {', '.join(absent)}." if absent else summary
     else:  # it only repairs the nodes that lack these texts
         previous_digest = confirmed.previous_digest
 
@@ -454,8 +465,8 @@ def _apply(
         session,
         options,
         config.cluster,
+        confirmed,
         digest=digest,
-        ancestors=confirmed.history if confirmed else (),
         previous_digest=None if is_final else previous_digest,
         skip_canary=skip_canary,
     )
@@ -522,8 +533,8 @@ def _roll_back(session: RolloutSession, options: _Options) -> str:
         session,
         options,
         session.views[0].cluster,
+        confirmed,
         digest=digest,
-        ancestors=confirmed.history if confirmed else (),
         previous_digest=previous_digest,
         skip_canary=True,
         is_rollback=True,

@@ -24,8 +24,7 @@ class Response(NamedTuple):
 class Edge:
     """A running edge with two operators: ada may operate, and bob may only read."""
 
-    def __init__(self, new_cluster, name="edge-1"):
-        self.name = name
+    def __init__(self, new_cluster):
         self.cluster = new_cluster(edge_count=2)
         self.tokens = {}
         operators = {}
@@ -36,7 +35,7 @@ class Edge:
         self.file = self.cluster.file("gslb.yaml")
         self.file.add("admin", {"operators": operators})
         remove_redis(self.cluster)
-        self.cluster.start(name)
+        self.cluster.start("edge-1")
         self.cluster.wait(1)
 
     def request(self, method, path, body=None, *, operator="", headers=None):
@@ -45,7 +44,7 @@ class Edge:
         if operator:
             fields["Authorization"] = f"Bearer {self.tokens[operator]}"
         connection = http.client.HTTPConnection("127.0.0.1", ADMIN_PORTS["edge"])
-        with self.cluster.on(self.name), contextlib.closing(connection):
+        with self.cluster.on("edge-1"), contextlib.closing(connection):
             connection.request(method, path, None if body is None else json.dumps(body), fields)
             response = connection.getresponse()
             document = json.loads(response.read() or "null")
@@ -60,7 +59,7 @@ class Edge:
 
     def reload(self):
         self.cluster.deploy()
-        self.cluster.output("reload", on=self.name)
+        self.cluster.output("reload", on="edge-1")
 
 
 def test_an_operator_is_limited_by_its_scope_and_is_the_author_of_its_overrides(new_cluster):
