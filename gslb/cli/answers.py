@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import socket
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from queue import Empty, SimpleQueue
 from threading import Thread
@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 import click
 
 from gslb.admin import client
-from gslb.admin.access_file import AdminUrl
+from gslb.admin.access_file import ACCESS_FILE, AdminUrl
 from gslb.common import json_documents
 from gslb.common.json_documents import JsonObject
 from gslb.errors import GslbError
@@ -140,6 +140,22 @@ def request_first(urls: Mapping[str, AdminUrl], path: str, response_type: type[T
             else:
                 responses.add(name, result, response_type)
     return responses
+
+
+def request_any(urls: Iterable[AdminUrl], path: str, response_type: type[T], **options: Any) -> T:
+    """Send a request that is expensive, or changes something, to the first node that responds.
+
+    Raises:
+        NodeUnreachable: If none does.
+    """
+    errors = []
+    for url in urls:
+        try:
+            return client.request(url, path, response_type, **options)
+        except client.NodeUnreachable as error:
+            errors.append(str(error))
+    remedy = f"run the command at an edge or beside {ACCESS_FILE}, or use --node"
+    raise client.NodeUnreachable("; ".join([*errors, remedy]))
 
 
 def is_local(url: AdminUrl) -> bool:

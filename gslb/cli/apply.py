@@ -27,7 +27,6 @@ from gslb.cli.options import (
 )
 from gslb.cli.reload import wait_for_trial
 from gslb.cli.rollout import Ended, RolloutSession, problems_of
-from gslb.config.compile.plan import compile_plan
 from gslb.config.files.bundle import (
     OWN_FILES,
     Manifest,
@@ -47,9 +46,7 @@ from gslb.config.files.deploy_keys import (
     read_public_keys,
 )
 from gslb.config.files.revisions import AUTHOR_MAX
-from gslb.config.files.source import KeyChecks
 from gslb.config.files.texts import ConfigTexts, Revision
-from gslb.config.load import load
 from gslb.config.schema.config import Config
 from gslb.control.rollout.bundles.models import BundlePreview
 from gslb.control.rollout.commit import Commit, NodeProgress, next_serial
@@ -58,6 +55,7 @@ from gslb.control.rollout.transitions import LEASE_S
 from gslb.errors import ConfigError, GslbError, InvalidBundle
 from gslb.model.findings import ConfigFinding, accept_option, parse_names
 from gslb.model.identifiers import NodeId, is_region_node
+from gslb.tools.init.host_folders import load_without_secrets
 
 ACCEPTED_MAX = 8000  # characters; a manifest also needs room for the names of the nodes
 NO_IMPACT = "no client moves, and every name keeps its answers"
@@ -251,15 +249,6 @@ def _next_version(session: RolloutSession) -> str:
     return f"{next_serial(highest, serial_at(time.time()))}-{secrets.token_hex(3)}"
 
 
-def _load(texts: ConfigTexts) -> Config:
-    """Check a configuration without the files of its hosts."""
-    keys = KeyChecks(None, time.time(), files=False)
-    config = load(texts.directory, environment=None, keys=keys, geo_files=False, texts=texts)
-    for region in (None, *config.balancers):
-        compile_plan(config, generation=1, region=region, geo=None)
-    return config
-
-
 def _keyless(config: Config) -> set[str]:
     return {name for name, keys in config.node_keys.items() if not keys}
 
@@ -433,7 +422,7 @@ def _apply(
 ) -> str:
     """Carry out ``gslb apply``, and return the summary of a success."""
     texts = ConfigTexts(options.directory)
-    config = _load(texts)
+    config = load_without_secrets(texts)
     if not options.is_in_folder and not has_public_keys(options.directory):
         raise GslbError(
             f"there is no deploy key {options.key_path}. If the cluster has none, copy the files "
@@ -540,7 +529,9 @@ def _roll_back(session: RolloutSession, options: _Options) -> str:
         is_rollback=True,
     )
     previews = _previews(session, manifest, key)
-    config = _load(ConfigTexts(options.directory, Revision(packed=previews[0].packed).unpack()))
+    config = load_without_secrets(
+        ConfigTexts(options.directory, Revision(packed=previews[0].packed).unpack())
+    )
     summary = _commit(
         session, options, config, manifest=manifest, previews=previews, key=key, is_emergency=True
     )

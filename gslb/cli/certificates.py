@@ -12,7 +12,7 @@ import click
 from gslb.admin import client
 from gslb.admin.access_file import AdminUrl
 from gslb.cli import render
-from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, Responses, request_all, show
+from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, Responses, request_all, request_any, show
 from gslb.cli.cluster import edge_urls, node_urls
 from gslb.cli.options import node_options
 from gslb.cli.terminal import escape
@@ -22,7 +22,6 @@ from gslb.control.certificates.acme.models import (
     PendingOrder,
     RenewalResponse,
 )
-from gslb.errors import GslbError
 from gslb.model.units import rough_duration
 
 T = TypeVar("T")
@@ -148,17 +147,7 @@ def post_to_edge(
 ) -> T:
     """Send a change to the first edge that responds. Raises GslbError."""
     body = {**body, "author": client.operator()}
-    for url in urls:
-        try:
-            return client.request(
-                url, path, response_type, method="POST", body=body, timeout_s=CA_TIMEOUT_S
-            )
-        except client.NodeUnreachable:
-            if len(urls) == 1:
-                raise
-    raise GslbError(
-        "no edge responds: run the command at an edge or beside access.json, or use --node"
-    )
+    return request_any(urls, path, response_type, method="POST", body=body, timeout_s=CA_TIMEOUT_S)
 
 
 def _print_renewal(response: RenewalResponse) -> None:

@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-import contextlib
 from pathlib import Path
 
 import click
 
-from gslb.admin import client
-from gslb.admin.access_file import AdminUrl
 from gslb.cli import render
-from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, show
+from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, request_any, show
 from gslb.cli.cluster import node_urls
 from gslb.cli.options import node_options
 from gslb.cli.terminal import escape
@@ -34,20 +31,10 @@ def claims(search: str, limit: int, directory: Path, node: str | None, as_json: 
     Names with a problem come first. With TEXT, only names that contain it are listed, and the
     wildcards that cover it. Exits with 1 if there are none.
     """
-    urls = list(node_urls(directory, node, as_json=as_json).values())
-    response = _request(urls, search.lower(), limit)
+    urls = node_urls(directory, node, as_json=as_json).values()
+    response = request_any(urls, "/claims", ClaimedNames, search=search.lower(), limit=str(limit))
     show(response, _print_claims, as_json=as_json)
     return EXIT_OK if response.total or response.refused_total else EXIT_FAILURE
-
-
-def _request(urls: list[AdminUrl], search: str, limit: int) -> ClaimedNames:
-    """Query the first node that responds. Raises GslbError."""
-    for url in urls:
-        with contextlib.suppress(client.NodeUnreachable):
-            return client.request(url, "/claims", ClaimedNames, search=search, limit=str(limit))
-    raise client.NodeUnreachable(
-        f"no node responds at {', '.join(map(str, urls))}: name one with --node"
-    )
 
 
 def _print_claims(response: ClaimedNames) -> None:

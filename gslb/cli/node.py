@@ -12,7 +12,7 @@ import click
 from gslb.admin import client
 from gslb.admin.explanation import Explanation
 from gslb.cli import render
-from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, show
+from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, request_any, show
 from gslb.cli.check_results import CheckErrors, CheckSummary, print_check_summary
 from gslb.cli.cluster import current_texts, edge_urls, find_access, load_settings
 from gslb.cli.options import DIRECTORY, config_option, json_option, node_options, secrets_option
@@ -122,13 +122,13 @@ def explain(
 
 def _explain(directory: Path, name: str, client_text: str, node: str | None) -> Explanation:
     """Get the explanation from a running edge, or else from the configuration alone."""
-    for url in (urls := edge_urls(directory, node)):
-        try:
-            return client.request(url, "/explain", Explanation, name=name, client=client_text)
-        except client.NodeUnreachable:
-            # A cluster that is out of reach may use another configuration than these files.
-            if url == urls[-1] and (node or find_access(directory)):
-                raise
+    urls = edge_urls(directory, node)
+    try:
+        return request_any(urls, "/explain", Explanation, name=name, client=client_text)
+    except client.NodeUnreachable:
+        # A cluster that is out of reach may use another configuration than these files.
+        if node or find_access(directory):
+            raise
     return _explain_offline(directory, name, client_text)
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import errno
 import json
 import os
@@ -19,7 +18,7 @@ import click
 
 from gslb.admin import client
 from gslb.admin.access_file import AdminUrl
-from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK
+from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, request_any
 from gslb.cli.cluster import current_texts, find_access, node_urls
 from gslb.cli.delegation import parent_option, server_address
 from gslb.cli.options import config_option, json_option, node_option, secrets_option
@@ -35,14 +34,7 @@ from gslb.config.load import load
 from gslb.config.schema.config import Config
 from gslb.config.validate.notes import added_notes, notes
 from gslb.control.plans.comparison.answers import SampleAnswers, answers
-from gslb.control.plans.comparison.comparison import (
-    NEW_NAMESERVERS,
-    NO_ALIAS,
-    REGION_REMOVED,
-    Comparison,
-    compare,
-    compare_plans,
-)
+from gslb.control.plans.comparison.comparison import Comparison, compare, compare_plans
 from gslb.errors import ConfigError, ConfigProblem, GslbError
 from gslb.health.checks.tcp import TcpCheck
 from gslb.health.probing.prober import Prober
@@ -169,14 +161,11 @@ def plan(
 
 def _active_answers(urls: list[AdminUrl]) -> SampleAnswers:
     """Fetch sample answers from the first running node, or raise `NodeUnreachable`."""
-    for url in urls:
-        with contextlib.suppress(client.NodeUnreachable):
-            response = client.request(url, "/answers", AnswersResponse, timeout_s=ANSWER_MAX_S)
-            return SampleAnswers.from_response(response)
-    raise client.NodeUnreachable(
-        f"no node answers at {', '.join(map(str, urls))}: name one with --node, or the active configuration "
-        "with --against"
-    )
+    try:
+        response = request_any(urls, "/answers", AnswersResponse, timeout_s=ANSWER_MAX_S)
+    except client.NodeUnreachable as error:
+        raise client.NodeUnreachable(f"{error}. To compare with files, use --against") from None
+    return SampleAnswers.from_response(response)
 
 
 def _load(directory: Path, environment: Mapping[str, str] | None) -> _Loaded:
@@ -241,27 +230,13 @@ def _print_comparison(
                 f"the clients of {escape(service)} are the {count} networks that queried it "
                 "recently"
             )
-    _print_losses(changes, unreachable)
-
-
-def _print_losses(changes: Comparison, unreachable: Mapping[str, str]) -> None:
-    """Print what is removed, and the regions and name servers whose addresses change."""
-    for region in changes.regions:
-        console.print(f"[red]{escape(region)}[/]: {REGION_REMOVED}")
+    for text in replace(changes, moves={}).texts():
+        console.print(f"[red]{escape(text)}[/]")
     for region, change in changes.addresses.items():
-        console.print(f"[red]{escape(region)}[/]: {escape(str(change))}")
         for address in change.new:
             if address in unreachable:
-                console.print(
-                    f"[red]{escape(region)}[/]: not found at {address} from this host: "
-                    f"{escape(unreachable[address])}"
-                )
-    for zone, change in changes.nameservers.items():
-        console.print(f"[red]{escape(zone)}[/]: {NEW_NAMESERVERS}: {escape(str(change))}")
-    for name, kinds in changes.lost.items():
-        console.print(f"[red]{escape(name)}[/]: no longer answered for {', '.join(kinds)}")
-    for name in changes.aliases:
-        console.print(f"[red]{escape(name)}[/]: {NO_ALIAS}")
+                text = f"{region}: not found at {address} from this host: {unreachable[address]}"
+                console.print(f"[red]{escape(text)}[/]")
 
 
 # New addresses

@@ -266,14 +266,11 @@ class ClusterChange:
                 )
         texts = ConfigTexts(directory / CONFIG, self._texts | {MAIN_FILE: self._main.text.encode()})
         try:
-            config = load_without_secrets(texts)
+            return load_without_secrets(texts)
         except ConfigError as error:
             raise GslbError(
                 f"nothing was changed, since the result would be invalid:\n{error}"
             ) from None
-        for region in (None, *config.balancers):
-            compile_plan(config, generation=1, region=region, geo=None)
-        return config
 
     def commit(self, others: Mapping[str, str] | None = None) -> None:
         """Change the files, after `check`, together with these other ones."""

@@ -20,7 +20,6 @@ from gslb.admin.access_file import (
     new_admin_certificate,
 )
 from gslb.admin.operators import fingerprint
-from gslb.config.compile.plan import compile_plan
 from gslb.config.files.deploy_keys import PRIVATE_FILE, PUBLIC_FILE, DeployKey
 from gslb.config.files.source import KeyChecks
 from gslb.config.json_schema import FILES, json_schema
@@ -164,7 +163,6 @@ def _check(directory: Path) -> Config:
     now = time.time()
     try:
         folder = ClusterFolder(directory)
-        config = folder.config
         for name, host in folder.hosts.items():
             derived = directory / f"check-{name}"
             write_host_folder(derived, folder.files_for(name))
@@ -173,9 +171,7 @@ def _check(directory: Path) -> Config:
     except ConfigError as error:
         reasons = (f"{one.path}: {one.message} ({one.remedy})" for one in error.problems)
         raise GslbError(f"nothing was written: {'; '.join(reasons)}") from None
-    for region in (None, *config.balancers):
-        compile_plan(config, generation=1, region=region, geo=None)
-    return config
+    return folder.config
 
 
 def _move(source: Path, target: Path, undo: ExitStack) -> None:

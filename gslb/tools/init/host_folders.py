@@ -7,6 +7,7 @@ import time
 from collections.abc import Mapping
 from pathlib import Path
 
+from gslb.config.compile.plan import compile_plan
 from gslb.config.files.deploy_keys import PUBLIC_FILE
 from gslb.config.files.source import KeyChecks
 from gslb.config.files.texts import ConfigTexts
@@ -27,7 +28,10 @@ GITIGNORE = ".gitignore"
 def load_without_secrets(texts: ConfigTexts) -> Config:
     """Check a configuration as `gslb check config` does, and return it."""
     keys = KeyChecks(None, time.time(), files=False)
-    return load(texts.directory, environment=None, keys=keys, geo_files=False, texts=texts)
+    config = load(texts.directory, environment=None, keys=keys, geo_files=False, texts=texts)
+    for region in (None, *config.balancers):
+        compile_plan(config, generation=1, region=region, geo=None)
+    return config
 
 
 class ClusterFolder:
