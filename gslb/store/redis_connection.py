@@ -24,6 +24,7 @@ from redis.backoff import NoBackoff
 from redis.crc import key_slot
 from redis.exceptions import RedisError
 
+from gslb.common.keepalive import enable_keepalive
 from gslb.common.nat import HAIRPIN_REMEDY, local_address
 from gslb.common.outbound import tls_context
 from gslb.common.time_limit import TimeLimit
@@ -213,10 +214,7 @@ class _Connection(Connection):
     async def _connect(self) -> None:
         self._reader, self._writer = await self._open_streams()
         # Keeps the state of an idle connection in firewalls and NAT gateways.
-        sock = self._writer.get_extra_info("socket")
-        if sock.family != socket.AF_UNIX:
-            sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_S)
+        enable_keepalive(self._writer.get_extra_info("socket"), KEEPALIVE_S)
 
     async def disconnect(self, nowait: bool = False, *args: Any, **kwargs: Any) -> None:
         if nowait and self._writer is not None:

@@ -18,9 +18,9 @@ from gslb.balancer.proxy.upstream_request import (
     UpstreamRequest,
 )
 from gslb.common.fair_share import Progress
+from gslb.common.keepalive import enable_keepalive
 from gslb.http.chunked import ChunkedBody, ObservedChunks
 from gslb.http.client_address import client_key
-from gslb.http.listeners.acceptor import enable_keepalive
 from gslb.http.listeners.http_server import (
     BUSY,
     CLOSED,

@@ -10,18 +10,8 @@ from collections.abc import Callable
 ACCEPTS_MAX = 64  # connections that are accepted in one callback, by default
 RETRY_S = 0.1  # the pause after an accept that failed because no file descriptor was free
 LONG_TURN_S = 0.002  # after a turn of this length, more connections may be waiting
-# TCP keepalive detects a dead peer after two minutes, even on an idle WebSocket or event stream.
-KEEPALIVE = {socket.TCP_KEEPIDLE: 60, socket.TCP_KEEPINTVL: 10, socket.TCP_KEEPCNT: 6}
 
 OnSocket = Callable[[socket.socket, str], None]
-
-
-def enable_keepalive(sock: socket.socket) -> None:
-    """Enable TCP keepalive on a socket. Connections inherit it from a listening one."""
-    if sock.family != socket.AF_UNIX:
-        sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        for option, value in KEEPALIVE.items():
-            sock.setsockopt(socket.IPPROTO_TCP, option, value)
 
 
 def accept_waiting(listening: socket.socket, on_socket: OnSocket, accepts_max: int) -> bool:

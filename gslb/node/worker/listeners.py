@@ -13,10 +13,11 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from gslb.balancer.routing.rewrite import own_response_edits
+from gslb.common.keepalive import enable_keepalive
 from gslb.common.request_logs.request_log import RequestLog
 from gslb.errors import TlsError
 from gslb.http.access_lines import AccessLines
-from gslb.http.listeners.acceptor import ProtocolServer, enable_keepalive
+from gslb.http.listeners.acceptor import ProtocolServer
 from gslb.http.listeners.handshakes import Handshakes, Serve, with_h2c
 from gslb.http.listeners.https_redirect import HttpsRedirect, hop_secrets, hosts_of
 from gslb.http.listeners.proxy_protocol_acceptor import ProxyProtocolAcceptor

@@ -8,8 +8,9 @@ from functools import partial
 
 import pytest
 
+from gslb.common.keepalive import enable_keepalive
 from gslb.http import scheduler
-from gslb.http.listeners.acceptor import ProtocolServer, enable_keepalive
+from gslb.http.listeners.acceptor import ProtocolServer
 from gslb.http.scheduler import (
     BATCH_MESSAGE_BYTES_MAX,
     BATCH_MESSAGES_MAX,

@@ -22,11 +22,12 @@ from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.request_meter import RequestMeter
 from gslb.balancer.proxy.tcp.relay import Relay
 from gslb.balancer.server_stats import TOOK_US
+from gslb.common.keepalive import enable_keepalive
 from gslb.common.limit_log import LimitLog
 from gslb.common.server_streams import connect_unix
 from gslb.common.telemetry import MICROSECONDS, Counters
 from gslb.http.client_address import NOBODY, parse_address
-from gslb.http.listeners.acceptor import ListeningSocket, enable_keepalive
+from gslb.http.listeners.acceptor import ListeningSocket
 from gslb.http.listeners.client_connections import ClientConnections
 from gslb.http.listeners.proxy_protocol_acceptor import ProxyProtocolAcceptor
 from gslb.http.proxy_protocol import ConnectionAddresses, encode

@@ -64,13 +64,13 @@ import asyncio, contextlib, socket, subprocess, uvloop
 from dataclasses import replace
 from gslb.balancer.proxy.proxy import Proxy
 from gslb.balancer.proxy.tcp.forwarder import Forwarder
-from gslb.http.listeners import acceptor
+from gslb.common import keepalive
 from gslb.model import Listener
 from gslb.runtime.sockets import open_socket
 from tests.support.counters import local_counters
 from tests.support.proxy_harness import Backend, plan_of, pool_of, read_head
 
-acceptor.KEEPALIVE = dict.fromkeys(acceptor.KEEPALIVE, 1)
+keepalive.IDLE_S = keepalive.INTERVAL_S = keepalive.PROBES = 1
 UPGRADE = b"Connection: upgrade\r\nUpgrade: websocket\r\n\r\n"
 
 async def main():
