@@ -45,9 +45,13 @@ def check_hosts(main: Source[ClusterFile], regions: Sequence[Source[RegionFile]]
 
 def serves(hosts: set[str], name: str | None) -> bool:
     """Return whether any of these hosts of routes, which may be wildcards, matches a name."""
-    labels = (name or "").split(".")
-    wildcards = ("*." + ".".join(labels[start:]) for start in range(1, len(labels)))
-    return not hosts.isdisjoint({"*", name, *wildcards})
+    return not hosts.isdisjoint(hosts_matching(name or ""))
+
+
+def hosts_matching(name: str) -> set[str]:
+    """Return the hosts of routes that match a name: any, itself, and the wildcards above it."""
+    labels = name.split(".")
+    return {"*", name, *("*." + ".".join(labels[start:]) for start in range(1, len(labels)))}
 
 
 def routes_serving(balancer: BalancerSection, service: str) -> list[RouteSection]:

@@ -17,7 +17,7 @@ from gslb.config.validate.child_zones import missing_ds_notes
 from gslb.config.validate.region_notes import region_notes
 from gslb.config.validate.urls import forwarding_notes, frontdoor_timeout_notes, has_front_door
 from gslb.edge.dns.records import tokens, type_name
-from gslb.edge.dns.wire import ALIAS, CNAME, HTTPS, MX, NS, SRV, SVCB, decode_name
+from gslb.edge.dns.wire import ALIAS, CNAME, HTTPS, MX, NS, SRV, SVCB, name_text
 from gslb.edge.dns.zone_builder import wire_name
 from gslb.edge.dns.zone_image import ZoneImage
 from gslb.edge.dns.zones import Zones
@@ -382,7 +382,7 @@ def _note_address_hints(config: Config, plan: Plan) -> Iterator[str]:
                 regions = sorted({region_at[hint] for hint in hints if hint in region_at})
                 if regions:
                     yield (
-                        f"{decode_name(owner)[:-1]}: the address hints of its {type_name(kind)} "
+                        f"{name_text(owner)}: the address hints of its {type_name(kind)} "
                         f"record lead clients to {_abbreviate(regions)} even during an outage "
                         "there. Remove ipv4hint and ipv6hint"
                     )
@@ -484,8 +484,8 @@ def _note_record_targets(config: Config, origin: str, zones: Zones) -> Iterator[
             kind, offset = TARGETS[rrset.type]
             for rdata in rrset.rdatas:
                 target = rdata[offset:].lower()
-                name = decode_name(rdata[offset:])[:-1]
-                record = f"{decode_name(rrset.owner)[:-1]}: the {kind} record leads to {name}"
+                name = name_text(rdata[offset:])
+                record = f"{name_text(rrset.owner)}: the {kind} record leads to {name}"
 
                 if target.endswith(wire_origin[:-1] + wire_origin):
                     intended = name[: -len(origin)]
@@ -538,8 +538,8 @@ def _note_public_names(config: Config, plan: Plan) -> Iterator[str]:
     for records in config.zone_images.values():
         image = ZoneImage(records.data)
         for name in (name for name, kinds in image.types() if CNAME in kinds):
-            owner = decode_name(name)[:-1]
-            target = decode_name((image.get(name) or {})[CNAME].rdatas[0].lower())[:-1]
+            owner = name_text(name)
+            target = name_text((image.get(name) or {})[CNAME].rdatas[0].lower())
             service = plan.service_of(target)
             # A wildcard service covers the target unless the zone defines that name itself.
             is_covered = (

@@ -8,7 +8,6 @@ more such conflicts with real nodes.
 
 from __future__ import annotations
 
-import ipaddress
 import ssl
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -27,6 +26,7 @@ from gslb.config.validate.urls import has_front_door
 from gslb.config.validate.zones import key_as_written
 from gslb.errors import TlsError
 from gslb.health.check import CheckRule, Handshake
+from gslb.http.client_address import parse_address
 from gslb.http.tls.contexts import certificates_by_name, verification_error
 from gslb.model import UNIX, Listener, ListenTls, Service, host_of
 from gslb.model.units import host_port
@@ -100,7 +100,7 @@ def _listener_at(region: RegionFile, url: str) -> Listener | None:
     parts = urlsplit(url)
     host = parts.hostname or ""
     port = parts.port or {"http": 80, "https": 443}[parts.scheme]
-    addresses = (host,) if _is_address(host) else region.addresses
+    addresses = (host,) if parse_address(host) else region.addresses
 
     listeners = {
         listener.address: listener
@@ -123,14 +123,6 @@ def _listener_at(region: RegionFile, url: str) -> Listener | None:
         if wildcard is not None and (is_loopback(address) or not has_proxy):
             return wildcard
     return None
-
-
-def _is_address(host: str) -> bool:
-    try:
-        ipaddress.ip_address(host)
-    except ValueError:
-        return False
-    return True
 
 
 def _protocol_conflict(listener: Listener, url: str) -> Conflict | None:
@@ -189,13 +181,13 @@ def _certificate_conflict(
 
     name = host_of(name)
     if tls.is_automatic:
-        if _is_address(name):
+        if parse_address(name):
             remedy = "write a host name in one of your zones, such as https://eu.example.com"
             return Conflict("whose automatic certificates are only for host names", remedy)
         return None
     try:
         # Clients send no SNI for an address, so they get the first certificate.
-        pairs = tls.pairs[:1] if _is_address(name) else tls.pairs
+        pairs = tls.pairs[:1] if parse_address(name) else tls.pairs
         presented = certificates_by_name([read_pair(pair) for pair in pairs]).own(name)
         if presented is None:
             return Conflict(

@@ -11,6 +11,7 @@ from gslb.config.schema.match import MatchSection, Regex, plain_path
 from gslb.config.schema.plugins import KeyPath, suggest
 from gslb.config.schema.region import ROUTES_MAX, BalancerSection
 from gslb.config.schema.routes import RouteSection, access_rule
+from gslb.config.validate.hosts import hosts_matching
 from gslb.model import UNLIMITED_BYTES
 
 _ROUTES: KeyPath = ("balancer", "routes")
@@ -257,8 +258,7 @@ def _path_key(path: str | Regex) -> str:
 
 def _covering_hosts(host: str, aliases: Mapping[str, str]) -> set[str]:
     """Return the route hosts that include this host: any, itself, wildcards, and its service."""
-    labels = host.removeprefix("*.").split(".")
-    hosts = {"*", host, *(f"*.{'.'.join(labels[start:])}" for start in range(1, len(labels)))}
+    hosts = hosts_matching(host)
     return hosts.union(*(_covering_hosts(aliases[alias], {}) for alias in hosts & aliases.keys()))
 
 

@@ -9,12 +9,13 @@ import textwrap
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
+from gslb.common.text import one_line
 from gslb.errors import GslbError
 from gslb.model import Location, Record
 from gslb.model.units import format_duration
 from gslb.tools.migration.conversion import ImportedZone
 from gslb.tools.migration.health_checks import url_of
-from gslb.tools.migration.notes import ImportNotes, printable
+from gslb.tools.migration.notes import ImportNotes
 from gslb.tools.migration.regions import ImportedRegion
 from gslb.tools.migration.services import Chain, ImportedService
 
@@ -154,7 +155,7 @@ def _with_own_soa(zone: ImportedZone, server: str) -> Iterator[Record]:
 
 def _comment_lines(text: str) -> list[str]:
     return textwrap.wrap(
-        printable(text), 116, initial_indent="# ", subsequent_indent="#   ", break_on_hyphens=False
+        one_line(text), 116, initial_indent="# ", subsequent_indent="#   ", break_on_hyphens=False
     )
 
 

@@ -4,12 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 
+from gslb.common.text import one_line
+
 NAMES_MAX = 5  # names listed in one note
-
-
-def printable(text: str) -> str:
-    """Make untrusted text safe for a terminal or a one-line comment."""
-    return "".join(char if char.isprintable() else "?" for char in text)
 
 
 class ImportNotes:
@@ -30,9 +27,9 @@ class ImportNotes:
 
     def add(self, text: str, name: str = "") -> None:
         """Add a note, optionally about one name."""
-        names = self._names.setdefault(printable(text), {})
+        names = self._names.setdefault(one_line(text), {})
         if name:
-            names[printable(name)] = None
+            names[one_line(name)] = None
 
     def add_difference(self, name: str, problem: str, result: str) -> None:
         """Report that the clients of a name would get different answers than before.
@@ -47,7 +44,7 @@ class ImportNotes:
         if self._accept_all or name in self._accepted:
             self.add(f"{problem}. Accepted: {result}", name)
         else:
-            self._errors[printable(f"{name}: {problem}. If you accept this, {result}")] = None
+            self._errors[one_line(f"{name}: {problem}. If you accept this, {result}")] = None
 
     @property
     def errors(self) -> list[str]:

@@ -20,9 +20,9 @@ from pydantic import AfterValidator, BaseModel, ConfigDict, Field, StrictInt, Va
 from pydantic.alias_generators import to_pascal
 from pydantic_core import PydanticCustomError, from_json
 
+from gslb.common.text import one_line
 from gslb.errors import ConfigError, ConfigProblem
 from gslb.model import TTL_MAX_S
-from gslb.tools.migration.notes import printable
 
 SETS_MAX = 100_000
 VALUE_MAX = 65_535
@@ -244,7 +244,7 @@ def read_record_sets(text: str, file: str) -> list[RecordSet]:
         except ValueError as error:
             name = entry.get("Name") if isinstance(entry, Mapping) else None
             prefix = f"{name[:100]!r}: " if isinstance(name, str) else ""
-            message = printable(f"{prefix}{_describe(error)}")
+            message = one_line(f"{prefix}{_describe(error)}")
             problems.append(ConfigProblem(file, 0, f"ResourceRecordSets[{index}]", message))
 
     if problems:

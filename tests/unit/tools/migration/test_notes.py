@@ -1,4 +1,4 @@
-from gslb.tools.migration.notes import ImportNotes, printable
+from gslb.tools.migration.notes import ImportNotes
 
 
 def test_a_note_names_the_first_of_many():
@@ -15,7 +15,6 @@ def test_a_note_names_the_first_of_many():
 
 
 def test_an_export_can_not_write_to_the_terminal():
-    assert printable("a\x1b[2Jb\nc") == "a?[2Jb?c"
     notes = ImportNotes()
     notes.add("\x1b]0;title\x07", "\r\n")
     assert all(note.isprintable() for note in notes)
