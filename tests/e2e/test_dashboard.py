@@ -256,7 +256,9 @@ async def test_region_can_be_forced_down_and_restored_from_the_dashboard(demo, b
         await page.shows("forced down")
         await page.shows("of the clients moved by DNS in the last hour")
         await page.show("service/www.example.com")
-        await page.shows(r"eu-west\t0\s%\t0\s%\t0\t–", 40)  # no clients and no requests, not unknown
+        await page.shows(
+            r"eu-west\t0\s%\t0\s%\t0\t–", 40
+        )  # no clients and no requests, not unknown
         row = get(f"{page.node}v1/overrides").json()["overrides"][0]
         assert row["author"] != "anonymous"
         await page.show("overrides/auto/eu-west")

@@ -112,7 +112,9 @@ def test_a_rule_for_an_as_number_survives_a_damaged_database(new_cluster, tmp_pa
     database = tmp_path / "asn.mmdb"
     record = {"autonomous_system_number": 64496, "autonomous_system_organization": "Example Net"}
     tree = tree_of([(141 << 24 | 20 << 16, 16, 0)], 32)  # 141.20.0.0/16
-    database.write_bytes(serialize(tree, [record], MmdbHeader("GeoLite2-ASN", "a test", 1), 4).content)
+    database.write_bytes(
+        serialize(tree, [record], MmdbHeader("GeoLite2-ASN", "a test", 1), 4).content
+    )
     cluster.file("gslb.yaml").add("geo", {"asn_database": database})
     start(cluster)
     expected = [address("virginia-a")], 16
