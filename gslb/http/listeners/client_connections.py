@@ -126,6 +126,9 @@ class ClientConnections:
     def has_overflow(self) -> bool:
         return bool(self._overflow)
 
+    def is_overflow(self, connection: ClientConnection) -> bool:
+        return connection in self._overflow
+
     # Connections come and go
 
     def add(

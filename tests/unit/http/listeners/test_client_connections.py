@@ -37,7 +37,7 @@ def fill(clients, connections, address=HERE):
     connections = list(connections)
     for connection in connections:
         assert add(clients, connection, address) is None
-        assert connection in clients
+        assert not clients.is_overflow(connection)
     return connections
 
 

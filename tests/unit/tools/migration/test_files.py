@@ -90,7 +90,7 @@ def test_the_loader_accepts_the_generated_configuration(tmp_path):
     ]
     assert config.regions["lb"].answer == "cname"
     assert len({region.url for region in config.regions.values()}) == 3
-    assert "# - www.example.com: a note?services: {}\n" in (tmp_path / "gslb.yaml").read_text()
+    assert "# - www.example.com: a note services: {}\n" in (tmp_path / "gslb.yaml").read_text()
 
 
 def test_names_in_the_master_file():
