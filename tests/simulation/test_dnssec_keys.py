@@ -85,7 +85,7 @@ def test_a_rollover_while_a_region_is_lost_and_an_edge_is_off(new_cluster):
     assert 24 < zone.take(*FINISH, every_s=4.1 * HOUR_S) < 25
     assert len(zone.records("DNSKEY", "edge-2")) == len(list(zone.keys.glob("*.key"))) == 1
     assert zone.caches.validations > 100
-    assert ("firing", f"{ZONE} DS") not in cluster.notified("dnssec_failed")
+    assert not cluster.notified("dnssec_ds")
 
 
 @pytest.mark.parametrize("early", ["switch", "finish"])
@@ -236,9 +236,8 @@ def test_a_ds_record_without_a_key_pages(new_cluster, is_signed):
     zone.set_ds(WRONG_DS, at=PARENTS[1:])
     with pytest.raises(dns.dnssec.ValidationFailure):
         zone.pass_time(600)
-    cluster.until(lambda: ("firing", f"{ZONE} DS") in cluster.notified("dnssec_failed"), 90, 1.0)
-    sent = cluster.trace.notifications
-    assert {one.level for one in sent if one.subject == f"{ZONE} DS"} == {"page"}
+    cluster.until(lambda: cluster.notified("dnssec_ds"), 30, 1.0)
+    assert {one.level for one in cluster.trace.notifications if one.rule == "dnssec_ds"} == {"page"}
 
 
 def test_a_signed_domain_moves_here(new_cluster):
@@ -267,8 +266,7 @@ def test_a_signed_domain_moves_here(new_cluster):
     zone.configure(dnssec=True)
     cluster.start()
     zone.pass_time(0)
-    # No resolver queries the edge yet.
-    assert ("dnssec_failed", f"{ZONE} DS") not in cluster.problems()
+    assert ("dnssec_ds", ZONE) not in cluster.problems()  # no resolver queries the edge yet
     zone.set_ds(old_ds, ours["ds"])
     zone.pass_time(DAY_S)
     assert "waiting for parent-1" in zone.refusal(*FINISH)
@@ -327,4 +325,4 @@ def test_a_rollover_of_a_child_waits_for_the_ds_record_in_our_own_parent_zone(ne
     cluster.kill("edge-1")
     cluster.start("edge-1")
     cluster.until(lambda: cluster.logged("edge-1", "starts with its last one"), 5)
-    assert ("firing", f"{ZONE} DS") not in cluster.notified("dnssec_failed")
+    assert not cluster.notified("dnssec_ds")

@@ -311,8 +311,7 @@ class RulesSection(Section):
         AlertRule(for_s=60.0),
         description=(
             "an edge can't sign a zone or use its key files. It pages if changes are not served, "
-            "if signatures are missing or expire within 14 days, or if no DS record of the parent "
-            "zone matches a key"
+            "or if signatures are missing or expire within 14 days"
         ),
     )
     store_unreachable: AlertRule = Field(
@@ -366,6 +365,10 @@ class RulesSection(Section):
             "a Kubernetes namespace claims names that it may not claim, too many, or the same as "
             "another one"
         ),
+    )
+    dnssec_ds: AlertRule = Field(
+        AlertRule(level="page"),
+        description="the parent zone has DS records for a zone, but none matches a key of an edge",
     )
     certificate_renewal: ExpiryRule = Field(
         ExpiryRule(for_s=600.0),

@@ -533,7 +533,7 @@ def _percentiles(times: Iterable[float | None]) -> Percentiles | None:
 
 
 def measurement_rows(report: DrillReport) -> list[tuple[str, str]]:
-    """Format the measurements as (label, value) rows, for the HTML report and the terminal."""
+    """Format the measurements as (label, value) rows, for the terminal."""
     measurements = report.measurements
     limits = report.limits
 

@@ -267,7 +267,7 @@ class DnssecKeys(Component):
                 f"the DS records of {zone} in the parent zone match no key at {{nodes}}: "
                 "validating resolvers answer SERVFAIL"
             )
-            yield Problem("dnssec_failed", f"{zone} DS", text, "page")
+            yield Problem("dnssec_ds", zone, text)
 
     def describe(self) -> KeysStatus:
         zones = {zone: self._status(zone) for zone in self._keys.keys() & self._plans.config.zones}
