@@ -91,6 +91,7 @@ def test_dig_subnet_zero_and_badvers(shared):
     assert "BADVERS" in dig(box, "+edns=1", "+noednsneg", "www.example.com", "A")
 
 
+@pytest.mark.slow
 def test_dnspython_hears_the_same_over_udp_and_tcp(shared):
     box, _ = shared
     query = dns.message.make_query(

@@ -10,6 +10,7 @@ from tests.support.sandbox import FORK_SERVER
 pytestmark = pytest.mark.e2e
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "words",
     [("check", "--json"), ("explain", "www.example.com", "--client", "me"), ("no-such-command",)],

@@ -18,6 +18,7 @@ def buffered_output(monkeypatch):
     monkeypatch.delenv("PYTHONUNBUFFERED", raising=False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("script", "remedy"),
     [
@@ -46,6 +47,7 @@ def test_characters_that_the_locale_lacks_are_escaped():
     assert subprocess.check_output([sys.executable, "-c", program], env=latin_1) == b"\xfc\\u2026\n"
 
 
+@pytest.mark.slow
 def test_a_node_serves_and_stops_whatever_streams_umask_and_signals_it_inherits(small, tmp_path):
     state = tmp_path / "state"
     command = f"{GSLB} edge --name edge-1 --config {small.config} --state-directory {state}"

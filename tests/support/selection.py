@@ -1,6 +1,6 @@
 """A pytest plug-in that divides the tests between `make test` and `make test-all`.
 
-A test with one of the marks `needs`, `slow` or `timed` is left to `make test-all`. A test that names no program in
+A test with one of the EXTENDED_MARKS is left to `make test-all`. A test that names no program in
 `needs` runs with a PATH that has only `.venv/bin` and BASIC_PROGRAMS. So a forgotten mark makes the test fail on its
 author's machine, and not only for a user who lacks the program.
 """
@@ -17,7 +17,7 @@ import pytest
 
 from tests.support.needs import BASIC_PROGRAMS, FULL_PATH, PACKAGES, description, is_available
 
-EXTENDED_MARKS = ("needs", "slow", "timed")
+EXTENDED_MARKS = ("needs", "slow", "timed", "simulated")
 _VENV_BIN = str(Path(sys.executable).parent)
 _BASIC_PATH = pytest.StashKey[str]()
 # a user property of a skipped test; xdist sends these to the process that prints the summary
@@ -77,7 +77,7 @@ def _leave_out_extended(config: pytest.Config, items: list[pytest.Item]) -> None
         (extended if is_extended else basic).append(item)
     items[:] = basic
     config.hook.pytest_deselected(items=extended)
-    text = f"{len(extended)} more tests need other programs, root, IPv6 or real time: `make test-all` runs them, too."
+    text = f"{len(extended)} more tests need other programs, root, IPv6 or more time: `make test-all` runs them, too."
     if not hasattr(config, "workerinput"):
         config.get_terminal_writer().line(f"\n{text}")
     elif config.workerinput["workerid"] == "gw0":

@@ -150,6 +150,7 @@ def held_bytes(fill, count):
         tracemalloc.stop()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", BY_CLIENTS)
 def test_the_longest_values_fit(name):
     cache = caches()[name]

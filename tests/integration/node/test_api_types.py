@@ -81,6 +81,7 @@ def is_status_section(section):
     )
 
 
+@pytest.mark.slow
 async def test_the_openapi_document_describes_every_json_response(control):
     document = await get(control, OPENAPI)
     assert list(untyped_operations(document)) == []
@@ -88,6 +89,7 @@ async def test_the_openapi_document_describes_every_json_response(control):
     assert [name for name in document["components"]["schemas"] if "__" in name] == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", ["/healthz", "/readyz"])
 async def test_the_openapi_document_describes_the_503_of_a_node_that_is_not_ready(control, path):
     responses = (await get(control, OPENAPI))["paths"][path]["get"]["responses"]

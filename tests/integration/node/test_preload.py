@@ -49,6 +49,7 @@ print(*sys.modules)
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("role", "listeners", "has_http2", "shared", "unused"),
     [

@@ -255,6 +255,7 @@ def driven() -> set[str]:
     return called
 
 
+@pytest.mark.slow
 def test_every_parser_is_driven() -> None:
     """A new one gets a line in READERS, or is called by a reader there; NOT_DRIVEN says why not."""
     existing = set(parsers())

@@ -160,6 +160,7 @@ def slow_text(use: Use) -> str | None:
     return None
 
 
+@pytest.mark.slow
 def test_all_patterns_are_found() -> None:
     assert len({use.place for module in USERS for use in uses(module, tree(module))}) > 90
     others = re.compile(

@@ -68,6 +68,7 @@ def test_a_memory_file_that_cannot_be_made_raises_the_error_of_the_system() -> N
         linux.memfd_create("a name that is too long" * 20)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "command", ["edge --name edge-1", "region --name eu-west", "demo", "drill eu-west"]
 )
@@ -78,6 +79,7 @@ def test_on_another_system_a_node_says_that_it_requires_linux(command: str, tmp_
     assert re.fullmatch(r"gslb: a node requires Linux; .* container image .*\n", done.stderr)
 
 
+@pytest.mark.slow
 def test_on_another_system_each_command_has_its_help() -> None:
     program = "import sys\nfrom gslb.cli.main import cli\nfor name in sys.argv[1:]:\n"
     program += "    assert cli([name, '--help'], standalone_mode=False) == 0"
@@ -85,6 +87,7 @@ def test_on_another_system_each_command_has_its_help() -> None:
     assert done.returncode == 0, done.stderr
 
 
+@pytest.mark.slow
 def test_on_another_system_a_configuration_is_checked_with_its_keys(tmp_path: Path) -> None:
     issued = Authority(tmp_path / "keys").issue("www.example.com")
     (tmp_path / "gslb.yaml").write_text(

@@ -60,6 +60,7 @@ def foreign_assignments(source: str) -> list[str]:
     ]
 
 
+@pytest.mark.slow
 def test_no_module_assigns_the_request_state_of_another_object():
     paths = [path for folder in FOLDERS for path in (ROOT / folder).rglob("*.py")]
     found = {str(path): foreign_assignments(path.read_text()) for path in paths}

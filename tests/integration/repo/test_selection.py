@@ -62,6 +62,7 @@ def run(tmp_path):
     return run
 
 
+@pytest.mark.slow
 @WAYS
 def test_the_basic_set_announces_the_others_before_it_runs(run, options):
     assert re.search(
@@ -69,6 +70,7 @@ def test_the_basic_set_announces_the_others_before_it_runs(run, options):
     )
 
 
+@pytest.mark.slow
 @WAYS
 def test_what_is_missing_is_skipped_and_listed(run, options):
     *_, count, install, closing = run(*options).splitlines()

@@ -223,6 +223,7 @@ def test_the_patterns_match_what_they_are_for(
 # Names
 
 
+@pytest.mark.slow
 def test_a_public_class_name_stands_for_one_thing() -> None:
     homes: dict[str, list[str]] = {}
     for name in MODULES:
@@ -234,6 +235,7 @@ def test_a_public_class_name_stands_for_one_thing() -> None:
 # Modules
 
 
+@pytest.mark.slow
 def test_nobody_imports_what_another_module_keeps_to_itself() -> None:
     private = [
         f"{name}:{node.lineno}: {alias.name}"
@@ -333,6 +335,7 @@ def test_a_plug_in_has_a_heading_in_the_docs() -> None:
 # Tests
 
 
+@pytest.mark.slow
 def test_unit_tests_do_not_sleep() -> None:
     """But for a moment in a loop that polls."""
     sleeping = [
@@ -367,6 +370,7 @@ def imports_test_module(node: ast.AST) -> bool:
     return False
 
 
+@pytest.mark.slow
 def test_no_module_imports_a_test_module() -> None:
     """Shared helpers belong in tests/support/, and shared fixtures in the nearest conftest.py."""
     imports = [

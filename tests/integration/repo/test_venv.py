@@ -104,6 +104,7 @@ def checkout(tmp_path):
     return Checkout(tmp_path)
 
 
+@pytest.mark.slow
 def test_without_ensurepip_pip_comes_from_the_configured_index_and_survives_a_time_without_network(
     checkout, index
 ):
@@ -141,6 +142,7 @@ def test_without_network_it_says_so_in_one_line(checkout):
     assert "can't be reached" in line and "secret" not in line
 
 
+@pytest.mark.slow
 def test_after_an_interrupted_installation_it_starts_from_scratch(checkout, index):
     (checkout.venv / "bin").mkdir(parents=True)
     # its pip works, and the script is killed while that installs

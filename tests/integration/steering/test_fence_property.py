@@ -14,6 +14,7 @@ from types import SimpleNamespace
 
 import dns.message
 import dns.rcode
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -291,6 +292,7 @@ async def check_cluster(random, cluster):
         proxy.close()
 
 
+@pytest.mark.slow
 @given(st.randoms(use_true_random=True))
 def test_no_faults_and_overrides_send_a_fenced_client_outside(random):
     with tempfile.TemporaryDirectory() as folder:

@@ -128,6 +128,7 @@ def test_a_region_needs_no_pause_and_leaves_the_tokens_of_others(nodes):
     assert "/certificates/deactivate-account" not in str(nodes.calls)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fails_at", [0, 1, 3, 5, 7])
 def test_it_continues_after_a_failure(nodes, fails_at):
     nodes.fails_at = fails_at

@@ -605,6 +605,7 @@ def test_any_bytes_are_reported(tmp_path, data):
     assert problems(tmp_path, {"gslb.yaml": data})
 
 
+@pytest.mark.slow
 def test_loading_asks_for_no_network_code():
     script = "import sys, gslb.config.load, gslb.config.compile.plan; print(*sys.modules)"
     done = subprocess.run(

@@ -440,6 +440,7 @@ class Shop:
         self.publisher.status = Status(regions=health.evaluate(now, self.out))
 
 
+@pytest.mark.slow
 def test_a_calm_week_pages_nobody(monkeypatch):
     shop = Shop(monkeypatch)
     fired = [event for at in week() for event in shop.live(at)]

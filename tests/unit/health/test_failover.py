@@ -78,6 +78,7 @@ def limit_s(setup: Setup, order: tuple[str, ...]) -> float:
     return MOVED_S if not blind else SETTLED_S
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("edges", "nodes"), [(1, (0, 1)), (1, (5,)), (2, (0, 1, 5)), (3, (0, 1, 5))], ids=str
 )

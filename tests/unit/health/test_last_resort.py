@@ -117,6 +117,7 @@ class Fall(Simulation):
         new.uptimes.restore(self.saved[node], self.now, self.now)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("seed", "store"), [(0, False), (1, True), (2, True), (3, False)])
 def test_all_edges_find_the_same_regions_in_every_order_of_losses(seed, store):
     """One region is down from the start and one was drained; one edge restarts during the fall."""
@@ -149,6 +150,7 @@ class Lossy(Simulation):
         return super().answers_probe(node, name) and self.rng.random() > 0.1
 
 
+@pytest.mark.slow
 def test_a_region_that_dies_leaves_the_answers_also_if_others_are_down_by_lost_probes():
     """If all regions were down by probes, the dead one was answered like the others, for as long as it was dead."""
     simulation = Lossy(Setup())

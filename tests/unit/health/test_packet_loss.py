@@ -9,6 +9,8 @@ import random
 import sys
 from collections import Counter
 
+import pytest
+
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.region_view import RegionHealth
 from gslb.model import State
@@ -62,12 +64,14 @@ def transitions(observers: int, seed: int, loss: float = 0.5) -> list[int]:
     return list(count.values())
 
 
+@pytest.mark.slow
 def test_a_region_hardly_flaps_while_every_observer_loses_half_of_its_probes():
     """The bar is two; the module's docstring says what was seen over many runs. (5, 5) and (2, 33) had three once."""
     runs = [(1, 0), (2, 33), (5, 5)]
     assert max(count for observers, seed in runs for count in transitions(observers, seed)) <= 2
 
 
+@pytest.mark.slow
 def test_a_probe_lost_now_and_then_changes_nothing():
     assert set(transitions(3, 1, loss=0.02)) == {0}
 

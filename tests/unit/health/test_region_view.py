@@ -162,6 +162,7 @@ any_value = (
 )
 
 
+@pytest.mark.slow
 @given(
     st.dictionaries(
         st.sampled_from(["region", "state", "regions", "eu"]), any_value | st.just("eu")

@@ -112,6 +112,7 @@ def test_dns_does_not_follow_a_fault_that_has_ended():
     assert pool.controller.phase is Phase.KEEPING
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("errors", [0.05, 0.3, 1.0])
 def test_errors_that_another_region_reports_too_start_nothing(errors):
     pool = Pool({HERE: errors, "b": errors}, reported={"b": errors})
@@ -119,6 +120,7 @@ def test_errors_that_another_region_reports_too_start_nothing(errors):
     assert set(pool.phases) == {Phase.KEEPING}
 
 
+@pytest.mark.slow
 def test_trials_of_a_region_that_is_no_better_become_rare_but_never_end():
     pool = Pool({HERE: 0.8, "b": 0.8})
     pool.run(3600)
@@ -170,6 +172,7 @@ def test_all_clients_are_kept_when_no_other_region_is_left():
     assert (controller.weight, controller.dns_weight, controller.destinations) == (1.0, 1.0, {})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("errors", "moves"), [(0.1, False), (0.15, False), (0.25, True)])
 def test_by_default_only_an_outage_starts_a_trial(errors, moves):
     pool = Pool({HERE: errors, "b": 0.0}, needs_outage=True)

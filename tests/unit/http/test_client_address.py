@@ -31,6 +31,7 @@ def test_addresses_as_they_are_written(text, address):
     assert parse_address(text) == ip_address(address)
 
 
+@pytest.mark.slow
 @given(st.text(max_size=30))
 def test_anything_else_is_none_not_an_error(text):
     parsed = parse_address(text)

@@ -20,6 +20,7 @@ def test_one_unreadable_value_changes_nothing_else(value):
     assert parse_document(b"[%b,%b]" % (item, item)) == [{"a": 1, "managedFields": [], "z": 2}] * 2
 
 
+@pytest.mark.slow
 @given(VALUES, st.lists(VALUES), VALUES)
 def test_exactly_the_managed_fields_are_skipped(before, fields, after):
     document = {"before": before, "managedFields": fields, "after": after}

@@ -613,6 +613,7 @@ def sharing(share: float) -> Status:
     )
 
 
+@pytest.mark.slow
 def test_a_region_with_a_share_keeps_that_share_of_its_clients_and_the_same_ones_as_it_moves() -> (
     None
 ):

@@ -69,6 +69,7 @@ def test_each_factor_applies_to_the_clients_that_the_others_leave(factors):
     assert shares(halved) == {"a": 0.25, "b": 0.75}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "rule",
     [

@@ -146,6 +146,7 @@ def mutated(draw: st.DrawFn, seeds: list[bytes]) -> bytes:
 CASES = settings(max_examples=200, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 
 
+@pytest.mark.slow
 @CASES
 @given(
     data=mutated(SEEDS),

@@ -270,6 +270,7 @@ async def test_fields_that_http_1_cant_carry_reach_no_server(http2, backend, hea
     assert [head.split()[1] for head in server.heads] == [b"/after"]
 
 
+@pytest.mark.slow
 async def test_a_client_may_cancel_all_its_requests_again_and_again(http2, backend):
     """As a browser with a gallery, or a client of gRPC whose deadlines pass. Some send a ping with each reset."""
 
@@ -314,6 +315,7 @@ async def test_a_connection_carries_a_thousand_long_streams(http2, backend):
         assert {client.replies[stream_id].status for stream_id in streams} == {200}
 
 
+@pytest.mark.slow
 async def test_uploads_that_wait_take_no_window_from_the_one_that_runs(http2, backend):
     server = await backend()
     pool = replace(pool_of([server], max_connections=1), buffer=False, queue=Queue(timeout_s=600))
@@ -344,6 +346,7 @@ async def test_the_round_trip_is_measured_with_the_settings(http2, backend):
     writer.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("length", [[], [("content-length", "20000000")]])
 async def test_the_window_of_a_distant_client_grows_and_still_limits_it(http2, backend, length):
     body = random.Random(1).randbytes(20_000_000)

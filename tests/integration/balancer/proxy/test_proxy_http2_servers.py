@@ -132,6 +132,7 @@ async def test_requests_share_connections_as_far_as_the_server_allows(http2, bac
     assert server.connections == 3
 
 
+@pytest.mark.slow
 async def test_large_heads_and_trailers_pass_in_both_directions(http2, backend):
     calls = []
     cookies = [("set-cookie", f"c{number}=") for number in range(500)]

@@ -103,6 +103,7 @@ async def test_an_upload_that_its_server_does_not_read(start, backend, connect):
     await until(lambda: running.proxy.pools["web"].connections["web-1"].open == 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("sent", "count"), [(GET, 3), (GET + b"\r\n", 3), (POST + b"begins", 1)])
 async def test_it_leaves_the_queue(sent, count, start, backend, connect):
     server = await backend(slow_query)

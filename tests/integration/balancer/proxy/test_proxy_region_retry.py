@@ -239,6 +239,7 @@ async def test_a_url_that_is_broken_everywhere_gets_few_retries(two, backend, ca
     assert "too many retries in other regions" in caplog.text
 
 
+@pytest.mark.slow
 async def test_a_client_that_leaves_meanwhile_leaves_nothing_behind(two, backend):
     regions = await two(there=await backend(hang), timeouts=IMPATIENT)
     _, writer = await asyncio.open_connection("127.0.0.1", regions.here.port)

@@ -132,6 +132,7 @@ async def test_the_budget_limits_the_retries_of_a_failing_pool(start, backend, c
     assert "retry_budget" in [getattr(record, "limit", "") for record in caplog.records]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("fault", "retries"), [(busy, ON_503), (breaks_off, Retries(budget=0.0))])
 async def test_the_budget_allows_all_retries_while_one_server_fails(start, backend, fault, retries):
     servers = [await backend(fault), await backend()]

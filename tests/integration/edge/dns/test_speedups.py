@@ -40,6 +40,7 @@ def compiled(compiled_loop, monkeypatch):
         yield edge
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("host", [CLIENT, pytest.param("::1", marks=pytest.mark.needs("ipv6"))])
 def test_both_loops_answer_count_and_limit_the_same(compiled_loop, host):
     assert check_same_behaviour(compiled_loop, 1, 400, host) > 10_000

@@ -141,6 +141,7 @@ def test_the_serial_follows_from_the_content(tmp_path):
     assert len({first, *others}) == 6
 
 
+@pytest.mark.slow
 def test_the_serial_is_alike_in_every_process():
     script = (
         "from pathlib import Path; from gslb.config.load import load; from gslb.config.compile.plan import "

@@ -75,6 +75,7 @@ def test_costly_names_are_limited_by_their_signatures():
     assert 200 * len(chain.signed) == SIGNATURES_MAX
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_secondaries", [False, True])
 def test_floods_that_have_filled_the_chain_give_way_to_another_namespace(has_secondaries):
     first = names("a.b.{}", 10_000)

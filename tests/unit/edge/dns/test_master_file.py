@@ -274,6 +274,7 @@ def test_generated_text_counts_towards_the_size_of_the_zone(monkeypatch):
     )
 
 
+@pytest.mark.slow
 def test_the_reverse_names_of_a_whole_network_can_be_generated():
     records = []
     result = read(

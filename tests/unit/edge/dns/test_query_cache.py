@@ -43,6 +43,7 @@ def test_resolvers_with_other_flags_and_options_share_the_answers(tools, monkeyp
         assert misses(edge, (query(name, A, padding, flags=0x110) for name in names)) == 1
 
 
+@pytest.mark.slow
 def test_a_client_that_tries_all_names_and_types_stays_within_the_limit(tools, monkeypatch):
     monkeypatch.setattr(query_cache, "CACHE_BYTES_MAX", 200_000)
     edge, names = edge_with(tools, 100)

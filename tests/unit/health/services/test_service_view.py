@@ -318,6 +318,7 @@ def test_services_with_equal_checks_share_the_result():
     assert down(health, services=(API, Service("www", REGIONS, ()))).keys() == {"api@eu", "www@eu"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("observers", [1, 2, 5, 30])
 def test_300_services_in_24_regions(observers):
     """Each node checks its part, and its report is small."""

@@ -7,6 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
@@ -172,6 +173,7 @@ NUMBERS = {
 }
 
 
+@pytest.mark.slow
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(both, both, st.sampled_from([{}, COUNTRIES]), st.sampled_from([{}, NUMBERS]), st.data())
 def test_every_client_in_a_scope_gets_what_the_model_says(

@@ -27,6 +27,7 @@ def view(location: Location | None) -> tuple[object, ...]:
     return None, ("eu", "us"), location and (location.longitude, ("ünï", 1, True))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("classes", "bits"), [(5, 8), (300, 12), (70_000, 17)])
 def test_an_image_finds_what_the_table_finds(classes: int, bits: int) -> None:
     table = build(networks(classes, bits), view)

@@ -178,6 +178,7 @@ def compare(folder, seed):
     return WWW not in refused
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "seeds",
     [

@@ -218,6 +218,7 @@ def hostile_payloads(value):
         }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("role", "name", "descriptions"),
     [

@@ -2,6 +2,7 @@
 
 from collections import Counter
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -104,6 +105,7 @@ def test_only_nodes_outside_the_majority_are_named(values, silent):
         assert [one.nodes for one in found] == ([()] if len(set(heard.values())) > 1 else [])
 
 
+@pytest.mark.slow
 @given(ANYTHING, st.sampled_from(["\x1b[31m", "a\nb", "", "x" * 65, "é"]))
 def test_malformed_node_summary_is_sanitized_and_blames_no_other_node(said, hostile):
     kept = comparable_entries(SUMMARY.parse(said), {"west"})
