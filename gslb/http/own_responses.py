@@ -52,7 +52,6 @@ ERRORS = {
     "client_limited": (503, "this client uses too much of a scarce resource; try again"),
     "too_many_connections": (503, "this node has reached its connection limit; try again"),
     "overloaded": (503, "this node is overloaded; try again"),
-    "route_open": (503, "too many requests of this route have failed; try again"),
     "server_busy": (503, "this node has no descriptor or port for a connection to the server"),
     "connect_timeout": (504, "the server did not accept the connection in time"),
     "total_timeout": (504, "the request took too long in total"),

@@ -8,8 +8,8 @@ The token is derived from `secrets.cookie`, so a client can't use the reserve fo
 imitating one. It is not encrypted: whoever reads it on the network gains a slot in a short queue,
 and can keep requests out of the metrics.
 
-The check of a service must also pass `allow`, `deny`, a route's breaker, concurrency limits and the
-wait for a manual failback, so it has a signature after the token.
+The check of a service must also pass `allow`, `deny`, concurrency limits and the wait for a manual
+failback, so it has a signature after the token.
 That is valid only for the check's method, host and target, and TLS encrypts it. It has no time, so
 that a wrong clock can't take a service down.
 """

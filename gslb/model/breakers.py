@@ -56,13 +56,13 @@ class BreakerRule:
     ramp_s: Annotated[
         Duration,
         DurationRange("0s", "1h"),
-        doc("how long a server's share then takes to grow back; 0s: no time. Routes have no ramp"),
+        doc("how long a server's share then takes to grow back; 0s: no time"),
     ] = 10.0
     max_open: Annotated[
         Percentage,
         doc(
             "the share of a pool's healthy servers whose breakers may be open, rounded down. With "
-            "100%, one broken URL can take out the pool. Routes have no such limit"
+            "100%, one broken URL can take out the pool"
         ),
     ] = 0.5
 

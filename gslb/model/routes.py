@@ -11,7 +11,6 @@ from annotated_types import Ge, Le, MaxLen, MinLen
 from pydantic import Strict, ValidatorFunctionWrapHandler, WrapValidator
 
 from gslb.model.access import AccessRule
-from gslb.model.breakers import BreakerRule
 from gslb.model.keys import Hint, NullIs, WrittenAs, doc, fitting
 from gslb.model.types import LongTime, Name, ShortTime
 from gslb.model.units import Size, SizeRange
@@ -268,7 +267,6 @@ class Route:
     response_fields: HeadEdits | None = None
     mirror: Mirror | None = None
     limits: tuple[str, ...] = ()
-    breaker: BreakerRule | None = None
     compression: CompressionRule | None = None
     access: AccessRule | None = None
     timeouts: RouteTimeouts = RouteTimeouts()

@@ -274,7 +274,6 @@ class Churn:
         routes = [
             {"match": {"path": f"/{name}"}, "pool": name, "limits": list(limits)} for name in pools
         ]
-        routes[-1]["breaker"] = {}
         self._paths = [f"/{name}" for name in pools]
         balancer = first["balancer"]
         changes = {

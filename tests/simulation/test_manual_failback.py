@@ -272,18 +272,6 @@ def test_a_failed_uplink_of_the_standby_does_not_make_the_primary_wait(new_clust
     assert waiting(cluster) == waiting(cluster, "edge-2") == []
 
 
-def test_a_client_that_opens_the_breaker_of_a_route_makes_no_region_wait(new_cluster):
-    cluster = prepare(new_cluster)
-    check = {"type": "http", "path": "/health"}
-    cluster.file("gslb.yaml").update(f"services/{NEAREST}", check=check)
-    route = {"match": {}, "pool": "web", "breaker": {"failures": 5}}
-    cluster.file("dublin.yaml").update("balancer", routes=[route])
-    start(cluster)
-    cluster.servers["dublin-web-1"].statuses["/broken"] = 500
-    assert [cluster.get("dublin", "/broken").status for _ in range(8)][-1] == 503
-    stays(cluster, PRIMARY, for_s=FAILOVER_S + 2)
-
-
 def test_an_edge_that_has_missed_a_failback_does_not_go_back_to_the_standby(new_cluster):
     cluster = started(new_cluster)
     fail_over(cluster)

@@ -1,1 +1,1 @@
-"""Circuit breakers of servers, pools and routes."""
+"""Circuit breakers of servers."""

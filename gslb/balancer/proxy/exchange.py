@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple, cast
 
-from gslb.balancer.breakers.route_breaker import Permit
 from gslb.balancer.limits.concurrency import ConcurrencyLimiter
 from gslb.balancer.proxy.bodies.mirror import MirroredRequest
 from gslb.balancer.proxy.bodies.uploads import UnfinishedRequest
@@ -150,7 +149,6 @@ class HttpExchange(Request):
 
     # The request holds these until `release`.
     concurrency: tuple[ConcurrencyLimiter, ...] = ()
-    permit: Permit | None = None  # of the route's circuit breaker
 
     unfinished: UnfinishedRequest | None = None  # for an incomplete body, or an upgrade
     mirrored: MirroredRequest | None = None  # the copy for the mirror, until its body is complete
@@ -271,9 +269,6 @@ class HttpExchange(Request):
     def admitted_by(self, limiter: ConcurrencyLimiter) -> None:
         self.concurrency += (limiter,)
 
-    def breaker_passed(self, permit: Permit) -> None:
-        self.permit = permit
-
     def rewritten(self, message: bytes) -> None:
         """Change the request for the servers of this region. Another region gets the `original`."""
         request = self.request
@@ -384,21 +379,11 @@ class HttpExchange(Request):
         self.cancel_reason = reason
         self.sent_status = sent_status
 
-    def release(self, failed: str | None, now: float) -> None:
-        """Release the request's concurrency limits, and report its result to the route's breaker.
-
-        Args:
-            failed: The kind of failure; "" for a success, None if the result should not count.
-            now: Monotonic seconds.
-        """
+    def release(self) -> None:
+        """Release the request's concurrency limits. A second call has no effect."""
         for limiter in self.concurrency:
             limiter.leave()
-        if self.permit is not None:
-            self.permit(failed, now)
-
-        # Forget both, so that a second call has no effect.
         self.concurrency = ()
-        self.permit = None
 
     def choose_coder(
         self, head: bytes, parsed: ResponseHead, length: int, *, takes_chunks: bool

@@ -10,7 +10,6 @@ from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from typing import NamedTuple
 
-from gslb.balancer.breakers.outcomes import SERVER_ERROR
 from gslb.balancer.proxy.access_log import log_closed, log_response, log_unserved
 from gslb.balancer.proxy.bodies.mirror import MirroredRequest, Mirrors
 from gslb.balancer.proxy.bodies.uploads import UnfinishedRequest
@@ -33,7 +32,7 @@ from gslb.balancer.proxy.phases import BEFORE_RESPONSE, COLLECTING, HELD, STREAM
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.region_failover import UNSENT, RegionFailover, may_be_sent_again
 from gslb.balancer.proxy.region_retry import RegionRetries
-from gslb.balancer.proxy.reports.outcome_reporter import ERROR_LABELS, FAILURES, failure_kind_of
+from gslb.balancer.proxy.reports.outcome_reporter import ERROR_LABELS, failure_kind_of
 from gslb.balancer.proxy.request_meter import RequestMeter
 from gslb.balancer.proxy.resources import ResourceGuard
 from gslb.balancer.proxy.rules import Rules
@@ -55,9 +54,6 @@ from gslb.http.request_head import RequestHead
 from gslb.http.response_head import ResponseHead
 from gslb.model import BuiltinLimit, Server
 from gslb.model.routes import ErrorPage
-
-# These errors also count as failures for the route's circuit breaker.
-_NO_SERVER = frozenset({"no_healthy_server", "servers_full"})
 
 # These errors mean that a built-in limit of the pool was reached.
 _POOL_LIMITS = {
@@ -198,8 +194,8 @@ class RequestHandler:
         if exchange.log_target:
             log_response(exchange, status_line, seconds, server)
 
-        if exchange.concurrency or exchange.permit or exchange.unfinished or request.retries:
-            self._release(failure_kind_of(status_line))
+        if exchange.concurrency or exchange.unfinished or request.retries:
+            self._release()
 
         self.exchange = NO_EXCHANGE
         self._connection.response_done()
@@ -315,9 +311,8 @@ class RequestHandler:
 
     def _carry_out(self, verdict: Verdict) -> None:
         """Answer a request that gets no server here, or send it to another region."""
-        request = self.request
         # The limits that have admitted the request must stop counting it.
-        self.exchange.release(None, request.started)
+        self.exchange.release()
 
         if isinstance(verdict, Unserved):
             self.fail(verdict.reason)
@@ -508,9 +503,7 @@ class RequestHandler:
         # The node that has forwarded the request may be able to serve it elsewhere.
         hands_back = self.exchange.hop is not None and may_be_sent_again(reason, request)
 
-        self._release(
-            FAILURES.get(request.blamed(reason), SERVER_ERROR if reason in _NO_SERVER else None)
-        )
+        self._release()
         if pool is not None and label is not None:
             request.count_unserved(reason)
         elif not request.is_check:
@@ -731,7 +724,7 @@ class RequestHandler:
 
     def _end_exchange(self) -> None:
         """Release everything that the request holds, before a response of our own."""
-        self._release(None)
+        self._release()
         self.exchange = NO_EXCHANGE
         self.request.answered_by_gslb()
 
@@ -754,10 +747,10 @@ class RequestHandler:
             if upstream is not None and self.request.phase == STREAMING:
                 status = int(upstream.status_line[9:12])
             exchange.cut_off(server, reason or logged_as, status)
-        self._release(FAILURES.get(self.request.blamed(reason)))
+        self._release()
 
-    def _release(self, failed: str | None) -> None:
-        """End retries, and release memory and limits. See `HttpExchange.release`."""
+    def _release(self) -> None:
+        """End retries, and release memory and limits."""
         exchange = self.exchange
         if exchange is NO_EXCHANGE:
             return
@@ -770,7 +763,7 @@ class RequestHandler:
 
         if exchange.unfinished is not None:
             exchange.unfinished.release()
-        exchange.release(failed, self._runtime.clock())
+        exchange.release()
 
     def close(self) -> None:
         """Log an incomplete response after the connection has closed, and free the RequestHandler."""

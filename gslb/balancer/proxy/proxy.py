@@ -303,20 +303,19 @@ class Proxy:
                 connections.retire()
         self._server_connections = in_use
 
-        # Connect the circuit breakers of routes and pools to the reporter.
-        breakers = self.reporter.route_breakers(balancer.routes)
+        # Connect the circuit breakers of the pools to the reporter.
         for pool in self.pools.values():
             pool.record_outcomes(self.reporter)
         recorders = {
             name: pool.recorder for name, pool in self.pools.items() if pool.recorder is not None
         }
-        self.reporter.configure(recorders, breakers, status.breakers)
+        self.reporter.configure(recorders, status.breakers)
 
-        # Compile the routes last, because they refer to the pools, limits and breakers.
+        # Compile the routes last, because they refer to the pools and limits.
         self.limiter.configure(balancer, counters)
         secrets = plan.session_secret, *plan.old_session_secrets
         self.sticky.configure(balancer, self.pools)
-        self._rules.configure(balancer, self.pools, breakers, secrets)
+        self._rules.configure(balancer, self.pools, secrets)
         self._tick()
 
     def _update_pool(

@@ -10,7 +10,6 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import cast
 
-from gslb.balancer.breakers.route_breaker import RouteBreaker
 from gslb.balancer.proxy.bodies.body_limit import BodyLimit
 from gslb.balancer.proxy.exchange import (
     CompiledRoute,
@@ -104,20 +103,15 @@ class Rules:
         self,
         balancer: Balancer,
         pools: Mapping[str, ProxyPool],
-        breakers: Iterable[RouteBreaker | None],
         secrets: Sequence[bytes],
     ) -> None:
-        """Compile the routes of a new Plan.
-
-        `breakers` has an entry for each route, in order. For `secrets`, see AccessControl.
-        """
+        """Compile the routes of a new Plan. For `secrets`, see AccessControl."""
         self.pools = pools
         self.own_edits = own_response_edits(balancer.response_fields)
         has_access_rules = balancer.access or any(route.is_restricted for route in balancer.routes)
         self._access = AccessControl(balancer, secrets) if has_access_rules else None
 
-        pairs = zip(balancer.routes, breakers, strict=True)
-        self._router = Router(balancer.routes, [self._compile(*pair) for pair in pairs])
+        self._router = Router(balancer.routes, [self._compile(route) for route in balancer.routes])
 
         # If only the conditions of a route rule a request out, it may still leave in a drain.
         checks = tuple(self._checks(_NOT_FOUND))
@@ -130,7 +124,7 @@ class Rules:
         route.shedding_steps = *checks, *shedding, _fail_without_route
         return route
 
-    def _compile(self, config: Route, breaker: RouteBreaker | None) -> CompiledRoute:
+    def _compile(self, config: Route) -> CompiledRoute:
         runtime = self._runtime
         pools = [self.pools[name] for name in config.pools]
         route = CompiledRoute(config, cast("ProxyPool", pools[0] if pools else None), runtime)
@@ -161,7 +155,7 @@ class Rules:
         # The pool of a split is known only later: see `_split`.
         if pools and not isinstance(config.action, Split):
             shedding.append(self._spillover.move)
-        rules = tuple(self._request_steps(route, pools, breaker))
+        rules = tuple(self._request_steps(route, pools))
         route.steps = *route.checks, *rules
         route.shedding_steps = *route.checks, *shedding, *rules
         route.response_steps = tuple(self._response_steps(route, pools))
@@ -176,9 +170,7 @@ class Rules:
         if limits.body_bytes_max:
             yield partial(_limit_body, limits)
 
-    def _request_steps(
-        self, route: CompiledRoute, pools: Sequence[ProxyPool], breaker: RouteBreaker | None
-    ) -> Iterator[Step]:
+    def _request_steps(self, route: CompiledRoute, pools: Sequence[ProxyPool]) -> Iterator[Step]:
         config = route.config
         actions = route.actions
 
@@ -191,8 +183,6 @@ class Rules:
         if config.pools:
             yield from self._limiter.steps_of_other_routes(config, limits)
 
-        if breaker is not None:
-            yield partial(_ask_breaker, breaker)
         if actions is not None and actions.answer is not None:
             yield partial(_answer, actions.answer)
             return
@@ -318,17 +308,6 @@ def _limit_body(limits: RequestLimits, exchange: HttpExchange) -> None:
 
 def _fail_without_route(_: HttpExchange) -> Unserved:
     return Unserved("no_route")
-
-
-def _ask_breaker(breaker: RouteBreaker, exchange: HttpExchange) -> Unserved | None:
-    # One client can open the breaker, and must not make the service count as down by that.
-    if exchange.is_signed_check:
-        return None
-    permit = breaker.admit(exchange.request.started)
-    if permit is None:
-        return Unserved("route_open")
-    exchange.breaker_passed(permit)
-    return None
 
 
 def _answer(answer: FixedResponse, exchange: HttpExchange) -> OwnResponse:

@@ -119,7 +119,6 @@ def compile_routes(
         mirror=route.mirror,
         limits=route.limits,
         compression=route.compression,
-        breaker=route.breaker,
         access=access_rule(route.allow, route.deny),
         timeouts=route.timeouts,
         body_bytes_max=route.body_bytes_max,

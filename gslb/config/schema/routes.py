@@ -28,7 +28,6 @@ from gslb.http.request_head import HOST, is_strict_target
 from gslb.http.variables import VARIABLES, ForgeableVariable, HeaderTemplate, UnknownVariable
 from gslb.model import (
     AccessRule,
-    BreakerRule,
     CompressionRule,
     HeadEdits,
     Mirror,
@@ -54,7 +53,6 @@ _KEYS_FOR_POOL_ROUTES = (
     "response_headers",
     "mirror",
     "region_retry",
-    "breaker",
     "compression",
     "timeouts",
     "body_bytes_max",
@@ -387,9 +385,6 @@ class RouteSection(Section):
     )
     limits: Annotated[tuple[Name, ...], Strict(False), MaxLen(LIMITS_MAX)] = Field(
         (), description="names of limits for its requests"
-    )
-    breaker: BreakerRule | None = Field(
-        None, description="answer 503 at once while too many requests fail; default: off"
     )
     compression: CompressionRule | None = Field(
         None,

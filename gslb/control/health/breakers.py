@@ -12,7 +12,6 @@ from collections.abc import Callable, Mapping
 
 from gslb.balancer.availability import EligibleServers, eligible, of_pool
 from gslb.balancer.breakers.pool_breakers import PoolBreakers
-from gslb.balancer.breakers.route_breaker import pools_of
 from gslb.common.events import emit
 from gslb.common.logs import is_repeat
 from gslb.control.health.responses import BreakersSection, PoolPanic, TrippedBreaker
@@ -60,9 +59,7 @@ class BreakerControl(Component):
         """Apply a new Plan. Servers that remain keep their breakers."""
         now = time.monotonic()
         balancer = plan.balancer
-        self._pools = (
-            {**balancer.pools, **pools_of(balancer.routes)} if balancer is not None else {}
-        )
+        self._pools = balancer.pools if balancer is not None else {}
         self._breakers = {
             name: self._breakers.get(name) or PoolBreakers(pool, self._first_epoch, now)
             for name, pool in self._pools.items()

@@ -17,7 +17,6 @@ from dataclasses import replace
 from http import HTTPStatus
 from typing import cast
 
-from gslb.balancer.breakers.route_breaker import RouteBreaker
 from gslb.balancer.proxy.connection import Connection
 from gslb.balancer.proxy.exchange import (
     CompiledRoute,
@@ -242,7 +241,6 @@ class ForwardingRules(Rules):
         self,
         balancer: Balancer,
         pools: Mapping[str, ProxyPool],
-        breakers: Iterable[RouteBreaker | None],
         secrets: Sequence[bytes],
     ) -> None:
         self.pools = pools

@@ -41,7 +41,6 @@ ROUTES: dict[str, list[dict[str, Any]]] = {
     ],
     "mirrored": [{"pool": "web", "mirror": {"pool": "other"}}],
     "split": [{"pools": {"web": 1, "other": 1}, "by": "client_ip"}],
-    "with a breaker": [{"pool": "web", "breaker": {}}],
 }
 LIMITS: dict[str, dict[str, Any]] = {
     "none": {},

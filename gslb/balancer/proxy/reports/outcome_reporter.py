@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from gslb.balancer.availability import of_pool
@@ -22,9 +22,8 @@ from gslb.balancer.breakers.outcomes import (
     Outcome,
     OutcomeTally,
 )
-from gslb.balancer.breakers.route_breaker import RouteBreaker, names_of
 from gslb.balancer.pool import PoolState
-from gslb.model import BreakerState, Route, Server
+from gslb.model import BreakerState, Server
 
 # Reports of failures are at least REPORT_INTERVAL_S apart. Without failures, a report is sent every
 # PLAIN_INTERVAL_S.
@@ -262,9 +261,9 @@ class OutcomeRecorder:
 
 
 class OutcomeReporter:
-    """Collects the results of all pools and routes of a worker, and sends them to control.
+    """Collects the results of all pools of a worker, and sends them to control.
 
-    It also passes the breaker states and the leases from control on to the right pool or route.
+    It also passes the breaker states and the leases from control on to the right pool.
 
     Args:
         loop: The worker's event loop.
@@ -278,44 +277,27 @@ class OutcomeReporter:
         self.clock = clock
         self.report = report
         self._loop = loop
-        self._recorders: dict[str, OutcomeRecorder | RouteBreaker] = {}
+        self._recorders: dict[str, OutcomeRecorder] = {}
         self._timer: asyncio.TimerHandle | None = None
         self._reported_at = 0.0
-
-    def route_breakers(self, routes: Sequence[Route]) -> list[RouteBreaker | None]:
-        """Return the breakers of the routes. A breaker is kept if its rule has not changed."""
-        breakers: list[RouteBreaker | None] = []
-        for name, route in zip(names_of(routes), routes, strict=True):
-            previous = self._recorders.get(name)
-            if route.breaker is None:
-                breakers.append(None)
-            elif isinstance(previous, RouteBreaker) and previous.rule == route.breaker:
-                breakers.append(previous)
-            else:
-                breakers.append(RouteBreaker(name, route.breaker, self.wake))
-        return breakers
 
     def configure(
         self,
         recorders: Mapping[str, OutcomeRecorder],
-        routes: Iterable[RouteBreaker | None],
         breakers: Mapping[str, BreakerState],
     ) -> None:
-        """Register the pools and the route breakers of a new Plan."""
-        self._recorders = {
-            **{breaker.name: breaker for breaker in routes if breaker is not None},
-            **recorders,
-        }
+        """Register the pools of a new Plan."""
+        self._recorders = dict(recorders)
         self.update(breakers)
 
     def update(self, breakers: Mapping[str, BreakerState]) -> None:
-        """Pass the breaker states of a new Status on to all pools and routes."""
+        """Pass the breaker states of a new Status on to all pools."""
         now = self.clock()
         for recorder in self._recorders.values():
             recorder.update(breakers, now)
 
     def lease(self, pool: str, server_id: str, epoch: int, lease: int) -> None:
-        """Pass a lease from control on to its pool or route, if that still exists."""
+        """Pass a lease from control on to its pool, if that still exists."""
         recorder = self._recorders.get(pool)
         if recorder is not None:
             recorder.lease(server_id, epoch, lease, self.clock())

@@ -13,7 +13,7 @@ from operator import itemgetter
 import pytest
 
 from gslb.balancer.algorithms.peak_ewma import PeakEwma, PeakEwmaPicker
-from gslb.model import BreakerRule, Route, Timeouts
+from gslb.model import BreakerRule, Timeouts
 from tests.support.counters import server_stats
 from tests.support.proxy_harness import OK, one_response, plan_of, pool_of, read_head, until
 
@@ -179,7 +179,7 @@ FAILURES = [
 
 
 async def failures_of(server, request, client, start, backend, buffer):
-    """What is counted for the server and its route after two such clients."""
+    """What is counted for the server after two such clients."""
 
     async def handler(backend, reader, writer):
         backend.heads.append(await read_head(reader))
@@ -191,7 +191,7 @@ async def failures_of(server, request, client, start, backend, buffer):
     behind = await backend(handler)
     rule = BreakerRule(failures=100)
     pool = replace(pool_of([behind], attempts=1), breaker=rule, buffer=buffer)
-    running = await start(plan_of(pool, routes=(Route("web", breaker=rule),), timeouts=TIMEOUTS))
+    running = await start(plan_of(pool, timeouts=TIMEOUTS))
     outcomes = []
     running.proxy.reporter.report = outcomes.extend
     for count in (1, 2):
@@ -226,7 +226,7 @@ async def test_no_failure_is_counted_if_a_client(case, buffer, start, backend):
 @pytest.mark.parametrize("case", FAILURES, ids=itemgetter(0))
 async def test_failures_are_counted_if(case, start, backend):
     counted, _ = await failures_of(*case[1:], start, backend, True)
-    assert counted == {"web": 2, "route:any": 2}
+    assert counted == {"web": 2}
 
 
 async def test_slow_client_is_not_measured_as_server_latency(start, backend, monkeypatch):
