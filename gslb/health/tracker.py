@@ -169,24 +169,22 @@ def server_state(
     checks: State = State.UP,
     *,
     maintenance: bool = False,
-    agent: State | None = None,
     forced: State | None = None,
 ) -> State:
     """Return the state of a server from all evidence about it.
 
-    In order of precedence: an override, anything that says down, anything that drains, and the
+    In order of precedence: an override, failed checks, maintenance, and any other result of the
     checks. Circuit breakers are separate, because they change with requests.
 
     Args:
         checks: UNKNOWN, UP or DOWN. A server without checks counts as up.
         maintenance: Whether the server is in maintenance.
-        agent: The state according to the server's agent; never UP.
         forced: The state that an override sets.
     """
     if forced is not None:
         return forced
-    if State.DOWN in (checks, agent):
+    if checks is State.DOWN:
         return State.DOWN
-    if maintenance or agent is State.DRAINING:
+    if maintenance:
         return State.DRAINING
     return checks

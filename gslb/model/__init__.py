@@ -16,7 +16,6 @@ from gslb.model.balancing import (
     ACTIVE,
     INACTIVE,
     MAINTENANCE,
-    Agent,
     Balancer,
     Buffers,
     Connections,

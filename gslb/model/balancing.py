@@ -14,7 +14,7 @@ from gslb.model.access import AccessRule
 from gslb.model.autoscaling import ScalingRule
 from gslb.model.breakers import BreakerRule, SlowStart
 from gslb.model.identifiers import ServerKey
-from gslb.model.keys import IN_FILES, FromText, Hint, Internal, NullIs, WrittenAs, doc, refusal
+from gslb.model.keys import IN_FILES, Hint, Internal, NullIs, WrittenAs, doc, refusal
 from gslb.model.limits import Limits
 from gslb.model.listeners import ServerTls
 from gslb.model.routes import SLOW_DOC, ErrorPage, HeadEdits, Route, RouteTimeouts
@@ -34,7 +34,7 @@ from gslb.model.types import (
     ShortTime,
     parse_failback,
 )
-from gslb.model.units import Size, SizeRange, host_port, unescaped
+from gslb.model.units import Size, SizeRange, host_port
 
 RetryKind = Literal["connect", "reset", "timeout"]
 RETRY_KINDS = get_args(RetryKind)
@@ -277,17 +277,6 @@ class Discovery:
 
 
 @dataclass(frozen=True, slots=True)
-class Agent:
-    """A program beside each server that sets its weight and state: see docs/reference/algorithms.md."""
-
-    port: Annotated[int, Ge(1), Le(PORT_MAX), doc("the agent's port, on each server's host")]
-    interval_s: Annotated[ShortTime, doc("time between two queries, and the timeout of each")] = 2.0
-    send: Annotated[
-        bytes, FromText(unescaped), Hint("text"), doc("sent after connecting, such as `state\\n`")
-    ] = b""
-
-
-@dataclass(frozen=True, slots=True)
 class Connections:
     """Persistent connections of each worker to each server."""
 
@@ -367,7 +356,6 @@ class Pool:
     connections: Connections = Connections()
     scaling: ScalingRule | None = None
     discovery: Discovery | None = None
-    agent: Agent | None = None
     buffer: bool = True
     http2: bool = False
     http2_for_grpc: bool = False

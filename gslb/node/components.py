@@ -34,7 +34,6 @@ from gslb.control.dns.dnssec.keys import DnssecKeys
 from gslb.control.dns.dnssec.signing import ZoneSigning
 from gslb.control.dns.floods.component import FloodControl
 from gslb.control.dns.zones.component import UpdateControl
-from gslb.control.health.agents import AgentMonitor
 from gslb.control.health.breakers import BreakerControl
 from gslb.control.health.capacity import CapacityMonitor
 from gslb.control.health.leader_monitor import LeaderMonitor
@@ -185,7 +184,6 @@ class Components:
             self.services,
             self.claims,
             self.leaders,
-            self.agents,
             self.servers,
             self._name_servers,
             *self._probes,
@@ -202,7 +200,7 @@ class Components:
         ]
 
     def _first_checks(self) -> FirstChecks:
-        monitors = (self.regions, self.services, self.servers, self.agents)
+        monitors = (self.regions, self.services, self.servers)
         probes = [monitor.probes for monitor in monitors]
         return FirstChecks(self.regions.names, self._discovery, probes, self.evidence_changed.send)
 
@@ -264,8 +262,7 @@ class Components:
             self.evidence_changed.send,
         )
         self.leaders = LeaderMonitor(context, self.services)
-        self.agents = AgentMonitor(probe)
-        self.servers = ServerMonitor(publisher, self.agents, probe, self._server_stats)
+        self.servers = ServerMonitor(publisher, probe, self._server_stats)
         self.capacity = CapacityMonitor(plans)
         self.spillover = SpilloverMonitor(context, plans, publisher, self.regions, self.members)
         self.breakers = BreakerControl(restarts, publisher, self.evidence_changed.send)
@@ -273,7 +270,7 @@ class Components:
             context, plans, self.members, lambda: self.regions.health.isolated, probe
         )
 
-        monitors = (self.regions, self.services, self.servers, self.agents, self._name_servers)
+        monitors = (self.regions, self.services, self.servers, self._name_servers)
         self._probes = [monitor.probes for monitor in monitors]
 
     def _server_stats(self, key: ServerKey) -> ServerStats:

@@ -104,11 +104,9 @@ class StatusEvaluator:
             self.update_status()
 
     def apply_weights(self) -> bool:
-        """Apply the weights from overrides and agents. Return whether that made a new Plan."""
+        """Apply the weights from overrides. Return whether that made a new Plan."""
         components = self._components
-        weights = dict(components.agents.shares(time.monotonic()))
-        for key, factor in components.overrides.weights().items():
-            weights[key] = factor * weights.get(key, 1.0)
+        weights = components.overrides.weights()
         if weights == components.plans.weight_factors:
             return False
         components.plans.set_weight_factors(weights)

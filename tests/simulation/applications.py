@@ -1,4 +1,4 @@
-"""Programs that a test can add to a cluster: applications, a DNS resolver and a server's agent."""
+"""Programs that a test can add to a cluster: applications and a DNS resolver."""
 
 from __future__ import annotations
 
@@ -17,8 +17,6 @@ from tests.simulation.cluster import address
 from tests.simulation.network import DNS_PORT
 from tests.simulation.processes import Host
 from tests.simulation.programs import HTTP_PORT, Program, Server
-
-AGENT_PORT = 9999
 
 
 class Application(Program):
@@ -168,18 +166,3 @@ class _ResolverSocket(asyncio.DatagramProtocol):
     def datagram_received(self, data: bytes, addr: tuple[str, int]) -> None:
         send = partial(self._transport.sendto, self._resolver.respond(data), addr)
         asyncio.get_running_loop().call_later(self._resolver.delay_s, send)
-
-
-class ServerWithAgent(VirtualHosts):
-    """Also runs a text agent as for HAProxy, which replies to the line "state" with `reply`."""
-
-    reply = "100% ready up"
-
-    async def main(self) -> None:
-        await super().main()
-        await asyncio.start_server(self._report, self.host.address, AGENT_PORT)
-
-    async def _report(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        if await reader.readline() == b"state\n":
-            writer.write(f"{self.reply}\n".encode())
-        writer.close()

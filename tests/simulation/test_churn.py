@@ -33,7 +33,7 @@ from gslb.health.overrides import OVERRIDES_MAX
 from gslb.model.identifiers import NodeId
 from gslb.store.encoding import NODES_MAX
 from gslb.tools.demo.clients import get
-from tests.simulation.applications import AGENT_PORT, Resolver, ServerWithAgent
+from tests.simulation.applications import Resolver, VirtualHosts
 from tests.simulation.cluster import address, admin_url
 from tests.simulation.config_edits import use_geo_database
 from tests.simulation.helpers import configure, query, share_cookie_key, start_without_edge
@@ -184,7 +184,7 @@ class Churn:
     def _add_hosts(self):
         cluster, tag = self.cluster, self.tag
         programs = {
-            f"good-{tag}": ServerWithAgent,
+            f"good-{tag}": VirtualHosts,
             f"bad-{tag}": Server,
             f"lb-{tag}": Server,
             f"dublin-{tag}": lambda host: Node(host, NodeId("dublin", tag), self._folder / tag),
@@ -251,7 +251,6 @@ class Churn:
             "breaker": {"failures": 1},
             "queue": {},
             "slow_start": {"window": "2s"},
-            "agent": {"port": AGENT_PORT, "send": "state\n"},
             "sticky": {"by": "header:X-User"},
         }
         discover = {"name": "pods.example.net", "port": HTTP_PORT}

@@ -7,7 +7,7 @@ import random
 import pytest
 from aiohttp import web
 
-from tests.simulation.applications import AGENT_PORT, Application, ServerWithAgent, Shop
+from tests.simulation.applications import Application, Shop
 from tests.simulation.cluster import address
 from tests.simulation.config_edits import remove_redis
 from tests.simulation.helpers import (
@@ -322,19 +322,15 @@ def test_a_tcp_pool_never_fails_open(new_cluster):
 
 @pytest.mark.slow
 def test_only_servers_that_have_worked_and_that_nobody_has_removed_fail_open(new_cluster):
-    agent = {"port": AGENT_PORT, "send": r"state\n", "interval": "200ms"}
-    cluster = prepare(new_cluster, {"agent": agent}, region_count=1, servers_per_region=5)
-    good, never_ready, dead, drained, by_agent = cluster.topology.servers
+    cluster = prepare(new_cluster, {}, region_count=1, servers_per_region=4)
+    good, never_ready, dead, drained = cluster.topology.servers
     cluster.servers[never_ready].statuses["/health"] = 503
-    with_agent = cluster.add(by_agent, ServerWithAgent)
     run(cluster)
     cluster.kill(dead)
     cluster.output("drain", f"dublin/web/{drained}", on="dublin")
-    with_agent.reply = "drain"
-    with_agent.statuses[address(by_agent)] = 503
     fail_checks(cluster, "dublin")
     cluster.wait(DOWN_S)
-    assert len(servers_down(cluster)) == 5
+    assert len(servers_down(cluster)) == 4
     assert set(responding_servers(cluster)) == {good}
     assert not cluster.metric('gslb_http_retries_total{pool="web"}', on="dublin")
 

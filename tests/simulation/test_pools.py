@@ -1,4 +1,4 @@
-"""Which servers of a pool get requests: panic mode, agents and discovery by DNS."""
+"""Which servers of a pool get requests: panic mode and discovery by DNS."""
 
 import socket
 
@@ -6,7 +6,7 @@ import dns.rcode
 import pytest
 
 from gslb.control.balancing.servers import host_names
-from tests.simulation.applications import AGENT_PORT, Resolver, ServerWithAgent
+from tests.simulation.applications import Resolver
 from tests.simulation.cluster import address
 from tests.simulation.config_edits import remove_redis
 from tests.simulation.helpers import (
@@ -50,31 +50,6 @@ def test_in_panic_mode_all_servers_get_requests(cluster):
     assert status(cluster)["panic"]["web"] == {"panic": True, "available": 1, "total": 3}
     assert cluster.metric('gslb_pool_panic{pool="web"}', on="dublin") == 1
     assert {cluster.get("dublin").body.decode() for _ in range(6)} == {FIRST, SECOND, THIRD}
-
-
-@pytest.mark.slow
-def test_a_text_agent_drains_its_server_and_marks_it_down(cluster):
-    server = cluster.add(FIRST, ServerWithAgent)
-    agent = {"port": AGENT_PORT, "send": r"state\n", "interval": "200ms"}
-    cluster.file("dublin.yaml").update(POOL, agent=agent)
-    start_without_edge(cluster)
-    cluster.wait(1)
-    servers = status(cluster)["servers"]
-    assert servers[f"web/{FIRST}"]["agent"]["message"] == "100%"
-    # A server without an agent isn't failing.
-    assert "Connection refused" in servers[f"web/{SECOND}"]["agent"]["error"]
-    assert servers[f"web/{SECOND}"]["state"] == "up"
-
-    def after(reply):
-        server.reply = reply
-        cluster.wait(1)
-        return status(cluster)["servers"][f"web/{FIRST}"]
-
-    assert after("drain 0%")["state"] == "draining"
-    assert after("ready 0%")["state"] == "up"
-    down = after("100% down#no disk")
-    assert down["state"] == "down" and "no disk" in down["reason"]
-    assert after("up")["state"] == "up"
 
 
 # Discovery

@@ -48,7 +48,6 @@ from gslb.health.check import BODY_MAX_BYTES, ProbeReply
 from gslb.health.checks.dns import DnsCheck
 from gslb.health.checks.grpc import GrpcCheck
 from gslb.health.checks.tcp import TcpCheck
-from gslb.health.haproxy_agent import AgentQuery, AgentReply, update_reply
 from gslb.health.name_server_check import NameServerCheck
 from gslb.health.overrides import Overrides
 from gslb.health.probe_options import ProbeOptions
@@ -363,11 +362,6 @@ def pointers(
 # Health
 
 
-def read_agent(data: bytes) -> None:
-    AgentQuery().is_complete(data)
-    update_reply(AgentReply(), data)
-
-
 def read_probe(data: bytes) -> None:
     """Each check with an answer of its target."""
     for check in (
@@ -504,7 +498,6 @@ READERS = {
         (UPDATE + 2 * CHANGE,),
         (lambda size: pointers(size, 8, UPDATE, CHANGE[4:], 250),),
     ),
-    "agent": Reader(read_agent, BODY_MAX_BYTES, (b"75% drain, maxconn:30 down#why\n",)),
     "probe": Reader(
         read_probe,
         BODY_MAX_BYTES,

@@ -48,7 +48,6 @@ balancer:
       servers: [{host: HOST, port: PORT}, {host: "unix:/outside/app.sock"}]
       discover: {name: outside.example.net, type: A, port: PORT, resolvers: ["PEER"]}
       health: {type: exec, command: [/bin/touch, FOLDER/checked], interval: 1s, timeout: 5s}
-      agent: {port: PORT}
       scaling: {min: 3, max: 4, up: {connections: 5}, driver: DRIVER}
 """
 EXTERNAL = """

@@ -19,7 +19,6 @@ from gslb.config.schema.limits import LIMITS_MAX
 from gslb.config.schema.plugins import refusal_at
 from gslb.health.check import CHECKS
 from gslb.model import (
-    Agent,
     BreakerRule,
     Connections,
     Discovery,
@@ -321,12 +320,6 @@ class PoolSection(Section):
     ) = Field(None, description="sticky sessions: see docs/howto/sessions.md")
     connections: Connections = Field(
         Connections(), description="persistent connections of each worker to each server"
-    )
-    agent: Agent | None = Field(
-        None,
-        description=(
-            "a program beside each server that sets its weight and state: see docs/reference/algorithms.md"
-        ),
     )
     scaling: Scaling | None = Field(
         None, description="start and stop servers by load: see docs/howto/servers.md; default: off"

@@ -12,7 +12,6 @@ from typing import Annotated, NamedTuple
 from gslb.common.report_fields import Displayed, Entries, Name, ReportField, Row, declare_field
 from gslb.control.health.problems.name_servers import TRANSPORTS
 from gslb.health.address_view import OwnedAddress
-from gslb.health.haproxy_agent import AgentReply
 from gslb.health.services.probes import Pair
 from gslb.health.uptimes import SavedUptimes
 from gslb.model import State
@@ -51,10 +50,9 @@ class SavedRegions:
 
 @dataclass(frozen=True, slots=True)
 class SavedServers:
-    """The state file `server-states`: what checks and agents last said."""
+    """The state file `server-states`: what the checks last said."""
 
     checks: Mapping[str, State] = field(default_factory=dict)  # by `pool/id host:port`
-    agents: Mapping[str, AgentReply] = field(default_factory=dict)  # by `pool/id`
     passed: Sequence[str] = ()  # the keys in `checks` that have ever passed a check
 
 

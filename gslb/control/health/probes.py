@@ -1,4 +1,4 @@
-"""Runs the probes of one kind of target, such as regions, servers or agents."""
+"""Runs the probes of one kind of target, such as regions or servers."""
 
 from __future__ import annotations
 

@@ -103,17 +103,8 @@ class LeadersSection:
 
 
 @dataclass(frozen=True, slots=True)
-class AgentStatus:
-    """The last reply of a server's agent."""
-
-    message: Annotated[str, doc("the settings that result from all replies so far")]
-    error: Annotated[str, doc("why the last query failed; empty if it succeeded")]
-    age_s: Annotated[float, doc("the time since the last reply, or else since the first query")]
-
-
-@dataclass(frozen=True, slots=True)
 class MonitoredServer:
-    """The state of a server, by its health check, its agent and overrides."""
+    """The state of a server, by its health check and overrides."""
 
     state: State
     reason: str
@@ -121,7 +112,6 @@ class MonitoredServer:
     since_s: Annotated[
         float | None, doc("the time since the checks last changed its state, if they have")
     ] = None
-    agent: AgentStatus | None = None
 
 
 @dataclass(frozen=True, slots=True)

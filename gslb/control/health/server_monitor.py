@@ -17,7 +17,6 @@ from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject
 from gslb.common.logs import is_repeat
 from gslb.common.text import counted
-from gslb.control.health.agents import AgentMonitor
 from gslb.control.health.models import SavedServers
 from gslb.control.health.probes import Probes, SendProbe
 from gslb.control.health.problems.checks import region_capacity_short, servers_down
@@ -42,7 +41,6 @@ from gslb.steering.restrictions import follows_leader
 LOGGED_MAX = 50  # state changes that are logged at a time; one line counts the rest
 FAST_INTERVAL_DIVISOR = 5  # a server's fast interval is its interval divided by this
 FAST_MIN_S = 0.3  # the shortest fast interval
-AGENT_REASON = "reported by its agent"
 
 log = logging.getLogger("gslb.control")
 
@@ -91,12 +89,11 @@ class WatchedServer:
 class ServerMonitor(Component):
     """Runs the health checks of a region node's servers, and determines their states.
 
-    The evaluator calls `evaluate`, which combines the checks with maintenance mode, the replies of
-    agents and the overrides. `rows` returns the same states with their reasons, for display.
+    The evaluator calls `evaluate`, which combines the checks with maintenance mode and the
+    overrides. `rows` returns the same states with their reasons, for display.
 
     Args:
         publisher: Provides the current Status.
-        agents: Provides the states that the servers' agents report.
         probe: Sends one probe; by default, from this process.
         stats_of: Returns the counters of a server.
     """
@@ -104,13 +101,11 @@ class ServerMonitor(Component):
     def __init__(
         self,
         publisher: Publisher,
-        agents: AgentMonitor,
         probe: SendProbe | None = None,
         stats_of: Callable[[ServerKey], ServerStats] = lambda _: NOTHING,
     ) -> None:
         self._stats_of = stats_of
         self._publisher = publisher
-        self._agents = agents
         self._restored: Mapping[str, State] = {}
         self._restored_passed: Collection[str] = ()
         self._busy_pools: dict[str, BusyPool] = {}
@@ -136,15 +131,13 @@ class ServerMonitor(Component):
             key: state for key, state in saved.checks.items() if is_recent or state is State.DOWN
         }
         self._restored_passed = set(saved.passed)
-        if is_recent:
-            self._agents.restore(saved.agents)
 
     def saved_state(self) -> SavedServers:
         """Return the states that must survive a restart."""
         servers = {f"{key} {watched.address}": watched for key, watched in self._watched.items()}
         checks = {key: watched.state for key, watched in servers.items()}
         passed = [key for key, watched in servers.items() if watched.has_passed]
-        return SavedServers(checks, self._agents.replies(), passed)
+        return SavedServers(checks, passed)
 
     def configure(self, plan: Plan) -> None:
         """Start to check the servers of a Plan. Servers without a health check count as up."""
@@ -281,24 +274,21 @@ class ServerMonitor(Component):
         if self._first_passes:
             log.info("%s passed the first check", counted(self._first_passes, "server"))
             self._first_passes = 0
-        agent_states = self._agents.states()
         draining = set(self._draining_servers)
         states = {}
         failing = {key for key, server in self._watched.items() if server.state is not State.UP}
-        for key in failing | agent_states.keys() | draining | overrides.keys():
+        for key in failing | draining | overrides.keys():
             watched = self._watched.get(key)
             check_state = watched.state if watched is not None else State.UP
             forced = overrides[key][0] if key in overrides else None
-            state = server_state(
-                check_state, maintenance=key in draining, agent=agent_states.get(key), forced=forced
-            )
+            state = server_state(check_state, maintenance=key in draining, forced=forced)
             if state is not State.UP:
                 states[key] = state
         return states
 
     def fail_open(self) -> dict[str, bool]:
         """Return `Status.fail_open`, for the overrides of the last `evaluate`."""
-        removed = {*self._overrides, *self._agents.states(), *self._draining_servers}
+        removed = {*self._overrides, *self._draining_servers}
         return {
             key: True
             for key, watched in self._watched.items()
@@ -372,19 +362,14 @@ class ServerMonitor(Component):
         Args:
             threshold: The share of a pool's servers below which the problem pages.
         """
-        agent_states = self._agents.states()
         pools: dict[str, dict[str, tuple[str, float]]] = {}
         for key, state in self._publisher.status.servers.items():
             if state is State.DOWN and key not in self._overrides:
                 pool, server = ServerKey.parse(key)
                 watched = self._watched.get(key)
+                # It may have recovered since the last Status.
                 if watched is not None and watched.state is State.DOWN:
-                    failure = (watched.reason, watched.tracker.since)
-                elif agent_states.get(key) is State.DOWN:
-                    failure = (AGENT_REASON, 0.0)
-                else:
-                    continue  # it has recovered since the last Status
-                pools.setdefault(pool, {})[server] = failure
+                    pools.setdefault(pool, {})[server] = (watched.reason, watched.tracker.since)
         for name, down in pools.items():
             if self._balancer is not None and name in self._balancer.pools:
                 count = len(self._balancer.pools[name].servers)
@@ -413,17 +398,6 @@ class ServerMonitor(Component):
             if rows[key].state is not State.DOWN:
                 reason = "in maintenance: no new requests"
                 rows[key] = replace(rows[key], state=State.DRAINING, reason=reason)
-        agent_states = self._agents.states()
-        for key, agent in self._agents.rows(now).items():
-            row = rows.get(key)
-            if row is None:
-                continue
-            state = row.state
-            reason = row.reason
-            if key in agent_states and state is not State.DOWN:
-                state = agent_states[key]
-                reason = f"{AGENT_REASON}: {agent.message}"
-            rows[key] = MonitoredServer(state, reason, row.age_s, row.since_s, agent)
         return rows
 
     def rows(self) -> dict[str, MonitoredServer]:

@@ -80,7 +80,7 @@ class Plans(Component):
         reload_lock: Held while a configuration or a GeoIP database is read and applied.
         registry_rows: The servers that were registered or changed through the admin API.
         discovered_servers: The servers that were discovered, by pool.
-        weight_factors: The factors by which overrides and agents scale the weights of servers.
+        weight_factors: The factors by which overrides scale the weights of servers.
         declared_pools: The configured pools, including their discovered servers.
         series: Assigns the shared memory cells of the workers' counters.
         recent: The client networks that have recently queried this node.

@@ -24,7 +24,6 @@ from gslb.config.schema.alerts import AlertsSection
 from gslb.control.alerts.rules import Alerts
 from gslb.control.cluster.members import Members
 from gslb.control.cluster.nodes.problems import lost_nodes
-from gslb.control.health.agents import AgentMonitor
 from gslb.control.health.problems.checks import servers_down
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.health.server_monitor import ServerMonitor
@@ -191,7 +190,7 @@ class RegionNode:
         self.traffic = TrafficMonitor(
             context, self.plans, self.publisher, self.passive_health, None, self.summary
         )
-        self.servers = ServerMonitor(self.publisher, AgentMonitor())
+        self.servers = ServerMonitor(self.publisher)
         self.configure(replaced=False)
         self.problems = problem_list.ProblemList(
             context, self.plans, self.publisher, [self], Members(context.node, has_store=True), set

@@ -11,27 +11,28 @@ UP = State.UP
 UNKNOWN = State.UNKNOWN
 DRAINING = State.DRAINING
 DOWN = State.DOWN
-ALL = list(
-    product((UP, UNKNOWN, DOWN), (False, True), (None, DRAINING, DOWN), (None, UP, DRAINING, DOWN))
-)
+ALL = list(product((UP, UNKNOWN, DOWN), (False, True), (None, UP, DRAINING, DOWN)))
 
 
-@pytest.mark.parametrize(("checks", "maintenance", "agent", "forced"), ALL)
-def test_every_combination(checks, maintenance, agent, forced):
+@pytest.mark.parametrize(("checks", "maintenance", "forced"), ALL)
+def test_every_combination(checks, maintenance, forced):
     """Written the other way round than the table: what has to be true for each state."""
-    state = server_state(checks, maintenance=maintenance, agent=agent, forced=forced)
-    dead = DOWN in {checks, agent}
-    leaving = maintenance or agent is DRAINING
+    state = server_state(checks, maintenance=maintenance, forced=forced)
+    dead = checks is DOWN
     assert (state is DOWN) == (forced is DOWN or (forced is None and dead))
-    assert (state is DRAINING) == (forced is DRAINING or (forced is None and not dead and leaving))
-    assert (state is UP) == (
-        forced is UP or (forced is None and not dead and not leaving and checks is UP)
+    assert (state is DRAINING) == (
+        forced is DRAINING or (forced is None and not dead and maintenance)
     )
-    assert (state is UNKNOWN) == (forced is None and not dead and not leaving and checks is UNKNOWN)
+    assert (state is UP) == (
+        forced is UP or (forced is None and not dead and not maintenance and checks is UP)
+    )
+    assert (state is UNKNOWN) == (
+        forced is None and not dead and not maintenance and checks is UNKNOWN
+    )
 
 
-def test_forced_state_overrides_check_maintenance_and_agent():
-    assert server_state(DOWN, maintenance=True, agent=DOWN, forced=UP) is UP
+def test_forced_state_overrides_check_and_maintenance():
+    assert server_state(DOWN, maintenance=True, forced=UP) is UP
 
 
 def test_server_state_defaults_to_up():

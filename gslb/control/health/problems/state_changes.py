@@ -1,6 +1,6 @@
 """Counts how often regions and servers change between up and down by themselves.
 
-Changes that an operator, a region or an agent requests don't count: during an override or a drain,
+Changes that an operator or a region requests don't count: during an override or a drain,
 a target keeps its last state here.
 """
 

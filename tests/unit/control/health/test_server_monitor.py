@@ -5,9 +5,7 @@ from dataclasses import replace
 import pytest
 
 from gslb.balancer.server_stats import ServerStats
-from gslb.common.json_documents import from_json, to_json
 from gslb.config.schema.alerts import RulesSection
-from gslb.control.health.agents import AgentMonitor
 from gslb.control.health.models import SavedServers
 from gslb.control.health.server_monitor import ServerMonitor
 from gslb.health.checks.http import HttpCheck
@@ -26,7 +24,7 @@ def plan(health, *servers):
 
 
 def monitor_of(health, *servers, before=None, is_recent=True):
-    monitor = ServerMonitor(Publisher(), AgentMonitor())
+    monitor = ServerMonitor(Publisher())
     monitor.restore(before or SavedServers(), is_recent=is_recent)
     monitor.configure(plan(health, *servers))
     return monitor
@@ -78,21 +76,6 @@ def test_initial_applies_after_a_downtime_or_a_change_of_address(port, is_recent
     assert monitor.evaluate({}) == {"web/web-1": State.DOWN}
 
 
-def test_what_an_agent_said_before_a_restart_holds_until_it_says_otherwise():
-    old = AgentMonitor()
-    old.record_reply(("agent", "web", "web-1"), True, "", b"down 50%", 0.0)
-    saved = to_json(ServerMonitor(Publisher(), old).saved_state())
-
-    agents = AgentMonitor()
-    monitor = ServerMonitor(Publisher(), agents)
-    monitor.restore(from_json(SavedServers, saved), is_recent=True)
-    monitor.configure(plan(HEALTH))
-    agents.record_reply(("agent", "web", "web-1"), False, "refused", None, 0.0)
-    assert monitor.evaluate({}) == {"web/web-1": State.DOWN}
-    agents.record_reply(("agent", "web", "web-1"), True, "", b"up", 1.0)
-    assert monitor.evaluate({}) == {}
-
-
 def test_a_changed_check_makes_no_known_server_wait_but_another_address_does():
     monitor = monitor_of(HEALTH, WEB_1, WEB_2)
     result(monitor, True, 1.0)
@@ -136,7 +119,7 @@ def test_pools_that_ask_the_same_have_equal_targets_so_that_one_check_serves_bot
         replace(pool_of([], name), servers=(Server("x", "127.0.0.1", 1),), health=health)
         for name in "ab"
     ]
-    monitor = ServerMonitor(Publisher(), AgentMonitor())
+    monitor = ServerMonitor(Publisher())
     monitor.configure(plan_of(*pools))
     (shared,) = monitor.probes.runner._groups.values()
     assert shared.members.keys() == {"a/x", "b/x"}
@@ -148,7 +131,7 @@ def test_pools_that_ask_the_same_have_equal_targets_so_that_one_check_serves_bot
 )
 def test_timeouts_of_a_server_that_answers_count_only_in_a_strict_pool(initial, answers, states):
     stats = (ServerStats(answers=count * answers) for count in range(9))
-    monitor = ServerMonitor(Publisher(), AgentMonitor(), stats_of=lambda _: next(stats))
+    monitor = ServerMonitor(Publisher(), stats_of=lambda _: next(stats))
     monitor.configure(plan(replace(HEALTH, initial=initial), WEB_1))
     result(monitor, True, -1.0)
     result(monitor, True, 0.0)
@@ -179,9 +162,9 @@ def test_a_server_fails_open_unless_its_own_port_is_closed_or_it_is_in_maintenan
     assert bool(monitor.fail_open()) == fails_open
 
 
-def test_a_server_that_has_recovered_since_the_last_status_is_not_blamed_on_an_agent():
+def test_a_server_that_has_recovered_since_the_last_status_is_not_reported():
     publisher = Publisher()
-    monitor = ServerMonitor(publisher, AgentMonitor())
+    monitor = ServerMonitor(publisher)
     monitor.configure(plan(HEALTH))
 
     def texts():
