@@ -297,12 +297,6 @@ class Connections:
             "`Keep-Alive: timeout`"
         ),
     ] = 60.0
-    warm: Annotated[
-        int,
-        Ge(0),
-        Le(1024),
-        doc("connections that are opened before a request needs them; at most `idle`"),
-    ] = 0
     lifetime_s: Annotated[
         LongTime, doc("an older connection is closed after its response; up to a tenth earlier")
     ] = 3600.0
@@ -310,10 +304,6 @@ class Connections:
     slow_s: Annotated[float, Internal()] = 0.25
     # The servers are regions: a TLS handshake gets more time, and silent connections end.
     between_sites: Annotated[bool, Internal()] = False
-
-    def __post_init__(self) -> None:
-        if self.warm > self.idle:
-            raise ValueError(f"warm {self.warm} is more than idle {self.idle}: write warm ≤ idle")
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,7 +1,6 @@
 """Opens connections to servers, with or without TLS and a PROXY header.
 
-Most requests reuse a connection. A new one is opened if none is idle, or as a spare
-(`connections.warm`).
+Most requests reuse a connection. A new one is opened if none is idle.
 """
 
 from __future__ import annotations
@@ -52,9 +51,6 @@ RECHECK_S = 1.0
 # delayed in the same way, so the server isn't blamed for that time.
 POLL_S = 0.005
 
-# This is the time between two attempts to open spare connections to a server.
-WARM_PAUSE_S = 1.0
-
 # A connect tries the next of a server's addresses after this time (RFC 8305 §5).
 NEXT_ADDRESS_S = 0.25
 
@@ -70,8 +66,8 @@ class Connector:
     """Opens the connections of one worker to its servers.
 
     A request that finds no idle connection calls `connect`, and is called back when the connection
-    is open or has failed. The proxy's sweep also uses the connector to open spare connections, and
-    to test servers that were unreachable. The connector owns the TLS contexts for all servers.
+    is open or has failed. The proxy's sweep also uses the connector to test servers that were
+    unreachable. The connector owns the TLS contexts for all servers.
 
     Args:
         runtime: The shared state of the worker's proxy.
@@ -132,7 +128,7 @@ class Connector:
                 changed in the meantime, the connection is kept for the next request.
             opened: Called if the connection is kept.
         """
-        # Count the connection right away, so that `keep_warm` doesn't open another one meanwhile.
+        # Count the connection right away, so that `connections` isn't dropped as unused meanwhile.
         connections.open += 1
         dial = _Dial(self._runtime, connections, request)
         self._runtime.scheduler.connects.submit(partial(self._start, dial, opened))
@@ -379,19 +375,6 @@ class Connector:
         return await start_connection(
             candidates, happy_eyeballs_delay=NEXT_ADDRESS_S, loop=self._runtime.loop
         )
-
-    def keep_warm(self, pools: Iterable[ProxyPool], now: float) -> None:
-        """Open missing spare connections (`connections.warm`) to usable servers."""
-        for pool in pools:
-            if not pool.state.pool.connections.warm:
-                continue
-            for server in pool.state.usable_servers:
-                connections = pool.connections[server.id]
-                missing = min(connections.rule.warm, connections.idle_max) - connections.open
-                if missing > 0 and now >= connections.warm_from:
-                    connections.warm_from = now + WARM_PAUSE_S
-                    for _ in range(missing):
-                        self.connect(connections, None)
 
     def test_suspects(self, pools: Iterable[ProxyPool], now: float) -> None:
         """Test servers that could not be reached, so that no client has to wait for the test."""

@@ -496,7 +496,6 @@ class Proxy:
                 self._region_retries.observe(samples, now)
             self._metered_at = now
 
-        self.connector.keep_warm(self.pools.values(), now)
         self.connector.test_suspects(pools, now)
         self.connector.dead_peers.sweep(now)
         self.reporter.sweep(now)

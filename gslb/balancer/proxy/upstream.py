@@ -238,7 +238,6 @@ class ServerConnections:
         handshakes: The start and end times of the most recent TLS handshakes.
         slow_connect_s: How long a request waits for a connection before it tries another server.
         unsafe_until: When requests that aren't safe to repeat may use idle connections again.
-        warm_from: The earliest time to open spare connections again.
         tls_log_due: The earliest time to log another failed handshake.
     """
 
@@ -270,7 +269,6 @@ class ServerConnections:
         "tls_log_due",
         "unsafe_until",
         "waiting",
-        "warm_from",
     )
 
     def __init__(
@@ -318,7 +316,6 @@ class ServerConnections:
         self.handshakes: deque[tuple[float, float]] = deque(maxlen=HANDSHAKES_KEPT)
         self.slow_connect_s = rule.slow_s
         self.unsafe_until = 0.0
-        self.warm_from = 0.0
         self.tls_log_due = 0.0
 
     def choose(self, request: bytes, now: float) -> ServerConnections:

@@ -57,7 +57,6 @@ STICKY: dict[str, dict[str, Any] | None] = {
 }
 POOL_OPTIONS: dict[str, dict[str, Any]] = {
     "none": {},
-    "warm connections": {"connections": {"warm": 2}},
     "no idle connections": {"connections": {"idle": 0}},
     "queue": {
         "queue": {},

@@ -1,4 +1,4 @@
-"""Connections to servers: spare ones, the limit of idle ones, their timeout and lifetime."""
+"""Connections to servers: the limit of idle ones, their timeout and lifetime."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 
 from gslb.balancer.proxy.proxy import SWEEP_INTERVAL_S
 from gslb.common.distance import ROUND_TRIP_MAX_S
-from gslb.model import Connections, State, Status, World
+from gslb.model import Connections
 from tests.support.proxy_harness import OK, one_response, plan_of, pool_of, until
 
 pytestmark = pytest.mark.quick_clock
@@ -21,43 +21,6 @@ GET = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n"
 
 def pool_with(backends, **options):
     return replace(pool_of(backends), connections=Connections(**options))
-
-
-async def test_warm_connections_are_opened_before_requests_and_replaced(start, backend):
-    server = await backend()
-    running = await start(plan_of(pool_with([server], warm=3)))
-    connections = running.proxy.pools["web"].connections["web-1"]
-    await until(lambda: len(connections.idle) == 3)
-    await until(lambda: server.connections == 3)
-    reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
-    writer.write(GET)
-    assert (await one_response(reader))[0] == 200
-    assert server.connections == 3  # none was opened for it
-    connections.idle[0].abort()
-    await until(lambda: len(connections.idle) == 3)
-    assert server.connections == 4
-    assert connections.open == 3
-    writer.close()
-
-
-async def test_no_warm_connections_to_a_server_that_is_down(start, backend):
-    server = await backend()
-    away = await backend()
-    await away.stop()
-    plan = plan_of(pool_with([server, away], warm=2))
-    running = await start(plan)
-    up, down = (running.proxy.pools["web"].connections[name] for name in ("web-1", "web-2"))
-    await until(lambda: len(up.idle) == 2 and down.warm_from > 0 and down.open == 0)
-    running.proxy.swap(
-        World(plan, Status(servers={"web/web-1": State.DOWN, "web/web-2": State.DOWN}))
-    )
-    before = up.warm_from
-    down.warm_from = 0.0
-    for connection in tuple(up.idle):
-        connection.abort()
-    await asyncio.sleep(0)
-    running.proxy._sweep()
-    assert (up.warm_from, down.warm_from) == (before, 0.0)
 
 
 async def test_idle_connections_are_limited(start, backend):
@@ -129,8 +92,10 @@ async def test_idle_timeout(start, backend, options, reply, kept_s, closed_s):
 
 async def test_an_announced_timeout_applies_only_to_its_connection(start, backend):
     server = await backend(reply=announcing(b"timeout=5"))
-    running = await start(plan_of(pool_with([server], warm=2)))
+    running = await start(plan_of(pool_with([server])))
     connections = running.proxy.pools["web"].connections["web-1"]
+    for _ in range(2):
+        running.proxy.connector.connect(connections, None)
     await until(lambda: len(connections.idle) == 2)
     unused = connections.idle[0]
     reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
