@@ -128,10 +128,10 @@ def eligible(
     panic = bool(weighted) and len(counted) < pool.panic_threshold * len(weighted)
     if fail_open and not panic and not in_use(weighted, states, {}):
         failing = tuple(server for server in weighted if server.id in fail_open)
-        servers = _preferred(pool, weighted, failing)
+        servers = _preferred(failing)
         return EligibleServers(servers, 0, len(weighted), panic=False, fails_open=bool(servers))
     if not panic:
-        servers = _preferred(pool, weighted, available or healthy)
+        servers = _preferred(available or healthy)
     elif pool.panic == "fail":
         servers = ()
     else:
@@ -141,24 +141,10 @@ def eligible(
     return EligibleServers(servers, len(available), len(weighted), panic)
 
 
-def _preferred(
-    pool: Pool, weighted: list[Server], available: tuple[Server, ...]
-) -> tuple[Server, ...]:
-    """Keep the servers with the lowest priority number, and of these prefer the local zone."""
+def _preferred(available: tuple[Server, ...]) -> tuple[Server, ...]:
+    """Keep the servers with the lowest priority number."""
     priority = min((server.priority for server in available), default=0)
-    if any(server.priority != priority for server in available):
-        available = tuple(server for server in available if server.priority == priority)
-    if pool.zone:
-        local = tuple(server for server in available if server.zone == pool.zone)
-        # Backup servers in the zone don't count as missing.
-        configured = [
-            server
-            for server in weighted
-            if server.zone == pool.zone and server.priority == priority
-        ]
-        if local and len(local) >= pool.zone_share * len(configured):
-            return local
-    return available
+    return tuple(server for server in available if server.priority == priority)
 
 
 def of_pool(pool: str, keyed: Mapping[str, T]) -> dict[str, T]:

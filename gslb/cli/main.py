@@ -167,13 +167,6 @@ def edge(**options: Any) -> int:
 @click.command()
 @click.option("--name", required=True, help="The name of this region, for example eu-west.")
 @start_options
-@click.option(
-    "--zone",
-    help=(
-        "The zone of this node, overriding `zone` in the configuration. The node prefers servers "
-        "in its zone."
-    ),
-)
 def region(**options: Any) -> int:
     """Run a region node: a load balancer for the region's servers.
 

@@ -59,7 +59,6 @@ server_options = together(
         type=int,
         help="The available servers with the lowest number get all requests.",
     ),
-    click.option("--zone", help="The server's zone; nodes in the same zone prefer it."),
     click.option(
         "--status",
         type=click.Choice(["ACTIVE", "INACTIVE", "MAINTENANCE"]),

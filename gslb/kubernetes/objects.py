@@ -6,7 +6,6 @@ they are private. DNS answers contain only addresses from the configuration.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import lru_cache
@@ -28,7 +27,6 @@ HOST_CHARACTERS_MAX = 255  # longer than any valid name
 STRINGS_CACHED = 4096
 _MESH_PARENTS = frozenset({"Service", "ServiceEntry"})  # the second is Istio's
 _RESPONDING_FILTERS = frozenset({"RequestRedirect", "ExtensionRef"})
-_LABEL_VALUE = re.compile(r"[A-Za-z0-9._-]{1,63}")
 
 
 class ServiceName(NamedTuple):
@@ -84,7 +82,6 @@ class PodEndpoint(NamedTuple):
 
     pod: int
     address: str
-    zone: str
     is_serving: bool
     is_terminating: bool
 
@@ -296,12 +293,9 @@ def _endpoint(endpoint: JsonObject) -> PodEndpoint:
     is_terminating = conditions.get("terminating", False)
     # `ready` respects publishNotReadyAddresses, but says nothing about a terminating pod.
     is_serving = conditions.get("serving" if is_terminating else "ready", True)
-    # Kubernetes doesn't validate these two, so a tenant could fill the memory with them.
+    # Kubernetes doesn't validate the name, so a tenant could fill the memory with it.
     pod = hash(endpoint.get("targetRef", {}).get("name", address))
-    zone = endpoint.get("zone", "")
-    if not _LABEL_VALUE.fullmatch(zone):
-        zone = ""
-    return PodEndpoint(pod, address, _shared(zone), is_serving, is_terminating)
+    return PodEndpoint(pod, address, is_serving, is_terminating)
 
 
 INGRESSES = ObjectKind("/apis/networking.k8s.io/v1", "ingresses", _from_ingress)

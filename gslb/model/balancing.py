@@ -70,7 +70,6 @@ class Server:
     weight: int = 1
     max_connections: int = 0
     priority: int = 0
-    zone: str = ""
     draining: bool = False
     health: HealthCheck | None = None
     protocol: str = ""
@@ -318,11 +317,9 @@ class Pool:
             disables this.
         panic: Whether "all" servers then get requests, or requests "fail".
         limits: The names of the limits that its requests must pass.
-        zone: The balancer's own zone, whose servers it prefers.
         buffer: Whether a request's body is buffered before it is sent to a server.
         http2: Whether to use HTTP/2 to the servers.
         http2_for_grpc: Without ``http2``: whether gRPC calls use it, if the server supports it.
-        zone_share: While this share of the zone's servers is available, only they are used.
         body_bytes_max: The largest request body, or 0 for the limit of the balancer.
         close_on_down: Whether the active connections to a server end when it is marked down.
         auto_host_rewrite: Whether each server gets its own name as the Host.
@@ -342,14 +339,12 @@ class Pool:
     slow_start: SlowStart | None = None
     limits: tuple[str, ...] = ()
     queue: Queue | None = None
-    zone: str = ""
     connections: Connections = Connections()
     scaling: ScalingRule | None = None
     discovery: Discovery | None = None
     buffer: bool = True
     http2: bool = False
     http2_for_grpc: bool = False
-    zone_share: float = 1.0
     timeouts: RouteTimeouts = field(default_factory=RouteTimeouts)
     body_bytes_max: int = 0
     close_on_down: bool = False
@@ -638,7 +633,6 @@ class Registration:
     created_at: float = 0.0
     updated_at: float = 0.0
     priority: int | None = None
-    zone: str | None = None
 
     @property
     def key(self) -> ServerKey:

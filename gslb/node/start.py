@@ -64,7 +64,6 @@ def run_node(
     node_id: str | None = None,
     state_directory: Path | None = None,
     redis: Sequence[str] = (),
-    zone: str | None = None,
 ) -> int:
     """Run a node until a signal stops it, and return its exit code.
 
@@ -75,7 +74,6 @@ def run_node(
         node_id: Tells the nodes of one region apart. The default is the host name.
         state_directory: Replaces `state.directory` of the configuration.
         redis: Replaces `state.redis` of the configuration.
-        zone: The availability zone of a region node.
 
     Raises:
         ConfigError, UnknownName, NodeError, StateError: The node can't start.
@@ -95,7 +93,6 @@ def run_node(
         command_line=CommandLineSettings(
             tuple(redis),
             state_directory,
-            zone,
             environment.get(CLUSTER_KEY, ""),
             environment.get(OPERATOR, ""),
         ),

@@ -119,14 +119,12 @@ class CommandLineSettings:
     Attributes:
         redis: The URLs of the shared store, which replace those in the configuration.
         state_directory: The state directory, which replaces the one in the configuration.
-        zone: The availability zone of a region node.
         cluster_key: The cluster key to use if the configuration has none.
         operator: An operator in addition to those in the configuration. See OPERATOR.
     """
 
     redis: tuple[str, ...] = ()
     state_directory: Path | None = None
-    zone: str | None = None
     cluster_key: str = field(default="", repr=False)
     operator: str = ""
 
@@ -148,15 +146,6 @@ class CommandLineSettings:
             name, _, token = self.operator.partition(" ")
             operators = {**config.admin.operators, name: Operator(token, "operate")}
             config = config.model_copy(update={"admin": replace(config.admin, operators=operators)})
-
-        if self.zone:  # the Helm chart passes "" for a pod without a zone
-            regions = {}
-            for name, region in config.regions.items():
-                balancer = region.balancer
-                if balancer is not None:
-                    balancer = balancer.model_copy(update={"zone": self.zone})
-                regions[name] = region.model_copy(update={"balancer": balancer})
-            config = config.model_copy(update={"regions": regions})
 
         return config
 

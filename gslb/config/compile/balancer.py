@@ -45,10 +45,7 @@ def compile_balancer(
     routes = tuple(
         route for section in balancer.routes for route in compile_routes(section, region, services)
     )
-    pools = {
-        name: _compile_pool(name, pool, balancer.zone or "")
-        for name, pool in balancer.pools.items()
-    }
+    pools = {name: _compile_pool(name, pool) for name, pool in balancer.pools.items()}
     forwards = any(pool.sticky is not None and pool.sticky.forward for pool in pools.values())
     return Balancer(
         region=region.name,
@@ -167,14 +164,14 @@ def _compile_limits(balancer: BalancerSection) -> Limits:
     )
 
 
-def _compile_pool(name: str, pool: PoolSection, zone: str) -> Pool:
+def _compile_pool(name: str, pool: PoolSection) -> Pool:
     """Compile a pool. The keys of the section are the fields of `Pool`."""
     converted = {
         "servers": tuple(server.rule() for server in pool.servers),
         "sticky": _compile_sticky(name, pool),
         "proxy_protocol": pool.proxy_protocol or "",
     }
-    return Pool(name=name, zone=zone, **(dict(pool) | converted))
+    return Pool(name=name, **(dict(pool) | converted))
 
 
 def _compile_sticky(name: str, pool: PoolSection) -> Sticky | None:

@@ -95,7 +95,6 @@ class ServerSection(Section):
     priority: Annotated[int, Ge(0), Le(100)] = Field(
         0, description="available servers with the lowest number get all requests; so 1 is a backup"
     )
-    zone: Name | None = Field(None, description="its zone: see the balancer's `zone`")
 
     @model_validator(mode="after")
     def _has_one_address(self) -> ServerSection:
@@ -117,9 +116,8 @@ class ServerSection(Section):
         return self.id or host_port(self.host, self.port)
 
     def rule(self) -> Server:
-        zone = self.zone or ""
         return Server(
-            self.name, self.host, self.port, self.weight, self.max_connections, self.priority, zone
+            self.name, self.host, self.port, self.weight, self.max_connections, self.priority
         )
 
 
@@ -299,14 +297,6 @@ class PoolSection(Section):
     )
     queue: Queue | None = Field(
         None, description="where requests wait while all servers are full; default: 503"
-    )
-    zone_share: Percentage = Field(
-        1.0,
-        alias="zone_preference",
-        description=(
-            "only servers in the balancer's `zone` are used while at least this share of them is "
-            "available"
-        ),
     )
     slow_start: SlowStart | None = Field(
         None,

@@ -162,9 +162,6 @@ class BalancerSection(Section):
     admin: Listen = Field(
         "127.0.0.1:9471", description="the address of the admin API and `/metrics`"
     )
-    zone: Name | None = Field(
-        None, description="the zone of this balancer: it prefers servers with the same `zone`"
-    )
     trusted_proxies: TrustedProxies = ()
     real_ip_header: RealIpHeader = "X-Forwarded-For"
     access_log: OptionalAccessLog = None

@@ -15,7 +15,7 @@ from gslb.model import INACTIVE, MAINTENANCE, HealthCheck, Pool, Registration, S
 URL_MAX_CHARACTERS = 1024
 HUNDREDTHS = 100  # scaled weights are expressed in hundredths of the configured unit
 # The fields that a Registration and a Server have in common.
-_SERVER_FIELDS = ("weight", "max_connections", "priority", "zone")
+_SERVER_FIELDS = ("weight", "max_connections", "priority")
 
 # The content of the server registry: the servers that were added or changed at run time.
 Rows = Mapping[ServerKey, Registration]

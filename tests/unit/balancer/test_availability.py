@@ -49,14 +49,6 @@ def test_a_new_server_waits_while_another_can_be_used():
     assert ids(eligible(pool, dict.fromkeys("abcd", State.UNKNOWN), {})) == "abcd"
 
 
-def test_new_servers_of_the_own_zone_do_not_count_as_missing():
-    servers = tuple(
-        replace(server, zone=zone) for server, zone in zip(SERVERS, "xxxy", strict=True)
-    )
-    pool = replace(POOL, servers=servers, zone="x", zone_share=0.5)
-    assert ids(eligible(pool, dict.fromkeys("bc", State.UNKNOWN), {})) == "a"
-
-
 def test_server_tripped_by_this_worker_is_not_eligible():
     eligibility = eligible(
         POOL, {"b": State.DOWN}, {"c": BreakerState(BreakerPhase.OPEN, 1)}, {"d"}
@@ -133,34 +125,3 @@ def test_the_least_priority_with_an_available_server_is_used_alone():
     assert ids(eligible(pool, dict.fromkeys("ab", State.DOWN), {})) == "c"
     assert ids(eligible(pool, dict.fromkeys("abc", State.DOWN), {})) == "d"
     assert eligible(pool, dict.fromkeys("ab", State.DOWN), {}).available == 2
-
-
-@pytest.mark.parametrize(
-    ("share", "down", "used"),
-    [(1.0, "", "ab"), (1.0, "a", "bcd"), (0.5, "a", "b"), (0.5, "ab", "cd"), (0.0, "ab", "cd")],
-)
-def test_the_own_zone_is_used_alone_while_enough_of_it_is_left(share, down, used):
-    servers = tuple(
-        replace(s, zone=zone) for s, zone in zip(SERVERS, ("z", "z", "y", ""), strict=True)
-    )
-    pool = replace(POOL, servers=servers, zone="z", zone_share=share)
-    assert ids(eligible(pool, dict.fromkeys(down, State.DOWN), {})) == used
-    assert len(
-        eligible(replace(pool, zone=""), dict.fromkeys(down, State.DOWN), {}).servers
-    ) == 4 - len(down)
-
-
-def test_a_zone_without_servers_changes_nothing():
-    assert ids(eligible(replace(POOL, zone="nowhere"), {}, {})) == "abcd"
-
-
-def test_a_backup_in_the_own_zone_is_not_missed_there():
-    servers = (
-        replace(SERVERS[0], zone="z"),
-        replace(SERVERS[1], zone="z", priority=1),
-        replace(SERVERS[2], zone="y"),
-    )
-    pool = replace(POOL, servers=servers, zone="z")
-    assert ids(eligible(pool, {}, {})) == "a"
-    assert ids(eligible(pool, {"a": State.DOWN}, {})) == "c"
-    assert ids(eligible(pool, {"a": State.DOWN, "c": State.DOWN}, {})) == "b"

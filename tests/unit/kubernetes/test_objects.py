@@ -148,16 +148,10 @@ def test_an_annotation_is_split_only_until_it_exceeds_the_limit(count):
 
 def test_an_endpoint_without_conditions_is_ready():
     item = ENDPOINT_SLICES.convert(endpoint_slice("web", {"addresses": ["10.0.0.1"]}))
-    assert item.endpoints[0][1:] == ("10.0.0.1", "", True, False)
+    assert item.endpoints[0][1:] == ("10.0.0.1", True, False)
 
 
 def test_the_free_texts_of_an_endpoint_take_no_memory():
     bloated = endpoint("10.0.0.1", pod="😀" * 255) | {"zone": "😈" * 63}
     item = ENDPOINT_SLICES.convert(endpoint_slice("web", bloated))
     assert len(pickle.dumps(item.endpoints)) < 150
-
-
-def test_the_longest_zone_is_kept():
-    zone = "Zone_1.a-".ljust(63, "b")
-    item = ENDPOINT_SLICES.convert(endpoint_slice("web", endpoint("10.0.0.1") | {"zone": zone}))
-    assert item.endpoints[0].zone == zone

@@ -36,13 +36,11 @@ spec:
             - region
             - --name={{ $.Values.region }}
             - --node-id=$(POD_NAME)
-            - --zone=$(ZONE)
             {{- end }}
             - --config=/etc/gslb
             - --state-directory=/var/lib/gslb
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
-            - {name: ZONE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}}
           ports:
             {{- range $portName, $port := $own.ports }}
             {{- if $port }}

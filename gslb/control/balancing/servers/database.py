@@ -31,7 +31,6 @@ CREATE TABLE servers (
     created_at REAL NOT NULL,
     updated_at REAL NOT NULL,
     priority INTEGER,
-    zone TEXT,
     PRIMARY KEY (pool, server_id)
 ) WITHOUT ROWID;
 CREATE TABLE server_metrics (

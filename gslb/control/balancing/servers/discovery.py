@@ -71,7 +71,6 @@ class SavedServer:
     port: int
     weight: int
     priority: int
-    zone: str = ""
     draining: bool = False
 
 
@@ -225,7 +224,6 @@ class ServerDiscovery(Component):
                     server.port,
                     server.weight,
                     server.priority,
-                    server.zone,
                     server.draining,
                 )
                 for server in servers
@@ -243,7 +241,6 @@ class ServerDiscovery(Component):
                     row.port,
                     row.weight,
                     priority=row.priority,
-                    zone=row.zone,
                     draining=row.draining,
                 )
                 for row in rows[:PODS_MAX]

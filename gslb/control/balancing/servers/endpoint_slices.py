@@ -31,12 +31,10 @@ def servers_at_pods(rule: Discovery, slices: Iterable[EndpointSlice]) -> tuple[S
     by_pod: dict[int, Server] = {}
     for item in sorted(usable, key=lambda item: item.address_type):  # IPv4 is preferred
         port = _port(rule, item)
-        for pod, address, zone, is_serving, is_terminating in item.endpoints:
+        for pod, address, is_serving, is_terminating in item.endpoints:
             if port and is_serving and _is_pod_address(address):
                 name = host_port(address, port)
-                by_pod.setdefault(
-                    pod, Server(name, address, port, zone=zone, draining=is_terminating)
-                )
+                by_pod.setdefault(pod, Server(name, address, port, draining=is_terminating))
 
     # A new pod may already have the address of a terminating one.
     by_id: dict[str, Server] = {}

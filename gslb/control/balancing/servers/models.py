@@ -49,7 +49,6 @@ class ServerChange(StrictModel):
         doc("for requests and health checks; with tcp, a check only opens a connection"),
     ] = None
     priority: Annotated[Annotated[int, Ge(0), Le(PRIORITY_MAX)] | None, AS_CONFIGURED] = None
-    zone: Annotated[Name | None, AS_CONFIGURED] = None
     status: Annotated[
         Literal["ACTIVE", "INACTIVE", "MAINTENANCE"] | None,
         doc("an inactive server isn't used; one in maintenance gets no new requests"),

@@ -27,7 +27,6 @@ CHANGEABLE = (
     "timeout_ms",
     "protocol",
     "priority",
-    "zone",
 )
 
 
@@ -162,5 +161,4 @@ def _declared_settings(server: Server, health: HealthCheck | None) -> ServerSett
         timeout_ms=round(health.timeout_s * 1000) if health is not None else None,
         protocol="http",
         priority=server.priority,
-        zone=server.zone or None,
     )

@@ -34,7 +34,6 @@ class ServerSettings:
     timeout_ms: Annotated[int | None, doc("the timeout of its health check")]
     protocol: Annotated[str, doc("http, https or tcp")]
     priority: int
-    zone: str | None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

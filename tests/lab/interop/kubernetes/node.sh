@@ -80,8 +80,7 @@ containerd --config containerd.toml &>containerd.log &
 until [[ -S /run/containerd/containerd.sock ]]; do sleep 0.1; done
 for archive in "$images"/*.tar; do ctr --namespace k8s.io images import "$archive"; done
 ctr --namespace k8s.io images tag localhost/gslb:v1 localhost/gslb:v2
-kubelet --kubeconfig kubeconfig --config kubelet.yaml --node-ip "$network.0.2" \
-    --node-labels topology.kubernetes.io/zone=zone-a &>kubelet.log &
+kubelet --kubeconfig kubeconfig --config kubelet.yaml --node-ip "$network.0.2" &>kubelet.log &
 # With 0, kube-proxy leaves the host's settings alone.
 kube-proxy --kubeconfig kubeconfig --proxy-mode nftables --cluster-cidr "$network.1.0/24" --oom-score-adj 0 \
     --conntrack-max-per-core 0 --conntrack-tcp-timeout-established 0 --conntrack-tcp-timeout-close-wait 0 \

@@ -167,7 +167,7 @@ def pool_servers(site):
 def test_a_rolling_deploy_fails_no_request_even_without_retries(site):
     shop = site.shops[US]
     old = {pod.address for pod in shop.pods()}
-    assert [server["zone"] for server in pool_servers(site).values()] == ["zone-a"] * 2
+    assert len(pool_servers(site)) == 2
     site.clusters[US].apply(ingress("rolling", "web"))
     site.clusters[EU].apply(ingress("rolling", "web", "missing"))
     moves("rolling", US)

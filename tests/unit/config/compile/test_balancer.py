@@ -164,15 +164,12 @@ def test_sticky_cookie_without_domain_is_not_in_the_edge_plan(tmp_path):
     assert compile_plan(config, generation=1, region=None, geo=None).session_cookies == {}
 
 
-def test_priority_zones_and_the_queue_are_what_the_file_says(tmp_path):
-    text = changed(
-        "west.yaml", "max_connections: 500", "max_connections: 500, priority: 1, zone: a"
-    )
+def test_priority_and_the_queue_are_what_the_file_says(tmp_path):
+    text = changed("west.yaml", "max_connections: 500", "max_connections: 500, priority: 1")
     text = text.replace(
         "attempts: 3}",
-        "attempts: 3}\n      queue: {size: 7, timeout: 2s}\n      zone_preference: 40%",
+        "attempts: 3}\n      queue: {size: 7, timeout: 2s}",
     )
-    text = text.replace("balancer:\n", "balancer:\n  zone: a\n")
     web = balancer(tmp_path, {"west.yaml": text}).pools["web"]
-    assert [(server.priority, server.zone) for server in web.servers] == [(1, "a"), (0, "")]
-    assert (web.queue, web.zone, web.zone_share) == (Queue(7, 2.0), "a", 0.4)
+    assert [server.priority for server in web.servers] == [1, 0]
+    assert web.queue == Queue(7, 2.0)

@@ -71,7 +71,6 @@ def test_the_schema_of_the_file(table):
         "created_at",
         "updated_at",
         "priority",
-        "zone",
     }
     assert columns["server_metrics"] == {
         "pool",

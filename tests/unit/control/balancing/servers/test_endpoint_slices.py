@@ -12,7 +12,7 @@ from gslb.kubernetes.objects import ENDPOINT_SLICES
 from gslb.model import Server
 from tests.support.kubernetes_objects import endpoint, endpoint_slice
 
-FIRST = Server("10.0.0.1:8000", "10.0.0.1", 8000, zone="zone-a")
+FIRST = Server("10.0.0.1:8000", "10.0.0.1", 8000)
 
 
 def servers(*slices, **settings):
