@@ -24,10 +24,10 @@ from multidict import MultiMapping
 
 from gslb.balancer.routing.rewrite import FORWARDING
 from gslb.http.client_address import parse_address
-from gslb.http.forwarding import VIA
 from gslb.http.request import host_name
 from gslb.model import Operator, Scope
 
+_PROXY_FIELDS = FORWARDING | {"via"}  # a request with one of these has come through a proxy
 V1 = "/v1"  # the prefix of all paths, except those for monitoring and browsers
 # The prefix of the dashboard's static files. The dashboard itself is at /.
 DASHBOARD_PREFIX = "/page/"
@@ -153,13 +153,11 @@ def denial(
         socket: Whether it came over the Unix socket, whose file permissions control access.
         permission: The message that says who may use the Unix socket.
     """
-    if identity is None and VIA.decode() in ", ".join(request.headers.getall("Via", ())):
-        return Denial("this is the admin address of a node: it can't be a server of a pool")
     if identity is not None:
         return _authenticated_denial(request, identity)
     if request.is_open(metrics=metrics):
         return None
-    if not request.is_local or FORWARDING & {name.lower() for name in request.headers}:
+    if not request.is_local or _PROXY_FIELDS & {name.lower() for name in request.headers}:
         return Denial("without a token, only this host may send requests", sign_in=True)
     host = request.headers.get("Host", "localhost")
     if parse_address(host) is None and host_name(host).lower() != "localhost":

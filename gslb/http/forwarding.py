@@ -16,7 +16,6 @@ from gslb.http.client_certificate import NO_CERTIFICATE, ClientCertificate
 from gslb.http.request_head import CHUNKED, HOST, Field, RequestHead
 from gslb.http.response_head import ResponseHead, bad_response
 
-VIA = b"1.1 gslb"
 # `with_content_length` converts up to DECHUNKED_MAX chunks, which takes about 6 ms, or more if
 # their average size is at least CHUNK_BYTES_MIN.
 DECHUNKED_MAX = 16_384
@@ -67,7 +66,6 @@ class Peer:
         keeps_session: Whether a forwarded request's sticky session stays in its first region.
         real_ip_header: The field in which a trusted proxy names the client. The client may have
             written other fields with addresses itself.
-        via: Whether servers get a Via field.
         from_edge: Whether the front door of an edge has forwarded the request.
         certificate: The certificate that it has presented.
         is_unserved: Whether the region that has forwarded the request has no server for it.
@@ -78,7 +76,6 @@ class Peer:
     scheme: bytes = b"http"
     keeps_session: bool = False
     real_ip_header: str = "x-forwarded-for"
-    via: bool = False
     from_edge: bool = False
     certificate: ClientCertificate = NO_CERTIFICATE
     is_unserved: bool = False
@@ -266,7 +263,6 @@ def _forwarding_lines(
             b"\r\nForwarded: ",
             elements,
             element,
-            b"\r\nVia: " + VIA if peer.via else b"",
             b"\r\n",
             peer.certificate.lines,
         )

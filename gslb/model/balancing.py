@@ -556,7 +556,6 @@ class Balancer:
         real_ip_header: The field in which ``trusted_proxies`` give the client's address.
         client_connections: The limit on one client's connections to each worker, or 0 for none.
         upgrades: The protocols to which a connection may be upgraded.
-        via: Whether requests to servers get a Via field.
         admins: The admin addresses of all nodes, which no server may have.
         access: The clients that may send requests, or None for all.
         body_bytes_max: The largest request body, or 0 for no limit.
@@ -576,7 +575,6 @@ class Balancer:
     real_ip_header: str = "x-forwarded-for"
     client_connections: int = 0
     upgrades: tuple[str, ...] = ("websocket",)
-    via: bool = False
     admins: tuple[tuple[str, int], ...] = ()
     limits: Limits = field(default_factory=Limits)
     region_failover: RegionFailoverRule = field(default_factory=RegionFailoverRule)

@@ -131,7 +131,6 @@ class Runtime(HttpServer):
             is_trusted(address, self._trusted_networks),
             scheme,
             real_ip_header=self.balancer.real_ip_header,
-            via=self.balancer.via,
         )
 
     # Counters

@@ -43,7 +43,6 @@ FORWARDING = frozenset(
         "x-forwarded-host",
         "x-real-ip",
         "x-request-id",
-        "via",
         "client-cert",
         "client-cert-subject",
     }

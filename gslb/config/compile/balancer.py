@@ -57,7 +57,6 @@ def compile_balancer(
         real_ip_header=balancer.real_ip_header.lower(),
         client_connections=balancer.client_connections or 0,
         upgrades=balancer.upgrades,
-        via=balancer.via,
         limits=_compile_limits(balancer),
         region_failover=compile_region_failover(
             balancer.region_failover,

@@ -176,11 +176,6 @@ class BalancerSection(Section):
         ("websocket",),
         description="protocols that a client's connection may be upgraded to; `[]`: none",
     )
-    via: bool = Field(
-        default=False,
-        description="whether requests to servers have `Via: 1.1 gslb`; nginx then doesn't compress "
-        "its responses, unless it has `gzip_proxied any`",
-    )
     timeouts: Timeouts = Field(Timeouts(), description="timeouts of a request")
     buffers: Buffers = Field(Buffers(), description="memory for requests and responses")
     body_bytes_max: BodySize = Field(

@@ -514,11 +514,6 @@ async def test_a_request_through_a_proxy_is_not_from_here(serve):
     ):
         assert (await api.ask("/v1/status", headers=fields))[0] == 403
         assert (await api.ask("/healthz", headers=fields))[0] == 200
-    status, document, _ = await api.ask("/healthz", headers={"Via": "1.1 other, 1.1 gslb"})
-    assert (status, document["error"]) == (
-        403,
-        "this is the admin address of a node: it can't be a server of a pool",
-    )
     api = await serve("sesame")
     assert (await api.ask("/v1/status", headers={"Via": "1.1 gslb", **TOKEN}))[0] == 200
 

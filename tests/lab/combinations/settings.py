@@ -89,7 +89,6 @@ SETTINGS: dict[str, tuple[str, ...]] = {
     "region_failover": ("proxy", "redirect", "refuse"),
     "routes": tuple(ROUTES),
     "limit for all": tuple(LIMITS),
-    "via": ("no", "yes"),
     "sticky": tuple(STICKY),
     "pool": ("http", "tls", "tls unverified", "http2", "tls, http2", "proxy_protocol", "tls, proxy_protocol"),
     "pool options": tuple(POOL_OPTIONS),
@@ -288,7 +287,6 @@ class Files:
             "listen": listeners,
             "admin": f"{address}:{ports['admin']}",
             "region_failover": chosen["region_failover"],
-            "via": chosen["via"] == "yes",
             "routes": ROUTES[chosen["routes"]],
             "pools": {"web": self.pool(address)},
         }

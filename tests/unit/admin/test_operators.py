@@ -135,7 +135,3 @@ def test_dns_rebinding_and_proxied_requests_do_not_count_as_local():
     assert refused("GET", "/status", ADA, is_local=True) == ""
     forwarded = {"Host": "127.0.0.1", "X-Forwarded-For": "192.0.2.1"}
     assert "only this host" in refused("GET", "/status", headers=forwarded, is_local=True)
-    assert "admin address" in refused("GET", "/healthz", headers={"Via": "1.1 gslb"}, is_local=True)
-    assert "admin address" in refused(
-        "POST", "/session", headers={"Via": "1.1 gslb"}, is_local=True
-    )

@@ -39,7 +39,7 @@ def forwarded(data: bytes, peer: Peer = PEER) -> list[bytes]:
 
 def test_fast_path_adds_the_same_forwarding_headers_as_the_slow_path():
     data = b"GET / HTTP/1.1\r\nHost: a.example:80\r\nA: b\r\n\r\n"
-    for peer in (PEER, TRUSTED, Peer(b"::1", False, b"https", via=True)):
+    for peer in (PEER, TRUSTED, Peer(b"::1", False, b"https")):
         suffix = plain_suffix(peer, b"a.example:80", b"id-")
         assert data[:-2] + suffix + b"1\r\n\r\n" == b"\r\n".join([*forwarded(data, peer), b"", b""])
 
