@@ -32,7 +32,6 @@ def paced(tmp_path, monkeypatch):
     monkeypatch.setattr(run, "BEFORE_S", 0.5)
     monkeypatch.setattr(run, "BEFORE_MAX_S", 30.0)
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
-    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "results"))
     monkeypatch.setenv("TMPDIR", str(tmp_path))
 
 
@@ -136,8 +135,6 @@ def test_a_region_that_loses_its_servers_is_drilled_and_leaves_nothing_behind(bo
     assert set(measurements["success"]) == {"TTL-respecting", "TTL-ignoring", "front door"}
     assert min(measurements["success"].values()) >= 0.999
     assert ours(tmp_path) == []
-    assert "eu-west" in box.gslb_here("drill", "--history").stdout
-    assert json.loads(box.gslb_here("drill", "--history", "--json").stdout)[-1]["kind"] == "servers"
 
 
 def test_a_slow_region_forwards_its_clients_although_its_checks_pass(box, monkeypatch):
@@ -266,7 +263,6 @@ def test_a_real_cluster_is_drilled_with_an_override_that_is_removed_afterwards(
     [
         (("--for", "1s"), "a drill lasts from 3 s"),
         (("--node", "http://127.0.0.1:1"), "add --live"),
-        (("--live", "--runs", "2"), "can't be combined"),
         (("--kind", "explode"), "'explode' is not one of"),
         (("--kind", "down"), "without --live, --kind is one of kill"),
         (("--kind", "kill", "--live"), "with --live, --kind is one of down, drain"),

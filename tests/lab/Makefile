@@ -49,9 +49,11 @@ clients: .venv  ## measure when clients of a failed region are served again, wit
 		chromium:chromium firefox-esr:firefox-esr certutil:libnss3-tools dig:bind9-dnsutils gdnsd:gdnsd
 	$(BIN)/python -m tests.lab.bench.clients $(CLIENTS)
 
-drill-report: .venv  ## run each drill RUNS times and print percentiles; KINDS="kill delay" runs some
+drill-report: .venv  ## run each drill RUNS times, until one fails; KINDS="kill delay" runs some
 	.ci/apt redis-server:redis-server
-	$(BIN)/gslb drill eu-west --runs $(or $(RUNS),50) $(addprefix --kind=,$(KINDS)) --for 10s
+	for kind in $(or $(KINDS),kill servers slow errors blackhole delay flap partition redis-loss); do \
+		for run in $$(seq $(or $(RUNS),1)); do $(BIN)/gslb drill eu-west --kind $$kind --for 10s || exit; done; \
+	done
 
 attack: .venv  ## attack a cluster from every position during a region failure; ATTACK=--short tries one of each class
 	.ci/apt redis-server:redis-server

@@ -217,9 +217,8 @@ class Recorder:
         self._run("zone delegation", f"{ZONE} --config config")
 
         # A drill needs threads and real processes, so its measurements are invented.
-        drill.local_drills = lambda *_: [evaluate(sample_drill.drill())]
-        for command in ("drill", "drill --runs=1", "drill --history"):
-            self._run(command, "dublin --config config --state-directory drills")
+        drill.local_drill = lambda *_: evaluate(sample_drill.drill())
+        self._run("drill", "dublin --config config")
 
         cluster.start()
         cluster.wait_ready()

@@ -214,36 +214,6 @@ class DrillReport:
     notes: Sequence[str] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class Percentiles:
-    """The median and the 99th percentile of a time, in seconds."""
-
-    p50: float
-    p99: float
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class DrillSeries:
-    """The results of several drills of one kind. A time is None if no drill has measured it.
-
-    Attributes:
-        passed: How many of the `runs` have passed.
-        success_min: The lowest success rate of any kind of client in any run.
-    """
-
-    kind: str
-    runs: int
-    passed: int
-    detect_s: Percentiles | None
-    decide_s: Percentiles | None
-    last_wrong_dns_s: Percentiles | None
-    last_wrong_front_door_s: Percentiles | None
-    recovered_s: Percentiles | None
-    success_min: float | None
-    failed_answers: int
-    violations: Sequence[str]
-
-
 def measure(drill: Drill) -> DrillMeasurements:
     """Compute the measurements of a drill."""
     measurements = DrillMeasurements()
@@ -507,33 +477,8 @@ def evaluate(drill: Drill) -> DrillReport:
     )
 
 
-def summarize_series(kind: str, reports: Sequence[DrillReport]) -> DrillSeries:
-    """Summarize several drills of one kind."""
-    runs = [report.measurements for report in reports]
-    return DrillSeries(
-        kind=kind,
-        runs=len(reports),
-        passed=sum(report.ok for report in reports),
-        detect_s=_percentiles(run.detect_s for run in runs),
-        decide_s=_percentiles(run.decide_s for run in runs),
-        last_wrong_dns_s=_percentiles(run.last_wrong_dns_s for run in runs),
-        last_wrong_front_door_s=_percentiles(run.last_wrong_front_door_s for run in runs),
-        recovered_s=_percentiles(run.recovered_s for run in runs),
-        success_min=min((share for run in runs for share in run.success.values()), default=None),
-        failed_answers=sum(run.failed_answers for run in runs),
-        violations=sorted({violation for report in reports for violation in report.violations}),
-    )
-
-
-def _percentiles(times: Iterable[float | None]) -> Percentiles | None:
-    measured = [time_s for time_s in times if time_s is not None]
-    p50 = percentile(measured, 0.5)
-    p99 = percentile(measured, 0.99)
-    return None if p50 is None or p99 is None else Percentiles(p50, p99)
-
-
 def measurement_rows(report: DrillReport) -> list[tuple[str, str]]:
-    """Format the measurements as (label, value) rows, for the terminal."""
+    """Format the measurements as (label, value) rows."""
     measurements = report.measurements
     limits = report.limits
 
@@ -607,9 +552,3 @@ def dashboard_url(node: str, begin_s: float, end_s: float) -> str:
     )
     center = datetime.fromtimestamp((begin_s + end_s) / 2, UTC).strftime("%Y-%m-%dT%H:%M:%S")
     return f"{node.rstrip('/')}/#time/{center}/{span_s}"
-
-
-def percentile(values: Iterable[float], share: float) -> float | None:
-    """Return the smallest value that `share` of the values don't exceed; None if there are none."""
-    ranked = sorted(values)
-    return ranked[min(len(ranked) - 1, math.ceil(share * len(ranked)) - 1)] if ranked else None

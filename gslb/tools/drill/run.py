@@ -427,12 +427,8 @@ def _collect_records(
     )
 
 
-def local_drills(
-    stand_in: StandIn, spec: DrillSpec, progress: Progress, runs: int = 1
-) -> Iterator[DrillReport]:
-    """Run a drill `runs` times on this host.
-
-    The runs share one cluster, unless they kill Redis, or end before all clients have returned.
+def local_drill(stand_in: StandIn, spec: DrillSpec, progress: Progress) -> DrillReport:
+    """Start a cluster on this host, and run a drill on it.
 
     Raises:
         NodeError: If the cluster can't be started.
@@ -444,13 +440,8 @@ def local_drills(
     if spec.kind in SERVER_FAULTS:
         spec = replace(spec, duration_s=max(spec.duration_s, SERVER_FAULT_MIN_S))
 
-    remaining = runs
-    while remaining:
-        runs_per_cluster = 1 if spec.kind in {"redis-loss", *SERVER_FAULTS} else remaining
-        progress("starting a stand-in cluster on this host")
-        with running(stand_in, spec, with_store=with_store) as target:
-            if stand_in.has_store and not with_store:
-                progress("redis-server is not installed, so its nodes share no state")
-            for _ in range(runs_per_cluster):
-                yield run_drill(target, spec, progress)
-        remaining -= runs_per_cluster
+    progress("starting a stand-in cluster on this host")
+    with running(stand_in, spec, with_store=with_store) as target:
+        if stand_in.has_store and not with_store:
+            progress("redis-server is not installed, so its nodes share no state")
+        return run_drill(target, spec, progress)

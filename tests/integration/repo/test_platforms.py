@@ -73,7 +73,7 @@ def test_a_memory_file_that_cannot_be_made_raises_the_error_of_the_system() -> N
     "command", ["edge --name edge-1", "region --name eu-west", "demo", "drill eu-west"]
 )
 def test_on_another_system_a_node_says_that_it_requires_linux(command: str, tmp_path: Path) -> None:
-    state = [] if command == "demo" else ["--state-directory", str(tmp_path)]
+    state = ["--state-directory", str(tmp_path)] if "--name" in command else []
     done = on_macos(*command.split(), *state)
     assert (done.returncode, done.stdout) == (2, "")
     assert re.fullmatch(r"gslb: a node requires Linux; .* container image .*\n", done.stderr)

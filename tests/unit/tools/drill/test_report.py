@@ -12,12 +12,9 @@ from gslb.tools.drill.report import (
     Drill,
     DrillAnswer,
     DrillRequest,
-    Percentiles,
     evaluate,
     measure,
     measurement_rows,
-    percentile,
-    summarize_series,
 )
 from tests.support.sample_drill import drill
 
@@ -156,26 +153,6 @@ def test_whatever_was_seen_the_figures_are_of_the_fault_alone(kind, answers, req
         measure(Drill("eu", kind, duration_s, before, requests, ())).decide_s
         == measurements.decide_s
     )
-
-
-@given(st.lists(st.floats(0, 100), min_size=1), st.floats(0.01, 1.0))
-def test_a_percentile_is_a_value_that_so_many_do_not_exceed(values, share):
-    actual = percentile(values, share)
-    assert actual in values
-    assert sum(value <= actual for value in values) >= share * len(values) - 1e-9
-
-
-def test_a_series_has_percentiles_of_the_times_that_were_measured():
-    reports = [evaluate(drill(moves_s=moves_s)) for moves_s in (1.0, 2.0, 3.0, None)]
-    series = summarize_series("kill", reports)
-    assert (series.runs, series.passed, series.success_min) == (4, 3, 1.0)
-    assert series.last_wrong_dns_s == Percentiles(1.9, 2.9)
-    assert series.violations == reports[-1].violations
-    assert summarize_series("kill", reports[-1:]).last_wrong_dns_s is None
-
-
-def test_no_percentile_of_nothing():
-    assert percentile([], 0.5) is None
 
 
 def test_it_says_why_requests_failed_and_what_was_served_before():
