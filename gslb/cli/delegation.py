@@ -22,13 +22,13 @@ from gslb.errors import GslbError, UnknownName
 from gslb.model import service_of
 from gslb.steering.policies.weighted import Weighted
 from gslb.tools.delegation.findings import Delegation, find_problems
-from gslb.tools.delegation.formats import FORMATS, zone_file
 from gslb.tools.delegation.models import DelegationRecords, DelegationReport, QueriedServers
 from gslb.tools.delegation.parent_records import (
     alias_records,
     aliased,
     delegation_records,
     parent_zone,
+    zone_file,
 )
 from gslb.tools.delegation.queries import observe
 
@@ -41,14 +41,6 @@ parent_option = click.option(
 
 @click.command()
 @click.argument("zone")
-@click.option(
-    "--format",
-    "output_format",
-    type=click.Choice(["zone", "route53", "terraform"]),
-    default="zone",
-    show_default=True,
-    help="The output format: a zone file, JSON for the AWS CLI, or Terraform.",
-)
 @click.option(
     "--cname",
     is_flag=True,
@@ -64,7 +56,6 @@ parent_option = click.option(
 @json_option
 def delegation(
     zone: str,
-    output_format: str,
     cname: bool,
     verify: bool,
     parent: str | None,
@@ -78,7 +69,7 @@ def delegation(
     expected, services = configured(directory, zone)
     if verify or parent:
         return _verify(expected, parent, as_json=as_json)
-    _print_records(expected, services, output_format, cname=cname, as_json=as_json)
+    _print_records(expected, services, cname=cname, as_json=as_json)
     return EXIT_OK
 
 
@@ -125,7 +116,7 @@ def _answers_vary(config: Config, service: ServiceSection) -> bool:
 
 
 def _print_records(
-    expected: Delegation, services: Iterable[str], output_format: str, *, cname: bool, as_json: bool
+    expected: Delegation, services: Iterable[str], *, cname: bool, as_json: bool
 ) -> None:
     zone = expected.zone
     parent = parent_zone(zone)
@@ -134,16 +125,16 @@ def _print_records(
     if as_json:
         click.echo(dumps(DelegationRecords(zone, parent, records, aliases), indent=2))
         return
-    if not parent and (cname or output_format != "zone"):
+    if not parent and cname:
         raise GslbError(
             f"{zone} is a registered domain: its name servers are set at the registrar, not in a "
             f"zone; `gslb zone delegation {zone}` shows them"
         )
     if cname and not aliases:
         raise GslbError(f"no service is below {zone}, so there is no name for a CNAME")
-    if cname or output_format != "zone":
-        click.echo(FORMATS[output_format](aliases if cname else records))
-        for record in expected.unlisted if cname else ():
+    if cname:
+        click.echo(zone_file(aliases))
+        for record in expected.unlisted:
             click.echo(
                 f"First add {record.owner} to the `aliases` of the service {aliased(record)}.",
                 err=True,

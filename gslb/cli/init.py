@@ -18,8 +18,7 @@ from gslb.config.schema.config import Config
 from gslb.config.validate.notes import alert_notes, notes
 from gslb.errors import GslbError
 from gslb.model import Record, Spillover
-from gslb.tools.delegation.formats import zone_file
-from gslb.tools.delegation.parent_records import delegation_records, parent_zone
+from gslb.tools.delegation.parent_records import delegation_records, parent_zone, zone_file
 from gslb.tools.init import folder, redis_files
 from gslb.tools.init.host_folders import CONFIG, HOSTS, SECRETS
 from gslb.tools.init.layout import (

@@ -58,3 +58,13 @@ def aliased(alias: Record) -> str:
     """Return the service for which `alias_records` built a CNAME."""
     target = alias.data.removesuffix(".")
     return f"*.{target.partition('.')[2]}" if alias.owner[0] == "*" else target
+
+
+def zone_file(records: Iterable[Record]) -> str:
+    """Format records as lines of an RFC 1035 zone file, with absolute names."""
+    rows = [
+        (f"{record.owner}.", str(record.ttl_s), "IN", record.type, record.data)
+        for record in records
+    ]
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)][:-1]
+    return "\n".join(" ".join((*map(str.ljust, row, widths), row[-1])) for row in rows)

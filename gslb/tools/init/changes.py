@@ -27,8 +27,7 @@ from gslb.model.types import host_name
 from gslb.model.units import host_port
 from gslb.steering.geo.locate import Locator
 from gslb.tools.credentials import public_key_of
-from gslb.tools.delegation.formats import zone_file
-from gslb.tools.delegation.parent_records import delegation_records, parent_zone
+from gslb.tools.delegation.parent_records import delegation_records, parent_zone, zone_file
 from gslb.tools.init import redis_files, yaml_files
 from gslb.tools.init.folder import admin_url, below, new_host_files, write_files
 from gslb.tools.init.host_folders import (

@@ -102,7 +102,6 @@ def test_the_environment_names_the_folder_also_for_commands_of_a_group(run):
     ("words", "said"),
     [
         (["example.com"], "enter these name servers at your registrar"),
-        (["example.com", "--format", "route53"], "example.com is a registered domain"),
         (["example.com", "--cname"], "example.com is a registered domain"),
         (["exmple.com"], "did you mean 'example.com'?"),
         *(

@@ -1,3 +1,4 @@
+import dns.zone
 import pytest
 
 from gslb.model import Record
@@ -6,6 +7,7 @@ from gslb.tools.delegation.parent_records import (
     aliased,
     delegation_records,
     parent_zone,
+    zone_file,
 )
 
 
@@ -50,3 +52,15 @@ def test_the_cname_for_a_wildcard_leads_to_a_name_that_resolvers_take():
     [record] = alias_records("gslb.example.com", ["*.apps.gslb.example.com"])
     assert (record.owner, record.data) == ("*.apps.example.com", "any.apps.gslb.example.com.")
     assert aliased(record) == "*.apps.gslb.example.com"
+
+
+def test_dnspython_reads_the_zone_file():
+    nameservers = {"ns1.gslb.example.com": ("192.0.2.53", "2001:db8::53"), "ns.example.net": ()}
+    records = delegation_records("gslb.example.com", nameservers, 3600)
+    zone = dns.zone.from_text(
+        zone_file(records), "example.com", relativize=False, check_origin=False
+    )
+    assert records == [
+        Record(name.to_text(omit_final_dot=True), data.rdtype.name, ttl_s, data.to_text())
+        for name, ttl_s, data in zone.iterate_rdatas()
+    ]
