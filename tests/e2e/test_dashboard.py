@@ -278,7 +278,6 @@ async def test_it_opens_on_one_service_and_answers_an_operators_questions(demo, 
         await page.show("nodes")
         # an edge and three regions
         await page.shows(rf"(?s)(\tup\t{re.escape(__version__)}\t.*){{4}}")
-        assert re.search(r"all requests\s+pool web", await page.show("region/us-east"))
         await page.show("servers")
         await page.shows("9 servers")
         await page.enter("Filter the servers", "us-east/web/web-2")

@@ -101,7 +101,7 @@ def read(demo, path):
     return body
 
 
-def test_an_edge_lists_all_nodes_servers_and_routes(demo):
+def test_an_edge_lists_all_nodes_and_servers(demo):
     wait_until_healthy(demo)
     assert [(one["name"], one["version"]) for one in read(demo, "nodes")["nodes"]] == [
         (name, __version__) for name in ("edge-1", "edge-2", "eu-west/demo", "us-east/demo")
@@ -110,9 +110,6 @@ def test_an_edge_lists_all_nodes_servers_and_routes(demo):
     found = read(demo, "cluster/servers?search=us-east/web/web-2")
     assert [(one["region"], one["server"]) for one in found["servers"]] == [("us-east", "web-2")]
     assert (found["matching"], found["not_searched"], found["unknown_regions"]) == (1, 0, {})
-    routes = read(demo, "regions/us-east/routes")
-    assert routes["total"] == len(routes["routes"]) > 0
-    assert routes["routes"][-1]["pools"] == {"web": 1.0}
 
 
 @pytest.mark.parametrize(
@@ -122,7 +119,7 @@ def test_an_edge_lists_all_nodes_servers_and_routes(demo):
         (f"cluster/servers?search={'x' * 257}", 400),
         ("cluster/servers?limit=5001", 400),
         (f"explain?name=www.example.com&client={'1' * 257}", 400),
-        ("regions/nowhere/routes", 404),
+        ("regions/nowhere", 404),
     ],
     ids=["largest search", "longer search", "too many servers", "long address", "unknown region"],
 )

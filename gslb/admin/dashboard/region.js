@@ -1,4 +1,4 @@
-// One region: the evidence for its state, its routes, and its servers as on HAProxy's stats page.
+// One region: the evidence for its state, and its servers as on HAProxy's stats page.
 import {
   SCALES,
   count,
@@ -34,13 +34,6 @@ const STALE_S = 5;
 // A server is slow if its mean response time exceeds the median of its pool by this factor.
 const SLOW_FACTOR = 2;
 const SERVER_ROWS = 12;
-const CONDITION_TEXTS = {
-  present: "is present",
-  absent: "is absent",
-  exact: "= …",
-  prefix: "begins with …",
-  regex: "matches …",
-};
 
 function age(seconds) {
   if (seconds === null || seconds === undefined) return "–";
@@ -98,56 +91,6 @@ function trafficSection(region) {
       figure("Errors", percent(region.error_rate)),
       figure("p95", latency(region.p95_s)),
     ),
-  );
-}
-
-function conditionText({ source, name, kind }) {
-  if (source === "listener") return `listener ${name}`;
-  return `${source} ${name} ${CONDITION_TEXTS[kind]}`;
-}
-
-// Describes the requests that a route matches. The API doesn't reveal the values of conditions.
-function matchText(route) {
-  const criteria = [
-    route.methods.join(" or "),
-    route.host,
-    route.regex ? `~ ${route.regex}` : route.path,
-    ...route.conditions.map(conditionText),
-  ];
-  return criteria.filter(Boolean).join(", ") || "all requests";
-}
-
-function destination(route) {
-  if (route.status && route.redirect) return `redirect ${route.status} to ${route.redirect}`;
-  if (route.status) return `fixed response ${route.status}`;
-  const pools = Object.entries(route.pools);
-  return [
-    pools.map(([name, share], index) => [
-      index ? ", " : "pool ",
-      h("b", {}, name),
-      pools.length > 1 && ` ${percent(share, share < 0.01 ? 2 : 0)}`,
-    ]),
-    route.mirror && `; mirrored to ${route.mirror}`,
-  ];
-}
-
-const ROUTE_COLUMNS = [
-  ["No.", (route) => count(route.number), "muted.short"],
-  ["Match", matchText, "wrap"],
-  ["Destination", destination, "wrap"],
-];
-
-function routeSection({ total, routes }) {
-  if (!routes.length) return null;
-  const rows = routes.map((route, index) => ({ ...route, number: index + 1 }));
-  const omitted = total - routes.length;
-  return section(
-    "routes",
-    "Routes",
-    h("p", {}, "the first match applies"),
-    table("Routes and their pools", ROUTE_COLUMNS, rows, { limit: 10, moreLabel: "more routes" }),
-    omitted > 0 &&
-      h("p.empty", {}, `The last ${count(omitted)} routes aren't shown: see the configuration.`),
   );
 }
 
@@ -265,14 +208,12 @@ async function render(requestedName) {
     allRegions.find(({ name }) => name === requestedName) ||
     allRegions.find(({ problem }) => problem) ||
     allRegions[0];
-  const path = `/regions/${encodeURIComponent(region.name)}`;
-  const [details, routes] = await Promise.all([get(path), get(`${path}/routes`)]);
+  const details = await get(`/regions/${encodeURIComponent(region.name)}`);
   const problems = state.cluster.problems.filter((problem) => isInRegion(problem, region.name));
   return [
     heading(region, allRegions),
     problems.slice(0, 4).map(problemNotice),
     h("div.columns.even", {}, observerSection(details.evidence), trafficSection(region)),
-    routeSection(routes),
     unlistedNotice(details),
     poolSections(details),
   ];

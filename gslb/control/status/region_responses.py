@@ -1,10 +1,10 @@
-"""The responses of the admin API about the servers and routes of any region."""
+"""The responses of the admin API about the servers of any region."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Annotated, Literal
+from typing import Annotated
 
 from gslb.health.evidence import RegionEvidence
 from gslb.model.keys import doc
@@ -60,35 +60,3 @@ class ClusterServers:
     unknown_regions: Annotated[
         Mapping[str, str], doc("the regions whose servers are unknown, each with the reason")
     ]
-
-
-@dataclass(frozen=True, slots=True)
-class ConditionSummary:
-    """A condition of a route, without its value, which may be a secret."""
-
-    source: Literal["header", "query", "listener"]
-    name: str
-    kind: Literal["exact", "present", "absent", "prefix", "regex"]
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RouteSummary:
-    """The requests that a route matches, and their destination. Empty criteria match everything."""
-
-    host: Annotated[str, doc("the hosts, separated by commas")]
-    path: str
-    regex: Annotated[str, doc("a regular expression for the path")]
-    methods: Sequence[str]
-    conditions: Sequence[ConditionSummary]
-    pools: Annotated[Mapping[str, float], doc("each pool's share of the requests")]
-    mirror: Annotated[str, doc("the pool that gets a copy of the requests, if any")]
-    status: Annotated[int | None, doc("the status of a redirect or a fixed response")]
-    redirect: Annotated[str, doc("the target of a redirect, if any")]
-
-
-@dataclass(frozen=True, slots=True)
-class RegionRoutes:
-    """The routes of a region, in order of evaluation."""
-
-    total: Annotated[int, doc("the number of routes, including those that aren't listed")]
-    routes: Sequence[RouteSummary]

@@ -28,10 +28,8 @@ from gslb.control.status.models import SERVER_TABLE, WANTED_TABLES
 from gslb.control.status.region_responses import (
     ClusterServers,
     RegionDetails,
-    RegionRoutes,
     RegionServer,
 )
-from gslb.control.status.route_table import route_table
 from gslb.control.status.server_table import (
     ServerRow,
     ServerRows,
@@ -41,7 +39,7 @@ from gslb.control.status.server_table import (
     table_of,
 )
 from gslb.errors import ChangeRefused
-from gslb.model import OverrideTarget, Plan, ServerKey
+from gslb.model import OverrideTarget, ServerKey
 from gslb.model.server_address import server_address
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
@@ -100,12 +98,7 @@ class ServerTables(Component):
         self._shared: ServerRows | None = None  # this node's table, while another node wants it
         # Only one thread runs at a time: several would take the CPU from the event loop.
         self._thread_lock = asyncio.Lock()
-        self._route_tables: dict[str, RegionRoutes] = {}  # by region
         members.watch(lambda _: self._check_demand.set(), WANTED_TABLES)
-
-    def configure(self, plan: Plan) -> None:
-        del plan
-        self._route_tables = {}
 
     async def run(self) -> None:
         if self._registry is not None:
@@ -220,11 +213,6 @@ class ServerTables(Component):
             "/regions/{name}", "The evidence for a region's state, and its servers", self._region
         )
         api.get(
-            "/regions/{name}/routes",
-            "The routes of a region in order of evaluation, and their pools",
-            self._routes,
-        )
-        api.get(
             "/cluster/servers",
             "The servers of all regions, unhealthy ones first",
             self._all_servers,
@@ -252,20 +240,6 @@ class ServerTables(Component):
                 targets += [str(OverrideTarget(region, *key)) for key in dict.fromkeys(keys)]
         return targets
 
-    def _require_region(self, name: str) -> None:
-        if name not in self._plans.plan.regions:
-            raise ChangeRefused(f"there is no region {name!r}", 404, "name")
-
-    def _routes(self, name: str) -> RegionRoutes:
-        """Return a region's routes in this node's configuration. Other load balancers have none."""
-        self._require_region(name)
-        balancer = self._plans.config.balancers.get(name)
-        if balancer is None:
-            return RegionRoutes(0, ())
-        if name not in self._route_tables:  # 1,000 routes take 50 ms
-            self._route_tables[name] = route_table(balancer, self._plans.plan.regions[name])
-        return self._route_tables[name]
-
     async def _all_servers(self, query: ClusterServersQuery) -> ClusterServers:
         plan = self._plans.plan
         fetched = await asyncio.gather(*map(self._fetch, plan.regions))
@@ -289,7 +263,8 @@ class ServerTables(Component):
         )
 
     async def _region(self, name: str) -> RegionDetails:
-        self._require_region(name)
+        if name not in self._plans.plan.regions:
+            raise ChangeRefused(f"there is no region {name!r}", 404, "name")
         tables = await self._fetch(name)
         servers = await self._in_thread(partial(merge, name, tables))
         pools = await self._in_thread(partial(pool_sizes, tables.values()))

@@ -4,7 +4,6 @@ import pytest
 
 from gslb.config.compile.plan import compile_plan
 from gslb.config.validate.notes import notes
-from gslb.control.status.route_table import route_table
 from tests.support.config_files import CLUSTER, WEST, changed, loaded, problems
 
 KEY = "k" * 32
@@ -81,12 +80,11 @@ def test_a_route_may_repeat_some_combinations_of_an_earlier_one(tmp_path):
     )
     config = loaded(tmp_path, files(*routes), KEY=KEY)
     plan = compile_plan(config, generation=1, region="west", geo=None)
-    table = route_table(config.balancers["west"], plan.regions["west"])
-    assert [(row.host, row.path, row.regex) for row in table.routes[1:3]] == [
-        ("a.test, b.test", "/a", ""),
-        ("a.test, b.test", "", "/b.*"),
+    assert [(route.hosts, route.path, route.pattern) for route in plan.balancer.routes[1:3]] == [
+        (("a.test", "b.test"), "/a", ""),
+        (("a.test", "b.test"), "", "/b.*"),
     ]
-    assert table.total == len(plan.balancer.routes) == 4
+    assert len(plan.balancer.routes) == 4
 
 
 @pytest.mark.parametrize("setting", ["max_body_size: 1MiB", "timeouts: {idle: 1h}"])

@@ -118,18 +118,6 @@ async def test_tables_are_wanted_only_while_somebody_looks(monkeypatch):
     assert not edge.members.wanted
 
 
-def test_routes_are_compiled_once_for_each_configuration(monkeypatch):
-    compiled = []
-    monkeypatch.setattr(
-        server_tables, "route_table", lambda *_: compiled.append(1) or {"total": len(compiled)}
-    )
-    edge = Edge(monkeypatch)
-    edge.tables._plans.config = SimpleNamespace(balancers={"eu-west": object()})
-    assert [edge.tables._routes("eu-west")["total"] for _ in range(3)] == [1, 1, 1]
-    edge.tables.configure(None)
-    assert edge.tables._routes("eu-west")["total"] == 2
-
-
 async def test_dashboards_share_the_own_table_and_other_work_goes_on_while_it_is_made(monkeypatch):
     edge, made, seen = Edge(monkeypatch), [], []
 
