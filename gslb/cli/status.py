@@ -28,9 +28,8 @@ from gslb.cli.cluster import node_urls
 from gslb.cli.node_status import print_node_statuses
 from gslb.cli.options import exit_on_signals, node_options
 from gslb.cli.status_screen import LINES_MAX, WARNING, StatusScreen, change_key
-from gslb.cli.terminal import escape
 from gslb.control.cluster.nodes.models import NodeStatus
-from gslb.control.status.cluster_responses import ClusterNodesResponse, ClusterResponse
+from gslb.control.status.cluster_responses import ClusterResponse
 
 FOLLOW_S = 2.0  # the refresh interval of --follow
 DEFAULT_WIDTH = 80
@@ -45,18 +44,8 @@ HEIGHT_MIN = 20
     help="Keep updating until Ctrl-C. In a pipe, print again when the state changes.",
 )
 @click.option("--all", "show_all", is_flag=True, help="Show every row.")
-@click.option(
-    "--round-trips", is_flag=True, help="Show the round-trip time from each node to each region."
-)
 @node_options
-def status(
-    follow: bool,
-    show_all: bool,
-    round_trips: bool,
-    directory: Path,
-    node: str | None,
-    as_json: bool,
-) -> int:
+def status(follow: bool, show_all: bool, directory: Path, node: str | None, as_json: bool) -> int:
     """Show the impact on clients, current problems, and what to do.
 
     Any node can answer for the whole cluster. With --node, shows the details of that node instead.
@@ -65,10 +54,6 @@ def status(
     Exits with 2 if no node responds.
     """
     urls = node_urls(directory, node, as_json=as_json)
-    if round_trips:
-        if follow or show_all:
-            raise click.UsageError("--round-trips can't be combined with --follow or --all")
-        return _show_round_trips(urls, as_json=as_json)
     if node:
         if follow or show_all:
             raise click.UsageError("--node can't be combined with --follow or --all")
@@ -89,26 +74,6 @@ def status(
         as_json=as_json,
     )
     return EXIT_OK if cluster.ok else EXIT_FAILURE
-
-
-def _show_round_trips(urls: Mapping[str, AdminUrl], *, as_json: bool) -> int:
-    responses = request_first(urls, "/nodes", ClusterNodesResponse)
-    response = next(iter(responses.received.values()), None)
-    if response is None:
-        render.print_failures(responses.failures)
-        return EXIT_ERROR
-    show(response, _print_round_trips, as_json=as_json)
-    return EXIT_OK
-
-
-def _print_round_trips(response: ClusterNodesResponse) -> None:
-    """Print a row for each node. With a column for each region, a large cluster wouldn't fit."""
-    table = render.table("from", "round trip to")
-    for node in response.nodes:
-        nearest_first = sorted(node.round_trips_s.items(), key=lambda item: item[1])
-        text = ", ".join(f"{region} {seconds * 1000:.0f} ms" for region, seconds in nearest_first)
-        table.add_row(escape(node.name), escape(text or f"unknown (the node is {node.state})"))
-    render.console.print(table)
 
 
 def _print(text: Text, _: object) -> None:

@@ -84,14 +84,6 @@ FAILURES: ReportField[Mapping[str, str]] = declare_field(
     readers="edges",
     is_urgent=False,
 )
-# From the sender to each region that it probes.
-ROUND_TRIPS: ReportField[Mapping[str, float]] = declare_field(
-    "round_trips_s",
-    Annotated[Mapping[Name, Quantity], Entries(REGIONS_MAX)],
-    default={},
-    from_any_region=True,
-    is_urgent=False,
-)
 
 
 def pool_reports(weights: Mapping[ServicePool, PoolSpillover]) -> list[PoolReport]:

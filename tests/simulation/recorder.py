@@ -275,7 +275,7 @@ class Recorder:
         self._look()
 
     def _look(self) -> None:
-        for command in ("status", "status --round-trips", "history", "alerts", "zone claims"):
+        for command in ("status", "history", "alerts", "zone claims"):
             self._run(command)
         self._run("explain", f"{NEAREST} --client 81.2.69.142")
         self._run("config")

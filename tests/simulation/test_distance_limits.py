@@ -17,7 +17,6 @@ from tests.simulation.helpers import (
     node_status,
     region_states,
     region_status,
-    run_json,
     start,
     use_other_balancer,
 )
@@ -97,16 +96,6 @@ def test_a_configured_timeout_is_used_as_written(new_cluster):
     cluster.file("gslb.yaml").update("probe", timeout="700ms")
     cluster.start()
     assert "no answer within 0.7 s (`timeout`; round trip" in wait_until_down(cluster, 10)
-
-
-def test_the_status_shows_the_round_trips(new_cluster):
-    cluster = new_cluster(round_trip_s=0.3)
-    start(cluster)
-    cluster.wait_ready()
-    output = cluster.output("status", "--round-trips")
-    assert re.search(r"edge-1 +dublin \d ms, virginia [23]\d\d ms", output)
-    *_, virginia = run_json(cluster, "status", "--round-trips")["nodes"]
-    assert virginia["round_trips_s"] == {"dublin": pytest.approx(0.3, rel=0.15)}
 
 
 # Redis

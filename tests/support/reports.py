@@ -161,7 +161,6 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
         "region_addresses": [[regions[0], "192.0.2.1", "down", "Connection refused"]],
         "service_addresses": [[f"{service}@{regions[0]}", "192.0.2.1", "unconfirmed", "timeout"]],
         "queries_per_s": 12.5,
-        "round_trips_s": {"eu-west": 0.3},
         "clients": [[0x510245, 40]],
         "wanted_tables": [regions[0]],
         "server_table": [1, [list(server)], {"web": 1}],

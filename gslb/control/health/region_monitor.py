@@ -8,7 +8,6 @@ balancer is probed with its own `check`.
 from __future__ import annotations
 
 import logging
-import math
 import time
 from collections.abc import Callable, Hashable, Iterator, Mapping
 from dataclasses import replace
@@ -49,7 +48,7 @@ from gslb.health.probe_options import ProbeOptions
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.quorum import SelfReportState
 from gslb.health.region_check import RegionCheck
-from gslb.health.region_reports import FAILURES, REGION_STATE, ROUND_TRIPS, VIEW
+from gslb.health.region_reports import FAILURES, REGION_STATE, VIEW
 from gslb.health.region_view import RegionHealth
 from gslb.health.targets import AddressSet, Reach, RoundResult, healthy_fraction, options_of
 from gslb.health.uptimes import LostRegions
@@ -74,9 +73,6 @@ from gslb.steering.traffic_weight import WeightEvidence
 # How long a region counts as new at most. The limit is for a node that has lost its disk, and can't
 # tell an outage from an installation.
 INSTALLATION_MAX_S = 3600.0
-# Smaller changes of a round trip aren't reported: each change is sent to all nodes.
-ROUND_TRIP_STEP_SHARE = 0.1
-ROUND_TRIP_STEP_S = 0.003
 
 
 log = logging.getLogger("gslb.control")
@@ -100,7 +96,6 @@ class RegionMonitor(Component):
         new: The regions with `certificates: auto` that this node has never seen up, and since when
             it observes them. They can't be up before the edges run, so their problems don't page.
         observers: The regions that probe each region.
-        round_trips_s: To each region that this node probes.
         failover_services: All except those with the policy `leader`, whose checks normally fail.
     """
 
@@ -126,7 +121,6 @@ class RegionMonitor(Component):
         self._weights = ObservedWeights(self.health)
         self._losses = RegionLosses()
         self._unserved = UnservedServices()
-        self.round_trips_s: dict[str, float] = {}
         self.new: dict[str, float] = {}
         self.observers: Mapping[str, frozenset[str]] = {}
         self._state_changes = StateChanges()
@@ -298,26 +292,17 @@ class RegionMonitor(Component):
 
     def report(self) -> Mapping[str, object]:
         """Return the results of this node's own probes."""
-        self._update_round_trips()
         payload: dict[str, object] = {
             VIEW.name: {name: state.value for name, state in self.health.own_view().items()},
-            ROUND_TRIPS.name: self.round_trips_s,
             **self.addresses.report(),
         }
         if failures := self.health.own_failures():
             payload[FAILURES.name] = failures
         return payload
 
-    def _update_round_trips(self) -> None:
-        measured = {_region_of(key): seconds for key, seconds in self.probes.runner.round_trips()}
-        reported = self.round_trips_s
-        self.round_trips_s = {}
-        for name, new_s in measured.items():
-            old_s = reported.get(name, math.inf)
-            is_close = math.isclose(
-                new_s, old_s, rel_tol=ROUND_TRIP_STEP_SHARE, abs_tol=ROUND_TRIP_STEP_S
-            )
-            self.round_trips_s[name] = old_s if is_close else round(new_s, 3)
+    def round_trips_s(self) -> dict[str, float]:
+        """Return the round-trip time to each region that this node probes."""
+        return {_region_of(key): seconds for key, seconds in self.probes.runner.round_trips()}
 
     def failing(self) -> dict[str, str]:
         """Return the regions that would be down without their override, with the reasons."""

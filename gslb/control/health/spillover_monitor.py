@@ -90,7 +90,7 @@ class SpilloverMonitor(Component):
             nodes = self._members.of_region(self._region, now)
             serving = 1 + sum(not node.has_left for node in nodes)
             reports = self._regions.health.pool_reports
-            cluster = ClusterEvidence(status, reports, self._regions.round_trips_s, serving)
+            cluster = ClusterEvidence(status, reports, self._regions.round_trips_s(), serving)
             old = self.report()
             self._pool_spillover = self.passive_health.update(cluster, now)
             self._log_changes()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 from gslb.control.problems.merge import ClusterProblem
 from gslb.control.problems.traffic.models import TrafficReport
@@ -24,7 +24,6 @@ class NodeReport:
     version: str | None = None
     queries_per_s: float | None = None
     traffic: TrafficReport | None = None
-    round_trips_s: Mapping[str, float] = field(default_factory=dict)
     configuration: ConfigurationState | None = None
 
 

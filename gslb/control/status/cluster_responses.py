@@ -160,9 +160,6 @@ class ClusterNode(RequestStats):
     last_seen_unix_s: float | None
     version: str | None
     queries_per_s: Annotated[float | None, doc("the DNS queries of an edge")]
-    round_trips_s: Annotated[
-        Mapping[str, float], doc("to each region that its probes have reached")
-    ]
 
 
 @dataclass(frozen=True, slots=True)

@@ -275,7 +275,6 @@ def _node_row(name: str, node: NodeFacts) -> ClusterNode:
         last_seen_unix_s=round(node.at_s, 3) or None,
         version=node.report.version,
         queries_per_s=node.report.queries_per_s if node.is_reporting else None,
-        round_trips_s=node.report.round_trips_s if node.is_reporting else {},
         **json_fields(stats),
     )
 

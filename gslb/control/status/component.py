@@ -38,7 +38,7 @@ from gslb.control.status.impact import describe_spillovers, impact_for_alerts
 from gslb.control.status.models import HEALTH_TEXT_MAX, OVERRIDDEN_HEALTH, QUERY_RATE
 from gslb.health.overrides import Override, Overrides
 from gslb.health.quorum import SelfReportState
-from gslb.health.region_reports import REGION_STATE, ROUND_TRIPS
+from gslb.health.region_reports import REGION_STATE
 from gslb.model import State
 from gslb.model.identifiers import OverrideTarget
 from gslb.runtime.component import Component
@@ -287,7 +287,6 @@ def node_report(get: Callable[[ReportField[Any]], Any]) -> NodeReport:
         version=get(SUMMARY).get("version"),
         queries_per_s=get(QUERY_RATE),
         traffic=get(TRAFFIC),
-        round_trips_s=get(ROUND_TRIPS),
         configuration=get(CONFIGURATION),
     )
 

@@ -72,7 +72,6 @@ class Scenario:
         delegation = step_with("gslb zone delegation")
         self._deployment.wait_for(delegation.command, delegation.shown)
         self._wait_until_healthy()
-        log(self._deployment.run("gslb status --round-trips", exit_codes=(0, 1)))
         return f"HTTPS in {len(self._sites)} regions"
 
     # The network
