@@ -9,7 +9,7 @@ from gslb.common.patterns import wildcard_matcher
 from gslb.config.compile.plan import compile_plan
 from gslb.config.compile.region_names import is_defined
 from gslb.config.files.key_directory import KeyDirectory
-from gslb.config.files.zone_names import absolute, by_zone, zone_of
+from gslb.config.files.zone_names import absolute, zone_of
 from gslb.config.schema.config import Config
 from gslb.config.schema.plugins import suggest
 from gslb.config.schema.services import UpdateKeySection
@@ -36,7 +36,6 @@ from gslb.steering.restrictions import fences
 # example on an island.
 BORDER_FACTOR = 1.25
 BORDER_KM = 300
-CHALLENGE = "_acme-challenge"
 # For each record type that points to a name, this has the type's name and the offset of the target
 # in the record's data.
 TARGETS = {
@@ -75,7 +74,6 @@ def notes(config: Config) -> list[str]:
         *_note_distant_locations(config),
         *_note_unknown_countries(config),
         *_note_discarded_rankings(config),
-        *_note_acme_challenges(config),
         *_note_unshared_updates(config),
         *_note_unencrypted_failover(config),
         *_note_https_records(config),
@@ -295,34 +293,6 @@ def _order_matters(policy: Policy) -> bool:
         return isinstance(policy, RANKING)
     rules = policy.networks if isinstance(policy, Cidr) else policy.numbers
     return policy.others == "last" or any(len(regions) > 1 for regions in rules.values())
-
-
-def _note_acme_challenges(config: Config) -> Iterator[str]:
-    """Note services whose ACME challenge no update key may set, in zones that have such keys."""
-    names = (
-        host.removeprefix("*.")
-        for name, service in config.services.items()
-        for host in (name, *service.aliases)
-    )
-    services = by_zone(names, config.zones)
-    for origin, zone in config.zones.items():
-        keys = [key for key in zone.updates if any(CHALLENGE in name for name in key.names)]
-        if not keys:
-            continue
-
-        txt_keys = [key for key in keys if "TXT" in key.types]
-        for service in services[origin]:
-            # The service may use a wildcard certificate, whose challenge is at the parent name.
-            parent = service.partition(".")[2]
-            if not any(
-                _may_set(key, f"{CHALLENGE}.{name}", origin)
-                for key in txt_keys
-                for name in (service, parent)
-            ):
-                yield (
-                    f"{service}: a certificate needs a TXT record at {CHALLENGE}.{service}, which "
-                    f"no key in the `updates` of {origin} may set. Add the name to `names`"
-                )
 
 
 def _note_unencrypted_failover(config: Config) -> Iterator[str]:

@@ -122,22 +122,6 @@ def test_an_order_of_regions_that_a_later_policy_undoes(tmp_path, chain, undone_
 
 
 @pytest.mark.parametrize(
-    ("names", "missing"),
-    [
-        ("", []),
-        ("names: [_acme-challenge], ", []),
-        ("names: [hosts.*], ", []),
-        ("names: [_acme-challenge.www], ", ["api.example.com"]),
-        ("names: [_acme-challenge.shop], ", ["www.example.com", "api.example.com"]),
-    ],
-)
-def test_services_that_get_no_certificate_by_the_keys_of_updates(tmp_path, names, missing):
-    key = f"    updates: [{{key: certbot, {names}secret: {{env: KEY}}}}]\n    ttl: 1h\n"
-    messages = notes_of(tmp_path, gslb=CLUSTER.replace("    ttl: 1h\n", key, 1))
-    assert [note.partition(":")[0] for note in messages if "Several edges" not in note] == missing
-
-
-@pytest.mark.parametrize(
     ("url", "region_failover", "expected"),
     [
         ("http://east.example.net", "proxy", ["east"]),
