@@ -88,10 +88,10 @@ class ServerStats:
         """Tries without a whole response, or with a 5xx status."""
         return self.errors + self.lost
 
-    def average_s(self, before: ServerStats) -> float | None:
-        """Return the mean response time since `before`, or None if there was no response."""
-        answers = self.answers - before.answers
-        return (self.seconds - before.seconds) / answers if answers > 0 else None
+    @property
+    def average_s(self) -> float | None:
+        """The mean response time, or None if there was no response."""
+        return self.seconds / self.answers if self.answers else None
 
 
 NOTHING = ServerStats()

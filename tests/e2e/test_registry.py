@@ -140,14 +140,13 @@ def test_a_new_server_gets_no_request_before_it_has_passed_a_check(small):
 # What servers did
 
 
-def test_every_server_is_counted_and_its_history_kept(small):
+def test_every_server_is_counted(small):
     equal_weights(small)
     west = small.file("eu-west.yaml")
     west.update("balancer", workers=2)
-    small.constants["control.balancing.servers.component.METRICS_INTERVAL_S"] = 1
     # else the new server gets no requests
     west.add("balancer/pools/web/health/initial", "up")
-    with serving(small) as (region, cluster):
+    with serving(small) as (region, _):
         region.register("refusing", free_port(), protocol="tcp")
         seen = region.servers_seen(40)
         total = sum(seen.values()) + 1  # and the one that `wait` made
@@ -189,14 +188,6 @@ def test_every_server_is_counted_and_its_history_kept(small):
         )
         assert metrics['gslb_server_failed_total{pool="web",server="refusing"}'] > 0
 
-        def kept():
-            return region.ask("GET", "/v1/servers/web/web-2/metrics")[1]["metrics"]
-
-        until(
-            lambda: bool(kept()) and kept()[0]["total_requests"] >= seen[region.port("web-2")],
-            10,
-            "the history",
-        )
         workers = [
             p["pid"] for p in region.box.status("9471")["processes"] if p["role"] == "worker"
         ]
@@ -205,10 +196,6 @@ def test_every_server_is_counted_and_its_history_kept(small):
             os.kill(pid, signal.SIGKILL)
         until(lambda: get(region.url, host="www.example.com").status == 200, 20, "new workers")
         until(lambda: counted()["web-1"]["total_requests"] >= before, 10, "the totals")
-        with contextlib.closing(sqlite3.connect(region.file())) as file:
-            assert file.execute("SELECT count(*) FROM server_metrics").fetchone()[0] > 0
-        restart(region, cluster)
-        assert kept()[0]["total_requests"] >= seen[region.port("web-2")]
 
 
 # What goes wrong

@@ -23,7 +23,6 @@ from gslb.common import telemetry
 from gslb.common.events import EVENTS_MAX
 from gslb.common.lww_map import TOMBSTONES_PER_ENTRY
 from gslb.common.report_fields import DECLARED_FIELDS
-from gslb.control.balancing.servers.component import METRICS_ROWS_MAX
 from gslb.control.dns.floods import resolvers
 from gslb.control.health.target_names import UNUSED_NAMES_MAX
 from gslb.control.plans import prefix_tables
@@ -64,7 +63,6 @@ HISTORIES = {
     "the value earlier_events": EVENTS_MAX,
     "the table events": database.EVENTS_MAX,
     "the table traffic": database.MOMENTS_MAX,
-    "the table server_metrics": METRICS_ROWS_MAX,
     "Outbox.values": len(DECLARED_FIELDS),  # the node's own shared values, encoded
     # Age never discards these, because a node that was off could bring back something older.
     "Overrides.entries": TOMBSTONES_MAX,

@@ -303,7 +303,6 @@ def test_an_invalid_request_gets_an_error_that_names_the_field(cluster):
         ("DELETE", "/web/nobody", None, 404, None),
         ("GET", "/web/nobody", None, 404, None),
         ("GET", "/nobody", None, 404, None),
-        ("GET", "/web/nobody/metrics", None, 404, None),
         ("POST", "/web/nobody/reset", None, 404, None),
         ("PUT", f"/web/{FIRST}", {}, 405, None),
     ):

@@ -33,9 +33,9 @@ def test_the_counters_of_a_server_are_summed_over_the_workers():
     assert stats == ServerStats(
         active=4, answers=8, errors=2, lost=2, seconds=4.0, cpu=0.25, memory=0.0
     )
-    assert (stats.total, stats.failed, stats.average_s(NOTHING)) == (10, 4, 0.5)
+    assert (stats.total, stats.failed, stats.average_s) == (10, 4, 0.5)
     assert stats_of(rows, ServerCells("web", SLOTS)["b"]) is NOTHING
-    assert NOTHING.average_s(NOTHING) is None
+    assert NOTHING.average_s is None
 
 
 def test_response_times_are_summed_over_the_workers():

@@ -16,7 +16,6 @@ from gslb.control.balancing.servers.responses import (
     RemovedServer,
     ServerDetails,
     ServerList,
-    ServerMetricsHistory,
     ServerPreview,
 )
 from gslb.control.problems.traffic.models import TrafficSummary
@@ -70,7 +69,6 @@ class ServersApi(Component):
             self._remove,
             self._preview_remove,
         )
-        api.get(f"{SERVER_PATH}/metrics", "Recent samples of a server's traffic", self._history)
         api.change(
             "POST",
             f"{SERVER_PATH}/reset",
@@ -97,9 +95,6 @@ class ServersApi(Component):
 
     def _get(self, pool: str, server_id: str) -> ServerDetails:
         return self._registry.server(ServerKey(pool, server_id))
-
-    async def _history(self, pool: str, server_id: str) -> ServerMetricsHistory:
-        return ServerMetricsHistory(await self._registry.history(ServerKey(pool, server_id)))
 
     # Changes and their previews
 

@@ -20,7 +20,6 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from gslb.balancer.own_address import is_own_address
-from gslb.balancer.server_stats import NOTHING
 from gslb.common.json_documents import json_fields
 from gslb.common.signals import Signal
 from gslb.common.tasks import SerialExecutor, run_once
@@ -30,7 +29,7 @@ from gslb.control.balancing.servers.changes import (
     register_server,
     remove_server,
 )
-from gslb.control.balancing.servers.database import FILE, HISTORY_MAX, ServerTable
+from gslb.control.balancing.servers.database import FILE, ServerTable
 from gslb.control.balancing.servers.models import validation_error
 from gslb.control.balancing.servers.overlay import (
     ServerListing,
@@ -44,7 +43,6 @@ from gslb.control.balancing.servers.responses import (
     RegistryState,
     RegistryStatus,
     ServerDetails,
-    ServerMetricsSample,
     ServerPreview,
 )
 from gslb.control.balancing.servers.traffic import Traffic
@@ -62,10 +60,7 @@ from gslb.runtime.publisher import Publisher
 
 # How long startup waits for the rows. If they arrive later, a new Plan is built.
 LOAD_TIMEOUT_S = 1.0
-# The table `server_metrics` has samples of the servers that get requests. Prometheus keeps more.
-METRICS_INTERVAL_S = 10.0
-METRICS_RETENTION_S = 7 * 86_400.0
-METRICS_ROWS_MAX = 100_000
+CHECK_INTERVAL_S = 10.0  # of the database file
 # The interval for sampling the counters, and for attempts to open the database.
 TICK_S = 1.0
 # The minimum time between two Plans. Changes in between are batched.
@@ -116,7 +111,7 @@ class ServerRegistry(Component):
         self._corrupt_files: deque[str] = deque(maxlen=CORRUPT_FILES_MAX)
         self._plan_timer: asyncio.TimerHandle | None = None
         self._planned_at = 0.0
-        self._save_metrics_at = time.monotonic()
+        self._check_at = time.monotonic()
         self._open_task: asyncio.Task[None] | None = None
 
     # Lifecycle
@@ -137,8 +132,8 @@ class ServerRegistry(Component):
             if not self._table.is_open and (self._open_task is None or self._open_task.done()):
                 self._open_task = run_once("opening the registry", self._open())
 
-            if self._table.is_open and time.monotonic() >= self._save_metrics_at:
-                await self._save_metrics()
+            if self._table.is_open and time.monotonic() >= self._check_at:
+                await self._check_file()
 
             # The rows may have been replaced when the database was opened.
             if self.rows is not self._plans.registry_rows:
@@ -384,19 +379,12 @@ class ServerRegistry(Component):
         self._plans.set_registry_rows(self.rows)
         log.info("the changes of the server registry are applied")
 
-    # Traffic
-
-    async def _save_metrics(self) -> None:
-        """Save a sample of each server with new traffic."""
-        self._save_metrics_at = time.monotonic() + METRICS_INTERVAL_S
-        now = self._context.unix_s()
-
+    async def _check_file(self) -> None:
+        """Make an empty change, so that a lost file is replaced while its rows are in memory."""
+        self._check_at = time.monotonic() + CHECK_INTERVAL_S
         async with self._lock:
-            samples, mark_saved = self.traffic.unsaved(now)
             try:
-                await self._run_in_thread(
-                    self._table.record, samples, now - METRICS_RETENTION_S, METRICS_ROWS_MAX
-                )
+                await self._run_in_thread(self._table.put, ())
             except DatabaseUnavailable as error:
                 self._mark_unavailable(error)
                 if error.corrupt:
@@ -405,7 +393,6 @@ class ServerRegistry(Component):
                         await self._replace_file(error)
                 return
 
-            mark_saved()
             self._mark_available()
 
     # Status and metrics
@@ -448,7 +435,7 @@ class ServerRegistry(Component):
         unused_state = "inactive" if listing.effective.status == INACTIVE else "unused"
         health = states.get(str(listing.key))
         stats = self.traffic.of(listing.key)
-        average_s = stats.average_s(NOTHING)
+        average_s = stats.average_s
 
         return ServerDetails(
             **json_fields(listing.effective),
@@ -471,22 +458,6 @@ class ServerRegistry(Component):
             cpu_usage=stats.cpu,
             memory_usage=stats.memory,
         )
-
-    async def history(self, key: ServerKey) -> list[ServerMetricsSample]:
-        """Return the most recent samples of a server, newest first.
-
-        Raises:
-            ChangeRefused: If the server doesn't exist.
-            DatabaseUnavailable: If the samples can't be read.
-        """
-        if find_server(self._plans.declared_pools, self.rows, key) is None:
-            raise not_found(key)
-
-        rows = await self._run_in_thread(self._table.history, *key, HISTORY_MAX)
-        return [
-            ServerMetricsSample(**json_fields(row) | {"recorded_at": iso_time(row.recorded_at)})
-            for row in rows
-        ]
 
     def gauge(self, put: Callable[..., None]) -> None:
         put("gslb_registry_ok", not self.reason)

@@ -82,28 +82,6 @@ class ServerPreview:
     after: PartialSettings | None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ServerMetricsSample:
-    """The counters of a server at one time. Requests are counted since the node started."""
-
-    pool: str
-    server_id: str
-    active_connections: int
-    total_requests: int
-    failed_requests: int
-    average_response_time: Annotated[float | None, doc("in seconds, since the previous sample")]
-    cpu_usage: Annotated[float | None, doc("from 0 to 1, as the server reports it")]
-    memory_usage: Annotated[float | None, doc("from 0 to 1, as the server reports it")]
-    recorded_at: Annotated[str, doc("in ISO 8601")]
-
-
-@dataclass(frozen=True, slots=True)
-class ServerMetricsHistory:
-    """The recent samples of a server, newest first."""
-
-    metrics: Sequence[ServerMetricsSample]
-
-
 # Sections of /status
 
 

@@ -1,6 +1,6 @@
 """Reads a region's traffic from the workers' counters, for each server and each pool.
 
-The registry (component.py) serves and saves the results. The calculations are in
+The registry (component.py) serves the results. The calculations are in
 balancer/server_stats.py and control/problems/traffic/summary.py.
 """
 
@@ -10,7 +10,7 @@ import math
 import time
 from array import array
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from gslb.balancer.server_stats import (
@@ -24,7 +24,6 @@ from gslb.balancer.server_stats import (
 from gslb.common.metrics import TCP_RESULTS, TIMES
 from gslb.common.telemetry import SERVER_CELLS, Cells, summed
 from gslb.config.compile.region_failover import POOL as FAILOVER_POOL
-from gslb.control.balancing.servers.database import ServerMetrics
 from gslb.control.plans.component import Plans
 from gslb.control.problems.traffic.models import TrafficSummary
 from gslb.control.problems.traffic.summary import (
@@ -75,8 +74,6 @@ class Traffic:
         self._scoreboard = scoreboard
         self._plans = plans
         self._samples: deque[TrafficSample] = deque(maxlen=SAMPLES_MAX)
-        # The counters when they were last saved. They aren't zero if control has restarted.
-        self._saved_stats = {key: self.of(key) for key in plans.servers()}
         self._plan: Plan | None = None  # the Plan to which the following cells belong
         self._pool_cells: dict[str, PoolCells] = {}
         self._removed_pool_cells: list[int] = []
@@ -202,36 +199,3 @@ class Traffic:
             for (pool,), cell in series.series(metric):
                 if pool in self._pool_cells:
                     self._pool_cells[pool].times.append(cell)
-
-    # History
-
-    def unsaved(self, at: float) -> tuple[list[ServerMetrics], Callable[[], None]]:
-        """Collect the samples to save at the Unix time `at`.
-
-        Returns:
-            A sample for each server whose counters have changed since they were last saved, and
-            a function to call once these samples are saved.
-        """
-        samples = []
-        current = {}
-        for key in self._plans.servers():
-            stats = self.of(key)
-            previous = self._saved_stats.get(key, NOTHING)
-            if stats != previous:
-                sample = ServerMetrics(
-                    *key,
-                    active_connections=stats.active,
-                    total_requests=stats.total,
-                    failed_requests=stats.failed,
-                    average_response_time=stats.average_s(previous),
-                    cpu_usage=stats.cpu,
-                    memory_usage=stats.memory,
-                    recorded_at=at,
-                )
-                samples.append(sample)
-            current[key] = stats
-
-        def mark_saved() -> None:
-            self._saved_stats = current
-
-        return samples, mark_saved

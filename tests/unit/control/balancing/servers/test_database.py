@@ -11,7 +11,7 @@ import pytest
 
 from gslb.common import sqlite_file
 from gslb.control.balancing.servers import database as server_registry
-from gslb.control.balancing.servers.database import ServerMetrics, ServerTable
+from gslb.control.balancing.servers.database import ServerTable
 from gslb.errors import DatabaseUnavailable
 from gslb.model import MAINTENANCE, Registration
 
@@ -25,10 +25,6 @@ def table(tmp_path):
     server_table.open()
     yield server_table
     server_table.close()
-
-
-def metrics(at, server_id="a"):
-    return ServerMetrics("web", server_id, 1, 2, 3, 0.5, None, None, at)
 
 
 def again(table):
@@ -53,11 +49,8 @@ def test_the_schema_of_the_file(table):
     with contextlib.closing(sqlite3.connect(table.path)) as other:
         assert other.execute("PRAGMA journal_mode").fetchone() == ("wal",)
         assert other.execute("PRAGMA user_version").fetchone() == (server_registry.SCHEMA_VERSION,)
-        columns = {
-            name: {row[1] for row in other.execute(f"PRAGMA table_info({name})")}
-            for name in ("servers", "server_metrics")
-        }
-    assert columns["servers"] == {
+        columns = {row[1] for row in other.execute("PRAGMA table_info(servers)")}
+    assert columns == {
         "pool",
         "server_id",
         "host",
@@ -72,34 +65,9 @@ def test_the_schema_of_the_file(table):
         "updated_at",
         "priority",
     }
-    assert columns["server_metrics"] == {
-        "pool",
-        "server_id",
-        "active_connections",
-        "total_requests",
-        "failed_requests",
-        "average_response_time",
-        "cpu_usage",
-        "memory_usage",
-        "recorded_at",
-    }
     for invalid in ({"status": "GONE"}, {"protocol": "udp"}):
         with pytest.raises(DatabaseUnavailable, match="CHECK"):
             table.put([replace(ROW, **invalid)])
-
-
-def test_history_is_bounded_by_age_and_by_rows(table):
-    table.record([metrics(float(at)) for at in range(20)], 0.0, 1000)
-    table.record([metrics(20.0), metrics(20.0, "b")], 5.0, 1000)
-    assert [entry.recorded_at for entry in table.history("web", "a", 99)] == [
-        float(at) for at in range(20, 4, -1)
-    ]
-    table.record([metrics(21.0)], 0.0, 4)
-    assert [entry.recorded_at for entry in table.history("web", "a", 99)] == [21.0, 20.0, 19.0]
-    assert table.history("web", "b", 99) == [metrics(20.0, "b")]
-    assert len(table.history("web", "a", 2)) == 2
-    table.record([], 0.0, 0)
-    assert table.history("web", "a", 99) == []
 
 
 # What goes wrong
