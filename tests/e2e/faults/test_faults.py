@@ -4,11 +4,11 @@ tests/simulation/test_network_faults.py has partitions, packet loss, delays and 
 """
 
 import contextlib
-import json
 import subprocess
 
 import pytest
 
+from gslb.tools.demo.clients import get
 from tests.lab.chaos.hosts import BOTH_US
 from tests.support.sandbox import until
 
@@ -58,14 +58,13 @@ def test_a_full_disk_stops_nothing_and_leaves_the_last_good_state_whole(hosts):
         for other in ("edge-1", "edge-2", "us-east"):
             hosts.cut("eu-west", other)
         until(lambda: fill(folder) and hosts.answers() == BOTH_US, LOST_S, "health goes on")
-        until(
-            lambda: any(
-                "last-good" in alert["text"]
-                for alert in json.loads(hosts.status("edge-1"))["alerts"]
-            ),
-            10,
-            "the status names the file",
-        )
+        with hosts.on("edge-1"):
+            url = f"{hosts.admin('edge-1')}/v1/cluster"
+            until(
+                lambda: any("last-good" in one["text"] for one in get(url).json()["problems"]),
+                40,
+                "the status names the file",
+            )
         hosts.kill("edge-1")
         for other in ("edge-2", "us-east"):
             hosts.cut("edge-1", other)

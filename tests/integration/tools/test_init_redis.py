@@ -10,6 +10,7 @@ import redis
 
 from gslb.config.load import load
 from gslb.model.redis_url import parse_redis_url
+from gslb.model.regions import UNKNOWN_HOST
 from gslb.store.redis_connection import RedisConnector
 from gslb.tools.init import redis_files
 from gslb.tools.init.folder import create_cluster
@@ -44,7 +45,7 @@ def is_listening(address):
 
 
 def connect(url):
-    return RedisConnector(parse_redis_url(url), "gslb:test").client
+    return RedisConnector(parse_redis_url(url), "gslb:test", UNKNOWN_HOST).client
 
 
 async def ping(url):

@@ -26,7 +26,7 @@ async def probe(folder, settings: str):
         "east.yaml", "servers: [{host: backend.example.net, port: 80}]", f"{{{settings}}}"
     )
     section = loaded(folder, {"east.yaml": text}).balancers["east"].pools["web"]
-    (target,) = server_targets([_compile_pool("web", section, zone="")]).values()
+    (target,) = server_targets([_compile_pool("web", section)]).values()
     return await Prober().probe(target)
 
 
