@@ -324,10 +324,7 @@ class SpilloverController:
         else:
             self.cause = SpilloverCause.SLOW
             outcome, here, there = "were slow", score.bad, expected[best].bad
-        self.reason = (
-            f"{here:.0%} of the requests from {score.networks} client networks {outcome}, "
-            f"compared with {there:.0%} in {best}"
-        )
+        self.reason = f"{here:.0%} of its requests {outcome}, compared with {there:.0%} in {best}"
 
     # KEEPING
 
