@@ -28,7 +28,7 @@ READ_ONLY = frozenset({"history", "servers"})
 BLAMING_RULES = frozenset(
     {"region_down", "address_down", "servers_down", "node_unreachable", "host_overloaded"}
 )
-OVERLOAD_S = 0.01  # a host with faster callbacks keeps up
+OVERLOAD_S = 0.02  # a host with faster callbacks keeps up
 
 
 def observe_first_fault(cluster: Cluster, scenario: Scenario) -> Iterator[float]:

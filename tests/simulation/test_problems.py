@@ -59,7 +59,7 @@ def row(action, host, rule, *, peer="", amount=0.0, size=None, marks=()):
         row(Action.DELAY, "dublin-web-1", "servers_down", amount=1.0),
         row(Action.SET_CLOCK, "dublin", "clock_skew", amount=3600),
         row(Action.SET_CLOCK, "edge-1", "clock_skew", amount=-30),
-        row(Action.SLOW, "edge-1", "host_overloaded", amount=0.01, marks=slow),
+        row(Action.SLOW, "edge-1", "host_overloaded", amount=0.02, marks=slow),
         row(Action.FILL_DISK, "dublin", "resource_shortage"),
         row(Action.SPLIT_BRAIN, "dublin", "several_leaders"),
     ],

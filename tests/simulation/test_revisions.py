@@ -31,6 +31,8 @@ def occupy(cluster, host, port):
 @pytest.mark.slow
 def test_one_edge_restarts_first_for_another_redis_and_for_its_rollback(new_cluster):
     cluster = with_bundles(new_cluster, canary="3s", edge_count=3)
+    # Unlike a real restart, a simulated one closes the ports for a second.
+    cluster.file("gslb.yaml").add("probe/fall", 8)
     start(cluster)
     cluster.file("gslb.yaml").append("state/redis", f"redis://{address('edge-3')}:6380")
     apply(cluster)
