@@ -59,7 +59,7 @@ def play_load(scenario: LoadScenario, cluster: Cluster) -> Trace:
     for before_s in SHARES_BEFORE_END_S if scenario.checks_share else ():
         cluster.wait(end_s - before_s - clock.elapsed_s)
         regions = explain(cluster, "11.0.0.7")["regions"]
-        share = next(region["total_share"] for region in regions if region["name"] == first)
+        share = next(region["total_weight"] for region in regions if region["name"] == first)
         cluster.trace.shares.append((clock.elapsed_s, share))
     cluster.wait(end_s + PATIENCE_S + 1 - clock.elapsed_s)
     cluster.raise_crashes()

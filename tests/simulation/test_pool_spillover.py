@@ -186,7 +186,7 @@ def test_dns_and_forwarding_take_the_same_networks_first(new_cluster):
     share_cookie_key(cluster)
     visit(cluster)
     set_servers(cluster, "dublin", status=500)
-    cluster.until(lambda: cluster.logged("dublin", "move to other regions"), MOVE_S)
+    cluster.until(lambda: cluster.logged("dublin", "spill over to other regions"), MOVE_S)
     first = {each.network for each in cluster.trace.requests if each.served_by == "virginia"}
     assert 3 <= len(first) <= 12
     assert {each.by_dns for each in after(cluster, 75) if each.network in first} == {"virginia"}
