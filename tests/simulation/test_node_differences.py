@@ -193,22 +193,54 @@ def test_an_edge_with_a_wrong_cluster_key_is_not_called_stopped(new_cluster):
         assert cluster.problems(edge) == {("invalid_signature", "edge-2")}
 
 
-@pytest.mark.slow
-def test_nobody_is_accused_after_a_wrong_cluster_key_is_repaired(new_cluster):
-    cluster = new_cluster(edge_count=2, store_count=2, servers_per_region=1)
-    key_file = cluster.file("cluster.key").path
-    key_file.write_text("a" * 32)
+def start_with_cluster_key(new_cluster, **size):
+    cluster = new_cluster(store_count=2, servers_per_region=1, **size)
+    cluster.file("cluster.key").path.write_text("a" * 32)
     cluster.file("gslb.yaml").add("secrets", {"cluster": {"file": "cluster.key"}})
     cluster.start()
     cluster.wait(3)
-    key_file.write_text("b" * 32)
-    cluster.deploy("edge-2")
-    cluster.output("reload", on="edge-2")
+    return cluster
+
+
+def reload_with_cluster_key(cluster, node, key):
+    cluster.file("cluster.key").path.write_text(key)
+    cluster.deploy(node)
+    cluster.output("reload", on=node)
+
+
+def test_a_node_that_still_has_the_old_cluster_key_is_not_called_unreachable(new_cluster):
+    """After a compromise, the hosts get a new key one by one, and don't keep the old one."""
+    cluster = start_with_cluster_key(new_cluster)
+    reload_with_cluster_key(cluster, "edge-1", "b" * 32)
+    for _ in range(80):
+        cluster.wait(0.5)
+        for node in cluster.nodes:
+            assert {rule for rule, _ in cluster.problems(node)} <= {"invalid_signature"}
+    assert cluster.notified("invalid_signature")
+
+    cluster.kill("edge-1")
+    cluster.until(lambda: cluster.notified("node_unreachable"), within_s=60, poll_s=1)
+
+
+def test_forged_heartbeats_in_one_redis_do_not_hide_a_crash(new_cluster):
+    cluster = start_with_cluster_key(new_cluster, edge_count=2)
+    redis = cluster.programs["redis"].client()
+    reload_with_cluster_key(cluster, "edge-2", "b" * 32)
+    cluster.wait(3)
+    forgery = redis.hget("gslb:simulated:heartbeats", "edge-2")
+    cluster.kill("edge-2")
+    for _ in range(40):
+        redis.publish("gslb:simulated:node", b"edge-2 " + forgery)
+        cluster.wait(1)
+    assert cluster.problems() >= {("invalid_signature", "edge-2"), ("node_unreachable", "edge-2")}
+
+
+def test_nobody_is_accused_after_a_wrong_cluster_key_is_repaired(new_cluster):
+    cluster = start_with_cluster_key(new_cluster, edge_count=2)
+    reload_with_cluster_key(cluster, "edge-2", "b" * 32)
     cluster.until(lambda: cluster.notified("invalid_signature"), within_s=30, poll_s=1)
 
-    key_file.write_text("a" * 32)
-    cluster.deploy("edge-2")
-    cluster.output("reload", on="edge-2")
+    reload_with_cluster_key(cluster, "edge-2", "a" * 32)
     cluster.wait(4)
     assert not cluster.problems()
     cluster.wait(10)

@@ -131,13 +131,14 @@ class Members:
         return now - self.connected_at
 
     def has_failed(self, member: Member, now: float) -> bool:
-        """Whether a member was silent while this node listened, and hasn't left.
+        """Whether a member was silent while this node listened, and has neither left nor a wrong key.
 
         An outage of Redis neither begins nor ends a failure.
         """
         if self.connected_s(now) >= ALIVE_S:
             self._judged_at = now
-        return not member.is_alive(self._judged_at) and not member.has_left
+        is_explained = member.has_left or member.node in self.rejected
+        return not member.is_alive(self._judged_at) and not is_explained
 
     def failed(self, now: float) -> list[Member]:
         return [member for member in self.known.values() if self.has_failed(member, now)]

@@ -226,17 +226,21 @@ class StoreSync:
     # For operators
 
     def _rejected_nodes(self, now: float) -> set[str]:
-        """Return the nodes whose current heartbeats are ignored because of their signatures."""
-        if not self._signer.required:
-            return set()
-        unsigned = {
-            node
+        """Return the nodes whose current heartbeats are ignored because of their signatures.
+
+        A node with a wrong key writes to every Redis. A forgery in only one of them says nothing
+        about a node, and must not hide its crash.
+        """
+        unsigned = [
+            {node for node, read_at in endpoint.unsigned.items() if now - read_at < SENDER_S}
             for endpoint in self._endpoints
-            for node, read_at in endpoint.unsigned.items()
-            if now - read_at < SENDER_S
-        }
-        # A forgery in one Redis says nothing about a node whose heartbeats arrive through another.
-        return unsigned - self.replays.recent_senders(now)
+            if endpoint.up_since is not None
+        ]
+        if not self._signer.required or not unsigned:
+            return set()
+        # Look ahead to the next call, or a rejected node would count as failed until then.
+        alive = {member.node for member in self.members.alive(now + INTERVAL_S)}
+        return set.intersection(*unsigned) - alive
 
     def endpoints(self) -> list[StoreEndpointStatus]:
         """Return the health of each server, for `/status` and the metrics."""
