@@ -160,10 +160,7 @@ class PoolState:
         if pool.breaker is not None and pool.breaker.ramp_s:
             for server_id, breaker in own_breakers.items():
                 old = self._breakers.get(server_id)
-                was_open = old is not None and old.phase in (
-                    BreakerPhase.OPEN,
-                    BreakerPhase.HALF_OPEN,
-                )
+                was_open = old is not None and old.phase is not BreakerPhase.CLOSED
                 if was_open and breaker.phase is BreakerPhase.CLOSED:
                     self._slow_starts.start(server_id, SlowStart(pool.breaker.ramp_s), now)
 
@@ -272,7 +269,7 @@ class PoolState:
         breaker = self._breakers.get(server_id)
         if breaker is None or breaker.epoch != epoch or breaker.phase is not BreakerPhase.HALF_OPEN:
             return None
-        if self._states.get(server_id, State.UP) not in (State.UP, State.UNKNOWN):
+        if self._states.get(server_id, State.UP) not in _IN_USE:
             return None
 
         for server in self.pool.servers:

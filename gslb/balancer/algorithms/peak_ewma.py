@@ -45,17 +45,15 @@ class _ServerState:
     __slots__ = (
         "cost",
         "peaked_at",
-        "pending",
         "picked_at",
         "sampled_at",
         "server",
         "weight_factor",
     )
 
-    def __init__(self, server: Server, pending: int, cost: float | None) -> None:
+    def __init__(self, server: Server, cost: float | None) -> None:
         self.server = server
         self.weight_factor = 1.0  # the mean weight of the pool / that of the server
-        self.pending = pending
         self.cost = cost  # seconds; None without a sample
         self.picked_at = -math.inf
         self.sampled_at = -math.inf
@@ -115,7 +113,7 @@ class PeakEwmaPicker:
         """Return the cost of one more request to the server, or 0 if it needs a new sample."""
         if now - state.picked_at > STALE_S:
             return 0.0
-        pending = state.pending
+        pending = self._pending.get(state.server.id, 0)
         cost = state.cost
         if cost is None:
             cost = PENALTY_S if pending else 0.0
@@ -130,11 +128,9 @@ class PeakEwmaPicker:
 
     def started(self, server: Server) -> None:
         server_id = server.id
-        pending = self._pending.get(server_id, 0) + 1
-        self._pending[server_id] = pending
+        self._pending[server_id] = self._pending.get(server_id, 0) + 1
         state = self._states.get(server_id)
         if state is not None:
-            state.pending = pending
             if self._now - state.picked_at > STALE_S:
                 state.cost = None
             state.picked_at = self._now
@@ -146,11 +142,6 @@ class PeakEwmaPicker:
             self._pending[server_id] = pending
         elif pending == 0:
             del self._pending[server_id]
-        else:
-            return  # a surplus call
-        state = self._states.get(server_id)
-        if state is not None:
-            state.pending = pending
 
     def observe(self, server_id: str, seconds: float, ok: bool, now: float) -> None:
         """Record the duration of a try. Not called if the client gave up; `ended` always is.
@@ -190,7 +181,7 @@ class PeakEwmaPicker:
         for server in servers:
             state = old_states.get(server.id)
             if state is None:
-                state = _ServerState(server, self._pending.get(server.id, 0), median_cost)
+                state = _ServerState(server, median_cost)
                 if median_cost is not None:
                     state.picked_at = self._now
                     state.sampled_at = self._now

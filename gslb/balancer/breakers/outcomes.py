@@ -9,16 +9,11 @@ and reports why. Control sums the reports of all workers, and decides.
 from __future__ import annotations
 
 from collections.abc import Container, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 from gslb.balancer.breakers.failure_window import FailureWindow
 from gslb.model import BreakerRule, BreakerState, Server
 
-CONNECT = "connect"
-TIMEOUT = "timeout"
-RESET = "reset"
-SERVER_ERROR = "5xx"
-KINDS = (CONNECT, TIMEOUT, RESET, SERVER_ERROR)
 PROBES_MAX = 1024  # results of probes that wait to be sent
 
 
@@ -31,7 +26,7 @@ class Outcome:
         server: The id of the server.
         epoch: The epoch in which the requests began.
         successes: The number of successful requests.
-        failures: The number of failed requests, by KINDS.
+        failures: The number of failed requests.
         run: The number of consecutive failures at the end.
         tripped: Why the worker has taken the server out; "" if it hasn't.
         probe: The number of a lease, and its result. The result is None if no request was sent, or
@@ -42,7 +37,7 @@ class Outcome:
     server: str
     epoch: int
     successes: int = 0
-    failures: Mapping[str, int] = field(default_factory=dict)
+    failures: int = 0
     run: int = 0
     tripped: str = ""
     probe: tuple[int, bool | None] | None = None
@@ -55,7 +50,7 @@ class _ServerCounts:
     epoch: int
     window: FailureWindow | None
     successes: int = 0  # not yet reported
-    failures: dict[str, int] = field(default_factory=dict)
+    failures: int = 0
     uncounted: int = 0  # successes not yet in `window`: only a failure updates it
     run: int = 0  # consecutive failures
     tripped: str = ""
@@ -118,19 +113,19 @@ class OutcomeTally:
             count.uncounted += 1
             count.run = 0
 
-    def failed(self, server: Server, kind: str, now: float) -> str:
-        """Count a failure of one of KINDS. Return why this worker takes the server out, or ""."""
+    def failed(self, server: Server, now: float, *, has_responded: bool = False) -> str:
+        """Count a failure. Return why this worker takes the server out, or ""."""
         if server.lease:
             self.probed(server, ok=False)
             return ""
         count = self._counts_for(server)
         if count is None:
             return ""
-        count.failures[kind] = count.failures.get(kind, 0) + 1
+        count.failures += 1
         count.run += 1
         if count.window is None or count.tripped:
             return ""
-        if kind == SERVER_ERROR and self._rule is not None and self._rule.max_open < 1:
+        if has_responded and self._rule is not None and self._rule.max_open < 1:
             # The server responds, so it can wait for control, which sees all workers' results.
             return ""
         count.tripped = count.window.add(count.uncounted, 1, 1, now)
@@ -168,7 +163,7 @@ class OutcomeTally:
                 )
                 outcomes.append(outcome)
                 count.successes = 0
-                count.failures = {}
+                count.failures = 0
                 count.tripped = ""  # `max_open` may have kept the server in use
         outcomes += self._probe_results
         self._probe_results = []

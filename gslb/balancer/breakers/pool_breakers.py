@@ -97,7 +97,7 @@ class PoolBreakers:
         self, breaker: Breaker, outcome: Outcome, states: Mapping[str, State], now: float
     ) -> None:
         """Pass a report to a closed breaker, within the limit of `max_open`."""
-        failures = sum(outcome.failures.values())
+        failures = outcome.failures
         if failures and self._room is None:
             self._room = breaker_room(self._pool, states, self.states)
         if failures and self._room is not None and self._room <= 0:

@@ -32,7 +32,7 @@ from gslb.balancer.proxy.phases import BEFORE_RESPONSE, COLLECTING, HELD, STREAM
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.region_failover import UNSENT, RegionFailover, may_be_sent_again
 from gslb.balancer.proxy.region_retry import RegionRetries
-from gslb.balancer.proxy.reports.outcome_reporter import ERROR_LABELS, failure_kind_of
+from gslb.balancer.proxy.reports.outcome_reporter import ERROR_LABELS, is_server_failure
 from gslb.balancer.proxy.request_meter import RequestMeter
 from gslb.balancer.proxy.resources import ResourceGuard
 from gslb.balancer.proxy.rules import Rules
@@ -394,7 +394,7 @@ class RequestHandler:
         writer = self._writer
 
         if head.status > 400:
-            if failure_kind_of(data):
+            if is_server_failure(data):
                 self._start_region_retry(is_hedge=False)
                 if self.exchange.awaits_region_retry:
                     return False

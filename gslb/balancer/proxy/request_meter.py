@@ -19,7 +19,7 @@ from http import HTTPStatus
 from gslb.balancer.proxy.exchange import HttpExchange
 from gslb.balancer.proxy.phases import BEFORE_RESPONSE, CONNECTING
 from gslb.balancer.proxy.pool import ProxyPool
-from gslb.balancer.proxy.reports.outcome_reporter import failure_kind_of
+from gslb.balancer.proxy.reports.outcome_reporter import is_server_failure
 from gslb.balancer.proxy.service_cells import HOST_MAX
 from gslb.balancer.routing.pool_services import PoolServices
 from gslb.health.passive_checks import RequestCounts, RequestGroup, RequestSample, Served, VoteTally
@@ -118,7 +118,7 @@ class RequestMeter:
             and not self._session_failures
         ):
             tally.add_good(network_of(exchange.address), exchange.target)
-        elif failure_kind_of(head):
+        elif is_server_failure(head):
             self.failed(exchange)
         elif _is_counted(exchange):
             self._count_response(exchange, head)

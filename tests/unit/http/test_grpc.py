@@ -2,8 +2,7 @@
 
 import pytest
 
-from gslb.balancer.breakers.outcomes import SERVER_ERROR
-from gslb.balancer.proxy.reports.outcome_reporter import failure_kind_of
+from gslb.balancer.proxy.reports.outcome_reporter import is_server_failure
 from gslb.http import grpc
 from gslb.http.own_responses import ERRORS
 
@@ -35,8 +34,8 @@ def test_only_three_statuses_are_failures_of_a_server():
         number: b"HTTP/1.1 %d" % grpc.outcome([(b"grpc-status", b"%d" % number)])
         for number in range(17)
     }
-    failed = {number: kind for number, line in lines.items() if (kind := failure_kind_of(line))}
-    assert failed == {2: SERVER_ERROR, 14: SERVER_ERROR, 15: SERVER_ERROR}
+    failed = {number for number, line in lines.items() if is_server_failure(line)}
+    assert failed == {2, 14, 15}
     assert grpc.outcome([(b"a", b"14")]) == 0
 
 

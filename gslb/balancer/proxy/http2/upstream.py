@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from gslb.balancer.proxy.http2.connection import ResponseStream, StreamReset
 from gslb.balancer.proxy.phases import DISCONNECTED, REQUEST_SENT
-from gslb.balancer.proxy.reports.outcome_reporter import failure_kind_of
+from gslb.balancer.proxy.reports.outcome_reporter import is_server_failure
 from gslb.balancer.proxy.upstream import ReportingUpstream, ResponseReceiver
 from gslb.http.http2.frames import INTERNAL_ERROR, REFUSED_STREAM
 from gslb.http.response_head import ResponseHead
@@ -34,7 +34,7 @@ class Http2Upstream(ReportingUpstream):
     def _finish_response(self, request: ResponseReceiver, extra: bool) -> None:
         if outcome := self.transport.outcome:
             status_line = b"HTTP/1.1 %d" % outcome
-            is_late = bool(failure_kind_of(status_line)) and not failure_kind_of(self.status_line)
+            is_late = is_server_failure(status_line) and not is_server_failure(self.status_line)
             self.status_line = status_line
             request.call_ended(outcome, has_failed_late=is_late)
         super()._finish_response(request, extra)

@@ -14,14 +14,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from gslb.balancer.availability import of_pool
-from gslb.balancer.breakers.outcomes import (
-    CONNECT,
-    RESET,
-    SERVER_ERROR,
-    TIMEOUT,
-    Outcome,
-    OutcomeTally,
-)
+from gslb.balancer.breakers.outcomes import Outcome, OutcomeTally
 from gslb.balancer.pool import PoolState
 from gslb.model import BreakerState, Server
 
@@ -46,18 +39,18 @@ _SERVER_ERROR_DIGIT = ord("5")
 # HAProxy treats them in the same way.
 _CLIENT_STATUSES = frozenset({b"501", b"505"})
 
-# This maps the reasons in `own_responses.ERRORS` that are a server's fault to the kind of failure.
+# The reasons in `own_responses.ERRORS` that are a server's fault.
 FAILURES = {
-    "connect_failed": CONNECT,
-    "connect_timeout": TIMEOUT,
-    "first_byte_timeout": TIMEOUT,
-    "idle_timeout": TIMEOUT,
-    "upstream_closed": RESET,
-    "bad_response": RESET,
-    "truncated": RESET,
-    "total_timeout": TIMEOUT,
-    "refused_status": SERVER_ERROR,
-    "tls_failed": CONNECT,
+    "connect_failed",
+    "connect_timeout",
+    "first_byte_timeout",
+    "idle_timeout",
+    "upstream_closed",
+    "bad_response",
+    "truncated",
+    "total_timeout",
+    "refused_status",
+    "tls_failed",
 }
 
 # This maps reasons to the label `reason` of `gslb_http_upstream_errors_total`.
@@ -87,11 +80,9 @@ class _HeldLease(NamedTuple):
     start_by: float
 
 
-def failure_kind_of(line: bytes) -> str:
-    """Return the kind of failure of a response with this status line; "" for a success."""
-    if line[9] != _SERVER_ERROR_DIGIT or line[9:12] in _CLIENT_STATUSES:
-        return ""
-    return SERVER_ERROR
+def is_server_failure(line: bytes) -> bool:
+    """Whether a response with this status line counts against its server."""
+    return line[9] == _SERVER_ERROR_DIGIT and line[9:12] not in _CLIENT_STATUSES
 
 
 def blamed(reason: str, size: int, *, unfinished: bool, is_late: bool, is_paced: bool) -> str:
@@ -146,9 +137,8 @@ class OutcomeRecorder:
         self._has_breaker = state.pool.breaker is not None
         self.probes: deque[_HeldLease] = deque()
 
-    def update(self, breakers: Mapping[str, BreakerState], now: float) -> None:
+    def update(self, breakers: Mapping[str, BreakerState]) -> None:
         """Apply a new Plan or Status. The pool's state must be updated first."""
-        del now
         pool = self._state.pool
         self._has_breaker = pool.breaker is not None
         self.tally.configure(pool.breaker)
@@ -174,9 +164,8 @@ class OutcomeRecorder:
         if not self._has_breaker:
             return
 
-        failure_kind = failure_kind_of(line)
-        if failure_kind:
-            self._record_failure(server, failure_kind)
+        if is_server_failure(line):
+            self._record_failure(server, has_responded=True)
             return
 
         self.tally.succeeded(server)
@@ -200,18 +189,17 @@ class OutcomeRecorder:
         if not self._has_breaker:
             return
 
-        kind = FAILURES.get(reason)
-        if kind is not None:
-            self._record_failure(server, kind)
+        if reason in FAILURES:
+            self._record_failure(server, has_responded=reason == "refused_status")
         elif server.lease:
             # The probe has ended without saying anything about the server.
             self.tally.probed(server, ok=None)
             self._reporter.wake()
 
-    def _record_failure(self, server: Server, kind: str) -> None:
+    def _record_failure(self, server: Server, *, has_responded: bool) -> None:
         """Count a failure, and take the server out of use if it has failed too often."""
         now = self._reporter.clock()
-        if self.tally.failed(server, kind, now):
+        if self.tally.failed(server, now, has_responded=has_responded):
             rule = self._state.pool.breaker
             self._state.trip(server.id, now + (rule.open_for_s if rule is not None else 0.0))
         self._reporter.wake()
@@ -292,9 +280,8 @@ class OutcomeReporter:
 
     def update(self, breakers: Mapping[str, BreakerState]) -> None:
         """Pass the breaker states of a new Status on to all pools."""
-        now = self.clock()
         for recorder in self._recorders.values():
-            recorder.update(breakers, now)
+            recorder.update(breakers)
 
     def lease(self, pool: str, server_id: str, epoch: int, lease: int) -> None:
         """Pass a lease from control on to its pool, if that still exists."""

@@ -210,7 +210,7 @@ async def failures_of(server, request, client, start, backend, buffer):
     running.proxy.reporter._report()
     counted = Counter()
     for outcome in outcomes:
-        counted.update({outcome.pool: sum(outcome.failures.values())})
+        counted.update({outcome.pool: outcome.failures})
     return +counted, server_stats(running.counters, "web/web-1").lost
 
 

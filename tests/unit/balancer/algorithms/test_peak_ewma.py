@@ -227,8 +227,7 @@ def test_requests_of_a_server_that_left_are_still_counted():
     picker.started(pool[0])
     picker.update(pool[1:])
     picker.update(pool)
-    assert picker._states["s0"].pending == 1
+    assert picker._pending == {"s0": 1}
     picker.ended(pool[0])
     picker.ended(pool[0])  # once too often
-    assert picker._states["s0"].pending == 0
     assert picker._pending == {}

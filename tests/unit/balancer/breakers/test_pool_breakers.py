@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gslb.balancer.algorithms.round_robin import RoundRobin
-from gslb.balancer.breakers.outcomes import CONNECT, KINDS, SERVER_ERROR, Outcome
+from gslb.balancer.breakers.outcomes import Outcome
 from gslb.balancer.breakers.pool_breakers import PoolBreakers
 from gslb.model import BreakerPhase, BreakerRule, Pool, Server, State
 
@@ -20,7 +20,7 @@ def guards(pool=POOL, first_epoch=100) -> PoolBreakers:
 
 def failures(breakers: PoolBreakers, server="a", count=3, now=0.0, states=None) -> None:
     epoch = breakers.states[server].epoch if server in breakers.states else 0
-    breakers.add(Outcome("web", server, epoch, 0, {SERVER_ERROR: count}, count), states or {}, now)
+    breakers.add(Outcome("web", server, epoch, 0, count, count), states or {}, now)
 
 
 def phases(breakers: PoolBreakers) -> dict[str, BreakerPhase]:
@@ -40,8 +40,8 @@ def test_two_workers_failures_add_up():
 
 def test_outcomes_of_another_epoch_or_unknown_server_are_ignored():
     breakers = guards()
-    breakers.add(Outcome("web", "a", 5, 0, {CONNECT: 9}, 9), {}, 0.0)
-    breakers.add(Outcome("web", "zz", 0, 0, {CONNECT: 9}, 9), {}, 0.0)
+    breakers.add(Outcome("web", "a", 5, 0, 9, 9), {}, 0.0)
+    breakers.add(Outcome("web", "zz", 0, 0, 9, 9), {}, 0.0)
     assert phases(breakers) == {}
 
 
@@ -112,7 +112,7 @@ def test_a_server_that_is_added_again_has_a_new_breaker():
 
 def test_server_errors_at_the_end_of_a_batch_open_the_breaker():
     breakers = guards()
-    breakers.add(Outcome("web", "a", 0, 5, {SERVER_ERROR: 3}, 3), {}, 0.0)
+    breakers.add(Outcome("web", "a", 0, 5, 3, 3), {}, 0.0)
     assert phases(breakers) == {"a": BreakerPhase.OPEN}
 
 
@@ -138,7 +138,7 @@ def test_epochs_only_rise_and_begin_with_every_move(events):
         now += pause
         epoch = breakers.states[server].epoch if server in breakers.states else 0
         breakers.add(
-            Outcome("web", server, epoch, good, {SERVER_ERROR: bad} if bad else {}, bad),
+            Outcome("web", server, epoch, good, bad, bad),
             {},
             now,
         )
@@ -166,11 +166,10 @@ def test_5xx_responses_open_only_a_share_of_the_breakers(count, share, opened):
 
 
 @pytest.mark.parametrize("tripped", ["", "3 failures in a row"])
-@pytest.mark.parametrize("kind", KINDS)
-def test_no_kind_of_failure_opens_all_breakers(kind, tripped):
+def test_failures_never_open_all_breakers(tripped):
     breakers = guards()
     for server in "abc":
-        breakers.add(Outcome("web", server, 0, 0, {kind: 3}, 3, tripped), {}, 0.0)
+        breakers.add(Outcome("web", server, 0, 0, 3, 3, tripped), {}, 0.0)
     assert open_servers(breakers) == ["a"]
 
 
@@ -178,7 +177,7 @@ def test_ignored_failures_do_not_add_up_with_later_ones():
     breakers = guards()
     failures(breakers, count=9, states={"b": State.DOWN, "c": State.DOWN})
     breakers.tick({}, 0.0)
-    breakers.add(Outcome("web", "a", 0, 0, {CONNECT: 1}, 10), {}, 0.0)
+    breakers.add(Outcome("web", "a", 0, 0, 1, 10), {}, 0.0)
     assert open_servers(breakers) == []
 
 
