@@ -36,6 +36,8 @@ jobs:
         run: python3 -m tests.support.needs | xargs .ci/apt
       - uses: mamba-org/setup-micromamba@v2
       - run: .ci/run
+      - run: make -C tests/lab guards
+      - run: make simulate SIMULATE=--load
 
   audit:
     runs-on: ubuntu-24.04

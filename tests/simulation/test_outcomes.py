@@ -37,21 +37,9 @@ def play(new_cluster, scenario):
     return trace
 
 
-# CI has no time for all of them: `python -m tests.simulation --load` plays the others.
-@pytest.mark.slow
+# The nightly `make simulate SIMULATE=--load` plays all of them.
 @pytest.mark.parametrize(
-    "name",
-    [
-        "slow",
-        "few-networks",
-        "slow-standby",
-        "late-check",
-        "neighbour",
-        "neighbour-external",
-        "flood",
-        "bad-change",
-        "no-harm",
-    ],
+    "name", ["few-networks", "slow-standby", "late-check", "neighbour", "no-harm"]
 )
 def test_a_named_scenario_reaches_its_aim(new_cluster, name):
     play(new_cluster, NAMED[name])

@@ -85,7 +85,6 @@ def test_ci_holds_every_commit_to_all_of_it_and_ends_with_the_tests(tmp_path: Pa
         "soak MINUTES=1 SEED=1",
         "deployment DEPLOYMENT=--short",
         "lint lint-ci docs",
-        "guards",
         "attack ATTACK=--short",
         "differential DIFFERENTIAL=--ci",
         "failover-load FAILOVER=--short",
@@ -94,7 +93,7 @@ def test_ci_holds_every_commit_to_all_of_it_and_ends_with_the_tests(tmp_path: Pa
     ]
 
 
-@pytest.mark.parametrize("target", ["lint", "guards", "soak", "test-all"])
+@pytest.mark.parametrize("target", ["lint", "soak", "test-all"])
 def test_ci_ends_with_the_check_that_fails(tmp_path: Path, target: str) -> None:
     done = run_ci(tmp_path, failing=target)
     assert done.returncode == 1

@@ -2,6 +2,7 @@
 
 import ast
 import inspect
+from functools import cache
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -42,6 +43,7 @@ def assignments(source: str) -> list[ast.Attribute]:
     ]
 
 
+@cache
 def attributes_of(cls: type) -> set[str]:
     assigned = {
         one.attr for one in assignments(inspect.getsource(cls)) if ast.unparse(one.value) == "self"
@@ -60,7 +62,6 @@ def foreign_assignments(source: str) -> list[str]:
     ]
 
 
-@pytest.mark.slow
 def test_no_module_assigns_the_request_state_of_another_object():
     paths = [path for folder in FOLDERS for path in (ROOT / folder).rglob("*.py")]
     found = {str(path): foreign_assignments(path.read_text()) for path in paths}

@@ -179,14 +179,8 @@ def compare(folder, seed):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "seeds",
-    [
-        pytest.param(range(70), id="few"),
-        pytest.param(range(70, 250), id="many", marks=pytest.mark.slow),
-    ],
-)
-def test_an_import_answers_as_route53_or_is_refused(tmp_path, seeds):
+def test_an_import_answers_as_route53_or_is_refused(tmp_path):
+    seeds = range(250)
     imported = sum(compare(tmp_path / str(seed), seed) for seed in seeds)
     print(f"www was imported in {imported} of {len(seeds)} zones")
     assert imported > len(seeds) / 2, "an import that refuses everything would pass, too"

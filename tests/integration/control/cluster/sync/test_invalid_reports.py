@@ -219,21 +219,14 @@ def hostile_payloads(value):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("role", "name", "descriptions"),
-    [
-        pytest.param("edge", "edge-1", ["a huge integer", "a lone surrogate"], id="sample"),
-        pytest.param("edge", "edge-1", HOSTILE_VALUES, id="edge", marks=pytest.mark.slow),
-        pytest.param("region", HOSTILE, HOSTILE_VALUES, id="region", marks=pytest.mark.slow),
-    ],
-)
+@pytest.mark.parametrize(("role", "name"), [("edge", "edge-1"), ("region", HOSTILE)])
 async def test_no_value_in_a_report_affects_the_reports_of_other_nodes(
-    tmp_path, monkeypatch, role, name, descriptions
+    tmp_path, monkeypatch, role, name
 ):
     async with running_control(tmp_path, monkeypatch, role, name) as node:
-        for description in descriptions:
+        for description, value in HOSTILE_VALUES.items():
             print(description)
-            for payload in hostile_payloads(HOSTILE_VALUES[description]):
+            for payload in hostile_payloads(value):
                 # An override with a high stamp would hide those of the next reports.
                 for key in [key for key in node.overrides.entries if key[0] != HONEST]:
                     del node.overrides.entries[key]
