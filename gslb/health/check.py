@@ -101,6 +101,33 @@ class Result:
     excerpt: bytes = b""
 
 
+@dataclass(frozen=True, slots=True)
+class ProbeResult:
+    """The outcome of one probe.
+
+    Attributes:
+        ok: Whether the probe succeeded.
+        reason: The reason, in one line.
+        excerpt: See Result. None if no reply arrived.
+        expires_in_s: How long the certificate is still valid; None if there is none.
+        certificate: The label of the certificate.
+        round_trip_s: The duration of the TCP handshake, if it succeeded at the first attempt.
+        may_be_overload: The target accepted the connection, and then timed out or responded 503.
+        lacks_route: This host has no route or no source address for the target, as without IPv6.
+        took_s: The duration of the whole probe, which ProbeRunner measures.
+    """
+
+    ok: bool
+    reason: str
+    excerpt: bytes | None = None
+    expires_in_s: float | None = None
+    certificate: str = ""
+    round_trip_s: float | None = None
+    may_be_overload: bool = False
+    lacks_route: bool = False
+    took_s: float = 0.0
+
+
 class Check(Protocol):
     """A kind of health check: a frozen dataclass whose fields are its options.
 

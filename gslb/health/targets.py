@@ -18,7 +18,7 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import NamedTuple
 
-from gslb.health.check import CheckRule
+from gslb.health.check import CheckRule, ProbeResult
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.quorum import SelfReportState
 from gslb.health.region_view import parse_self_report
@@ -129,26 +129,11 @@ class Reach:
         return any(self.answered_at.get(one, -math.inf) > time for one in (network, public))
 
 
-@dataclass(frozen=True, slots=True)
-class RoundResult:
-    """The result of one round of probes.
-
-    `body` is the best self-report. Without one, it is empty, or None if no address has responded.
-    """
-
-    ok: bool
-    reason: str
-    took_s: float
-    body: bytes | None = None
-
-
 class _AddressResult(NamedTuple):
     """The result of one probe of one address."""
 
-    ok: bool
-    reason: str
+    probe: ProbeResult
     sent_at: float
-    responded: bool
 
 
 class _AddressReport(NamedTuple):
@@ -304,30 +289,12 @@ class Targets:
 
     # Probes
 
-    def record_probe(
-        self,
-        address: str,
-        ok: bool,
-        reason: str,
-        now: float,
-        took_s: float,
-        body: bytes | None = None,
-        *,
-        lacks_route: bool = False,
-    ) -> RoundResult | None:
-        """Record the result of a probe.
-
-        Args:
-            address: The address that was probed.
-            ok: Whether the probe succeeded.
-            reason: The reason.
-            now: The time at which the probe ended.
-            took_s: The duration of the probe.
-            body: The self-report, if the address is one of our nodes. None without a response.
-            lacks_route: Whether the probe couldn't leave this host.
+    def record_probe(self, address: str, probe: ProbeResult, now: float) -> ProbeResult | None:
+        """Record the result of a probe of `address` that has ended at `now`.
 
         Returns:
-            The result for the whole if this probe completes a round, otherwise None.
+            The result for the whole if this probe completes a round, otherwise None. Its excerpt is
+            the best self-report. Without one, it is empty, or None if no address has responded.
         """
         target = self._targets.get(address)
         if target is None:
@@ -335,13 +302,13 @@ class Targets:
         deciding = self._addresses.deciding
         needed = [other for other in deciding if not self._targets[other].is_down] or [*deciding]
 
-        target.lacks_route = lacks_route
-        if ok:
-            self._record_success(target, body, now)
+        target.lacks_route = probe.lacks_route
+        if probe.ok:
+            self._record_success(target, probe.excerpt, now)
         else:
-            self._record_failure(target, reason, now, has_responded=body is not None)
+            self._record_failure(target, probe, now)
 
-        self._round[address] = _AddressResult(ok, reason, now - took_s, responded=body is not None)
+        self._round[address] = _AddressResult(probe, now - probe.took_s)
         if address not in needed or not all(other in self._round for other in needed):
             return None
         results = {other: self._round[other] for other in needed}
@@ -364,20 +331,18 @@ class Targets:
             reach = self._own_reach if self._is_on_this_host else self._reach
             reach.answered_at[target.network] = now
 
-    def _record_failure(
-        self, target: _Target, reason: str, now: float, *, has_responded: bool
-    ) -> None:
+    def _record_failure(self, target: _Target, probe: ProbeResult, now: float) -> None:
         target.tracker.observe(False, now)
-        target.failure = reason
-        target.is_confirmed |= has_responded
+        target.failure = probe.reason
+        target.is_confirmed |= probe.excerpt is not None
         if target.failing_since is None:
             target.failing_since = now
 
-    def _round_result(self, results: dict[str, _AddressResult], now: float) -> RoundResult:
-        answering = [address for address, result in results.items() if result.ok]
+    def _round_result(self, results: dict[str, _AddressResult], now: float) -> ProbeResult:
+        answering = [address for address, result in results.items() if result.probe.ok]
         routed = [address for address in results if not self._targets[address].lacks_route]
         decisive = next(iter(answering or routed or results))
-        reason = results[decisive].reason
+        reason = results[decisive].probe.reason
         if len(self._targets) > 1:
             reason = f"{decisive}: {reason}"
 
@@ -385,10 +350,10 @@ class Targets:
         best = None
         if reports:
             best = min(reports, key=lambda report: tuple(SelfReportState).index(report.state)).body
-        elif any(result.responded for result in results.values()):
+        elif any(result.probe.excerpt is not None for result in results.values()):
             best = b""  # even an error proves that this node's network works
         started = min(result.sent_at for result in results.values())
-        return RoundResult(bool(answering), reason, now - started, best)
+        return ProbeResult(bool(answering), reason, best, took_s=now - started)
 
 
 def healthy_fraction(addresses: RegionAddresses, down: Collection[str]) -> float:

@@ -67,6 +67,6 @@ class FirstChecks(Component):
             return f"the discovery of the servers of {some_names(unresolved)}"
         if unresolved := [name for name, result in self._names.known.items() if not result.at]:
             return f"the addresses of {some_names(unresolved)}"
-        if undecided := [name for probes in self._probes for name in probes.runner.undecided()]:
+        if undecided := [name for probes in self._probes for name in probes.undecided()]:
             return f"the health checks of {some_names(undecided)}"
         return ""

@@ -18,8 +18,9 @@ from gslb.common.tasks import TaskFailures
 from gslb.edge.dns.floods.networks import Network
 from gslb.edge.dns.floods.report import SourceReport
 from gslb.edge.dns.updates.message import UpdateMessage
+from gslb.health.check import ProbeResult
 from gslb.health.passive_checks import RequestSample
-from gslb.health.probing.probes import ProbeResult, ProbeTarget
+from gslb.health.probing.probes import ProbeTarget
 from gslb.http.tls.material import TlsSecrets
 from gslb.model import (
     BreakerState,

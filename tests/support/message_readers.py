@@ -44,7 +44,7 @@ from gslb.edge.dns.wire import (
 )
 from gslb.edge.frontdoor.modes import is_forwarded, survives_redirect
 from gslb.errors import GslbError
-from gslb.health.check import BODY_MAX_BYTES, ProbeReply
+from gslb.health.check import BODY_MAX_BYTES, ProbeReply, ProbeResult
 from gslb.health.checks.dns import DnsCheck
 from gslb.health.checks.grpc import GrpcCheck
 from gslb.health.checks.tcp import TcpCheck
@@ -377,7 +377,7 @@ def read_probe(data: bytes) -> None:
     regions.record_probe("eu", True, "", data, 1.0)
     targets = Targets(Reach())
     targets.configure(AddressSet("eu", RegionAddresses(("192.0.2.1",))), ProbeOptions())
-    targets.record_probe("192.0.2.1", True, "", 1.0, 0.1, data)
+    targets.record_probe("192.0.2.1", ProbeResult(True, "", data), 1.0)
 
 
 # Redis

@@ -16,7 +16,9 @@ async def running(targets, changing=lambda key: False, keys=None, **options):
     if keys is not None:
         prober.certify(keys)
     runner = ProbeRunner(
-        lambda *result: results.append(result),
+        lambda key, probe, now: results.append(
+            (key, probe.ok, probe.reason, probe.took_s, probe.excerpt, now)
+        ),
         clock=now_s,
         rng=random.Random(1),
         changing=changing,
@@ -24,7 +26,7 @@ async def running(targets, changing=lambda key: False, keys=None, **options):
         **options,
     )
     runner.set_targets(targets)
-    await runner.start()
+    await runner.run()
     try:
         yield runner, results
     finally:

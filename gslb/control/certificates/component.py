@@ -279,7 +279,7 @@ class CertificateWatcher(Component):
             for user, _, info in self._certificate_uses()
         ]
         for probes in self._probes:
-            for target, left_s, label in probes.runner.certificates():
+            for target, left_s, label in probes.certificates():
                 # Automatic certificates may last only days, and have their own thresholds.
                 parts = target if isinstance(target, tuple) else (target,)
                 if self._automatic_regions.isdisjoint(parts):

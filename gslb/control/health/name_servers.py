@@ -13,7 +13,7 @@ from typing import cast
 from gslb.config.files.zone_names import nameservers
 from gslb.control.cluster.members import Members
 from gslb.control.health.models import ADDRESSES_MAX, NAME_SERVERS, REASON_MAX, NameServerRow
-from gslb.control.health.probes import Probes, SendProbe
+from gslb.control.health.probes import Probes
 from gslb.control.health.problems.name_servers import (
     TRANSPORTS,
     NameServerAddress,
@@ -21,9 +21,11 @@ from gslb.control.health.problems.name_servers import (
     silent_name_servers,
 )
 from gslb.control.plans.component import Plans
+from gslb.health.check import ProbeResult
 from gslb.health.name_server_check import NameServerCheck
 from gslb.health.observers import name_server_observers
 from gslb.health.probing.probes import ProbeTarget
+from gslb.health.probing.runner import SendProbe
 from gslb.health.tracker import Tracker
 from gslb.model import Plan, State
 from gslb.model.problems import Problem
@@ -103,11 +105,9 @@ class NameServerMonitor(Component):
         self._own_views = {
             server: view for server, view in self._own_views.items() if server in targets
         }
-        self.probes.runner.set_targets(targets)
+        self.probes.set_targets(targets)
 
-    def _record_result(
-        self, key: Hashable, ok: bool, reason: str, body: bytes | None, now: float
-    ) -> None:
+    def _record_result(self, key: Hashable, probe: ProbeResult, now: float) -> None:
         """Update this node's view of a name server after a probe.
 
         A failure is recorded only for a name server that has answered before.
@@ -115,11 +115,11 @@ class NameServerMonitor(Component):
         server = cast("NameServerAddress", key)
         previous = self._own_views.get(server)
         tracker = self._trackers[server]
-        changed = tracker.observe(ok, now) is not None
-        if ok and tracker.state is State.UP:
-            self._own_views[server] = NameServerView("", (body or b"").decode("ascii"))
+        changed = tracker.observe(probe.ok, now) is not None
+        if probe.ok and tracker.state is State.UP:
+            self._own_views[server] = NameServerView("", (probe.excerpt or b"").decode("ascii"))
         elif changed and previous is not None:
-            self._own_views[server] = NameServerView(reason[:REASON_MAX], previous.node)
+            self._own_views[server] = NameServerView(probe.reason[:REASON_MAX], previous.node)
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterable[Problem]:
         reported = self._members.values(NAME_SERVERS, snapshot.now)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
+from gslb.health.check import ProbeResult
 from gslb.health.observed_weight import Cause, ObservedWeight
-from gslb.health.probing.probes import ProbeResult
 from gslb.health.region_reports import passive_health_factor
 from gslb.health.region_view import RegionHealth
 from gslb.model import Factor, Plan, RegionStatus, Spillover, State, TrafficWeight
@@ -43,14 +43,12 @@ class ObservedWeights:
             for name in names
         }
 
-    def record_probe(
-        self, name: str, result: ProbeResult | None, took_s: float, now: float
-    ) -> bool:
+    def record_probe(self, name: str, result: ProbeResult, now: float) -> bool:
         """Record a probe of an address that is up. Return True for a failure that must not count."""
-        if result is None or name not in self._external:
+        if name not in self._external:
             return False
         if result.ok:
-            self._weights[name].record_pass(took_s, result.round_trip_s, now)
+            self._weights[name].record_pass(result.took_s, result.round_trip_s, now)
             return False
         may_be_overload = result.may_be_overload and name not in self._unrelieved
         return self._weights[name].record_failure(

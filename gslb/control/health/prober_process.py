@@ -14,8 +14,9 @@ import socket
 from collections.abc import Callable
 
 from gslb.common.tasks import current_tasks, run_once, watch
+from gslb.health.check import ProbeResult
 from gslb.health.probing.prober import Prober
-from gslb.health.probing.probes import ProbeResult, ProbeTarget
+from gslb.health.probing.probes import ProbeTarget
 from gslb.health.probing.timeout import DEFAULT_MAX_S
 from gslb.http.tls.material import TlsSecrets
 from gslb.runtime.event_loop import EventLoop

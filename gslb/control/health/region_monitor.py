@@ -23,7 +23,7 @@ from gslb.control.cluster.members import Member, Members
 from gslb.control.health.address_monitor import AddressMonitor
 from gslb.control.health.models import SavedRegions
 from gslb.control.health.observed_weights import ObservedWeights
-from gslb.control.health.probes import Probes, SendProbe
+from gslb.control.health.probes import Probes
 from gslb.control.health.problems.addresses import address_problems
 from gslb.control.health.problems.observers import observers_differ
 from gslb.control.health.problems.regions import (
@@ -40,17 +40,18 @@ from gslb.control.health.responses import MonitoredRegion, RegionHealthSection
 from gslb.control.health.target_names import TargetNames
 from gslb.control.plans.component import Plans
 from gslb.health.address_view import REGION_ADDRESSES
-from gslb.health.check import CheckRule
+from gslb.health.check import CheckRule, ProbeResult
 from gslb.health.evidence import OWN_PROBE, Evidence
 from gslb.health.last_resort import Fences, last_resort
 from gslb.health.observers import region_observers
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.probing.probes import ProbeTarget
+from gslb.health.probing.runner import SendProbe
 from gslb.health.quorum import SelfReportState
 from gslb.health.region_check import RegionCheck
 from gslb.health.region_reports import FAILURES, REGION_STATE, VIEW
 from gslb.health.region_view import RegionHealth
-from gslb.health.targets import AddressSet, Reach, RoundResult, healthy_fraction, options_of
+from gslb.health.targets import AddressSet, Reach, healthy_fraction, options_of
 from gslb.health.uptimes import LostRegions
 from gslb.http.client_address import parse_address
 from gslb.model import (
@@ -193,7 +194,7 @@ class RegionMonitor(Component):
                 probed_address = rule.address if rule is not None and rule.address else address
                 key = name if len(sets[name].all) == 1 and rule is None else (name, address)
                 probe_targets[key] = replace(target, addresses=(probed_address,))
-        self.probes.runner.set_targets(probe_targets)
+        self.probes.set_targets(probe_targets)
 
     def _address_set(self, region: Region) -> AddressSet:
         internal = (*region.internal.ipv4, *region.internal.ipv6) if region.internal else ()
@@ -223,48 +224,41 @@ class RegionMonitor(Component):
                     or f"{', '.join(region.names)} has no address that clients can use"
                 )
                 for _ in range(self.health.observations[name].options.fall):
-                    self._record_result(name, RoundResult(False, reason, 0.0), now)
+                    self._record_result(name, ProbeResult(False, reason), now)
             elif addresses.all != old_sets[name].all:
                 self._view_changed()
 
     # Evidence
 
-    def record_probe(
-        self, key: Hashable, ok: bool, reason: str, body: bytes | None, now: float
-    ) -> None:
+    def record_probe(self, key: Hashable, probe: ProbeResult, now: float) -> None:
         """Record the result of a probe of a region, or of one of its addresses."""
         name = _region_of(key)
-        took_s = self.probes.took_s
         address = self._address_of(key)
         if not address:
-            self._record_result(name, RoundResult(ok, reason, took_s, body), now)
-            is_up = ok and self.health.observations[name].tracker.state is State.UP
+            self._record_result(name, probe, now)
+            is_up = probe.ok and self.health.observations[name].tracker.state is State.UP
             if is_up and name in self._url_addresses:
                 self.addresses.reach.record_answer(self._url_addresses[name], now)
             return
 
         targets = self.addresses.targets[name]
-        details = self.probes.runner.last_result(key)
         if (
             targets.states[address] is State.UP
             and address in self.addresses.health.sets[name].deciding
-            and self._weights.record_probe(name, details, took_s, now)
+            and self._weights.record_probe(name, probe, now)
         ):
-            ok = True
-            reason = f"{reason}; ignored, because the region seems to be overloaded"
-        lacks_route = details is not None and details.lacks_route
-        result = targets.record_probe(
-            address, ok, reason, now, took_s, body, lacks_route=lacks_route
-        )
+            reason = f"{probe.reason}; ignored, because the region seems to be overloaded"
+            probe = replace(probe, ok=True, reason=reason)
+        result = targets.record_probe(address, probe, now)
         if result is not None:
             self.health.observations[name].abstains = targets.is_out_of_reach
             self._record_result(name, result, now)
 
-    def _record_result(self, name: str, result: RoundResult, now: float) -> None:
+    def _record_result(self, name: str, result: ProbeResult, now: float) -> None:
         """Record a result for a whole region, and announce it if this node's view has changed."""
         observation = self.health.observations[name]
         before = observation.ok is None, observation.tracker.state
-        self.health.record_probe(name, result.ok, result.reason, result.body, now, result.took_s)
+        self.health.record_probe(name, result.ok, result.reason, result.excerpt, now, result.took_s)
         if (observation.ok is None, observation.tracker.state) != before:
             self._view_changed()
             self._members.own_changed.send()
@@ -278,7 +272,7 @@ class RegionMonitor(Component):
             name = member.region
             sets = self.addresses.health.sets
             addresses = sets[name].all if name in sets else ()
-            self.probes.runner.hurry([name, *((name, address) for address in addresses)])
+            self.probes.hurry([name, *((name, address) for address in addresses)])
 
     def _is_changing(self, key: Hashable) -> bool:
         name = _region_of(key)
@@ -302,7 +296,7 @@ class RegionMonitor(Component):
 
     def round_trips_s(self) -> dict[str, float]:
         """Return the round-trip time to each region that this node probes."""
-        return {_region_of(key): seconds for key, seconds in self.probes.runner.round_trips()}
+        return {_region_of(key): seconds for key, seconds in self.probes.round_trips()}
 
     def failing(self) -> dict[str, str]:
         """Return the regions that would be down without their override, with the reasons."""

@@ -18,14 +18,16 @@ from gslb.common.json_documents import JsonObject
 from gslb.common.logs import is_repeat
 from gslb.common.text import counted
 from gslb.control.health.models import SavedServers
-from gslb.control.health.probes import Probes, SendProbe
+from gslb.control.health.probes import Probes
 from gslb.control.health.problems.checks import region_capacity_short, servers_down
 from gslb.control.health.problems.state_changes import StateChanges, flapping_servers
 from gslb.control.health.responses import MonitoredServer, ServerHealthSection
 from gslb.health.busy_pool import BusyPool
+from gslb.health.check import ProbeResult
 from gslb.health.checks.http import HttpCheck
 from gslb.health.probing.prober import uses_tcp
 from gslb.health.probing.probes import ProbeTarget
+from gslb.health.probing.runner import SendProbe
 from gslb.health.region_reports import HEALTHY, REGION, REGION_STATE
 from gslb.health.tracker import Tracker, server_state
 from gslb.http.request import host_name
@@ -203,7 +205,7 @@ class ServerMonitor(Component):
                     accepts=has_passed,
                 )
         self._configure_busy_pools(plan, plan.balancer.pools.values())
-        self.probes.runner.set_targets(server_targets(plan.balancer.pools.values()))
+        self.probes.set_targets(server_targets(plan.balancer.pools.values()))
 
     def _configure_busy_pools(self, plan: Plan, pools: Iterable[Pool]) -> None:
         # One client can make a broken pool seem busy, and without spillover its users would be stuck.
@@ -218,27 +220,26 @@ class ServerMonitor(Component):
 
     # Evidence
 
-    def _record_result(
-        self, key: Hashable, ok: bool, reason: str, body: bytes | None, now: float
-    ) -> None:
+    def _record_result(self, key: Hashable, probe: ProbeResult, now: float) -> None:
         watched = self._watched[str(key)]
         watched.at = now
-        watched.has_passed |= ok
-        probe = self.probes.runner.last_result(key)
-        has_connected = probe is not None and probe.round_trip_s is not None
+        watched.has_passed |= probe.ok
+        has_connected = probe.round_trip_s is not None
         watched.accepts = has_connected or not watched.is_checked_directly
-        is_excused = self._is_excused(str(key), ok, now, has_replied=body is not None)
-        watched.was_refused = is_excused and body is not None
+        is_excused = self._is_excused(str(key), probe, now)
+        watched.was_refused = is_excused and probe.excerpt is not None
         if is_excused:
-            watched.reason = f"{reason}; ignored, because its pool is busy and it answers requests"
+            watched.reason = (
+                f"{probe.reason}; ignored, because its pool is busy and it answers requests"
+            )
             return
         was_unknown = watched.tracker.state is State.UNKNOWN
-        new_state = watched.tracker.observe(ok, now)
+        new_state = watched.tracker.observe(probe.ok, now)
         if new_state is State.UP and was_unknown:
             self._first_passes += 1
-        watched.reason = reason
+        watched.reason = probe.reason
 
-    def _is_excused(self, key: str, ok: bool, now: float, *, has_replied: bool) -> bool:
+    def _is_excused(self, key: str, probe: ProbeResult, now: float) -> bool:
         """Return whether to ignore a failed check because the server's pool is busy."""
         watched = self._watched[key]
         server_key = ServerKey.parse(key)
@@ -248,9 +249,10 @@ class ServerMonitor(Component):
             return False
         stats = self._stats_of(server_key)
         answers = stats.answers - stats.errors
-        timeout_share = self.probes.took_s / watched.health.timeout_s
-        busy.record(server, answers, timeout_share, now, passed=ok, has_replied=has_replied)
-        if ok or watched.is_strict or not busy.excuses(server):
+        timeout_share = probe.took_s / watched.health.timeout_s
+        has_replied = probe.excerpt is not None
+        busy.record(server, answers, timeout_share, now, passed=probe.ok, has_replied=has_replied)
+        if probe.ok or watched.is_strict or not busy.excuses(server):
             return False
         if not is_repeat("busy_pool", pool):
             text = f"pool {pool}: busy, so servers that answer requests stay up"

@@ -21,13 +21,15 @@ from gslb.config.compile.region_names import direct_addresses
 from gslb.control.cluster.members import Members
 from gslb.control.health.address_monitor import AddressMonitor
 from gslb.control.health.models import SavedServices
-from gslb.control.health.probes import Probes, SendProbe
+from gslb.control.health.probes import Probes
 from gslb.control.health.problems.addresses import address_problems
 from gslb.control.health.problems.services import services_down
 from gslb.control.health.region_monitor import RegionMonitor, token_for
 from gslb.control.plans.component import Plans
 from gslb.health.address_view import SERVICE_ADDRESSES
+from gslb.health.check import ProbeResult
 from gslb.health.probing.probes import ProbeTarget
+from gslb.health.probing.runner import SendProbe
 from gslb.health.services.probes import Pair, ServiceProbe, service_probe, shared
 from gslb.health.services.reports import SERVICE_CHECKS
 from gslb.health.services.service_view import ServiceHealth
@@ -66,7 +68,7 @@ class ServiceMonitor(Component):
         members.watch(lambda _: self._read_votes(time.monotonic()), SERVICE_CHECKS)
         self._is_edge = context.role == "edge"
         self.health = ServiceHealth(context.node, regions.health.vantage)
-        self.probes = Probes(self._record_result, self._is_changing, RATE_MAX, probe)
+        self.probes = Probes(self._record_result, self._is_changing, rate_max=RATE_MAX, probe=probe)
         self._configured_probes: dict[Pair, ServiceProbe] = {}
         self._reachable: dict[str, tuple[str, ...]] = {}  # by region
         self.addresses = AddressMonitor(
@@ -143,7 +145,7 @@ class ServiceMonitor(Component):
                 for address in probe.addresses.all:
                     key = (*pair, address) if len(probe.addresses.all) > 1 else pair
                     targets[key] = replace(target, addresses=(address,))
-        self.probes.runner.set_targets(targets)
+        self.probes.set_targets(targets)
 
     def _destinations(self, region: Region) -> tuple[str, ...]:
         """Return where a check connects. `region` has the URL of the check."""
@@ -163,27 +165,19 @@ class ServiceMonitor(Component):
 
     # Evidence
 
-    def _record_result(
-        self, key: Hashable, ok: bool, reason: str, body: bytes | None, now: float
-    ) -> None:
+    def _record_result(self, key: Hashable, probe: ProbeResult, now: float) -> None:
         pair, address = self._split(key)
         _, region = pair
-        responded = ok or body is not None
         if address:
             targets = self.addresses.targets[service_key(*pair)]
-            details = self.probes.runner.last_result(key)
-            lacks_route = details is not None and details.lacks_route
-            result = targets.record_probe(
-                address, ok, reason, now, self.probes.took_s, body, lacks_route=lacks_route
-            )
+            result = targets.record_probe(address, probe, now)
             if result is None or targets.is_out_of_reach:
                 return
-            ok = result.ok
-            reason = result.reason
-            responded = ok or result.body is not None
+            probe = result
         elif self._regions.health.observations[region].abstains:
             return
-        if self.health.record_probe(pair, ok, reason, now, responded=responded):
+        responded = probe.ok or probe.excerpt is not None
+        if self.health.record_probe(pair, probe.ok, probe.reason, now, responded=responded):
             self._has_new_results = True
 
     def _is_changing(self, key: Hashable) -> bool:
@@ -202,7 +196,7 @@ class ServiceMonitor(Component):
                 if (addresses := self._configured_probes[pair].addresses)
                 for address in addresses.all
             ]
-            self.probes.runner.hurry({*suspect, *by_address})
+            self.probes.hurry({*suspect, *by_address})
 
     def report(self) -> Mapping[str, object]:
         if not self.health.options:

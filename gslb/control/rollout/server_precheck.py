@@ -26,10 +26,10 @@ from gslb.control.health.server_monitor import server_targets
 from gslb.control.plans.component import Plans
 from gslb.control.rollout.empty_pools import lost_pools
 from gslb.errors import KubernetesError, TlsError
-from gslb.health.check import CHECKS
+from gslb.health.check import CHECKS, ProbeResult
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.probing.prober import Prober
-from gslb.health.probing.probes import ProbeResult, ProbeTarget
+from gslb.health.probing.probes import ProbeTarget
 from gslb.health.probing.timeout import DEFAULT_MAX_S
 from gslb.health.tracker import Tracker
 from gslb.http.tls.material import TlsSecrets
@@ -258,19 +258,17 @@ class ServerPreCheck:
         }
         done = asyncio.Event()
 
-        def on_result(
-            key: Hashable, ok: bool, reason: str, _body: bytes | None, now: float
-        ) -> None:
+        def on_result(key: Hashable, result: ProbeResult, now: float) -> None:
             pool, server = ServerKey.parse(str(key))
             before = trackers[key].state
-            after = trackers[key].observe(ok, now)
+            after = trackers[key].observe(result.ok, now)
             if pool in passes_needed:
                 if after is State.UP:
                     passes_needed[pool] -= 1
                 if before is State.UNKNOWN and after is not None:
                     undecided_servers[pool] -= 1
-                if not ok:
-                    failing[pool] = f"{server}: {reason}"
+                if not result.ok:
+                    failing[pool] = f"{server}: {result.reason}"
                 if passes_needed[pool] <= 0:
                     del failing[pool]
                 if passes_needed[pool] <= 0 or undecided_servers[pool] < passes_needed[pool]:
@@ -280,8 +278,8 @@ class ServerPreCheck:
 
         if trackers:
             self._load_keys([pool.tls for pool in checked if pool.tls is not None])
-            probes = Probes(on_result, is_changing=lambda _: True, probe=self._prober.probe)
-            probes.runner.set_targets(server_targets(checked))
+            probes = Probes(on_result, changing=lambda _: True, probe=self._prober.probe)
+            probes.set_targets(server_targets(checked))
             await probes.run()
             try:
                 with contextlib.suppress(TimeoutError):

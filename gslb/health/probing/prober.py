@@ -18,12 +18,12 @@ from gslb.health.check import (
     ProbeAction,
     ProbeReply,
     ProbeRequest,
+    ProbeResult,
     Result,
 )
 from gslb.health.probing.probes import (
     CommandRunner,
     ProbeNotes,
-    ProbeResult,
     ProbeTarget,
     connect,
     exchange,

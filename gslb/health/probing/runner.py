@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import math
 import random
+import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Hashable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
@@ -21,9 +22,9 @@ from typing import NamedTuple
 
 from gslb.common.distance import RoundTrip
 from gslb.common.tasks import Contained, keep_running
-from gslb.health.check import Check
+from gslb.health.check import Check, ProbeResult
 from gslb.health.probing.prober import Prober
-from gslb.health.probing.probes import ProbeResult, ProbeTarget
+from gslb.health.probing.probes import ProbeTarget
 from gslb.model import ServerTls
 
 # At most this many probes are in flight.
@@ -36,15 +37,7 @@ LATE_FACTOR = 2.0
 # The time between the first probes of new targets.
 START_SPREAD_S = 0.001
 
-
-class _Outcome(NamedTuple):
-    """The result of a probe, as the arguments of OnResult that follow the key."""
-
-    ok: bool
-    reason: str
-    took_s: float
-    excerpt: bytes | None
-    ended_at: float
+SendProbe = Callable[[ProbeTarget], Awaitable[ProbeResult]]
 
 
 @dataclass(slots=True)
@@ -57,9 +50,8 @@ class _ProbeGroup:
         task: The task that sends the probes, or None until it is started.
         certificate_expires_at: When the certificate in the last reply expires.
         certificate: The label of that certificate.
-        last_duration_s: How long the last probe took, or None if it failed.
-        last_outcome: The result of the last probe, which new members get at once.
-        last_result: The same with all details.
+        last_result: The result of the last probe, which new members get at once.
+        ended_at: When that probe ended.
         due_event: Is set when the next probe is due.
         first_address: The index of the address that the last probe tried first.
         round_trip: The distance of the target, by the TCP handshakes of the last probes.
@@ -70,9 +62,8 @@ class _ProbeGroup:
     task: asyncio.Task[None] | None = None
     certificate_expires_at: float | None = None
     certificate: str = ""
-    last_duration_s: float | None = None
-    last_outcome: _Outcome | None = None
     last_result: ProbeResult | None = None
+    ended_at: float = 0.0
     due_event: asyncio.Event = field(default_factory=asyncio.Event)
     first_address: int = -1
     round_trip: RoundTrip = field(default_factory=RoundTrip)
@@ -90,10 +81,10 @@ class _ProbeGroup:
 
     def late_after_s(self) -> float | None:
         """Return after how long the next probe starts without waiting for this one, if ever."""
-        if self.last_duration_s is None or not self.target.overlapping:
+        if self.last_result is None or not self.last_result.ok or not self.target.overlapping:
             return None
         # At a distance, even a healthy probe may take longer than the interval.
-        late_s = min(LATE_FACTOR * self.last_duration_s, self.target.interval_s)
+        late_s = min(LATE_FACTOR * self.last_result.took_s, self.target.interval_s)
         return max(self.target.fast_interval_s, late_s)
 
 
@@ -106,23 +97,20 @@ class _Watch(NamedTuple):
 
 # The fields of a ProbeTarget that must be equal for targets to share a probe; see `set_targets`.
 _GroupKey = tuple[Check, str, float | None, ServerTls | None, str, str, tuple[str, ...], bool]
-# Called with the key, ok, reason, the round-trip time in seconds, the excerpt (see Result; None if
-# no reply arrived), and the current time.
-OnResult = Callable[[Hashable, bool, str, float, bytes | None, float], None]
 
 
 class ProbeRunner:
     """Probes a set of targets periodically, until it is stopped.
 
-    Call `set_targets` with a key for each target, and then `start`. The result of every probe is
+    Call `set_targets` with a key for each target, and then `run`. The result of every probe is
     passed to `on_result` with that key. The targets can be replaced at any time. All methods must
     be called in the same event loop.
 
     Args:
-        on_result: Receives every result; see OnResult.
-        clock: Returns the time in seconds.
-        rng: The source of the jitter.
+        on_result: Is called with the key, the result, and the time at which the probe ended.
         changing: Says whether the state of a key's target is changing.
+        clock: Returns the time in seconds; by default, that of the monotonic clock.
+        rng: The source of the jitter.
         concurrent_max: The maximum number of probes in flight.
         rate_max: The maximum number of probes per second. Further probes wait for their turn.
         probe: Sends one probe; by default, from this process.
@@ -130,18 +118,18 @@ class ProbeRunner:
 
     def __init__(
         self,
-        on_result: OnResult,
-        *,
-        clock: Callable[[], float],
-        rng: random.Random,
+        on_result: Callable[[Hashable, ProbeResult, float], None],
         changing: Callable[[Hashable], bool],
+        *,
+        clock: Callable[[], float] | None = None,
+        rng: random.Random | None = None,
         concurrent_max: int = CONCURRENT_MAX,
         rate_max: float = math.inf,
-        probe: Callable[[ProbeTarget], Awaitable[ProbeResult]] | None = None,
+        probe: SendProbe | None = None,
     ) -> None:
         self._on_result = on_result
-        self._clock = clock
-        self._rng = rng
+        self._clock = clock or time.monotonic
+        self._rng = rng or random.Random()
         self._is_changing = changing
         self._groups: dict[_GroupKey, _ProbeGroup] = {}
         self._watches: dict[Hashable, _Watch] = {}
@@ -200,9 +188,9 @@ class ProbeRunner:
 
         # A target that has joined an existing group gets that group's last result at once.
         for group_key, group in groups.items():
-            if group.last_outcome is not None:
+            if group.last_result is not None:
                 for key in group.members.keys() - before[group_key]:
-                    self._report(key, group, group.last_outcome)
+                    self._report(key, group, group.last_result)
 
     def hurry(self, keys: Collection[Hashable]) -> None:
         """Probe these targets now, without waiting for their interval."""
@@ -219,7 +207,8 @@ class ProbeRunner:
                 name, partial(self._keep_probing, group, number * START_SPREAD_S)
             )
 
-    async def start(self) -> None:
+    async def run(self) -> None:
+        """Start the probes, which continue in the background."""
         self._is_running = True
         self._start_new_groups()
 
@@ -233,10 +222,6 @@ class ProbeRunner:
         await asyncio.gather(*tasks, return_exceptions=True)
         self._groups = {}
 
-    def last_result(self, key: Hashable) -> ProbeResult | None:
-        """Return the details of the result that was last passed to `on_result` for a target."""
-        return self._watches[key].group.last_result
-
     def result_counts(self) -> Iterator[tuple[Hashable, bool, int]]:
         """Yield each key, whether probes have passed, and how many of them."""
         for key, watch in self._watches.items():
@@ -247,7 +232,7 @@ class ProbeRunner:
         """Yield the names of the targets that have no result yet, or whose state is changing."""
         for group in self._groups.values():
             for key in group.members:
-                if group.last_outcome is None or self._is_changing(key):
+                if group.last_result is None or self._is_changing(key):
                     yield name_of(key)
 
     def certificates(self) -> Iterator[tuple[Hashable, float, str]]:
@@ -304,7 +289,6 @@ class ProbeRunner:
         """Send one probe, and report its result for all targets that share it."""
         result = await self._send_probe(group.next_target())
         now = self._clock()
-        group.last_duration_s = now - started if result.ok else None
         if result.round_trip_s is not None:
             group.round_trip.add(result.round_trip_s)
 
@@ -315,12 +299,12 @@ class ProbeRunner:
                 group.certificate_expires_at = now + result.expires_in_s
             group.certificate = result.certificate
 
-        group.last_result = result
-        group.last_outcome = _Outcome(result.ok, result.reason, now - started, result.excerpt, now)
+        group.last_result = replace(result, took_s=now - started)
+        group.ended_at = now
         for key in tuple(group.members):
-            self._report(key, group, group.last_outcome)
+            self._report(key, group, group.last_result)
 
-    def _report(self, key: Hashable, group: _ProbeGroup, outcome: _Outcome) -> None:
+    def _report(self, key: Hashable, group: _ProbeGroup, result: ProbeResult) -> None:
         """Report a result. If the callback raises, report a failure of this target instead."""
         # The target may have been removed or changed by an earlier callback, or during the probe:
         # a cancellation takes a turn of the event loop to get there, and the reply may come first.
@@ -328,15 +312,16 @@ class ProbeRunner:
         if watch is None or watch.group is not group:
             return
 
-        watch.results[outcome.ok] += 1
+        watch.results[result.ok] += 1
         with Contained(f"the result of a probe of {name_of(key)}"):
-            self._on_result(key, *outcome)
+            self._on_result(key, result, group.ended_at)
             return
 
         # This point is reached only if the callback has raised an exception.
         with Contained(f"the result of a probe of {name_of(key)}"):
             reason = "its reply can't be used: see this node's log"
-            self._on_result(key, *outcome._replace(ok=False, reason=reason, excerpt=None))
+            failure = replace(result, ok=False, reason=reason, excerpt=None)
+            self._on_result(key, failure, group.ended_at)
 
     def _interval_s(self, group: _ProbeGroup) -> float:
         """Return the shortest interval that any of the targets needs now."""

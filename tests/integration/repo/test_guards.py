@@ -140,7 +140,7 @@ GUARDS = [
         7,
         "gslb/health/probing/runner.py",
         "started + interval_s - self._clock())",
-        "started + interval_s * (0.5 if group.last_duration_s is None else 1) - self._clock())",
+        "started + interval_s * (1 if group.last_result.ok else 0.5) - self._clock())",
         "tests/integration/health/probing/test_runner.py -k at_the_same_rate",
         simulated="test_7_a_server_that_fails",
     ),

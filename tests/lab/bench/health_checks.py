@@ -16,6 +16,7 @@ from multiprocessing.connection import Connection
 
 import uvloop
 
+from gslb.health.check import ProbeResult
 from gslb.health.checks.http import HttpCheck
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.probing.runner import ProbeRunner
@@ -55,11 +56,9 @@ async def _check(port: int, seconds: float) -> tuple[float, int, int]:
     """CPU seconds, results, bad results within `seconds` after the first round."""
     counts = [0, 0]
 
-    def result(
-        key: object, ok: bool, reason: str, rtt_s: float, body: bytes | None, now: float
-    ) -> None:
+    def result(key: object, probe: ProbeResult, now: float) -> None:
         counts[0] += 1
-        counts[1] += not ok
+        counts[1] += not probe.ok
 
     runner = ProbeRunner(
         result, clock=time.monotonic, rng=random.Random(1), changing=lambda key: False
@@ -77,7 +76,7 @@ async def _check(port: int, seconds: float) -> tuple[float, int, int]:
             for number in range(CHECKS)
         }
     )
-    await runner.start()
+    await runner.run()
     await asyncio.sleep(SETTLE_S)
     counts[0] = 0
     before = time.process_time()

@@ -9,8 +9,9 @@ import pytest
 
 from gslb.control.health import prober_process
 from gslb.control.health.prober_process import NO_RESULT, RemoteProber, _CommandHandler
+from gslb.health.check import ProbeResult
 from gslb.health.checks.tcp import TcpCheck
-from gslb.health.probing.probes import ProbeResult, ProbeTarget
+from gslb.health.probing.probes import ProbeTarget
 from gslb.http.tls.material import TlsSecrets
 from gslb.runtime.link import Link
 from gslb.runtime.messages import FailedTasks, NewKeys, ProbeCommand, ProbeReport

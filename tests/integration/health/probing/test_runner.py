@@ -10,10 +10,10 @@ from dataclasses import replace
 import pytest
 import uvloop
 
-from gslb.health.check import BODY_MAX_BYTES
+from gslb.health.check import BODY_MAX_BYTES, ProbeResult
 from gslb.health.checks.http import HttpCheck
 from gslb.health.checks.tcp import TcpCheck
-from gslb.health.probing.probes import ProbeResult, ProbeTarget
+from gslb.health.probing.probes import ProbeTarget
 from gslb.health.probing.runner import ProbeRunner
 from tests.support.faulty_server import faulty_servers
 from tests.support.probe_runner import running, until
@@ -149,15 +149,15 @@ async def test_a_reply_that_a_check_cannot_evaluate_is_a_failure_and_the_next_on
 async def test_a_result_that_its_receiver_cannot_use_is_a_failure_of_this_target_alone():
     taken = []
 
-    def take(key, ok, reason, rtt_s, body, now):
-        if key == "a" and ok:
+    def take(key, result, now):
+        if key == "a" and result.ok:
             raise KeyError("a report without a state")
-        taken.append((key, ok, reason))
+        taken.append((key, result.ok, result.reason))
 
     async with backend() as server:
         runner = ProbeRunner(take, clock=now_s, rng=random.Random(1), changing=lambda _: False)
         runner.set_targets({key: target(server.url) for key in "ab"})  # one probe serves both
-        await runner.start()
+        await runner.run()
         await until(lambda: len(taken) >= 4)
         await runner.stop()
     failed = "a", False, "its reply can't be used: see this node's log"
@@ -272,7 +272,7 @@ async def test_a_reply_that_overtakes_the_removal_of_its_target_is_dropped(later
         probe=probe,
     )
     runner.set_targets({"a": target("http://here")})
-    await runner.start()
+    await runner.run()
     await until(lambda: sent)
     reply.set()
     runner.set_targets(later)

@@ -50,9 +50,7 @@ def probe_targets(folder):
     regions.configure(files.plan)
     services = ServiceMonitor(context, plans, regions, members)
     services.configure(files.plan)
-    groups = [
-        group for monitor in (regions, services) for group in monitor.probes.runner._groups.values()
-    ]
+    groups = [group for monitor in (regions, services) for group in monitor.probes._groups.values()]
     return {key: group.target for group in groups for key in group.members}
 
 

@@ -4,6 +4,7 @@ from types import SimpleNamespace
 
 from gslb.control.cluster.members import Members
 from gslb.control.health.region_monitor import RegionMonitor
+from gslb.health.check import ProbeResult
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.targets import AddressSet
 from gslb.model import RegionAddresses, RegionStatus, State, Status
@@ -21,8 +22,7 @@ def test_a_changed_view_is_evaluated_at_once_and_only_a_changed_one():
     monitor.health.configure(("eu", "us"), ProbeOptions(fall=3))
 
     def probe(ok):
-        monitor.probes.took_s = 0.01
-        monitor.record_probe("eu", ok, "", None, 1.0)
+        monitor.record_probe("eu", ProbeResult(ok, "", took_s=0.01), 1.0)
         found = changes.copy()
         changes.clear()
         return found
@@ -53,8 +53,8 @@ def test_an_address_that_is_left_out_is_named_with_the_reason():
     monitor.health.configure(("eu", "us"), ProbeOptions())
     addresses = AddressSet("eu", RegionAddresses(("192.0.2.1", "192.0.2.2")))
     monitor.addresses.configure({"eu": addresses}, {"eu": ProbeOptions(fall=1)})
-    monitor.addresses.targets["eu"].record_probe("192.0.2.1", False, "refused", 1.0, 0.1)
-    monitor.addresses.targets["eu"].record_probe("192.0.2.2", True, "status 200", 1.1, 0.1)
+    monitor.addresses.targets["eu"].record_probe("192.0.2.1", ProbeResult(False, "refused"), 1.0)
+    monitor.addresses.targets["eu"].record_probe("192.0.2.2", ProbeResult(True, "status 200"), 1.1)
     monitor.addresses.evaluate(1.1)
     excluded = (
         "; 192.0.2.1 is excluded: refused; edge-1 sees it down, and no other observer reports"

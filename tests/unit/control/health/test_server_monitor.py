@@ -8,8 +8,8 @@ from gslb.balancer.server_stats import ServerStats
 from gslb.config.schema.alerts import RulesSection
 from gslb.control.health.models import SavedServers
 from gslb.control.health.server_monitor import ServerMonitor
+from gslb.health.check import ProbeResult
 from gslb.health.checks.http import HttpCheck
-from gslb.health.probing.probes import ProbeResult
 from gslb.model import HealthCheck, Server, State
 from gslb.runtime.component import NodeSnapshot
 from gslb.runtime.publisher import Publisher
@@ -30,8 +30,8 @@ def monitor_of(health, *servers, before=None, is_recent=True):
     return monitor
 
 
-def result(monitor, ok, now, key="web/web-1"):
-    monitor._record_result(key, ok, "said", None, now)
+def result(monitor, ok, now, key="web/web-1", **details):
+    monitor._record_result(key, ProbeResult(ok, "said", **details), now)
 
 
 @pytest.mark.parametrize(
@@ -121,7 +121,7 @@ def test_pools_that_ask_the_same_have_equal_targets_so_that_one_check_serves_bot
     ]
     monitor = ServerMonitor(Publisher())
     monitor.configure(plan_of(*pools))
-    (shared,) = monitor.probes.runner._groups.values()
+    (shared,) = monitor.probes._groups.values()
     assert shared.members.keys() == {"a/x", "b/x"}
 
 
@@ -135,9 +135,8 @@ def test_timeouts_of_a_server_that_answers_count_only_in_a_strict_pool(initial, 
     monitor.configure(plan(replace(HEALTH, initial=initial), WEB_1))
     result(monitor, True, -1.0)
     result(monitor, True, 0.0)
-    monitor.probes.took_s = HEALTH.timeout_s
     for now in (3.0, 6.0, 9.0):
-        result(monitor, False, now)
+        result(monitor, False, now, took_s=HEALTH.timeout_s)
     assert monitor.evaluate({}) == states
 
 
@@ -155,10 +154,8 @@ def test_a_server_fails_open_unless_its_own_port_is_closed_or_it_is_in_maintenan
 ):
     monitor = monitor_of(health, server)
     result(monitor, True, 0.0)
-    failed = ProbeResult(False, "said", round_trip_s=0.001 if has_connected else None)
-    monitor.probes.runner.last_result = lambda key: failed
     for now in (1.0, 2.0):
-        result(monitor, False, now)
+        result(monitor, False, now, round_trip_s=0.001 if has_connected else None)
     assert bool(monitor.fail_open()) == fails_open
 
 

@@ -12,6 +12,7 @@ from gslb.control.health import service_monitor
 from gslb.control.health.models import SavedServices
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.health.service_monitor import ServiceMonitor
+from gslb.health.check import ProbeResult
 from gslb.model import RegionStatus, Service, State
 from tests.support.config_files import changed, loaded
 from tests.support.members import hear
@@ -56,7 +57,7 @@ def monitor(tmp_path):
 def targets(monitor):
     return {
         key: one
-        for shared in monitor.probes.runner._groups.values()
+        for shared in monitor.probes._groups.values()
         for key, one in shared.members.items()
     }
 
@@ -78,7 +79,7 @@ def test_checks_go_where_the_regions_probes_go_and_name_the_service(monitor):
     assert east.tls is not None
     for _ in range(3):
         monitor.regions.addresses.targets["east"].record_probe(
-            "198.51.100.10", False, "refused", 1.0, 0.1
+            "198.51.100.10", ProbeResult(False, "refused"), 1.0
         )
     monitor.evaluate(UP, 1.0)
     assert targets(monitor)["www.example.com", "east"].addresses == ("198.51.100.11",)
@@ -110,7 +111,9 @@ def test_the_interval_grows_with_the_number_of_checks(monitor, monkeypatch):
 def test_other_nodes_hear_of_changes_at_once_but_once_for_all(monitor):
     for region in UP:
         for _ in range(3):
-            monitor._record_result(("www.example.com", region), False, "status 503", None, 1.0)
+            monitor._record_result(
+                ("www.example.com", region), ProbeResult(False, "status 503"), 1.0
+            )
     assert monitor.hurried == []
     assert {key: one.state for key, one in monitor.evaluate(UP, 1.0).items()} == {
         f"www.example.com@{region}": State.DOWN for region in UP
@@ -146,10 +149,12 @@ def test_region_override_does_not_log_dead_services_as_recovered(monitor, caplog
         return [record.getMessage() for record in caplog.records if record.name == "gslb.control"]
 
     for _ in range(3):
-        monitor._record_result(("www.example.com", "west"), False, "status 503", None, 1.0)
+        monitor._record_result(("www.example.com", "west"), ProbeResult(False, "status 503"), 1.0)
     assert said(RegionStatus(State.UP)) == ["services are down in region west: www.example.com"]
     assert said(RegionStatus(State.DRAINING, forced=True)) == []
     assert said(RegionStatus(State.UP)) == []
     for second in range(20):
-        monitor._record_result(("www.example.com", "west"), True, "status 200", None, 2.0 + second)
+        monitor._record_result(
+            ("www.example.com", "west"), ProbeResult(True, "status 200"), 2.0 + second
+        )
     assert said(RegionStatus(State.UP)) == ["services are up again in region west: www.example.com"]

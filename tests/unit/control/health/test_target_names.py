@@ -7,6 +7,7 @@ import pytest
 from gslb.common.resolver.names import ResolvedName
 from gslb.control.cluster.members import Members
 from gslb.control.health.region_monitor import RegionMonitor
+from gslb.health.check import ProbeResult
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.targets import AddressSet
 from gslb.model import Location, Region, RegionAddresses, RegionStatus, State
@@ -80,7 +81,9 @@ def test_a_region_without_names_needs_no_addresses_in_the_status(monkeypatch):
     up = {"eu": RegionStatus(State.UP)}
     assert made.usable_addresses(up) == {}
     for _ in range(3):
-        made.addresses.targets["eu"].record_probe("192.0.2.1", False, "status 503", 1.0, 0.1, b"")
+        made.addresses.targets["eu"].record_probe(
+            "192.0.2.1", ProbeResult(False, "status 503", b""), 1.0
+        )
     made.addresses.evaluate(1.0)
     assert made.usable_addresses(up)["eu"].ipv4 == ("192.0.2.2",)
 
