@@ -37,14 +37,8 @@ _NAME = re.compile(r"[A-Za-z0-9._/-]*").fullmatch
 _AUTHORITY = re.compile(r"[A-Za-z0-9._~:\[\]-]*").fullmatch
 
 
-@dataclass(frozen=True, slots=True)
-class _Answer:
-    """The server's answer so far."""
-
-    done: bool
-    headers: dict[str, str]
-    body: bytes
-    reason: str = ""  # why it is invalid
+class _InvalidAnswer(ValueError):
+    """The server's answer is incomplete, or isn't HTTP/2."""
 
 
 @CHECKS.register("grpc")
@@ -76,21 +70,22 @@ class GrpcCheck:
         return _find_answer_end(data) is not None
 
     def evaluate(self, reply: ProbeReply) -> Result:
-        answer = _parse_answer(self, reply.body[: _find_answer_end(reply.body)])
-        if answer.reason or not answer.done:
-            return Result(False, answer.reason or "the connection ended before the answer did")
-        if answer.headers.get(":status") != "200":
+        try:
+            headers, body = _parse_answer(self, reply.body[: _find_answer_end(reply.body)])
+        except _InvalidAnswer as error:
+            return Result(False, str(error))
+        if headers.get(":status") != "200":
             return Result(
-                False, f"status {answer.headers.get(':status', '?')[:3]}: this is not a gRPC server"
+                False, f"status {headers.get(':status', '?')[:3]}: this is not a gRPC server"
             )
-        code = answer.headers.get("grpc-status", "?")
+        code = headers.get("grpc-status", "?")
         if code != "0":
             if code.isdigit() and len(code) < 4:
                 name = CODES.get(int(code), code)
             else:
                 name = "that is not a number"
             return Result(False, f"gRPC status {name}")
-        status = _serving_status(answer.body)
+        status = _serving_status(body)
         return Result(status == "SERVING", f"it is {status}")
 
 
@@ -153,7 +148,8 @@ def _find_answer_end(data: bytes) -> int | None:
     return offset
 
 
-def _parse_answer(check: GrpcCheck, data: bytes) -> _Answer:
+def _parse_answer(check: GrpcCheck, data: bytes) -> tuple[dict[str, str], bytes]:
+    """Return the header and trailer fields, and the body. Raises _InvalidAnswer."""
     from h2 import events  # noqa: PLC0415 - see _start_call
     from h2.exceptions import ProtocolError  # noqa: PLC0415 - see _start_call
 
@@ -163,22 +159,19 @@ def _parse_answer(check: GrpcCheck, data: bytes) -> _Answer:
     try:
         received = connection.receive_data(data)
     except ProtocolError as error:
-        return _Answer(True, headers, body, f"no HTTP/2: {type(error).__name__}")
+        raise _InvalidAnswer(f"no HTTP/2: {type(error).__name__}") from None
     except (UnicodeDecodeError, ValueError):
-        return _Answer(True, headers, body, "no HTTP/2: a field that is not text")
-    done = False
+        raise _InvalidAnswer("no HTTP/2: a field that is not text") from None
     for event in received:
         if isinstance(event, events.ResponseReceived | events.TrailersReceived):
             headers |= {str(name): str(value) for name, value in event.headers or ()}
         elif isinstance(event, events.DataReceived):
             body += event.data or b""
         elif isinstance(event, events.StreamEnded):
-            done = True
-        elif isinstance(event, events.StreamReset | events.ConnectionTerminated) and not done:
-            return _Answer(
-                True, headers, body, f"the server ended the call: HTTP/2 error {event.error_code}"
-            )
-    return _Answer(done, headers, body)
+            return headers, body
+        elif isinstance(event, events.StreamReset | events.ConnectionTerminated):
+            raise _InvalidAnswer(f"the server ended the call: HTTP/2 error {event.error_code}")
+    raise _InvalidAnswer("the connection ended before the answer did")
 
 
 def _serving_status(body: bytes) -> str:

@@ -19,7 +19,6 @@ from gslb.health.check import (
     ProbeReply,
     ProbeRequest,
     ProbeResult,
-    Result,
 )
 from gslb.health.probing.probes import (
     CommandRunner,
@@ -27,7 +26,6 @@ from gslb.health.probing.probes import (
     ProbeTarget,
     connect,
     exchange,
-    handshake,
     send_request,
 )
 from gslb.health.probing.timeout import ProbeTimeout
@@ -37,7 +35,7 @@ from gslb.model import ServerTls
 
 CONTEXTS_MAX = 1000
 EXCERPT_MAX_BYTES = 4096
-NOT_EVALUATED = Result(False, "its reply can't be evaluated: see this node's log")
+NOT_EVALUATED = ProbeResult(False, "its reply can't be evaluated: see this node's log")
 # The errors of a host without a route, with IPv6 switched off, and with a kernel that lacks it.
 _NO_ROUTE = (errno.ENETUNREACH, errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
 
@@ -74,67 +72,55 @@ class Prober:
         If the target has several addresses, the reason for a failure names the address.
         """
         result = NOT_EVALUATED
-        reply = None
-        round_trip_s = None
-        may_be_overload = False
         notes = ProbeNotes(next(iter(target.addresses), ""))
         with Contained(f"a probe of {target.url}"):
             request = target.check.request()
             timer = ProbeTimeout(target, uses_tcp=uses_tcp(request))
             notes.on_connect = timer.on_connect
-            result, reply = await self._send_and_evaluate(
-                replace(target, notes=notes), request, timer
-            )
-            round_trip_s = timer.sample_s
-            may_be_overload = timer.is_response_late or (reply is not None and reply.status == 503)
+            result = await self._send_and_evaluate(replace(target, notes=notes), request, timer)
+            result = replace(result, round_trip_s=timer.sample_s)
             if target.inverted:
-                result = Result(not result.ok, f"inverted: {result.reason}")
-        reason = result.reason
+                result = replace(result, ok=not result.ok, reason=f"inverted: {result.reason}")
         if not result.ok and len(target.addresses) > 1:
-            reason = f"{notes.address}: {reason}"
-        outcome = ProbeResult(
-            result.ok,
-            reason,
-            round_trip_s=round_trip_s,
-            may_be_overload=may_be_overload,
-            lacks_route=notes.lacks_route,
-        )
-        if reply is None:
-            return outcome
-        excerpt = result.excerpt[:EXCERPT_MAX_BYTES]
-        return replace(
-            outcome, excerpt=excerpt, expires_in_s=reply.expires_in_s, certificate=reply.certificate
-        )
+            return replace(result, reason=f"{notes.address}: {result.reason}")
+        return result
 
     async def _send_and_evaluate(
         self, target: ProbeTarget, request: ProbeAction, timer: ProbeTimeout
-    ) -> tuple[Result, ProbeReply | None]:
-        """Return the result, and the reply if there is one. I/O errors become failed results."""
+    ) -> ProbeResult:
+        """Send the request, and evaluate the reply. I/O errors become failed results."""
         try:
             context = self._context_for(target, request)
             async with timer.start():
                 reply = await self._send(target, request, context)
         except TimeoutError:
-            timer.on_timeout()
             reason = timer.reason()
             if target.notes.has_gap:
                 reason = f"large packets are dropped (check the path MTU): {reason}"
-            return Result(False, reason), None
+            return ProbeResult(False, reason, may_be_overload=not timer.is_connecting)
         except ssl.SSLError as error:
-            return Result(False, f"TLS failed: {tls_reason(error)}"), None
+            return ProbeResult(False, f"TLS failed: {tls_reason(error)}")
         except ConnectionResetError:
-            return Result(False, "connection closed before the reply was complete"), None
+            return ProbeResult(False, "connection closed before the reply was complete")
         except HttpError as error:
-            return Result(False, f"a malformed reply: {error}"), None
+            return ProbeResult(False, f"a malformed reply: {error}")
         except OSError as error:
-            target.notes.lacks_route = error.errno in _NO_ROUTE
             reason = _describe_os_error(error)
             if isinstance(request, Command):
                 reason = f"can't be run: {reason}"
-            return Result(False, reason), None
+            return ProbeResult(False, reason, lacks_route=error.errno in _NO_ROUTE)
         except ValueError as error:  # an invalid URL that the validation has missed
-            return Result(False, f"the probe can't be sent: {type(error).__name__}"), None
-        return target.check.evaluate(reply), reply
+            return ProbeResult(False, f"the probe can't be sent: {type(error).__name__}")
+
+        result = target.check.evaluate(reply)
+        return ProbeResult(
+            result.ok,
+            result.reason,
+            result.excerpt[:EXCERPT_MAX_BYTES],
+            reply.expires_in_s,
+            reply.certificate,
+            may_be_overload=reply.status == 503,
+        )
 
     def _context_for(self, target: ProbeTarget, action: ProbeAction) -> ssl.SSLContext | None:
         """Return the TLS context for a probe, or None if it doesn't use TLS."""
@@ -153,11 +139,12 @@ class Prober:
             return await send_request(target, action, context)
         if isinstance(action, Exchange):
             return await exchange(target, action, context)
-        if isinstance(action, Handshake) and context is not None:
-            return await handshake(target, action, context)
+        if isinstance(action, Handshake):
+            name = action.server_name or target.server_name
+            return await connect(replace(target, server_name=name), context)
         if isinstance(action, Command):
             return await self._commands.run(target, action)
-        return await connect(target)
+        return await connect(target, None)
 
 
 def uses_tcp(action: ProbeAction) -> bool:

@@ -26,7 +26,6 @@ from gslb.health.check import (
     Check,
     Command,
     Exchange,
-    Handshake,
     ProbeReply,
     ProbeRequest,
 )
@@ -58,13 +57,11 @@ class ProbeNotes:
     Attributes:
         address: The last address that was tried.
         has_gap: Later packets of the reply have arrived, but the first one hasn't.
-        lacks_route: See ProbeResult.
         on_connect: Called as soon as the TCP connection is established.
     """
 
     address: str = ""
     has_gap: bool = False
-    lacks_route: bool = False
     on_connect: Callable[[], None] | None = None
 
 
@@ -247,32 +244,20 @@ async def _exchange_datagram(target: ProbeTarget, request: bytes) -> ProbeReply:
         return ProbeReply(body=await asyncio.get_running_loop().sock_recv(sock, _READ_BYTES))
 
 
-async def handshake(target: ProbeTarget, action: Handshake, context: ssl.SSLContext) -> ProbeReply:
-    """Perform a TLS handshake with the first address. Raises OSError."""
-    name = action.server_name or target.server_name
-    _, writer = await _open_connection(
-        replace(target, server_name=name, addresses=target.addresses[:1]), context
-    )
+async def connect(target: ProbeTarget, context: ssl.SSLContext | None) -> ProbeReply:
+    """Connect to the first address, over TLS if there is a `context`. Raises OSError."""
+    _, writer = await _open_connection(replace(target, addresses=target.addresses[:1]), context)
     try:
         return ProbeReply(0, {}, b"", *peer_certificate(writer.transport))
     finally:
         writer.transport.abort()
 
 
-async def connect(target: ProbeTarget) -> ProbeReply:
-    """Connect to the first address, without TLS. Raises OSError."""
-    _, writer = await _open_connection(replace(target, addresses=target.addresses[:1]), None)
-    writer.transport.abort()
-    return ProbeReply()
-
-
-def peer_certificate(transport: asyncio.BaseTransport | None) -> _Certificate:
+def peer_certificate(transport: asyncio.BaseTransport) -> _Certificate:
     """Return for how many seconds the peer's certificate is still valid, and its label.
 
     Returns (None, "") without TLS, or if the certificate was not verified.
     """
-    if transport is None:
-        return None, ""
     certificate = transport.get_extra_info("peercert")
     if not certificate:
         return None, ""

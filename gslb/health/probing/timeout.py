@@ -33,18 +33,17 @@ class ProbeTimeout:
 
     Attributes:
         sample_s: See `ProbeResult.round_trip_s`.
-        is_response_late: Whether the limit has expired after the target accepted the connection.
+        is_connecting: Whether the target has yet to accept the connection.
     """
 
     def __init__(self, target: ProbeTarget, *, uses_tcp: bool) -> None:
         self._is_configured = target.timeout_s is not None
-        self._is_connecting = uses_tcp
+        self.is_connecting = uses_tcp
         self._usual_round_trip_s = target.round_trip_s
         self._round_trip_s = target.round_trip_s
         self._clock = asyncio.get_running_loop().time
         self._started_at = 0.0
         self.sample_s: float | None = None
-        self.is_response_late = False
         self._limit = TimeLimit(target.timeout_s or self._default_s())
 
     def start(self) -> TimeLimit:
@@ -53,7 +52,7 @@ class ProbeTimeout:
         return self._limit
 
     def on_connect(self) -> None:
-        self._is_connecting = False
+        self.is_connecting = False
         took_s = self._clock() - self._started_at
 
         # A repeated SYN shows loss or a full backlog, not distance (Karn's algorithm).
@@ -64,12 +63,9 @@ class ProbeTimeout:
             self._limit.restart(self._default_s())
 
     def _default_s(self) -> float:
-        if self._is_connecting:
+        if self.is_connecting:
             return connect_timeout_s(self._round_trip_s)
         return RESPONSE_TIMEOUT_S + travel_allowance_s(self._round_trip_s)
-
-    def on_timeout(self) -> None:
-        self.is_response_late = not self._is_connecting
 
     def reason(self) -> str:
         """Describe the limit that has expired."""
@@ -78,7 +74,7 @@ class ProbeTimeout:
             if (self._usual_round_trip_s or 0.0) < NOTABLE_SHARE * self._limit.seconds:
                 return f"no answer within {self._limit.seconds:g} s"
             name = "`timeout`"
-        elif self._is_connecting:
+        elif self.is_connecting:
             name = "connect timeout"
         else:
             name = "response timeout"
