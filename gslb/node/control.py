@@ -152,7 +152,7 @@ class Control:
                 component.configure(plans.plan)  # a component may replace the Plan meanwhile
         self.evaluator.announce_new_servers()
         self.evaluator.announce_new_addresses()
-        self.publisher.renew(NewPlan(plans.plan, self.context.cookie_secret))
+        self.publisher.renew(NewPlan(plans.plan))
         self.evaluator.evaluate()
 
 

@@ -236,6 +236,7 @@ class NodeContext(NodeOptions):
     Attributes:
         config: The configuration at the start. Plans has the current one.
         workers: The number of workers of each kind; with 0, the node is a single process.
+        cookie_secret: The key of DNS cookies (RFC 7873).
         dns_listen: The DNS addresses. `0.0.0.0` and `::` have a socket for each local address.
         listeners: The HTTP listeners, in the order of their sockets.
         tls: The listeners with TLS, by address.

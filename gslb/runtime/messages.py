@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from collections.abc import Set as AbstractSet
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field, fields, replace
 from typing import Any
 
 from gslb.balancer.breakers.outcomes import Outcome
@@ -23,20 +23,11 @@ from gslb.health.passive_checks import RequestSample
 from gslb.health.probing.probes import ProbeTarget
 from gslb.http.tls.material import TlsSecrets
 from gslb.model import (
-    BreakerState,
-    Leadership,
     Plan,
-    PoolSpillover,
-    RegionAddresses,
-    RegionStatus,
-    ServicePool,
     SharedBytes,
-    State,
     Status,
-    ZoneUpdates,
 )
-from gslb.model.dnssec import DynamicSignatures, StaticSignatures
-from gslb.model.steering import Claims
+from gslb.model.dnssec import StaticSignatures
 
 
 class Message:
@@ -50,10 +41,9 @@ class Message:
 
 @dataclass(frozen=True, slots=True)
 class NewPlan(Message):
-    """A new Plan. `cookie_secret` keys DNS cookies (RFC 7873), and is the same on every edge."""
+    """A new Plan."""
 
     plan: Plan
-    cookie_secret: bytes
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,32 +80,12 @@ class FullStatus(Message):
 class StatusChange(Message):
     """The difference between Status `number - 1` and `number`.
 
-    It has the fields of a Status, but its mappings contain only what has changed. None in a mapping
-    removes the key.
+    `values` has the fields of the Status that differ, by name. A mapping contains only the keys that
+    have changed, and None removes a key.
     """
 
     number: int
-    generation: int
-    regions: Mapping[str, RegionStatus | None] = field(default_factory=dict)
-    servers: Mapping[str, State | None] = field(default_factory=dict)
-    last_resort: Mapping[str, tuple[str, ...] | None] = field(default_factory=dict)
-    draining: bool = False
-    stale: bool = False
-    breakers: Mapping[str, BreakerState | None] = field(default_factory=dict)
-    services: Mapping[str, RegionStatus | None] = field(default_factory=dict)
-    healthy: float = 1.0
-    updates: Mapping[str, ZoneUpdates | None] = field(default_factory=dict)
-    addresses: Mapping[str, RegionAddresses | None] = field(default_factory=dict)
-    session_share: float = 1.0
-    aliases: Mapping[str, RegionAddresses | None] = field(default_factory=dict)
-    leaders: Mapping[str, Leadership | None] = field(default_factory=dict)
-    geo_missing: bool = False
-    signatures: Mapping[str, DynamicSignatures | None] = field(default_factory=dict)
-    claims: Mapping[str, Claims | None] = field(default_factory=dict)
-    fail_open: Mapping[str, bool | None] = field(default_factory=dict)
-    pool_spillover: Mapping[ServicePool, PoolSpillover | None] = field(default_factory=dict)
-    held: Mapping[str, tuple[str, ...] | None] = field(default_factory=dict)
-    spillover_key: int = field(default=0, repr=False)
+    values: Mapping[str, Any] = field(repr=False)  # it may have the spillover key
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,8 +114,6 @@ class ProbeCommand(Message):
     target: ProbeTarget
 
 
-# StatusChange has the same fields in the same order, after `number`.
-_FIELDS = tuple(status_field.name for status_field in fields(Status))
 # The messages that may have any size, in the order in which a worker must receive them.
 BULK = (NewKeys, NewSignatures, NewPlan, NewTables)
 
@@ -155,17 +123,12 @@ BULK = (NewKeys, NewSignatures, NewPlan, NewTables)
 
 @dataclass(frozen=True, slots=True)
 class Hello(Message):
-    """A worker has a new link, and needs the Plan, the tables and the Status.
+    """A worker has a new link or has missed a message, and needs the Plan, the tables and the Status.
 
     `has` identifies the memory files that it already has.
     """
 
     has: frozenset[int] = frozenset()
-
-
-@dataclass(frozen=True, slots=True)
-class WantFull(Message):
-    """A worker has missed a StatusChange: send a FullStatus."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -294,28 +257,26 @@ class FailedTasks(Message):
 
 def diff(old: Status, new: Status, number: int) -> StatusChange:
     """Return the difference from `old` to `new`, as change `number`."""
-
-    def changed(before: Any, after: Any) -> Any:
-        if not isinstance(after, Mapping):
-            return after
+    values = {}
+    for name in (status_field.name for status_field in fields(Status)):
+        before = getattr(old, name)
+        after = getattr(new, name)
         if after is before:
-            return {}
-        updates = {key: value for key, value in after.items() if before.get(key) != value}
-        return {**updates, **dict.fromkeys(before.keys() - after.keys())}
-
-    return StatusChange(
-        number, *(changed(getattr(old, name), getattr(new, name)) for name in _FIELDS)
-    )
+            continue
+        if isinstance(after, Mapping):
+            updates = {key: value for key, value in after.items() if before.get(key) != value}
+            if changes := updates | dict.fromkeys(before.keys() - after.keys()):
+                values[name] = changes
+        elif after != before:
+            values[name] = after
+    return StatusChange(number, values)
 
 
 def apply(status: Status, change: StatusChange) -> Status:
     """Return `status` with `change` applied."""
-
-    def merged(before: Any, changes: Any) -> Any:
-        if not isinstance(changes, Mapping):
-            return changes
-        if not changes:
-            return before
-        return {key: value for key, value in {**before, **changes}.items() if value is not None}
-
-    return Status(*(merged(getattr(status, name), getattr(change, name)) for name in _FIELDS))
+    values = dict(change.values)
+    for name, changes in change.values.items():
+        if isinstance(changes, Mapping):
+            merged = {**getattr(status, name), **changes}
+            values[name] = {key: value for key, value in merged.items() if value is not None}
+    return replace(status, **values)

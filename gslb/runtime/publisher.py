@@ -28,7 +28,6 @@ from gslb.runtime.messages import (
     NewPlan,
     NewSignatures,
     NewTables,
-    WantFull,
     diff,
 )
 
@@ -79,7 +78,6 @@ class Publisher:
         self._supervisor: socket.socket | None = None
         # The values and packets that have yet to be sent to the supervisor, by name.
         self._for_supervisor: dict[str, object] = {}
-        self._has_status = False  # nothing is sent before the first Status
         self._peers: dict[int, WorkerLink] = {}
         self._receivers: dict[type, Callable[[int, Any], None]] = {}  # by the kind of message
         self._disconnect_callbacks: list[Callable[[int], None]] = []
@@ -144,9 +142,6 @@ class Publisher:
     def _receive(self, slot: int, message: Message) -> None:
         if isinstance(message, Hello):
             self._greet(slot, message.has)
-        elif isinstance(message, WantFull):
-            self._peers[slot].number = NO_STATUS
-            self.settle()
         elif type(message) in self._receivers:
             self._receivers[type(message)](slot, message)
 
@@ -166,7 +161,6 @@ class Publisher:
         self.number += 1
         change = diff(self.status, status, self.number)
         self.status = status
-        self._has_status = True
         self.keep(FullStatus.__name__, FullStatus(self.number, status))
         for peer in self._peers.values():
             if peer.number == self.number - 1 and peer.link.send(change):
@@ -175,7 +169,7 @@ class Publisher:
 
     def settle(self) -> None:
         """Send each worker what it lacks, as far as its link accepts it. Runs at every tick."""
-        if not self._has_status:
+        if not self.number:  # nothing is sent before the first Status
             return
         try:
             for kind in tuple(self._unencoded):

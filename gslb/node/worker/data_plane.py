@@ -23,7 +23,7 @@ class DataPlane:
     and then calls `close`.
     """
 
-    async def swap(self, world: World, cookie_secret: bytes) -> None:
+    async def swap(self, world: World) -> None:
         """Use `world` from now on. The first call starts reading from the sockets."""
 
     def take(self, message: Message) -> None:

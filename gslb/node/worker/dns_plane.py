@@ -64,7 +64,7 @@ class DnsPlane(DataPlane):
         self._sorter = SourceSorter(self._workers, self._limit_log)
         self._tasks = [keep_running("the report of recent clients", self._report_networks)]
 
-    async def swap(self, world: World, cookie_secret: bytes) -> None:
+    async def swap(self, world: World) -> None:
         """Use `world` from now on.
 
         A new Plan replaces the counters, the Locator and the answers. A new Status replaces only
@@ -75,7 +75,7 @@ class DnsPlane(DataPlane):
         locator = self._geo.locator(world.plan, world.plan.services)
         counters = Counters(self._row.cells, world.plan.counters)
         if self._responder is None or self._relay is None:
-            self._open(world, locator, cookie_secret, counters)
+            self._open(world, locator, counters)
         else:
             self._responder.swap(world, locator, counters)
             if is_new_plan:
@@ -98,16 +98,14 @@ class DnsPlane(DataPlane):
         for server in self._servers:
             server.log_to(log)
 
-    def _open(
-        self, world: World, locator: Locator, cookie_secret: bytes, counters: Counters
-    ) -> None:
+    def _open(self, world: World, locator: Locator, counters: Counters) -> None:
         """Create the Responder for the first World, and start reading from the sockets."""
         responder = self._responder = Responder(
             world,
             locator,
             counters,
             node_id=self._context.node.encode(),
-            cookie_secret=cookie_secret,
+            cookie_secret=self._context.cookie_secret,
             unix_s=self._context.unix_s,
         )
         relay = self._relay = UpdateRelay(

@@ -37,8 +37,7 @@ class FrontDoorPlane(DataPlane):
         self._listeners = Listeners(context, index)
         self._keys = TlsSecrets()
 
-    async def swap(self, world: World, cookie_secret: bytes) -> None:
-        del cookie_secret
+    async def swap(self, world: World) -> None:
         locator = self._geo.locator(world.plan, world.plan.services)
         counters = Counters(self._row.cells, world.plan.counters)
         if self._frontdoor is None:

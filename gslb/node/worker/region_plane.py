@@ -54,8 +54,7 @@ class RegionPlane(DataPlane):
         # By pool, the sessions that arrived before the first Plan.
         self._early_sessions: dict[str, tuple[tuple[bytes, str], ...]] = {}
 
-    async def swap(self, world: World, cookie_secret: bytes) -> None:
-        del cookie_secret
+    async def swap(self, world: World) -> None:
         if self._proxy is None:
             counters = Counters(self._row.cells, world.plan.counters)
             others = [row for row in self._context.scoreboard.workers if row is not self._row]

@@ -37,7 +37,6 @@ from gslb.runtime.messages import (
     NewPlan,
     NewSignatures,
     StatusChange,
-    WantFull,
     apply,
 )
 from gslb.runtime.old_worker_table import BEATS, CONNECTIONS, ENDS_MS
@@ -71,14 +70,12 @@ class WorkerState:
 
     Attributes:
         plan: The Plan; None until the first one arrives.
-        cookie_secret: The secret for DNS cookies, which arrives with the Plan.
         status: The Status; None until the first one arrives.
         number: The sequence number of the Status, which reveals a missed change.
         signatures: See `World.signatures`.
     """
 
     plan: Plan | None = None
-    cookie_secret: bytes = b""
     status: Status | None = None
     number: int = -1
     signatures: Mapping[str, StaticSignatures] = field(default_factory=dict)
@@ -108,8 +105,7 @@ class Worker:
         self._inbox: asyncio.Queue[Message] = asyncio.Queue(MESSAGES_MAX)
         # The memory files that were inherited at the start. Control needn't send them again.
         self._initial_files: frozenset[int] = frozenset()
-        # After an overflow, control is asked to send all messages again.
-        self._inbox_overflowed = False
+        self._has_missed_message = False
 
         self._drained = asyncio.Event()
         self._is_draining = False
@@ -218,7 +214,7 @@ class Worker:
         try:
             self._inbox.put_nowait(message)
         except asyncio.QueueFull:
-            self._inbox_overflowed = True
+            self._has_missed_message = True
 
     async def _process_inbox(self) -> None:
         """Handle the messages one at a time, so that a World is replaced whole or not at all."""
@@ -231,9 +227,9 @@ class Worker:
                 # A ValueError means that a zone can't be served.
                 log.error("%s can't use a %s: %s", self._row.title, type(message).__name__, error)
 
-            # After an overflow, ask control for everything again as soon as there is room for it.
-            if self._inbox_overflowed and self._inbox.empty() and self._link is not None:
-                self._inbox_overflowed = not self._link.send(Hello())
+            # Ask control for everything again as soon as there is room for it.
+            if self._has_missed_message and self._inbox.empty() and self._link is not None:
+                self._has_missed_message = not self._link.send(Hello())
 
     async def _handle_message(self, message: Message) -> None:
         """Handle one message. Once there are a Plan and a Status, pass them to the data plane."""
@@ -242,7 +238,7 @@ class Worker:
             # An older Plan never replaces a newer one.
             if state.plan is not None and message.plan.generation <= state.plan.generation:
                 return
-            new_state = replace(state, plan=message.plan, cookie_secret=message.cookie_secret)
+            new_state = replace(state, plan=message.plan)
         elif isinstance(message, NewSignatures):
             new_state = replace(state, signatures=message.signatures)
         elif isinstance(message, FullStatus):
@@ -250,7 +246,7 @@ class Worker:
         elif isinstance(message, StatusChange):
             # A change applies only to the Status that directly precedes it.
             if state.status is None or message.number != state.number + 1:
-                self.send(WantFull())
+                self._has_missed_message = True
                 return
             new_state = replace(state, status=apply(state.status, message), number=message.number)
         else:
@@ -268,7 +264,7 @@ class Worker:
         if new_state.plan is state.plan:
             self._state = new_state
         world = World(new_state.plan, new_state.status, new_state.signatures)
-        await self.plane.swap(world, new_state.cookie_secret)
+        await self.plane.swap(world)
         self._state = new_state
 
         # Tell control and the supervisor what this worker serves now.

@@ -20,7 +20,6 @@ from gslb.runtime.messages import (
     NewTables,
     Sessions,
     StatusChange,
-    WantFull,
 )
 from gslb.runtime.publisher import Publisher
 from gslb.runtime.sealed_memory import SealedMemory
@@ -61,7 +60,7 @@ async def joined(spread):
 
 
 async def test_a_worker_is_sent_everything_and_then_changes_in_order(spread):
-    spread.renew(NewPlan(plan(), b"secret"))
+    spread.renew(NewPlan(plan()))
     worker, received = await joined(spread)
     spread.publish(Status(1))
     await seen(lambda: len(received) == 2)
@@ -69,13 +68,13 @@ async def test_a_worker_is_sent_everything_and_then_changes_in_order(spread):
     assert isinstance(received[1], NewPlan)
     spread.publish(Status(2, servers={"a/b": State.DOWN}))
     await seen(lambda: len(received) == 3)
-    assert received[2] == StatusChange(2, 2, servers={"a/b": State.DOWN})
+    assert received[2] == StatusChange(2, {"generation": 2, "servers": {"a/b": State.DOWN}})
     worker.close()
     await seen(lambda: spread.slots == [])
 
 
 async def test_nothing_goes_out_before_the_first_status(spread):
-    spread.renew(NewPlan(plan(), b""))
+    spread.renew(NewPlan(plan()))
     _, received = await joined(spread)
     await asyncio.sleep(0.05)
     assert received == []
@@ -83,14 +82,14 @@ async def test_nothing_goes_out_before_the_first_status(spread):
     await seen(lambda: len(received) == 2)
 
 
-async def test_want_full_request_is_answered_with_the_full_status(spread):
-    spread.renew(NewPlan(plan(), b""))
+async def test_a_worker_that_has_missed_a_message_is_sent_everything_again(spread):
+    spread.renew(NewPlan(plan()))
     spread.publish(Status(1))
     worker, received = await joined(spread)
     await seen(lambda: len(received) == 2)
-    worker.send(WantFull())
-    await seen(lambda: len(received) == 3)
-    assert received[2] == FullStatus(1, Status(1))
+    worker.send(Hello())
+    await seen(lambda: len(received) == 4)
+    assert received[2:] == [FullStatus(1, Status(1)), NewPlan(plan())]
 
 
 async def greeted(spread):
@@ -104,7 +103,7 @@ async def greeted(spread):
 
 async def test_a_worker_that_does_not_read_gets_what_it_missed_later(spread, monkeypatch):
     monkeypatch.setattr(link_module, "WAITING_MAX_BYTES", 1000)
-    spread.renew(NewPlan(plan(), b""))
+    spread.renew(NewPlan(plan()))
     spread.publish(Status(1))
     theirs = await greeted(spread)
     servers = {f"pool/{n}": State.DOWN for n in range(500)}
@@ -123,9 +122,7 @@ async def test_a_worker_that_does_not_read_gets_what_it_missed_later(spread, mon
 
 
 async def test_a_status_never_waits_behind_large_messages_and_nothing_is_sent_twice(spread):
-    spread.renew(
-        NewPlan(replace(plan(), counters={str(n): bytes(100) for n in range(50_000)}), b"")
-    )
+    spread.renew(NewPlan(replace(plan(), counters={str(n): bytes(100) for n in range(50_000)})))
     spread.renew(NewTables("stamp", SharedBytes(bytes(50 << 20))))
     spread.publish(Status(1))
     theirs = await greeted(spread)
@@ -195,7 +192,7 @@ async def test_files_that_nobody_reads_are_limited(spread):
     assert [link.send(large) for _ in range(UNREAD_FILES_MAX + 2)] == [True] * UNREAD_FILES_MAX + [
         False
     ] * 2
-    assert link.send(WantFull())
+    assert link.send(Hello())
     received = []
     spread.opened.append(Link(theirs, received.append, lambda: None))
     await seen(lambda: len(received) == UNREAD_FILES_MAX + 1)
@@ -219,7 +216,7 @@ async def test_the_supervisor_keeps_what_a_new_worker_needs(spread):
     ours.setblocking(False)
     with ours, supervisor:
         spread.keep_in(ours)
-        spread.renew(NewPlan(plan(), b"secret"))
+        spread.renew(NewPlan(plan()))
         spread.publish(Status(1))
         spread.publish(Status(2))
         kept = {}
@@ -227,7 +224,7 @@ async def test_the_supervisor_keeps_what_a_new_worker_needs(spread):
             kind, files, _, _ = socket.recv_fds(supervisor, 64, 1)
             kept[kind] = unpack(SealedMemory(files[0]))
         assert kept == {
-            b"NewPlan": NewPlan(plan(), b"secret"),
+            b"NewPlan": NewPlan(plan()),
             b"FullStatus": FullStatus(2, Status(2)),
         }
 
@@ -236,7 +233,7 @@ async def test_without_memory_publishing_is_tried_again(spread, monkeypatch):
     _, received = await joined(spread)
     with monkeypatch.context() as patch:
         patch.setattr(linux, "memfd_create", lambda *_: os.open("/none", os.O_RDONLY))
-        spread.renew(NewPlan(plan(), b""))
+        spread.renew(NewPlan(plan()))
         spread.publish(Status(1))
         await seen(lambda: len(received) == 1)
     spread.settle()
@@ -245,7 +242,7 @@ async def test_without_memory_publishing_is_tried_again(spread, monkeypatch):
 
 
 async def test_a_new_worker_is_not_sent_the_files_that_it_has(spread):
-    spread.renew(NewPlan(plan(), b""))
+    spread.renew(NewPlan(plan()))
     spread.publish(Status(1))
     has = frozenset({spread._bulk[NewPlan].file.number})
     spread.renew(NewTables("stamp", SharedBytes(b"")))

@@ -1,12 +1,12 @@
 """The message boundary: a chain of changes makes the same Status as a full copy."""
 
-from dataclasses import fields
+from copy import deepcopy
 
 from hypothesis import given
 from hypothesis import strategies as st
 
 from gslb.model import RegionAddresses, RegionStatus, State, Status
-from gslb.runtime.messages import StatusChange, apply, diff
+from gslb.runtime.messages import apply, diff
 
 names = st.sampled_from(["eu", "us", "ap", "sa"])
 region_status = st.builds(
@@ -39,12 +39,6 @@ def test_changes_in_order_make_the_last_status(history):
 def test_a_change_names_only_what_differs(old, new):
     change = diff(old, new, 7)
     assert change.number == 7
-    for key, value in change.regions.items():
+    for key, value in change.values.get("regions", {}).items():
         assert old.regions.get(key) != value
-    assert diff(new, new, 8).regions == {} == diff(new, new, 8).servers
-
-
-def test_a_change_has_the_fields_of_a_status():
-    assert ["number", *(field.name for field in fields(Status))] == [
-        field.name for field in fields(StatusChange)
-    ]
+    assert diff(new, deepcopy(new), 8).values == {}

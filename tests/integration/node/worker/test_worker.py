@@ -13,7 +13,7 @@ from gslb.node.worker import worker as worker_module
 from gslb.node.worker.data_plane import DataPlane
 from gslb.node.worker.worker import Worker
 from gslb.runtime.link import Link
-from gslb.runtime.messages import FailedTasks, FullStatus, Hello, NewPlan, StatusChange, WantFull
+from gslb.runtime.messages import FailedTasks, FullStatus, Hello, NewPlan, StatusChange
 from gslb.runtime.shared_memory import DNS, PLAN_GENERATION, READY, STATUS_NUMBER, Scoreboard
 
 
@@ -28,7 +28,7 @@ class Plane(DataPlane):
         self.closed = False
         self.refuse = ""
 
-    async def swap(self, world, _secret):
+    async def swap(self, world):
         if world.plan.cluster == self.refuse:
             raise ValueError("a zone that can't be served")
         self.worlds.append(world)
@@ -41,7 +41,7 @@ class Plane(DataPlane):
 
 
 def plan(generation, cluster="example"):
-    return NewPlan(Plan(cluster, generation, {}, {}, {}), b"")
+    return NewPlan(Plan(cluster, generation, {}, {}, {}))
 
 
 async def seen(condition, deadline_s=60.0):
@@ -91,9 +91,9 @@ async def test_worker_applies_statuses_in_order_and_ignores_an_older_plan(pair):
     assert isinstance(messages[0], Hello)
     control.send(plan(2))
     control.send(FullStatus(7, Status(1)))
-    control.send(StatusChange(8, 2, stale=True))
+    control.send(StatusChange(8, {"generation": 2, "stale": True}))
     control.send(plan(1))
-    control.send(StatusChange(9, 3))
+    control.send(StatusChange(9, {"generation": 3}))
     await seen(lambda: pair.header[STATUS_NUMBER] == 9)
     assert [(world.plan.generation, world.status.generation) for world in pair.plane.worlds] == [
         (2, 1),
@@ -108,8 +108,8 @@ async def test_status_sequence_gap_requests_full_status_and_is_not_applied(pair)
     control, messages = await pair.link()
     control.send(plan(1))
     control.send(FullStatus(1, Status(1)))
-    control.send(StatusChange(3, 9))
-    await seen(lambda: WantFull() in messages)
+    control.send(StatusChange(3, {"generation": 9}))
+    await seen(lambda: messages == [Hello(), Hello()])
     assert pair.plane.worlds[-1].status.generation == 1
 
 
@@ -119,7 +119,7 @@ async def test_a_plan_that_cannot_be_served_leaves_the_old_one(pair):
     control.send(plan(1))
     control.send(FullStatus(1, Status(1)))
     control.send(plan(2, "broken"))
-    control.send(StatusChange(2, 2))
+    control.send(StatusChange(2, {"generation": 2}))
     control.send(plan(3))
     await seen(lambda: pair.header[PLAN_GENERATION] == 3)
     assert [(world.plan.generation, world.status.generation) for world in pair.plane.worlds] == [
@@ -154,7 +154,7 @@ async def test_a_lost_link_is_asked_for_once_and_the_worker_serves_on(pair):
 async def test_message_queue_overflow_triggers_one_resync(pair):
     _, messages = await pair.link()
     for number in range(worker_module.MESSAGES_MAX + 5):
-        pair.worker._receive(StatusChange(number, number))
+        pair.worker._receive(StatusChange(number, {"generation": number}))
     await seen(lambda: sum(isinstance(message, Hello) for message in messages) >= 2)
     assert sum(isinstance(message, Hello) for message in messages) == 2
 
@@ -170,7 +170,7 @@ async def test_a_message_that_fails_does_not_end_the_worker_and_is_reported_to_c
     pair.plane.swap = broken
     control.send(plan(1))
     control.send(FullStatus(1, Status(1)))
-    control.send(StatusChange(2, 2))
+    control.send(StatusChange(2, {"generation": 2}))
     await seen(lambda: pair.header[STATUS_NUMBER] == 2)
     reports = asyncio.create_task(pair.worker.report_failures())
     await seen(lambda: isinstance(messages[-1], FailedTasks))
