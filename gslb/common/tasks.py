@@ -69,7 +69,6 @@ class FailureLog:
     """Records which background tasks have failed recently, and how often."""
 
     def __init__(self) -> None:
-        self.total = 0
         self._by_task: dict[str, TaskFailures] = {}
         self._throttle = LogThrottle(keys_max=FAILED_MAX + 1)
 
@@ -86,7 +85,6 @@ class FailureLog:
         previous = self._by_task.get(task) or TaskFailures(task, 0, "", now, now)
         count = previous.count + 1
         self._by_task[task] = replace(previous, count=count, error=text, last=now)
-        self.total += 1
 
         if self._throttle.allows(task, now):
             log_failure(log, task, error, failures=count)

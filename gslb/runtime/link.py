@@ -9,6 +9,7 @@ then sends the worker a full copy later, while a worker drops its message.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import fcntl
 import pickle
 import socket
@@ -18,7 +19,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from gslb.runtime.messages import Message
+from gslb.common.tasks import current_tasks
+from gslb.runtime.messages import FailedTasks, Message
 from gslb.runtime.sealed_memory import SealedMemory
 from gslb.runtime.sockets import receive
 
@@ -27,6 +29,7 @@ WAITING_MAX_BYTES = 4 << 20  # the limit on packets that are queued because the 
 UNREAD_FILES_MAX = 16  # the limit on memory files that the other end may not have read yet
 IN_FILE = b"file"  # the content of a packet whose message is in the attached memory file
 PACKETS_PER_TURN_MAX = 64  # after reading this many, let the event loop serve its other sockets
+FAILURES_INTERVAL_S = 1.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -209,3 +212,17 @@ def watch_channel(
         on_packet(data, [socket.socket(fileno=descriptor) for descriptor in descriptors])
 
     loop.add_reader(channel.fileno(), readable)
+
+
+def request_link(channel: socket.socket) -> None:
+    """Ask the supervisor for a new link to control."""
+    with contextlib.suppress(OSError):  # a full channel already contains a request
+        channel.send(b"link")
+
+
+async def report_failures(send: Callable[[Message], object]) -> None:
+    """Keep telling control, which may be a new process, about the failed tasks of this process."""
+    while True:
+        if failures := current_tasks.get().failures.recent():
+            send(FailedTasks(failures))
+        await asyncio.sleep(FAILURES_INTERVAL_S)

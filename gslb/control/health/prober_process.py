@@ -12,15 +12,16 @@ import gc
 import itertools
 import socket
 from collections.abc import Callable
+from functools import partial
 
-from gslb.common.tasks import current_tasks, run_once, watch
+from gslb.common.tasks import keep_running, run_once, watch
 from gslb.health.check import ProbeResult
 from gslb.health.probing.prober import Prober
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.probing.timeout import DEFAULT_MAX_S
 from gslb.http.tls.material import TlsSecrets
 from gslb.runtime.event_loop import EventLoop
-from gslb.runtime.link import Link, watch_channel
+from gslb.runtime.link import Link, report_failures, request_link, watch_channel
 from gslb.runtime.messages import FailedTasks, Message, NewKeys, ProbeCommand, ProbeReport
 from gslb.runtime.shared_memory import READY, Row
 
@@ -104,18 +105,12 @@ class _CommandHandler:
         self._channel = channel
         self._prober = Prober()
         self._link: Link | None = None
-        self._reported_failures = 0  # the number of task failures at the last report
 
     def connect(self, _: bytes, sockets: list[socket.socket]) -> None:
         """Switch to a new link. Control resends what was lost on the old one."""
         if self._link is not None:
             self._link.close()
-        self._link = Link(sockets[0], self._receive, self._on_link_lost)
-
-    def _on_link_lost(self) -> None:
-        """Ask the supervisor for a new link to control."""
-        with contextlib.suppress(OSError):  # a full channel already contains a request
-            self._channel.send(b"link")
+        self._link = Link(sockets[0], self._receive, partial(request_link, self._channel))
 
     def _receive(self, message: Message) -> None:
         if isinstance(message, NewKeys):
@@ -124,31 +119,22 @@ class _CommandHandler:
             run_once("a probe", self._probe(message))
 
     async def _probe(self, command: ProbeCommand) -> None:
-        result = await self._prober.probe(command.target)
-        if self._link is not None:
-            self._link.send(ProbeReport(command.number, result))
+        self.send(ProbeReport(command.number, await self._prober.probe(command.target)))
 
-    def report_failures(self) -> None:
-        """Report the failed tasks of this process to control, if there are new ones."""
-        failures = current_tasks.get().failures
-        total = failures.total
-        if (
-            total != self._reported_failures
-            and self._link is not None
-            and self._link.send(FailedTasks(failures.recent()))
-        ):
-            self._reported_failures = total
+    def send(self, message: Message) -> None:
+        if self._link is not None:
+            self._link.send(message)
 
 
 async def _main(row: Row, channel: socket.socket) -> None:
     handler = _CommandHandler(channel)
     watch_channel(channel, handler.connect)
     watch(asyncio.get_running_loop())
+    keep_running("the report of failures", partial(report_failures, handler.send))
     gc.enable()
     row.header[READY] = 1
     while True:
         row.beat()
-        handler.report_failures()
         await asyncio.sleep(BEAT_INTERVAL_S)
 
 

@@ -7,7 +7,6 @@ a change. It writes its heartbeat to the scoreboard, and on TERM it drains for a
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import gc
 import logging
 import math
@@ -17,20 +16,20 @@ import socket
 import time
 from collections.abc import Callable, Mapping, MutableMapping
 from dataclasses import dataclass, field, replace
+from functools import partial
 
 import uvloop
 
-from gslb.common.tasks import current_tasks, keep_running, run_once, watch
+from gslb.common.tasks import keep_running, run_once, watch
 from gslb.errors import GslbError
 from gslb.model import Plan, Status, World
 from gslb.model.dnssec import StaticSignatures
 from gslb.node.worker.client_limits import raise_descriptor_limit
 from gslb.node.worker.data_plane import DataPlane, Send
 from gslb.runtime.context import NodeContext
-from gslb.runtime.link import Link, unpack, watch_channel
+from gslb.runtime.link import Link, report_failures, request_link, unpack, watch_channel
 from gslb.runtime.messages import (
     BULK,
-    FailedTasks,
     FullStatus,
     Hello,
     Message,
@@ -52,7 +51,6 @@ from gslb.runtime.shared_memory import (
 )
 
 BEAT_INTERVAL_S = 0.25
-FAILURES_INTERVAL_S = 1.0
 DRAIN_GRACE_S = 10.0
 # The time to drain for a worker that gets SIGUSR2, but has no row in the OldWorkerTable, which
 # would hold its deadline.
@@ -116,9 +114,6 @@ class Worker:
         self._old_worker_row: memoryview | None = None
         self._tasks: list[asyncio.Task[None]] = []
 
-        # The number of failed tasks at the time of the last report.
-        self._reported_failures = 0
-
         self.plane = _create_plane(context, index, row, self.send)
 
     async def start(self, published: MutableMapping[str, SealedMemory] | None = None) -> None:
@@ -150,9 +145,6 @@ class Worker:
         self._initial_files = frozenset()
         self.plane.linked()
 
-        # The link may lead to a new control process, so report the failures again.
-        self._reported_failures = 0
-
     async def stopped(self) -> None:
         """Wait until the worker has drained."""
         await self._drained.wait()
@@ -180,15 +172,6 @@ class Worker:
         """
         self._old_worker_row = row
         self.stop(HANDOVER_GRACE_S if row is None else math.inf, handover=True)
-
-    async def report_failures(self) -> None:
-        """Report the failed tasks of this process to control."""
-        failures = current_tasks.get().failures
-        while True:
-            total = failures.total
-            if total != self._reported_failures and self.send(FailedTasks(failures.recent())):
-                self._reported_failures = total
-            await asyncio.sleep(FAILURES_INTERVAL_S)
 
     # Messages
 
@@ -332,12 +315,8 @@ def _create_plane(context: NodeContext, index: int, row: Row, send: Send) -> Dat
 
 
 async def _main(context: NodeContext, index: int, channel: socket.socket) -> int:
-    def request_link() -> None:
-        # If the channel is full, it already contains a request.
-        with contextlib.suppress(OSError):
-            channel.send(b"link")
-
-    worker = Worker(context, index, context.scoreboard.rows[index + 1], request_link)
+    row = context.scoreboard.rows[index + 1]
+    worker = Worker(context, index, row, partial(request_link, channel))
     await worker.start(context.published)
 
     def on_supervisor_packet(kind: bytes, sockets: list[socket.socket]) -> None:
@@ -347,7 +326,7 @@ async def _main(context: NodeContext, index: int, channel: socket.socket) -> int
             worker.connect(*sockets)
 
     watch_channel(channel, on_supervisor_packet)
-    keep_running("the report of failures", worker.report_failures)
+    keep_running("the report of failures", partial(report_failures, worker.send))
     keep_running("descriptors", watch_descriptors)
 
     loop = asyncio.get_running_loop()

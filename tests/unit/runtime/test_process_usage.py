@@ -39,11 +39,11 @@ async def test_a_process_without_free_descriptors_says_so_once_and_when_there_ar
     os.close(free)
     task = asyncio.create_task(process_usage.watch_descriptors())
     await asyncio.sleep(0.05)
-    assert not failures.total
+    assert not failures.recent()
     resource.setrlimit(resource.RLIMIT_NOFILE, (free, before[1]))
     try:
         async with asyncio.timeout(60):
-            while failures.total < 3:
+            while sum(failure.count for failure in failures.recent()) < 3:
                 await asyncio.sleep(0.01)
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, before)

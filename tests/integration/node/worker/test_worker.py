@@ -12,7 +12,7 @@ from gslb.node.worker import dns_plane
 from gslb.node.worker import worker as worker_module
 from gslb.node.worker.data_plane import DataPlane
 from gslb.node.worker.worker import Worker
-from gslb.runtime.link import Link
+from gslb.runtime.link import Link, report_failures
 from gslb.runtime.messages import FailedTasks, FullStatus, Hello, NewPlan, StatusChange
 from gslb.runtime.shared_memory import DNS, PLAN_GENERATION, READY, STATUS_NUMBER, Scoreboard
 
@@ -172,7 +172,7 @@ async def test_a_message_that_fails_does_not_end_the_worker_and_is_reported_to_c
     control.send(FullStatus(1, Status(1)))
     control.send(StatusChange(2, {"generation": 2}))
     await seen(lambda: pair.header[STATUS_NUMBER] == 2)
-    reports = asyncio.create_task(pair.worker.report_failures())
+    reports = asyncio.create_task(report_failures(pair.worker.send))
     await seen(lambda: isinstance(messages[-1], FailedTasks))
     reports.cancel()
     assert [(failure.task, failure.error) for failure in messages[-1].tasks] == [
