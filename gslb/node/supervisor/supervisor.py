@@ -109,7 +109,6 @@ class Child:
     slot: int
     row: Row
     pid: int = 0
-    killed_pid: int = 0  # the last process that the supervisor has killed itself
     channel: socket.socket | None = None
     started: float = 0.0
     heartbeat: StallTimer = field(default_factory=lambda: StallTimer(0.0))
@@ -305,7 +304,7 @@ class Supervisor:
             if pid:
                 code = os.waitstatus_to_exitcode(status)
                 text = f"{child.row.title} (pid {pid}) ended with {code}; replacing it"
-                if code == -signal.SIGKILL and pid != child.killed_pid:
+                if code == -signal.SIGKILL and not child.hung:
                     text += ". The likely cause is a lack of memory: add some, or lower `workers`"
                 emit(log, "process", child.row.title, "ended", text, level=logging.ERROR)
 
@@ -380,7 +379,6 @@ class Supervisor:
         text = f"{child.row.title} (pid {child.pid}) {reason}; killing it"
         emit(log, "process", child.row.title, "killed", text, level=logging.ERROR)
         os.kill(child.pid, signal.SIGKILL)
-        child.killed_pid = child.pid
         child.heartbeat = StallTimer(now)
         child.catching_up = StallTimer(now)
         child.hung = True

@@ -54,7 +54,7 @@ class SigningState(Protocol):
 
 
 class DnssecKeys(Component):
-    """The `KeySource` of an edge.
+    """Decides which keys each zone of an edge publishes and signs with.
 
     Attributes:
         signing: It is set afterwards, because the signing depends on this component.
@@ -83,10 +83,16 @@ class DnssecKeys(Component):
         self._read_files()
 
     def current(self) -> Mapping[str, ZoneKeys]:
+        """Return the keys by zone. A signed zone that is missing keeps those that it last had."""
         return self._keys
 
     async def for_config(self, config: Config) -> Mapping[str, ZoneKeys]:
-        """See `KeySource`. Bad files don't stop a reload if the zone is signed already."""
+        """Return the keys with which the signed zones of a new configuration would start.
+
+        Raises:
+            ConfigError: The configuration must not be applied. Bad key files are no reason for
+                that if the zone is signed already.
+        """
         directory = KeyDirectory(config.secrets.dnssec)
         keys = {}
         for zone, section in config.zones.items():

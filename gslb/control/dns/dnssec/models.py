@@ -4,14 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Annotated, Protocol
+from typing import Annotated
 
 from pydantic import AfterValidator
 
 from gslb.common.report_fields import Entries, Name, ReportField, declare_field
-from gslb.config.schema.config import Config
 from gslb.edge.dns.transfers.serials import ZONES_MAX
-from gslb.model.dnssec import ZoneKeys
 from gslb.model.keys import doc
 from gslb.model.public_keys import KeyRing, Stage
 
@@ -101,20 +99,3 @@ class KeysStatus:
     dnssec_key_errors: Annotated[
         Mapping[str, str], doc("why the key files of a zone aren't in use")
     ] = field(default_factory=dict)
-
-
-class KeySource(Protocol):
-    """Decides which keys each zone publishes and signs with."""
-
-    def current(self) -> Mapping[str, ZoneKeys]:
-        """Return the keys by zone, for the active configuration. It must be cheap, and do no I/O.
-
-        A signed zone that is missing keeps the keys that it last had, also across a restart.
-        """
-
-    async def for_config(self, config: Config) -> Mapping[str, ZoneKeys]:
-        """Return the keys with which the signed zones of a new configuration would start.
-
-        Raises:
-            ConfigError: The configuration must not be applied.
-        """

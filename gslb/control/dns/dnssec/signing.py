@@ -39,7 +39,7 @@ from gslb.control.dns.dnssec.jobs import (
     SigningTerms,
     SignStatic,
 )
-from gslb.control.dns.dnssec.models import KeySource
+from gslb.control.dns.dnssec.keys import DnssecKeys
 from gslb.control.dns.dnssec.problems import signing_problem
 from gslb.control.dns.dnssec.rrsets import ZoneSource
 from gslb.control.dns.dnssec.signer_process import SignerProcess
@@ -109,7 +109,7 @@ class _ZoneState:
     """One version of a signed zone.
 
     Attributes:
-        last_keys: They stay in use if the key source has none.
+        last_keys: They stay in use if DnssecKeys has none.
         wanted: The content that should be served; None without keys.
         combined_for: The inputs for which the combinations were last signed.
         incomplete: The services whose combinations were not all signed then.
@@ -179,7 +179,7 @@ class ZoneSigning(Component):
         context: NodeContext,
         plans: Plans,
         publisher: Publisher,
-        keys: KeySource,
+        keys: DnssecKeys,
         names: TargetNames,
         updates: Callable[[], Mapping[str, ZoneUpdates]],
         evaluate: Callable[[], None],
