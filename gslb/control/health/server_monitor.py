@@ -166,6 +166,7 @@ class ServerMonitor(Component):
                 is_strict = pool.name in strict_pools or health.initial == "down"
                 check_settings = (
                     health.check,
+                    health.rise,
                     health.fall,
                     _url(pool, server, health),
                     pool.tls_to(server),

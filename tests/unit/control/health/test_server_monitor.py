@@ -95,6 +95,16 @@ def test_another_check_forgets_what_the_last_one_said():
     assert monitor.evaluate({}) == {"web/web-1": State.UNKNOWN}
 
 
+def test_a_reload_that_changes_only_rise_takes_effect():
+    monitor = monitor_of(HEALTH)
+    monitor.configure(plan(replace(HEALTH, rise=3)))
+    for now, ok in enumerate((False, False, True, True)):
+        result(monitor, ok, now)
+    assert monitor.evaluate({}) == {"web/web-1": State.DOWN}
+    result(monitor, True, 4.0)
+    assert monitor.evaluate({}) == {}
+
+
 def test_a_server_that_begins_down_has_to_prove_itself():
     monitor = monitor_of(HealthCheck(HttpCheck(), rise=2, fall=2, initial="down"))
     result(monitor, True, 1.0)
