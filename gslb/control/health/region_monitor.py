@@ -331,7 +331,7 @@ class RegionMonitor(Component):
         for name in held.keys() - held_before.keys():
             text = f"region {name} is not marked down yet: all regions are failing at once"
             emit(log, "region", name, "held", text, level=logging.ERROR, reason=held[name])
-        for name in held_before.keys() - held.keys():
+        for name in (held_before.keys() - held.keys()) & statuses.keys():
             state = statuses[name].state.value
             emit(
                 log,

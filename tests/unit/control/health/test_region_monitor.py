@@ -65,3 +65,16 @@ def test_an_address_that_is_left_out_is_named_with_the_reason():
         "2 of 2 see it up",
     )
     assert monitor.evidence()["eu"]["probe"].message.endswith(excluded)
+
+
+def test_a_region_can_be_removed_during_a_mass_failure():
+    monitor = RegionMonitor(CONTEXT, None, None, Members("edge-1", has_store=True), lambda: None)
+    monitor.health.configure(("eu", "us"), ProbeOptions(fall=1))
+    for now, ok in ((1.0, True), (2.0, False), (9.0, False)):
+        for region in ("eu", "us"):
+            monitor.record_probe(region, ProbeResult(ok, "", b""), now)
+        monitor.evaluate(now, {})
+    assert "eu" in monitor.health.mass_failure.held
+
+    monitor.health.configure(("us",), ProbeOptions(fall=1))
+    assert monitor.evaluate(10.0, {}).keys() == {"us"}
