@@ -31,7 +31,7 @@ from maxminddb.decoder import Decoder
 from gslb.errors import GeoError
 from gslb.model import Location
 from gslb.steering.geo.centroids import centroid
-from gslb.steering.geo.ipv4_in_ipv6 import RANGES
+from gslb.steering.geo.ipv4_in_ipv6 import RANGES, is_embedded, unwrap
 from gslb.steering.geo.mmdb_tree import DamagedTree, Tree
 
 # The size of the cache of decoded records.
@@ -249,6 +249,9 @@ class AsnDatabase(GeoFile[int]):
 
 
 def _ip_address(address: int, family: int) -> IPv4Address | IPv6Address:
+    """Return the address to look up. As for queries, an embedded IPv4 address counts."""
+    if family == 6 and is_embedded(address) and (client := unwrap(address)):
+        return IPv4Address(client[0])
     return IPv4Address(address) if family == 4 else IPv6Address(address)
 
 

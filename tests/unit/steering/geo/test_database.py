@@ -172,6 +172,8 @@ def test_a_place_has_a_name_where_the_file_gives_one(tmp_path: Path, kind: str, 
     database = Database(write(tmp_path / "named.mmdb", four, {}, [england, record(TOKYO)], kind))
     assert database.lookup(82 << 24, 4) == (TOKYO, 8)
     assert database.location_name(81 << 24, 4) == name
+    for embedded in ("64:ff9b::81.0.0.1", "2001::aeff:fffe"):  # NAT64 and Teredo
+        assert database.location_name(number(embedded), 6) == name
     assert database.location_name(82 << 24, 4) == ""
     assert database.location_name(83 << 24, 4) == ""
 
@@ -392,6 +394,7 @@ def test_numbers_of_autonomous_systems(path: Path, tmp_path: Path, kind: str) ->
         write(tmp_path / "asn.mmdb", {"81.2.0.0/16": 0, "81.3.0.0/16": 1}, None, records, kind)
     )
     assert numbers.lookup(number("81.2.3.4"), 4) == (64496, 16)
+    assert numbers.holder(number("64:ff9b::81.2.3.4"), 6) == "Example Net"
     assert numbers.lookup(number("81.3.3.4"), 4) == (None, 16)
     assert (numbers.holder(number("81.2.3.4"), 4), numbers.holder(number("9.9.9.9"), 4)) == (
         "Example Net",
