@@ -1,4 +1,4 @@
-"""The admin API of a node: access control, JSON errors, and the endpoints for the whole node.
+"""The admin API of a node: access control, limits and JSON errors.
 
 Components add their own endpoints, and operators.py decides who may send which request.
 
@@ -10,10 +10,9 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from pathlib import Path
-from typing import Protocol
 
 from aiohttp import hdrs, web
 from aiohttp.http import HttpProcessingError
@@ -21,13 +20,12 @@ from multidict import istr
 
 from gslb import __version__
 from gslb.admin import demo_api, openapi, static_files, unix_socket
-from gslb.admin.explanation import Explanation
 from gslb.admin.handlers import (
+    FROM_OWN_HOST,
     IDENTITY,
     STILL_ALLOWED,
     Handler,
     Operations,
-    Reply,
     author,
     is_dry_run,
     respond,
@@ -45,24 +43,17 @@ from gslb.admin.operators import (
     denial,
     identify,
 )
-from gslb.admin.reload_responses import ReloadPreview, ReloadResult, RestartAccepted
-from gslb.admin.request_schema import AcceptQuery, ExplainQuery, NodeCommandQuery, ReloadQuery
 from gslb.admin.responses import (
+    AdminSocket,
     ApiIndex,
     ConfigProblemDetail,
     ErrorResponse,
     NodeVersion,
-    Readiness,
     SignedIn,
-    Startup,
 )
 from gslb.balancer.own_address import is_loopback
-from gslb.common.json_documents import JsonObject
-from gslb.config.files.revisions import AUTHOR_MAX
 from gslb.errors import ChangeRefused, ConfigError, DatabaseUnavailable, GslbError
 from gslb.model import AdminAccess
-from gslb.model.answer_sample import AnswersResponse
-from gslb.model.findings import parse_names
 
 # One identity may have this many concurrent requests. Further requests get 503.
 REQUESTS_MAX = 64
@@ -75,88 +66,25 @@ BUNDLE_PATH = "/bundle"
 APPLY_PATHS = frozenset({"/rollout", BUNDLE_PATH})
 # Like dry runs, these routes may take a second, so each identity runs one at a time.
 EXPENSIVE = frozenset({"/drain-cost", "/clients", CONFIG})
-# Only this many of them may wait for a reload, so that a long one doesn't block the others.
-RELOADS_MAX = 32
+
 BODY_MAX_BYTES = 4096
 BODY_MAX_S = 15.0
 LARGE_BODY_MAX_S = 120.0
 OPENAPI = "/openapi.json"
 # An error message quotes at most this much of the request's path.
 PATH_MAX_CHARACTERS = 256
-METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
+
 
 _Caller = tuple[Identity, str | None]  # perhaps with its address
 
 
-class NodeView(Protocol):
-    """The interface that the admin API needs from a node."""
-
-    name: str
-
-    def metrics(self) -> bytes:
-        """Return the metrics in the Prometheus text format."""
-
-    def status(self) -> JsonObject:
-        """Return the complete state of the node: the fields of all `status_sections`."""
-
-    def status_sections(self) -> Sequence[type]:
-        """Return the dataclasses that make up the status."""
-
-    def health(self) -> Readiness:
-        """Return whether the node is serving."""
-
-    def startup(self) -> Startup:
-        """Return whether the node has all that it needs for correct answers."""
-
-    def explain(self, name: str, client: str, without: str = "") -> Explanation:
-        """Explain the answer that a client gets for the service `name`.
-
-        If `without` names a region, that region is assumed to be down.
-
-        Raises:
-            GslbError: If there is no such service or client.
-        """
-
-    async def answers(self) -> AnswersResponse:
-        """Return the answers for a sample of clients (control/plans/comparison/answers.py)."""
-
-    async def reload(
-        self, *, accepted: frozenset[str], skip_canary: bool, author: str
-    ) -> ReloadResult:
-        """Reload the configuration.
-
-        Args:
-            accepted: The findings that the operator accepts.
-            skip_canary: Confirm it without a trial.
-            author: Who requested the reload.
-
-        Raises:
-            ConfigError: If the configuration is rejected. Nothing has changed in that case.
-        """
-
-    async def roll_back(self, *, accepted: frozenset[str], author: str) -> ReloadResult:
-        """Restore this node's previous configuration. Raises ConfigError if there is none."""
-
-    def restart(self, author: str) -> RestartAccepted:
-        """Start a restart in place. Raises GslbError if the node can't do that."""
-
-    async def preview_reload(self, *, accepted: frozenset[str]) -> ReloadPreview:
-        """Preview `reload`."""
-
-    async def preview_rollback(self, *, accepted: frozenset[str]) -> ReloadPreview:
-        """Preview `roll_back`."""
-
-    async def preview_restart(self) -> ReloadPreview:
-        """Preview `restart`."""
-
-
 class AdminApi:
-    """Implements access control and the node-wide endpoints for one listening socket.
+    """Implements access control for one listening socket.
 
     `make_app` installs `guard` as the middleware, so it also protects the endpoints of components.
 
     Args:
-        node: Provides the node's state, and carries out its commands.
+        node: The name of the node.
         access: Returns the current access settings.
         socket_path: The path of the node's Unix socket; "" if it has none.
         trusted: Whether these handlers serve the Unix socket.
@@ -165,7 +93,7 @@ class AdminApi:
 
     def __init__(
         self,
-        node: NodeView,
+        node: str,
         access: Callable[[], AdminAccess],
         socket_path: str,
         *,
@@ -176,14 +104,12 @@ class AdminApi:
         self._node = node
         self._access = access
         self._trusted = trusted
-        self._has_socket = bool(socket_path)
-        if socket_path:
+        self._socket: AdminSocket | None = None
+        if Path(socket_path).is_socket():  # the file may have been deleted
+            self._socket = unix_socket.describe(socket_path)
             self._socket_permission_text = unix_socket.permission(socket_path)
         else:
             self._socket_permission_text = "this node has no Unix socket"
-
-        self._answers_future: asyncio.Future[AnswersResponse] | None = None
-        self._pending_reloads = 0
 
         # Requests are limited by identity. All clients without a token share one.
         self._active_requests = Counter[_Caller]()
@@ -207,6 +133,7 @@ class AdminApi:
 
             # A long-running handler can call this to find out whether the access still holds.
             request[STILL_ALLOWED] = lambda: self._check_access(request) is None
+            request[FROM_OWN_HOST] = self._trusted or (not self._socket and self._is_local(request))
             return await self._serve(request, handler)
         except web.HTTPException as error:
             # aiohttp also uses exceptions for responses that aren't errors, such as redirects.
@@ -302,56 +229,24 @@ class AdminApi:
 
     # Handlers
 
-    def add_routes(self, router: web.UrlDispatcher, api: Operations) -> None:
-        """Add the dashboard, and the endpoints for the whole node."""
-        router.add_get("/", partial(self._serve_index, api))
-        static_files.add_routes(router)
-        node = self._node
+    def make_app(self, routes: Iterable[Callable[[Operations], None]]) -> web.Application:
+        """Create the application, with the dashboard and the endpoints that `routes` add."""
+        app = web.Application(middlewares=[self.guard], client_max_size=BODY_MAX_BYTES)
+        app.on_response_prepare.append(_add_headers)
 
-        api.get_unversioned(
-            "/healthz", "Whether this node is ready: 200 or 503", self._report_health, is_probe=True
-        )
-        api.get_unversioned(
-            "/readyz",
-            "Whether its start is complete, or what it waits for",
-            self._report_startup,
-            is_probe=True,
-        )
-        api.get_unversioned(
-            "/metrics", "Prometheus metrics", self._serve_metrics, media="text/plain"
-        )
+        api = Operations(app.router)
+        app.router.add_get("/", partial(self._serve_index, api))
+        static_files.add_routes(app.router)
+        api.get("/version", "The node's name, version and Unix socket", self._version)
         api.get(OPENAPI, "The OpenAPI document", lambda: openapi.document(api.registered))
         api.get("/session", "The user who is signed in", self._describe_session)
-        api.get(
-            "/status",
-            "The complete state of this node",
-            node.status,
-            sections=node.status_sections(),
-        )
-        api.get("/explain", "Explain the answers that a client gets", self._explain)
-        api.get("/answers", "The answers for a sample of clients, for `gslb plan`", self._answers)
+        demo_api.add_routes(api)
+        for add_routes in routes:
+            add_routes(api)
+        return app
 
-        api.change(
-            "POST",
-            "/reload",
-            "Reload the configuration",
-            self._reload,
-            self._preview_reload,
-        )
-        api.change(
-            "POST",
-            "/rollback",
-            "Roll back this node to its previous configuration; only on its own host",
-            self._roll_back,
-            self._preview_rollback,
-        )
-        api.change(
-            "POST",
-            "/restart",
-            "Restart this node without losing a request",
-            self._restart,
-            node.preview_restart,
-        )
+    def _version(self) -> NodeVersion:
+        return NodeVersion(self._node, __version__, self._socket)
 
     async def _serve_index(self, api: Operations, request: web.Request) -> web.Response:
         """Serve the dashboard to browsers, and the list of routes to other clients."""
@@ -359,71 +254,6 @@ class AdminApi:
             return static_files.serve(static_files.INDEX)
         routes = sorted(f"{operation.method} {operation.path}" for operation in api.registered)
         return respond(ApiIndex(V1 + OPENAPI, routes))
-
-    async def _serve_metrics(self) -> web.Response:
-        return web.Response(body=self._node.metrics(), headers={hdrs.CONTENT_TYPE: METRICS_TYPE})
-
-    def _report_health(self) -> Reply[Readiness]:
-        readiness = self._node.health()
-        return Reply(readiness, 200 if readiness.ok else 503)
-
-    def _report_startup(self) -> Reply[Startup]:
-        startup = self._node.startup()
-        return Reply(startup, 200 if startup.ok else 503)
-
-    def _explain(self, query: ExplainQuery) -> Explanation:
-        return self._node.explain(query.name, query.client, query.without)
-
-    async def _answers(self) -> AnswersResponse:
-        """Return the answers for a sample of clients.
-
-        Concurrent requests share one computation, because a reload has to wait for it.
-        """
-        if self._answers_future is None or self._answers_future.done():
-            self._answers_future = asyncio.ensure_future(self._node.answers())
-
-        # Shield the computation, so that a cancelled request doesn't cancel it for the others.
-        return await asyncio.shield(self._answers_future)
-
-    async def _reload(self, query: ReloadQuery) -> ReloadResult:
-        """Reload the configuration, and respond with the result.
-
-        The reload reads the files after this request has arrived.
-        """
-        accepted = parse_names(query.accept)
-        if self._pending_reloads >= RELOADS_MAX:
-            raise web.HTTPServiceUnavailable(
-                reason=f"{RELOADS_MAX} requests are waiting for a reload",
-                headers={hdrs.RETRY_AFTER: "1"},
-            )
-
-        self._pending_reloads += 1
-        try:
-            skip_canary = query.skip_canary == "yes"
-            return await self._node.reload(
-                accepted=accepted, skip_canary=skip_canary, author=query.author[:AUTHOR_MAX]
-            )
-        finally:
-            self._pending_reloads -= 1
-
-    async def _preview_reload(self, query: ReloadQuery) -> ReloadPreview:
-        return await self._node.preview_reload(accepted=parse_names(query.accept))
-
-    async def _roll_back(self, request: web.Request, query: AcceptQuery) -> ReloadResult:
-        """Respond once the node uses the previous configuration."""
-        # A stolen token must neither bring back other credentials, nor end the trial that revokes
-        # it, not even through a local proxy.
-        if not (self._trusted or (not self._has_socket and self._is_local(request))):
-            raise ChangeRefused("this needs the deploy key, or root on the node's host", 403)
-        accepted = parse_names(query.accept)
-        return await self._node.roll_back(accepted=accepted, author=query.author[:AUTHOR_MAX])
-
-    async def _preview_rollback(self, query: AcceptQuery) -> ReloadPreview:
-        return await self._node.preview_rollback(accepted=parse_names(query.accept))
-
-    async def _restart(self, query: NodeCommandQuery) -> Reply[RestartAccepted]:
-        """Respond before the restart, which then increases `incarnation` in `/status`."""
-        return Reply(self._node.restart(query.author[:AUTHOR_MAX]), 202)
 
 
 def _is_upload(request: web.Request) -> bool:
@@ -493,41 +323,3 @@ def _error(status: int, message: str, *, headers: Mapping[istr, str] | None = No
 async def _add_headers(_: web.Request, response: web.StreamResponse) -> None:
     response.headers[hdrs.SERVER] = "gslb"
     response.headers[hdrs.CACHE_CONTROL] = "no-store"
-
-
-def make_app(
-    node: NodeView,
-    routes: Iterable[Callable[[Operations], None]] = (),
-    *,
-    access: Callable[[], AdminAccess] = AdminAccess,
-    socket_path: str = "",
-    trusted: bool = False,
-    outdated: Callable[[bool], str] = lambda _: "",
-) -> web.Application:
-    """Create the application for one listening socket of a node.
-
-    Args:
-        node: Provides the node's state, and carries out its commands.
-        routes: Functions that add the endpoints of components.
-        access: Returns the current access settings.
-        socket_path: The path of the node's Unix socket; "" if it has none.
-        trusted: Whether this application serves the Unix socket.
-        outdated: Given whether a request is a change, returns why its token can't be trusted, or "".
-    """
-    # The socket file may have been deleted.
-    socket_path = socket_path if Path(socket_path).is_socket() else ""
-    admin = AdminApi(node, access, socket_path, trusted=trusted, outdated=outdated)
-    admin_socket = unix_socket.describe(socket_path) if socket_path else None
-
-    def version() -> NodeVersion:
-        return NodeVersion(node.name, __version__, admin_socket)
-
-    app = web.Application(middlewares=[admin.guard], client_max_size=BODY_MAX_BYTES)
-    app.on_response_prepare.append(_add_headers)
-    api = Operations(app.router)
-    api.get_unversioned("/version", "The node's name, version and Unix socket", version)
-    admin.add_routes(app.router, api)
-    demo_api.add_routes(api)
-    for add_routes in routes:
-        add_routes(api)
-    return app

@@ -22,7 +22,7 @@ from pydantic import ValidationError
 from gslb import __version__
 from gslb.admin import unix_socket
 from gslb.admin.access_file import AccessUrl, AdminUrl, certificate_fingerprint
-from gslb.admin.operators import CONFIG, OPEN_PATHS, V1
+from gslb.admin.operators import CONFIG, V1, full_path
 from gslb.admin.responses import NodeVersion
 from gslb.balancer.own_address import is_loopback
 from gslb.common import logs
@@ -131,7 +131,7 @@ def request_json(node: AdminUrl, path: str, **options: Any) -> JsonObject:
     """
     if isinstance(node, AccessUrl):
         options |= {"token": node.token, "fingerprint": node.fingerprint}
-    return _request(str(node), path if path in OPEN_PATHS else V1 + path, **options)
+    return _request(str(node), full_path(path), **options)
 
 
 def _request(

@@ -16,7 +16,7 @@ from aiohttp import web
 from multidict import istr
 
 from gslb.admin import unix_socket
-from gslb.admin.operators import V1, Identity
+from gslb.admin.operators import Identity, full_path
 from gslb.admin.request_schema import ChangeQuery, read, read_query
 from gslb.common import json_documents
 from gslb.model.keys import StrictModel
@@ -26,6 +26,8 @@ T = TypeVar("T")
 IDENTITY = web.RequestKey("identity", Identity)
 # Repeats the permission check, because a token can be revoked during a long request.
 STILL_ALLOWED: web.RequestKey[Callable[[], bool]] = web.RequestKey("still_allowed")
+# Whether it came over the Unix socket. Only a node that has none accepts loopback instead.
+FROM_OWN_HOST = web.RequestKey("from_own_host", bool)
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 Function = Callable[..., object]
 JSON = "application/json"
@@ -183,27 +185,21 @@ class Operations:
         *,
         media: str = JSON,
         sections: Sequence[type] = (),
+        is_probe: bool = False,
     ) -> None:
-        """Add a read-only operation under `/v1`. See Operation for the arguments."""
-        self._add(Operation("GET", V1 + path, summary, handler, media=media, sections=sections))
+        """Add a read-only operation. See Operation for the arguments."""
+        path = full_path(path)
+        self._add(
+            Operation(
+                "GET", path, summary, handler, media=media, sections=sections, is_probe=is_probe
+            )
+        )
 
     def change(
         self, method: str, path: str, summary: str, handler: Function, preview: Function
     ) -> None:
-        """Add a change under `/v1`. `preview` handles its dry runs."""
-        self._add(Operation(method, V1 + path, summary, handler, preview))
-
-    def get_unversioned(
-        self,
-        path: str,
-        summary: str,
-        handler: Function,
-        *,
-        media: str = JSON,
-        is_probe: bool = False,
-    ) -> None:
-        """Add a read-only operation whose path never changes, for health checks and monitoring."""
-        self._add(Operation("GET", path, summary, handler, media=media, is_probe=is_probe))
+        """Add a change. `preview` handles its dry runs."""
+        self._add(Operation(method, full_path(path), summary, handler, preview))
 
     def _add(self, operation: Operation) -> None:
         self.registered.append(operation)

@@ -53,6 +53,11 @@ READER = Identity("", "read")  # on this host, without a token
 SOCKET_USER = Identity("", "operate")  # on the Unix socket, without a token
 
 
+def full_path(path: str) -> str:
+    """Add the version to a path. Those for health checks and monitoring never change."""
+    return path if path in {*OPEN_PATHS, METRICS} else V1 + path
+
+
 def fingerprint(token: str) -> str:
     """Return the hash of a token that gslb.yaml stores. Tokens are random, so it can be fast."""
     return "sha256:" + sha256(token.encode("utf-8", "surrogatepass")).hexdigest()

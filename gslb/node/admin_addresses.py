@@ -9,7 +9,7 @@ import socket
 import ssl
 from collections.abc import Awaitable, Callable, Sequence
 
-from gslb.admin.api import NodeView, make_app
+from gslb.admin.api import AdminApi
 from gslb.admin.handlers import Operations
 from gslb.admin.server import AdminServer
 from gslb.common.tasks import run_once
@@ -44,19 +44,19 @@ class AdminAddresses:
         self._servers: list[AdminServer] = []
         self._retries: asyncio.Task[None] | None = None
 
-    async def start(self, view: NodeView, routes: Sequence[Callable[[Operations], None]]) -> None:
-        """Serve `view`, and the endpoints that `routes` add."""
+    async def start(self, routes: Sequence[Callable[[Operations], None]]) -> None:
+        """Serve the endpoints that `routes` add."""
 
         async def serve(sock: socket.socket) -> None:
             trusted = sock.family == socket.AF_UNIX
-            app = make_app(
-                view,
-                routes,
+            api = AdminApi(
+                self._context.node,
                 access=lambda: self._reloads.plans.config.admin,
                 outdated=self._reloads.outdated,
                 socket_path=self._context.sockets.admin_path,
                 trusted=trusted,
             )
+            app = api.make_app(routes)
             server = (
                 AdminServer(app, sock) if trusted else AdminServer(app, sock, self._tls_context)
             )

@@ -60,7 +60,7 @@ from gslb.control.rollout.client_watch import ClientWatch
 from gslb.control.rollout.component import Rollout
 from gslb.control.rollout.config_map import ConfigMapReloads
 from gslb.control.rollout.geo_updates import GeoUpdates
-from gslb.control.rollout.previews import ReloadPreviews
+from gslb.control.rollout.reload_api import ReloadApi
 from gslb.control.rollout.server_precheck import ServerPreCheck
 from gslb.control.state_files import StateFiles
 from gslb.control.status.api import TOTALS, AdminView
@@ -127,13 +127,12 @@ class Components:
         plans = self.plans
         self.view = AdminView(
             context,
-            self.reloads,
+            plans,
             publisher,
             self.workers,
             self.regions,
             self.all,
             unpack(last_totals) if last_totals is not None else {},
-            ReloadPreviews(self.reloads),
             self._cluster,
         )
         bundles = BundleSync(context, self.reloads, self.members)
@@ -142,12 +141,14 @@ class Components:
             # The configuration
             plans,
             self.reloads,
+            ReloadApi(context, self.reloads, self.store.sync.outbox),
             ConfigMapReloads(context.config_directory, self.reloads),
             bundles,
             bundles.transfers,
             RolloutApi(context, self.reloads, bundles, self.members),
             GeoUpdates(plans),
             # This node, problems and alerts
+            self.view,
             self.workers,
             self._host,
             NodeMonitor(context, plans, self._host, self.members, self.store.watchers),

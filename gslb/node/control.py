@@ -84,7 +84,7 @@ class Control:
         for component in components.all:
             self._tasks.append(keep_running(type(component).__name__, component.run))
         routes = [component.add_routes for component in components.all]
-        await self._admin.start(components.view, routes)
+        await self._admin.start(routes)
         if components.reloads.has_missed_reload():
             self.on_sighup()
 

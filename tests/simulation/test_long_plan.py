@@ -1,6 +1,6 @@
 """The plan of a change with more effects than it can list."""
 
-from gslb.control.rollout.previews import CHANGES_MAX
+from gslb.control.rollout.reload_api import CHANGES_MAX
 from tests.simulation.bundles import apply_command, use_bundles
 from tests.simulation.helpers import configure, start
 

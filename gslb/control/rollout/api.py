@@ -27,7 +27,7 @@ from gslb.control.rollout.bundles.models import BundlePreview
 from gslb.control.rollout.client_precheck import client_findings
 from gslb.control.rollout.component import Rollout
 from gslb.control.rollout.models import CONFIGURATION, ConfigurationState, RolloutOverview
-from gslb.control.rollout.previews import describe_changes
+from gslb.control.rollout.reload_api import describe_changes
 from gslb.errors import ChangeRefused
 from gslb.model.findings import ConfigFinding, unaccepted
 from gslb.model.identifiers import NodeId

@@ -1,19 +1,22 @@
-"""The admin API's view of a node: `/status`, `/explain`, `/metrics`, `/healthz` and `/restart`."""
+"""The admin API's view of a node: `/status`, `/explain`, `/answers`, `/metrics` and `/healthz`."""
 
 from __future__ import annotations
 
-import logging
+import asyncio
 import platform
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import is_dataclass, replace
 from typing import Literal, get_type_hints
 
+from aiohttp import hdrs, web
+
 from gslb import __version__
 from gslb.admin.explanation import Explanation
-from gslb.admin.reload_responses import ReloadPreview, ReloadResult, RestartAccepted
+from gslb.admin.handlers import Operations, Reply
+from gslb.admin.operators import METRICS
+from gslb.admin.request_schema import ExplainQuery
 from gslb.admin.responses import Readiness, Startup
-from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject, json_fields
 from gslb.common.metrics import Labels
 from gslb.common.tasks import Contained
@@ -21,12 +24,10 @@ from gslb.common.telemetry import Collector, Gauges
 from gslb.control.cluster.nodes.models import NodeStatus, ProcessStatus, ServiceStateSummary
 from gslb.control.cluster.nodes.worker_monitor import WorkerMonitor
 from gslb.control.health.region_monitor import RegionMonitor
-from gslb.control.rollout.component import ReloadRequest, Rollout
-from gslb.control.rollout.previews import ReloadPreviews
+from gslb.control.plans.component import Plans
 from gslb.control.status.component import ClusterMonitor
 from gslb.control.status.explain import CompiledZones, ExplainInput, explain
 from gslb.edge.dns import speedups
-from gslb.errors import NodeError
 from gslb.model import RegionStatus, State, World
 from gslb.model.answer_sample import AnswersResponse
 from gslb.runtime.component import Component
@@ -46,13 +47,11 @@ from gslb.runtime.shared_memory import (
     behind,
 )
 
-log = logging.getLogger("gslb.control")
-
 TOTALS = "totals"  # the key under which the supervisor keeps counters for the next control process
-NO_WORKERS = "a node with workers: 0 can't restart in place: stop it and start it again"
+METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
 
-class AdminView:
+class AdminView(Component):
     """Collects the state of the control components for the admin API.
 
     Args:
@@ -62,34 +61,39 @@ class AdminView:
     def __init__(
         self,
         context: NodeContext,
-        reloads: Rollout,
+        plans: Plans,
         publisher: Publisher,
         workers: WorkerMonitor,
         regions: RegionMonitor,
         components: Sequence[Component],
         past: Mapping[tuple[str, Labels], float],
-        previews: ReloadPreviews,
         cluster: ClusterMonitor,
     ) -> None:
         self._context = context
-        self._plans = reloads.plans
+        self._plans = plans
         self._publisher = publisher
         self._regions = regions
         self._workers = workers
-        self._reloads = reloads
         self._components = components
-        self.name = context.node
         self._gauges = Gauges(past)
-        self._previews = previews
+        self._answers_future: asyncio.Future[AnswersResponse] | None = None
         self._cluster = cluster
         self._started = time.monotonic()
         self._started_unix_s = time.time()
         self._zones = CompiledZones()
-        self._collector = Collector(
-            lambda: context.scoreboard.counters, reloads.plans.series, self._gauges
-        )
+        self._collector = Collector(lambda: context.scoreboard.counters, plans.series, self._gauges)
 
     # Endpoints
+
+    def add_routes(self, api: Operations) -> None:
+        api.get("/healthz", "Whether this node is ready: 200 or 503", self._health, is_probe=True)
+        text = "Whether its start is complete, or what it waits for"
+        api.get("/readyz", text, self._startup, is_probe=True)
+        api.get(METRICS, "Prometheus metrics", self._serve_metrics, media="text/plain")
+        text = "The complete state of this node"
+        api.get("/status", text, self.status, sections=self.status_sections())
+        api.get("/explain", "Explain the answers that a client gets", self._explain)
+        api.get("/answers", "The answers for a sample of clients, for `gslb plan`", self._answers)
 
     def status(self) -> JsonObject:
         """Return the state of this node: the fields of all `status_sections`."""
@@ -157,111 +161,52 @@ class AdminView:
             )
         return processes
 
-    def explain(self, name: str, client: str, without: str = "") -> Explanation:
-        """Explain the answer that a client gets for a name.
-
-        Args:
-            name: The queried host name.
-            client: The client's address or prefix.
-            without: A region to treat as down, if any.
-
-        Raises:
-            ExplainError: If the service is unknown or the client is invalid.
-        """
+    def _explain(self, query: ExplainQuery) -> Explanation:
         status = self._publisher.status
-        if without:
+        if query.without:
             down = RegionStatus(State.DOWN, "assumed to be down")
-            status = replace(status, regions={**status.regions, without: down})
+            status = replace(status, regions={**status.regions, query.without: down})
         world = World(self._plans.plan, status)
         inputs = ExplainInput(
             world, self._plans.locator, self._regions.evidence(), zones=self._zones
         )
-        explanation = explain(inputs, name, client, time.time())
+        explanation = explain(inputs, query.name, query.client, time.time())
         # A worker with a problem may answer differently, so include the state of the workers.
         return replace(
             explanation,
             worker_problems=self._workers.describe().problems,
-            spillover=() if without else self._cluster.describe_spillovers(explanation.name),
+            spillover=() if query.without else self._cluster.describe_spillovers(explanation.name),
         )
 
-    async def answers(self) -> AnswersResponse:
-        """Return the answers that a sample of clients gets under the current Plan."""
-        return await self._plans.answers()
+    async def _answers(self) -> AnswersResponse:
+        """Return the answers for a sample of clients.
 
-    async def reload(
-        self, *, accepted: frozenset[str], skip_canary: bool, author: str
-    ) -> ReloadResult:
-        """Reload the configuration.
-
-        Raises:
-            ConfigError: If the configuration is refused. It lists every problem.
+        Concurrent requests share one computation, because a reload has to wait for it.
         """
-        return await self._reloads.reload(ReloadRequest(accepted, skip_canary, author))
+        if self._answers_future is None or self._answers_future.done():
+            self._answers_future = asyncio.ensure_future(self._plans.answers())
 
-    async def roll_back(self, *, accepted: frozenset[str], author: str) -> ReloadResult:
-        """Roll back this node to its previous configuration.
+        # Shield the computation, so that a cancelled request doesn't cancel it for the others.
+        return await asyncio.shield(self._answers_future)
 
-        Raises:
-            ConfigError: If there is no previous configuration.
-        """
-        return await self._reloads.roll_back(accepted, author)
-
-    async def preview_reload(self, *, accepted: frozenset[str]) -> ReloadPreview:
-        """Preview a reload."""
-        return await self._previews.reload(accepted)
-
-    async def preview_rollback(self, *, accepted: frozenset[str]) -> ReloadPreview:
-        """Preview a rollback."""
-        return await self._previews.rollback(accepted)
-
-    async def preview_restart(self) -> ReloadPreview:
-        """Preview a restart, which applies a new configuration however much it changes."""
-        if self._context.restart is None:
-            return ReloadPreview(allowed=False, problems=[NO_WORKERS])
-        return await self._previews.reload(None)
-
-    def restart(self, author: str) -> RestartAccepted:
-        """Request a restart in place from the supervisor.
-
-        Returns:
-            The node's current identity. Its `incarnation` is greater after the restart.
-
-        Raises:
-            NodeError: If the node runs without workers.
-        """
-        if self._context.restart is None:
-            raise NodeError(NO_WORKERS)
-        node = self._context.node
-        emit(
-            log,
-            "node",
-            node,
-            "restart",
-            f"{node} restarts in place",
-            author=author,
-            level=logging.INFO,
-        )
-        self._context.restart()
-        return RestartAccepted(
-            node=node,
-            version=__version__,
-            incarnation=self.status()["incarnation"],
-            restarts_refused=self._node_status().restarts_refused,
-        )
-
-    def health(self) -> Readiness:
+    def _health(self) -> Reply[Readiness]:
         """Return whether this node is serving: it is if every worker is ready."""
         ready = [process.ready for process in self._processes() if process.role == "worker"]
-        return Readiness(ok=bool(ready) and all(ready), workers=len(ready), ready=sum(ready))
+        ok = bool(ready) and all(ready)
+        return Reply(Readiness(ok, workers=len(ready), ready=sum(ready)), 200 if ok else 503)
 
-    def startup(self) -> Startup:
+    def _startup(self) -> Reply[Startup]:
         """Return whether this node is serving, and no component waits for anything."""
         missing = [component.waiting_for() for component in self._components]
-        if not self.health().ok:
+        if not self._health().body.ok:
             missing.append("its workers")
-        return Startup(ok=not any(missing), waiting_for=[each for each in missing if each])
+        startup = Startup(ok=not any(missing), waiting_for=[each for each in missing if each])
+        return Reply(startup, 200 if startup.ok else 503)
 
     # Metrics
+
+    def _serve_metrics(self) -> web.Response:
+        return web.Response(body=self.metrics(), headers={hdrs.CONTENT_TYPE: METRICS_TYPE})
 
     def metrics(self) -> bytes:
         """Return this node's metrics in the Prometheus text format, summed over its workers."""

@@ -11,7 +11,7 @@ import re
 import socket
 import subprocess
 import zlib
-from dataclasses import replace
+from dataclasses import astuple, replace
 from functools import partial
 from types import SimpleNamespace
 
@@ -26,28 +26,34 @@ from gslb import __version__
 from gslb.admin import api as admin
 from gslb.admin import operators, unix_socket
 from gslb.admin import server as admin_server
-from gslb.admin.api import make_app
 from gslb.admin.reload_responses import ReloadPreview
-from gslb.admin.responses import Readiness, Startup
+from gslb.admin.request_schema import ExplainQuery
 from gslb.admin.server import AdminServer
 from gslb.common.json_documents import to_json
+from gslb.control.rollout import reload_api
 from gslb.control.status import dashboard_feed as page_feed
+from gslb.control.status.api import AdminView
 from gslb.control.status.cluster_view import cluster_view
 from gslb.errors import ConfigError, ConfigProblem, GslbError
 from gslb.model import AdminAccess, Operator
 from gslb.model.listeners import ADMIN_SOCKET_PREFIX
+from gslb.runtime.shared_memory import REFUSED
 from gslb.runtime.sockets import open_unix
 from tests.support.cluster_facts import facts
 from tests.support.proxy_harness import until
 from tests.support.sandbox import patience
 
 TOKEN = {"Authorization": "Bearer sesame"}
+STATUS = {"node": "edge-1", "regions": {"eu": {"state": "up", "reason": "ünï"}}}
 
 
 class Node:
-    """A node as the admin API sees it."""
+    """What the endpoints need of a node: its context, its Plans, its rollout and its outbox."""
 
-    name = "edge-1"
+    node = "edge-1"
+    incarnation = 7
+    scoreboard = SimpleNamespace(rows=[SimpleNamespace(header={REFUSED: 0})])
+    plans = series = None
 
     def __init__(self):
         self.ok = True
@@ -57,38 +63,21 @@ class Node:
         self.samples = 0
         self.orders = 0  # of every kind
 
-    def metrics(self):
-        return b"# HELP gslb_store_up x\n# TYPE gslb_store_up gauge\ngslb_store_up 0.0\n"
-
-    def status(self):
-        return {"node": "edge-1", "regions": {"eu": {"state": "up", "reason": "ünï"}}}
-
-    def status_sections(self):
-        return []
-
-    def health(self):
-        return Readiness(self.ok, workers=1, ready=int(self.ok))
-
-    def startup(self):
-        return Startup(self.ok, [] if self.ok else ["its workers"])
-
-    def explain(self, name, client, without=""):
-        if name != "www.example.com":
-            raise GslbError(f"{name!r} is not a service")
-        return {"name": name, "client": client}
-
     async def answers(self):
         self.samples += 1
         if self.gate is not None:
             await self.gate.wait()
         return {"services": {}}
 
-    async def roll_back(self, *, accepted, author):
+    async def roll_back(self, accepted, author):
         self.orders += 1
         return {"plan_generation": self.reloads}
 
-    async def reload(self, *, accepted, skip_canary, author):
-        self.order = accepted, skip_canary, author
+    async def check_rollback(self, accepted):
+        raise ConfigError([ConfigProblem("", 0, "", "no previous configuration", "")])
+
+    async def reload(self, request):
+        self.order = astuple(request)
         self.reloads += 1
         self.orders += 1
         if self.gate is not None:
@@ -97,20 +86,38 @@ class Node:
             raise self.problem
         return {"plan_generation": self.reloads}
 
-    def restart(self, author):
+    def restart(self):
         self.orders += 1
-        if self.problem is not None:
-            raise self.problem
-        return {"incarnation": 7}
 
-    async def preview_reload(self, *, accepted):
+
+class View(AdminView):
+    def __init__(self, node):
+        super().__init__(node, node, None, None, None, [], {}, None)
+        self.node = node
+
+    def metrics(self):
+        return b"# HELP gslb_store_up x\n# TYPE gslb_store_up gauge\ngslb_store_up 0.0\n"
+
+    def status(self):
+        return STATUS
+
+    def _processes(self):
+        return [SimpleNamespace(role="worker", ready=self.node.ok)]
+
+    def _explain(self, query: ExplainQuery):
+        if query.name != "www.example.com":
+            raise GslbError(f"{query.name!r} is not a service")
+        return {"name": query.name, "client": query.client}
+
+
+class Reloads(reload_api.ReloadApi):
+    async def _preview(self, accepted):
         return ReloadPreview(allowed=bool(accepted))
 
-    async def preview_rollback(self, *, accepted):
-        return ReloadPreview(allowed=False)
 
-    async def preview_restart(self):
-        return ReloadPreview(allowed=False)
+def make_app(routes, *, access, socket_path="", trusted=False):
+    api = admin.AdminApi("edge-1", access, socket_path, trusted=trusted, outdated=lambda _: "")
+    return api.make_app(routes)
 
 
 class Served:
@@ -156,7 +163,7 @@ async def serve(tmp_path):
                 sock.close()  # its file is still there
                 sock = socket.create_server(("127.0.0.1", 0))
             app = make_app(
-                node,
+                [View(node).add_routes, Reloads(node, node, node).add_routes],
                 access=partial(with_operator, token, access) if token else access,
                 socket_path=path,
                 trusted=trusted,
@@ -193,7 +200,7 @@ async def guarded(serve):
 
 
 async def test_the_answers_are_json(own):
-    assert await said(own, "/v1/status") == (200, own.node.status())
+    assert await said(own, "/v1/status") == (200, STATUS)
     assert await said(own, "/v1/explain?name=www.example.com&client=81.2.69.142") == (
         200,
         {"name": "www.example.com", "client": "81.2.69.142"},
@@ -205,11 +212,14 @@ async def test_the_answers_are_json(own):
     }
     assert "POST /v1/reload" in (await said(own, "/"))[1]["routes"]
     assert await said(own, "/v1/reload", method="POST") == (200, {"plan_generation": 1})
-    assert await said(own, "/v1/restart", method="POST") == (202, {"incarnation": 7})
-    own.node.problem = GslbError("workers: 0")
+    assert await said(own, "/v1/restart", method="POST") == (
+        202,
+        {"node": "edge-1", "version": __version__, "incarnation": 7, "restarts_refused": 0},
+    )
+    own.node.restart = None
     assert await said(own, "/v1/restart", method="POST") == (
         400,
-        {"error": "workers: 0", "field": None, "remedy": None, "problems": []},
+        {"error": reload_api.NO_WORKERS, "field": None, "remedy": None, "problems": []},
     )
 
 
@@ -320,7 +330,7 @@ async def test_only_the_unix_socket_rolls_back(serve, own):
 
 
 async def test_requests_that_wait_for_a_reload_are_limited(own, monkeypatch):
-    monkeypatch.setattr(admin, "RELOADS_MAX", 2)
+    monkeypatch.setattr(reload_api, "RELOADS_MAX", 2)
     own.node.gate = asyncio.Event()
     waiting = [asyncio.create_task(said(own, "/v1/reload", method="POST")) for _ in range(2)]
     while own.node.reloads < 2:
@@ -333,6 +343,19 @@ async def test_requests_that_wait_for_a_reload_are_limited(own, monkeypatch):
     )
     own.node.gate.set()
     assert [status for status, _ in await asyncio.gather(*waiting)] == [200, 200]
+
+
+async def test_the_waiting_reloads_of_one_operator_do_not_block_another(serve, monkeypatch):
+    monkeypatch.setattr(reload_api, "RELOADS_MAX", 1)
+    own = await serve("sesame", trusted=True)
+    own.node.gate = asyncio.Event()
+    requests = [
+        asyncio.create_task(said(own, "/v1/reload", method="POST", headers=headers))
+        for headers in (TOKEN, {})
+    ]
+    await until(lambda: own.node.reloads == 2)
+    own.node.gate.set()
+    assert [status for status, _ in await asyncio.gather(*requests)] == [200, 200]
 
 
 async def test_concurrent_answers_requests_share_one_computation(api):
@@ -641,7 +664,6 @@ async def test_anonymous_dashboard_stream_limit_does_not_block_operators(monkeyp
         return cluster_view(facts())
 
     app = make_app(
-        Node(),
         [page_feed.DashboardFeed(SimpleNamespace(view=view)).add_routes],
         access=partial(with_operator, "sesame"),
     )
@@ -711,12 +733,12 @@ async def test_an_operator_waits_for_one_dry_run_of_others_at_most(guarded, monk
     running = []
     gate = asyncio.Event()
 
-    async def preview_reload(*, accepted):
+    async def preview_reload(_, accepted):
         running.append(bool(accepted))
         await gate.wait()
         return ReloadPreview(allowed=True)
 
-    monkeypatch.setattr(guarded.node, "preview_reload", preview_reload)
+    monkeypatch.setattr(Reloads, "_preview", preview_reload)
     requests = [
         asyncio.create_task(said(guarded, "/v1/reload?dry_run=yes", method="POST"))
         for _ in range(10)

@@ -44,7 +44,7 @@ MAY_CATCH_ALL = {
     "gslb/store/redis_client.py": 1,
 }
 MAY_START_TASKS = {  # all others use gslb/common/tasks.py, which starts them again
-    "gslb/admin/api.py",  # requests await it
+    "gslb/control/status/api.py",  # requests await it
     "gslb/cli/reload.py",  # a command, and no node
     "gslb/health/probing/runner.py",  # a TaskGroup of single probes, inside such a task
     "gslb/control/dns/dnssec/keys.py",  # the same for the queries of each zone

@@ -1,0 +1,157 @@
+"""The endpoints `POST /reload`, `/rollback` and `/restart`, and their dry runs."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import Counter
+from collections.abc import Collection
+from itertools import chain, islice
+
+from aiohttp import hdrs, web
+
+from gslb import __version__
+from gslb.admin.handlers import FROM_OWN_HOST, IDENTITY, Operations, Reply
+from gslb.admin.operators import Identity
+from gslb.admin.reload_responses import ReloadPreview, ReloadResult, RestartAccepted
+from gslb.admin.request_schema import AcceptQuery, NodeCommandQuery, ReloadQuery
+from gslb.common.events import emit
+from gslb.config.files.revisions import AUTHOR_MAX
+from gslb.config.schema.config import Config
+from gslb.control.cluster.sync.outbox import Outbox
+from gslb.control.plans.changed_settings import changed_settings
+from gslb.control.plans.component import Plans
+from gslb.control.plans.plan_comparison import compare_config
+from gslb.control.rollout.component import ReloadRequest, Rollout
+from gslb.control.rollout.route_changes import lost_routes
+from gslb.errors import ChangeRefused, ConfigError, GeoError, NodeError
+from gslb.model.findings import parse_names
+from gslb.runtime.component import Component
+from gslb.runtime.context import NodeContext
+from gslb.runtime.shared_memory import REFUSED
+
+CHANGES_MAX = 50  # lines in a response
+# Only this many requests of one identity may wait for a reload, so that it can still send others.
+RELOADS_MAX = 32
+NO_WORKERS = "a node with workers: 0 can't restart in place: stop it and start it again"
+
+log = logging.getLogger("gslb.control")
+
+
+class ReloadApi(Component):
+    """Passes the commands of operators to the rollout. A dry run makes the same checks."""
+
+    def __init__(self, context: NodeContext, rollout: Rollout, outbox: Outbox) -> None:
+        self._context = context
+        self._rollout = rollout
+        self._outbox = outbox
+        self._pending_reloads = Counter[Identity]()
+        # One dry run at a time: any user of this host may request one, and it takes a second.
+        self._lock = asyncio.Lock()
+
+    def add_routes(self, api: Operations) -> None:
+        text = "Reload the configuration"
+        api.change("POST", "/reload", text, self._reload, self._preview_reload)
+        text = "Roll back this node to its previous configuration; only on its own host"
+        api.change("POST", "/rollback", text, self._roll_back, self._preview_rollback)
+        text = "Restart this node without losing a request"
+        api.change("POST", "/restart", text, self._restart, self._preview_restart)
+
+    async def _reload(self, request: web.Request, query: ReloadQuery) -> ReloadResult:
+        """Respond with the result of a reload that reads the files after this request has arrived."""
+        options = ReloadRequest(
+            parse_names(query.accept), query.skip_canary == "yes", query.author[:AUTHOR_MAX]
+        )
+        identity = request[IDENTITY]
+        if self._pending_reloads[identity] >= RELOADS_MAX:
+            raise web.HTTPServiceUnavailable(
+                reason=f"{RELOADS_MAX} requests are waiting for a reload",
+                headers={hdrs.RETRY_AFTER: "1"},
+            )
+
+        self._pending_reloads[identity] += 1
+        try:
+            return await self._rollout.reload(options)
+        finally:
+            self._pending_reloads -= Counter([identity])
+
+    async def _roll_back(self, request: web.Request, query: AcceptQuery) -> ReloadResult:
+        """Respond once the node uses the previous configuration."""
+        # A stolen token must neither bring back other credentials, nor end the trial that revokes
+        # it, not even through a local proxy.
+        if not request[FROM_OWN_HOST]:
+            raise ChangeRefused("this needs the deploy key, or root on the node's host", 403)
+        return await self._rollout.roll_back(parse_names(query.accept), query.author[:AUTHOR_MAX])
+
+    def _restart(self, query: NodeCommandQuery) -> Reply[RestartAccepted]:
+        """Respond before the restart in place, which then increases `incarnation` in `/status`."""
+        context = self._context
+        if context.restart is None:
+            raise NodeError(NO_WORKERS)
+        text = f"{context.node} restarts in place"
+        author = query.author[:AUTHOR_MAX]
+        emit(log, "node", context.node, "restart", text, author=author, level=logging.INFO)
+        before = RestartAccepted(
+            node=context.node,
+            version=__version__,
+            incarnation=self._outbox.incarnation,
+            restarts_refused=context.scoreboard.rows[0].header[REFUSED],
+        )
+        context.restart()
+        return Reply(before, 202)
+
+    # Dry runs
+
+    async def _preview_reload(self, query: ReloadQuery) -> ReloadPreview:
+        return await self._preview(parse_names(query.accept))
+
+    async def _preview_restart(self) -> ReloadPreview:
+        """Preview a restart, which applies a new configuration however much it changes."""
+        if self._context.restart is None:
+            return ReloadPreview(allowed=False, problems=[NO_WORKERS])
+        return await self._preview(None)
+
+    async def _preview(self, accepted: Collection[str] | None) -> ReloadPreview:
+        """Preview a reload. With None, its impact isn't checked."""
+        rollout = self._rollout
+        plans = rollout.plans
+        saved = plans.revisions.active if rollout.uses_bundles else None
+        changes = []
+        async with self._lock:
+            try:
+                config, revision = await plans.read(saved)
+                changes = await asyncio.to_thread(describe_changes, plans, config)
+                if accepted is not None and saved is None:
+                    await rollout.check_files(config, revision, accepted)
+            except ConfigError as error:
+                problems = list(map(str, error.problems))
+                return ReloadPreview(allowed=False, problems=problems, changes=changes)
+        return ReloadPreview(allowed=True, changes=changes)
+
+    async def _preview_rollback(self, query: AcceptQuery) -> ReloadPreview:
+        accepted = parse_names(query.accept)
+        plans = self._rollout.plans
+        async with self._lock:
+            try:
+                config = await self._rollout.check_rollback(accepted)
+            except ConfigError as error:
+                return ReloadPreview(allowed=False, problems=list(map(str, error.problems)))
+            changes = await asyncio.to_thread(describe_changes, plans, config)
+            keys = await asyncio.to_thread(changed_settings, plans.config, config)
+        changed = [f"changed: {key}" for key in keys[:CHANGES_MAX]]
+        return ReloadPreview(allowed=True, changes=[*changed, *changes])
+
+
+def describe_changes(plans: Plans, config: Config) -> list[str]:
+    """Return what a configuration changes for clients, and what needs a restart. It is slow."""
+    notes = [f"{key} changed: nodes restart in place" for key in plans.needs_restart_for(config)]
+    try:
+        comparison = compare_config(plans.plan, config, plans.recent.sample())
+    except GeoError as error:
+        return [*notes, f"the answers for clients can't be compared: {error}"]
+    routes = (finding.text for finding in lost_routes(plans.config, config))
+    texts = chain(routes, comparison.texts())
+    notes += islice(texts, CHANGES_MAX)
+    if more := sum(1 for _ in texts):
+        notes.append(f"and {more} more changes")
+    return notes
