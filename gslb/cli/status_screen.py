@@ -24,7 +24,6 @@ ROWS_MAX = 10  # in each section
 EVENT_TEXT_MAX = 200  # characters; `gslb history` has the rest
 EVENT_TEXT_MIN = 10  # columns, however narrow the screen is
 REASON_MIN = 6  # an event's reason is omitted if fewer columns are left
-FORWARDED_MIN = 0.01  # sessions and single retries forward a few requests all the time
 REGION_COLUMNS = "name", "state", "servers", "sent by DNS", "served", "req/s", "errors", "p95"
 
 # The only styles. A colour is always accompanied by a word with the same meaning.
@@ -172,11 +171,7 @@ class StatusScreen:
         return _Section("Regions (all services)", rows, weight=2, header=(("", "", header),))
 
     def _region_notes(self, region: ClusterRegion) -> str:
-        rows = [
-            row
-            for row in self._cluster.forwarded
-            if row.region == region.name and row.fraction >= FORWARDED_MIN
-        ]
+        rows = [row for row in self._cluster.forwarded if row.region == region.name]
         # The headline is about single services, so name them unless there are too many.
         by_service = [row for row in rows if row.service]
         totals = [row for row in rows if not row.service]

@@ -8,8 +8,6 @@ const CHANGING_CLIENTS_INTERVAL_MS = 5000;
 const RECONNECT_DELAY_MS = 2000;
 const STREAM_TIMEOUT_MS = 12_000;
 const REORDER_WINDOW_MS = 5000;
-// Sessions and single retries forward a few requests all the time.
-const FORWARDED_MIN = 0.01;
 const TOKEN_KEY = "token";
 
 /** A response with an error status. */
@@ -290,7 +288,7 @@ export function regionShares(service = "", period = "current") {
 
 /** The requests of a service that regions forward to each other. */
 export const forwarded = (service = "") =>
-  state.cluster.forwarded.filter((row) => row.service === service && row.fraction >= FORWARDED_MIN);
+  state.cluster.forwarded.filter((row) => row.service === service);
 
 /** Turns the shares of clients that DNS sends to each region into those that each region serves. */
 export function afterForwarding(byDns, service) {

@@ -83,7 +83,7 @@ class ForwardedTraffic:
     service: Annotated[str, doc("empty for the total of all services")]
     region: str
     destination: str
-    fraction: Annotated[float, doc("of the requests that arrive at `region`")]
+    fraction: Annotated[float, doc("of the requests that arrive at `region`; at least 0.01")]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -18,6 +18,7 @@ from gslb.health.spillover_controller import DNS_ONLY_STEP
 from gslb.model import SpilloverCause, State
 
 ALL_SERVICES = ""
+FORWARDED_MIN = 0.01  # sessions and single retries forward a few requests all the time
 
 
 @dataclass(slots=True)
@@ -126,7 +127,8 @@ def forwarded_traffic(facts: ClusterFacts) -> list[ForwardedTraffic]:
         ForwardedTraffic(service, region, destination, rate / flow.received_per_s)
         for (service, region), flow in sorted(flows.items())
         for destination, rate in sorted(flow.forwarded_per_s.items())
-        if rate and region in facts.regions and destination in facts.regions
+        if rate and rate / flow.received_per_s >= FORWARDED_MIN
+        if region in facts.regions and destination in facts.regions
     ]
 
 

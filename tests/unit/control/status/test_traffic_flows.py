@@ -35,6 +35,16 @@ def test_forwarding_for_a_drain_is_shown_but_is_no_spillover():
     assert spillovers(cluster(cause=None)) == []
 
 
+def test_a_few_forwarded_requests_are_left_out():
+    def fractions(rate):
+        traffic = {"received_per_s": 100.0, "forwarded_per_s": {"us-east": rate}}
+        given = facts(nodes={"eu-west/a": node("eu-west", traffic=traffic)})
+        return [row.fraction for row in forwarded_traffic(given)]
+
+    assert fractions(0.9) == []
+    assert fractions(1.0) == [0.01]
+
+
 def test_other_services_and_unknown_regions_are_left_out():
     assert spillovers(cluster(), "api") == []
     assert forwarded_traffic(cluster(destination="removed")) == []
