@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Annotated, Self
+from typing import Annotated
 
 from gslb.health.evidence import RegionEvidence
-from gslb.model import Location, State, TrafficWeight
+from gslb.model import State, TrafficWeight
 from gslb.model.keys import doc
 
 FRONT_DOOR = "front door"  # its key in `Explanation.answers`
@@ -23,17 +23,6 @@ class NamedLocation:
     continent: str
     subdivision: Annotated[str, doc("the ISO 3166-2 code without the country")]
     name: Annotated[str, doc("such as the name of a city")]
-
-    @classmethod
-    def from_location(cls, location: Location, name: str) -> Self:
-        return cls(
-            latitude=location.latitude,
-            longitude=location.longitude,
-            country=location.country,
-            continent=location.continent,
-            subdivision=location.subdivision,
-            name=name,
-        )
 
 
 @dataclass(frozen=True, slots=True)

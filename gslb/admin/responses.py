@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from typing import Annotated, Self
 
 from gslb.errors import ConfigProblem
@@ -24,14 +24,7 @@ class ConfigProblemDetail:
 
     @classmethod
     def from_problem(cls, problem: ConfigProblem) -> Self:
-        return cls(
-            file=problem.file,
-            line=problem.line,
-            path=problem.path,
-            message=problem.message,
-            remedy=problem.remedy,
-            text=str(problem),
-        )
+        return cls(**asdict(problem), text=str(problem))
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,7 @@ from typing import Any
 from gslb.control.problems.merge import ClusterProblem
 from gslb.control.status.cluster_facts import ClusterFacts, NodeFacts, RegionFacts
 from gslb.control.status.cluster_responses import ClusterNodeState, ClusterOverride
-from gslb.control.status.component import node_report
+from gslb.control.status.component import node_facts
 from gslb.control.status.history.models import EventResponse
 from gslb.model import Location, Region, Service, State, Status
 from gslb.model.alerts import AlertLevel
@@ -21,12 +21,7 @@ def node(region: str = "", state: str = "up", *, at_s: float = NOW_S, **report: 
     """A region node reports its requests unless `traffic` is None."""
     traffic = report.pop("traffic", {"requests_per_s": 100.0, "failing": []})
     report["traffic"] = traffic if region else None
-    return NodeFacts(
-        region,
-        at_s,
-        ClusterNodeState(state),
-        node_report(lambda key: key.read(report)),
-    )
+    return node_facts(region, at_s, ClusterNodeState(state), lambda key: key.read(report))
 
 
 def problem(text: str, level: AlertLevel = "ticket", command: str = "") -> ClusterProblem:

@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from gslb.admin.handlers import Operations
 from gslb.config.compile.plan import safety_rules
 from gslb.control.overrides.component import OverrideControl
-from gslb.control.overrides.models import OverrideChange, OverrideList, OverrideRequest
+from gslb.control.overrides.models import OverrideList, OverrideRequest
 from gslb.control.overrides.previews import OverridePreview, OverridePreviews
 from gslb.control.overrides.safety import SafetyCheck
 from gslb.control.overrides.validation import OverrideValidator
@@ -55,33 +55,29 @@ class OverrideApi(Component):
     def add_routes(self, api: Operations) -> None:
         api.get("/overrides", "List the active overrides", self._list_overrides)
         summary = "Set or remove an override of a region, a service in a region, a pool or a server"
-        api.change("POST", "/overrides", summary, self._set_override, self._preview)
+        api.change("POST", "/overrides", summary, self.apply, self._preview)
 
     def _list_overrides(self) -> OverrideList:
         return OverrideList(self._control.describe().overrides, self._control.overrides.refused)
 
-    def _set_override(self, body: OverrideRequest) -> OverrideList:
-        return self.apply(body.to_change())
-
     async def _preview(self, body: OverrideRequest) -> OverridePreview:
-        change = body.to_change()
-        target, violation = self.check(change)
-        return await self._previews.preview(change, target, violation)
+        target, violation = self.check(body)
+        return await self._previews.preview(body, target, violation)
 
-    def apply(self, change: OverrideChange) -> OverrideList:
+    def apply(self, body: OverrideRequest) -> OverrideList:
         """Set or remove an override, and return all active ones.
 
         Raises:
             ChangeRefused: The change is invalid, or breaks a safety rule without `break_glass`.
         """
-        target, violation = self.check(change)
-        if violation and not change.break_glass:
+        target, violation = self.check(body)
+        if violation and not body.break_glass:
             message = f"{violation}; --break-glass ignores this rule, and is recorded"
             raise ChangeRefused(message, 409, "target")
-        self._control.apply(change, target, violation)
+        self._control.apply(body, target, violation)
         return self._list_overrides()
 
-    def check(self, change: OverrideChange) -> tuple[OverrideTarget, str]:
+    def check(self, body: OverrideRequest) -> tuple[OverrideTarget, str]:
         """Return the normalized target, and the safety rule that the change would break, or "".
 
         Raises:
@@ -100,8 +96,8 @@ class OverrideApi(Component):
             remote_servers=self._remote_servers(),
             claims=self._publisher.status.claims,
         )
-        target = validator.validate(change)
+        target = validator.validate(body)
         safety = SafetyCheck(
             plan, self._publisher.status, safety_rules(config), self._leaders(), overrides, now_ms
         )
-        return target, safety.violation(target, change.action)
+        return target, safety.violation(target, body.full_action)

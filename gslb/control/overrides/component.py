@@ -23,7 +23,7 @@ from gslb.control.overrides.effects import (
     weight_factors,
 )
 from gslb.control.overrides.failback import failback_drains
-from gslb.control.overrides.models import DRAINED, OVERRIDES, OverrideChange, OverridesStatus
+from gslb.control.overrides.models import DRAINED, OVERRIDES, OverrideRequest, OverridesStatus
 from gslb.control.overrides.problems import forced_up, forgotten_overrides
 from gslb.control.plans.component import Plans
 from gslb.errors import ChangeRefused
@@ -86,7 +86,7 @@ class OverrideControl(Component):
 
     # Changes
 
-    def apply(self, change: OverrideChange, target: OverrideTarget, violation: str) -> None:
+    def apply(self, change: OverrideRequest, target: OverrideTarget, violation: str) -> None:
         """Set or remove an override, save it, and make a new Status.
 
         Args:
@@ -98,15 +98,16 @@ class OverrideControl(Component):
             ChangeRefused: There are too many overrides, or this one would end a hold unnoticed.
         """
         now_ms = self._context.now_ms()
+        author = change.author or "anonymous"
         expires_ms = 0
-        if change.duration_s:
-            expires_ms = now_ms + int(change.duration_s * 1000)
+        if change.duration:
+            expires_ms = now_ms + int(change.duration * 1000)
         sessions_until_ms = 0
-        if change.sessions_until_s is not None:
-            sessions_until_ms = now_ms + int(change.sessions_until_s * 1000)
+        if change.sessions_until is not None:
+            sessions_until_ms = now_ms + int(change.sessions_until * 1000)
         hold_stamp = None
         replaced = self.overrides.entries.get((str(target), False))
-        if replaced is not None and change.action in {"drain", "down"}:
+        if replaced is not None and change.full_action in {"drain", "down"}:
             hold_stamp = replaced.stamp if replaced.is_hold else replaced.hold_stamp
         if hold_stamp is not None:
             if expires_ms:
@@ -116,9 +117,9 @@ class OverrideControl(Component):
         try:
             override = self.overrides.set(
                 str(target),
-                change.action,
+                change.full_action,
                 reason=change.reason,
-                author=change.author,
+                author=author,
                 now_ms=now_ms,
                 expires_ms=expires_ms,
                 broke_glass=bool(violation),
@@ -128,8 +129,8 @@ class OverrideControl(Component):
         except ValueError as error:
             raise ChangeRefused(str(error), 409, "target") from None
         self._emit_change(override, violation)
-        if change.action == "auto":
-            self._release_holds_in(str(target), change.author)
+        if change.full_action == "auto":
+            self._release_holds_in(str(target), author)
         self._save()
         self._evaluate()  # the operator's override counts at once
 

@@ -7,28 +7,15 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator
-from typing import NamedTuple
 
 from gslb.health.overrides import FAILBACK, Overrides
 from gslb.model import OverrideTarget, Plan, service_key
 
 
-class FailbackDrain(NamedTuple):
-    """A drain that delays the return of clients to a region or service that has recovered.
-
-    Attributes:
-        target: The region, or `service@region`.
-        expires_ms: When the drain ends.
-    """
-
-    target: str
-    expires_ms: int
-
-
 def failback_drains(
     recovered: str, plan: Plan, overrides: Overrides, now_ms: int
-) -> Iterator[FailbackDrain]:
-    """Yield the drains to set for a region or service that has recovered.
+) -> Iterator[tuple[str, int]]:
+    """Yield the target and the end of each drain for a region or service that has recovered.
 
     A target that has an operator's override, or is held for manual failback, keeps that instead.
 
@@ -45,7 +32,7 @@ def failback_drains(
         is_kept = existing is not None and (existing.author != FAILBACK or existing.is_hold)
         if existing is not None and is_kept and existing.is_active(now_ms):
             continue
-        yield FailbackDrain(target, now_ms + int(delay_s * 1000))
+        yield target, now_ms + int(delay_s * 1000)
 
 
 def _failback_delays(recovered: str, plan: Plan) -> dict[str, float]:

@@ -23,29 +23,6 @@ from gslb.model.keys import StrictModel, doc
 from gslb.model.units import Duration, DurationRange
 
 
-@dataclass(frozen=True, slots=True)
-class OverrideChange:
-    """An operator's request to set or remove an override.
-
-    Attributes:
-        target: The target, as the operator wrote it.
-        action: See Override.
-        reason: Why the operator sets it.
-        author: The operator.
-        duration_s: When the override expires; None for never.
-        sessions_until_s: When the sessions must leave a draining region; None for never.
-        break_glass: Set it even if it breaks a safety rule.
-    """
-
-    target: str
-    action: str
-    reason: str = ""
-    author: str = ""
-    duration_s: float | None = None
-    sessions_until_s: float | None = None
-    break_glass: bool = False
-
-
 class OverrideRequest(StrictModel):
     """Sets an override. `auto` removes the one on this target, and the holds of a region's services."""
 
@@ -79,17 +56,10 @@ class OverrideRequest(StrictModel):
     ] = None
     break_glass: Annotated[bool, doc("ignore the safety rules; this is recorded")] = False
 
-    def to_change(self) -> OverrideChange:
-        action = weight_action(self.percent) if self.action == "weight" else self.action
-        return OverrideChange(
-            target=self.target,
-            action=action,
-            reason=self.reason,
-            author=self.author or "anonymous",
-            duration_s=self.duration,
-            sessions_until_s=self.sessions_until,
-            break_glass=self.break_glass,
-        )
+    @property
+    def full_action(self) -> str:
+        """The action as an Override has it, such as `weight:50`."""
+        return weight_action(self.percent) if self.action == "weight" else self.action
 
 
 # Responses

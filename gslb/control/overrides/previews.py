@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from typing import Annotated
 
 from gslb.control.overrides.drain_cost_api import DrainCosts
-from gslb.control.overrides.models import DrainCost, LostLogins, OverrideChange, StrandedNames
+from gslb.control.overrides.models import DrainCost, LostLogins, OverrideRequest, StrandedNames
 from gslb.control.plans.comparison.statuses import after_override
 from gslb.control.plans.component import Plans
 from gslb.control.status.client_map import ClientGroup, moved, shares_by_region
@@ -60,13 +60,13 @@ class OverridePreviews:
         self._costs = costs
 
     async def preview(
-        self, change: OverrideChange, target: OverrideTarget, violation: str
+        self, change: OverrideRequest, target: OverrideTarget, violation: str
     ) -> OverridePreview:
         """Return which clients would move where, the new loads, and who would be logged out.
 
         `target` and `violation` are the results of OverrideApi.check.
         """
-        action = change.action
+        action = change.full_action
         preview = OverridePreview(
             target=str(target), action=action, allowed=not violation, violation=violation
         )
@@ -87,7 +87,7 @@ class OverridePreviews:
         )
         cost = DrainCost(())
         if action in {"drain", "down"}:
-            move_sessions = action == "down" or change.sessions_until_s is not None
+            move_sessions = action == "down" or change.sessions_until is not None
             cost = await self._costs.find(target, move_sessions=move_sessions)
         return replace(
             preview,

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from gslb.control.overrides.effects import server_keys
-from gslb.control.overrides.models import OverrideChange
+from gslb.control.overrides.models import OverrideRequest
 from gslb.errors import ChangeRefused
 from gslb.health.overrides import WEIGHT, Override, matches, parse_target
 from gslb.model import OverrideTarget, Plan, service_key
@@ -39,7 +39,7 @@ class OverrideValidator:
     remote_servers: Sequence[str] | None
     claims: Mapping[str, Claims] = field(default_factory=dict)
 
-    def validate(self, change: OverrideChange) -> OverrideTarget:
+    def validate(self, change: OverrideRequest) -> OverrideTarget:
         """Return the target in its normal form, with an alias replaced by its service.
 
         Raises:
@@ -55,11 +55,11 @@ class OverrideValidator:
             # 404, because the commands try all nodes on a host, and an edge may accept it.
             raise ChangeRefused(message, 404, "target")
 
-        if change.action.endswith("auto"):
+        if change.full_action.endswith("auto"):
             self._check_removal(target)
         else:
             self._check_exists(target)
-            _check_weight(target, change.action)
+            _check_weight(target, change.full_action)
         _check_sessions_until(target, change)
         return target
 
@@ -138,15 +138,15 @@ def _check_weight(target: OverrideTarget, action: str) -> None:
         raise ChangeRefused("a region can have no more than 100% of its clients", 400, "action")
 
 
-def _check_sessions_until(target: OverrideTarget, change: OverrideChange) -> None:
-    if change.sessions_until_s is None:
+def _check_sessions_until(target: OverrideTarget, change: OverrideRequest) -> None:
+    if change.sessions_until is None:
         return
-    if change.action != "drain" or target.pool or target.service:
+    if change.full_action != "drain" or target.pool or target.service:
         message = (
             "only the drain of a whole region sends its sessions elsewhere; "
             "a server that drains keeps them"
         )
         raise ChangeRefused(message, 400, "sessions_until")
-    if change.duration_s and change.sessions_until_s >= change.duration_s:
+    if change.duration and change.sessions_until >= change.duration:
         message = "the drain would expire before its session deadline"
         raise ChangeRefused(message, 400, "sessions_until")

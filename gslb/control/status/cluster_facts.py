@@ -14,34 +14,23 @@ from gslb.model import Region, Service, State, Status
 
 
 @dataclass(frozen=True, slots=True)
-class NodeReport:
-    """The fields of a node's report that the status needs. None means not reported.
-
-    Attributes:
-        configuration: Its revisions.
-    """
-
-    version: str | None = None
-    queries_per_s: float | None = None
-    traffic: TrafficReport | None = None
-    configuration: ConfigurationState | None = None
-
-
-@dataclass(frozen=True, slots=True)
 class NodeFacts:
-    """A node that has reported recently.
+    """A node that has reported recently, with its last values. None means not reported.
 
     Attributes:
         region: Its region, or "" for an edge.
         at_s: The Unix time of its last report.
         state: Whether it is still reporting.
-        report: Its last report.
+        configuration: Its revisions.
     """
 
     region: str
     at_s: float
     state: ClusterNodeState
-    report: NodeReport
+    version: str | None = None
+    queries_per_s: float | None = None
+    traffic: TrafficReport | None = None
+    configuration: ConfigurationState | None = None
 
     @property
     def is_reporting(self) -> bool:
@@ -101,8 +90,8 @@ class ClusterFacts:
     def traffic_reports(self) -> Iterator[tuple[str, str, TrafficReport]]:
         """Yield the name, region and traffic of each region node that reports its traffic."""
         for name, node in self.nodes.items():
-            if node.region and node.is_reporting and node.report.traffic is not None:
-                yield name, node.region, node.report.traffic
+            if node.region and node.is_reporting and node.traffic is not None:
+                yield name, node.region, node.traffic
 
     def counted_regions(self) -> set[str]:
         """Return the regions in which at least one node reports its traffic."""

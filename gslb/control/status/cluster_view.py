@@ -14,7 +14,7 @@ from gslb.common.text import NAMES_MAX, quoted, some_names
 from gslb.control.problems.merge import site_of
 from gslb.control.problems.traffic.latency import Histogram, merge, p95_of
 from gslb.control.problems.traffic.models import SERVICES_MAX, ServiceRate, TrafficReport
-from gslb.control.status.cluster_facts import ClusterFacts, NodeFacts, NodeReport, RegionFacts
+from gslb.control.status.cluster_facts import ClusterFacts, NodeFacts, RegionFacts
 from gslb.control.status.cluster_responses import (
     BusyService,
     ClusterNode,
@@ -106,7 +106,7 @@ def _automatic_failback(facts: ClusterFacts) -> Iterator[str]:
 def _configuration_trials(facts: ClusterFacts) -> Iterator[str]:
     nodes_by_author = defaultdict[str, list[str]](list)
     for name, node in facts.nodes.items():
-        candidate = node.report.configuration.candidate if node.report.configuration else None
+        candidate = node.configuration.candidate if node.configuration else None
         if node.is_reporting and candidate and candidate.phase in {"trying", "passed"}:
             nodes_by_author[candidate.author].append(name)
     for author, nodes in sorted(nodes_by_author.items())[:NAMES_MAX]:
@@ -189,7 +189,7 @@ def _queries_per_s(facts: ClusterFacts) -> float | None:
     if facts.isolation_reason and any(edge != facts.node for edge in facts.edges):
         return None
     edges = [node for node in facts.nodes.values() if not node.region and node.is_reporting]
-    rates = [edge.report.queries_per_s for edge in edges if edge.report.queries_per_s is not None]
+    rates = [edge.queries_per_s for edge in edges if edge.queries_per_s is not None]
     return round(sum(rates), 1) if rates and len(rates) == len(edges) else None
 
 
@@ -200,7 +200,7 @@ def _busiest_services(facts: ClusterFacts) -> list[BusyService] | None:
     # The nodes that may have requests for further services: their regions, and those that they list.
     incomplete: list[tuple[str, set[str]]] = []
     for node in nodes:
-        rows = node.report.traffic.services if node.report.traffic else None
+        rows = node.traffic.services if node.traffic else None
         listed = {row.service: row for row in rows or () if row.requests_per_s}
         for service, row in listed.items():
             rates[service].append((node.region, row))
@@ -260,12 +260,12 @@ def node_table(facts: ClusterFacts) -> list[ClusterNode]:
         name = missing.node
         if name not in facts.nodes:
             region = "" if name in facts.edges else name
-            rows.append(_node_row(name, NodeFacts(region, 0.0, missing.state, NodeReport())))
+            rows.append(_node_row(name, NodeFacts(region, 0.0, missing.state)))
     return sorted(rows, key=lambda row: (row.region, row.name))
 
 
 def _node_row(name: str, node: NodeFacts) -> ClusterNode:
-    traffic = node.report.traffic if node.is_reporting else None
+    traffic = node.traffic if node.is_reporting else None
     stats = _request_stats([] if traffic is None else [traffic])
     return ClusterNode(
         name=name,
@@ -273,8 +273,8 @@ def _node_row(name: str, node: NodeFacts) -> ClusterNode:
         region=node.region,
         state=node.state,
         last_seen_unix_s=round(node.at_s, 3) or None,
-        version=node.report.version,
-        queries_per_s=node.report.queries_per_s if node.is_reporting else None,
+        version=node.version,
+        queries_per_s=node.queries_per_s if node.is_reporting else None,
         **json_fields(stats),
     )
 

@@ -22,7 +22,7 @@ from gslb.control.plans.component import Plans
 from gslb.control.problems.component import ProblemList
 from gslb.control.problems.traffic.models import TRAFFIC
 from gslb.control.rollout.models import CONFIGURATION
-from gslb.control.status.cluster_facts import ClusterFacts, NodeFacts, NodeReport, RegionFacts
+from gslb.control.status.cluster_facts import ClusterFacts, NodeFacts, RegionFacts
 from gslb.control.status.cluster_responses import (
     ClusterNodesResponse,
     ClusterNodeState,
@@ -161,10 +161,12 @@ class ClusterMonitor(Component):
         for node, member in self._members.known.items():
             heard_unix_s = unix_s - (now - member.heard_at)
             state = self._state_of(member, now)
-            nodes[node] = NodeFacts(member.region, heard_unix_s, state, node_report(member.get))
-        own = node_report(lambda key: key.read(self._members.own))
-        nodes[self._context.node] = NodeFacts(
-            self._context.region, unix_s, ClusterNodeState.UP, own
+            nodes[node] = node_facts(member.region, heard_unix_s, state, member.get)
+        nodes[self._context.node] = node_facts(
+            self._context.region,
+            unix_s,
+            ClusterNodeState.UP,
+            lambda key: key.read(self._members.own),
         )
         return nodes
 
@@ -281,9 +283,14 @@ class ClusterMonitor(Component):
         return "it answers probes" if is_draining else HEALTHY
 
 
-def node_report(get: Callable[[ReportField[Any]], Any]) -> NodeReport:
-    """Return the values of a node that the status of the cluster needs."""
-    return NodeReport(
+def node_facts(
+    region: str, at_s: float, state: ClusterNodeState, get: Callable[[ReportField[Any]], Any]
+) -> NodeFacts:
+    """Describe a node with those of its values that the status of the cluster needs."""
+    return NodeFacts(
+        region,
+        at_s,
+        state,
         version=get(SUMMARY).get("version"),
         queries_per_s=get(QUERY_RATE),
         traffic=get(TRAFFIC),

@@ -20,6 +20,7 @@ from gslb.admin.explanation import (
     NamedLocation,
     SteeringNote,
 )
+from gslb.common.json_documents import json_fields
 from gslb.config.files.zone_names import zone_of
 from gslb.edge.dns.answers import resolve
 from gslb.edge.dns.wire import AAAA, CLASS_IN, A
@@ -142,8 +143,8 @@ def explain(inputs: ExplainInput, name: str, client_text: str, now: float) -> Ex
 
     named_location = None
     if location:
-        named_location = NamedLocation.from_location(
-            location, inputs.locator.location_name(address, family)
+        named_location = NamedLocation(
+            **json_fields(location), name=inputs.locator.location_name(address, family)
         )
     # The table explains the first answer that has an address.
     shown = next((key for key, one in decisions.items() if one.outcome != "no_address"), 4)

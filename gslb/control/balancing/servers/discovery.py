@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from gslb.common.events import emit
-from gslb.common.json_documents import JsonObject, from_json, to_json
+from gslb.common.json_documents import JsonObject, from_json, json_fields, to_json
 from gslb.common.resolver.client import NoReply, lookup, search, search_names, system_resolvers
 from gslb.common.tasks import keep_running
 from gslb.common.text import counted
@@ -234,17 +234,7 @@ class ServerDiscovery(Component):
 
     def _restore(self, document: JsonObject) -> None:
         for name, rows in from_json(dict[str, list[SavedServer]], document).items():
-            servers = tuple(
-                Server(
-                    row.id,
-                    row.host,
-                    row.port,
-                    row.weight,
-                    priority=row.priority,
-                    draining=row.draining,
-                )
-                for row in rows[:PODS_MAX]
-            )
+            servers = tuple(Server(**json_fields(row)) for row in rows[:PODS_MAX])
             self.pools[name] = DiscoveredPool(servers=servers)
 
     def describe(self) -> DiscoveryStatus:

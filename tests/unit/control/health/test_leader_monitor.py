@@ -18,7 +18,6 @@ from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.health.service_monitor import ServiceMonitor
 from gslb.control.overrides.api import OverrideApi
 from gslb.control.overrides.component import OverrideControl
-from gslb.control.overrides.models import OverrideChange
 from gslb.control.status.explain import ExplainInput, explain
 from gslb.edge.dns.responder import Responder
 from gslb.edge.frontdoor.redirects import Redirects
@@ -31,6 +30,7 @@ from tests.support.config_files import changed, loaded
 from tests.support.counters import local_counters
 from tests.support.members import hear
 from tests.support.node_clock import clock_fields
+from tests.support.overrides import override_request
 from tests.support.traffic_weights import traffic_weight_with
 
 DB = "www.example.com"
@@ -92,7 +92,7 @@ class Edge:
         return self
 
     def rule_against(self, action, target):
-        return self.overrides.check(OverrideChange(target, action))[1]
+        return self.overrides.check(override_request(target, action))[1]
 
     def reply(self):
         responder = Responder(self.world, self.locator, self.counters)

@@ -12,7 +12,6 @@ from gslb.config.load import load
 from gslb.control.cluster.members import Members
 from gslb.control.overrides.api import OverrideApi
 from gslb.control.overrides.component import OverrideControl
-from gslb.control.overrides.models import OverrideChange
 from gslb.errors import ChangeRefused
 from gslb.health.overrides import OVERRIDES_MAX, SafetyRule
 from gslb.model import RegionStatus, State, Status
@@ -20,6 +19,7 @@ from gslb.steering.policies.fence import Fence
 from gslb.store.directory import StateDirectory
 from tests.support.members import hear
 from tests.support.node_clock import clock_fields
+from tests.support.overrides import override_request
 from tests.support.sandbox import ROOT
 from tests.support.snapshots import snapshot
 
@@ -66,7 +66,9 @@ class Node:
         self.applied += 1
 
     def apply(self, target, action, reason="x", **options):
-        return to_json(self.api.apply(OverrideChange(target, action, reason, "ada", **options)))
+        return to_json(
+            self.api.apply(override_request(target, action, reason=reason, author="ada", **options))
+        )
 
     def receive_from(self, other):
         hear(self.members, other.name, other.overrides.report(), 0.0)
@@ -119,7 +121,7 @@ def test_a_server_of_another_region_can_be_named_if_the_override_reaches_it(tmp_
 def test_overrides_survive_a_restart(tmp_path):
     node = Node(tmp_path)
     node.apply("eu-west/web/web-1", "down")
-    node.apply("us-east", "drain", duration_s=3600)
+    node.apply("us-east", "drain", duration=3600)
     node.directory.close()
     again = Node(tmp_path)
     assert again.overrides.servers() == {"web/web-1": (State.DOWN, "x, set by ada")}
@@ -153,7 +155,7 @@ def test_overrides_propagate_and_the_newest_wins(tmp_path):
 
 def test_an_override_expires(tmp_path):
     node = Node(tmp_path)
-    node.apply("us-east", "drain", duration_s=0.05)
+    node.apply("us-east", "drain", duration=0.05)
     deadline = time.monotonic() + 60
     while node.overrides.regions() and time.monotonic() < deadline:
         time.sleep(0.01)
@@ -260,11 +262,11 @@ def test_a_region_name_follows_the_services_behind_it_if_they_agree(tmp_path):
 
 def test_a_drain_says_until_when_sessions_stay(tmp_path):
     node = Node(tmp_path)
-    (row,) = node.apply("eu-west", "drain", sessions_until_s=3600.0)["overrides"]
+    (row,) = node.apply("eu-west", "drain", sessions_until=3600.0)["overrides"]
     assert 3590 < row["sessions_end_in_s"] <= 3600
     share, left_s = node.overrides.sessions()
     assert (share, round(left_s, -1)) == (1.0, 3600)
-    node.apply("ap-south", "drain", sessions_until_s=0.0)
+    node.apply("ap-south", "drain", sessions_until=0.0)
     regions = node.overrides.with_session_shares(STATUS.regions)
     assert {name: region.session_share for name, region in regions.items()} == {
         "eu-west": 1,
@@ -281,14 +283,14 @@ def test_a_drain_says_until_when_sessions_stay(tmp_path):
         ("eu-west/web/web-1", "drain", {}, "a server that drains keeps them"),
         ("www.example.com@eu-west", "drain", {}, "only the drain of a whole region"),
         ("eu-west", "down", {}, "only the drain of a whole region"),
-        ("eu-west", "drain", {"duration_s": 60}, "would expire before"),
+        ("eu-west", "drain", {"duration": 60}, "would expire before"),
     ],
 )
 def test_a_time_for_sessions_that_would_have_no_effect_is_refused(
     tmp_path, target, action, options, reason
 ):
     with pytest.raises(ChangeRefused, match=reason):
-        Node(tmp_path).apply(target, action, sessions_until_s=60.0, **options)
+        Node(tmp_path).apply(target, action, sessions_until=60.0, **options)
 
 
 @pytest.mark.parametrize(

@@ -2,11 +2,11 @@
 
 import pytest
 
-from gslb.control.overrides.models import OverrideChange
 from gslb.control.overrides.validation import OverrideValidator
 from gslb.errors import ChangeRefused
 from gslb.health.overrides import Overrides
 from gslb.model import Location, Plan, Region, Service
+from tests.support.overrides import override_request
 
 REGIONS = {name: Region(name, Location(0, 0), (), (), "") for name in ("eu", "us", "ap")}
 WWW = Service("www", tuple(REGIONS.values()), ())
@@ -15,7 +15,7 @@ PLAN = Plan("test", 1, REGIONS, {"www": WWW}, {})
 
 def validate(target, action, active=()):
     validator = OverrideValidator("edge-1", "", PLAN, False, active, ["us/web/web-1"])
-    return str(validator.validate(OverrideChange(target, action)))
+    return str(validator.validate(override_request(target, action)))
 
 
 @pytest.mark.parametrize("target", ["eu", "*", "www@us", "us/web", "us/web/web-1"])
