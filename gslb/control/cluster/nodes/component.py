@@ -1,7 +1,4 @@
-"""Compares this node with the others, and reports the resources that run out on it.
-
-differences.py decides what differs. Differences and shortages are reported as problems.
-"""
+"""Compares this node with the others. differences.py decides what differs."""
 
 from __future__ import annotations
 
@@ -22,10 +19,8 @@ from gslb.control.cluster.nodes.problems import (
     misread_nodes,
     node_differences,
     old_geo_database,
-    resource_shortages,
 )
 from gslb.control.plans.component import Plans
-from gslb.health.resources import describe
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
@@ -38,11 +33,10 @@ GEO_GRACE_S = 3600.0
 
 
 class NodeMonitor(Component):
-    """Detects differences between nodes, and shortages on this node.
+    """Detects differences between nodes.
 
     Attributes:
         differences: What has differed between nodes for too long.
-        shortages: A description of each resource that runs out, by component.
     """
 
     def __init__(
@@ -64,7 +58,6 @@ class NodeMonitor(Component):
         self._fingerprints: dict[str, str] = {}
         self._summary: dict[str, str] = {}
         self.differences: list[Difference] = []
-        self.shortages: dict[str, str] = {}
 
     async def run(self) -> None:
         while True:
@@ -102,7 +95,6 @@ class NodeMonitor(Component):
         self.differences = self._comparison.update(
             summaries, silent, self._plans.config.reload.canary, now
         )
-        self.shortages = describe(self._context.node, self._host.shortages)
 
     def report(self) -> Mapping[str, object]:
         """Return this node's summary.
@@ -116,14 +108,16 @@ class NodeMonitor(Component):
         yield from node_differences(self.differences)
         senders = *self._members.alive(snapshot.now), *self._watchers.alive(snapshot.now)
         yield from misread_nodes(self._context.node, senders)
-        yield from resource_shortages(self.shortages)
         database = self._plans.geo.locations.database
         is_settled = snapshot.now - self._started_at >= GEO_GRACE_S
         if database is not None and is_settled and self._context.role == "edge":
             yield from old_geo_database(database.build_epoch, self._context.unix_s())
 
     def describe(self) -> NodeMonitorStatus:
-        texts = *(difference.text for difference in self.differences), *self.shortages.values()
+        texts = (
+            *(difference.text for difference in self.differences),
+            *self._host.shortages.values(),
+        )
         return NodeMonitorStatus([text[:TEXT_MAX] for text in texts])
 
 

@@ -11,9 +11,10 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from gslb.control.plans.component import Plans
-from gslb.health.resources import Shortage, Supply, describe, find_shortages
+from gslb.health.resources import Supply, describe, find_shortages
 from gslb.model import Plan
-from gslb.runtime.component import Component
+from gslb.model.problems import Problem
+from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.runtime.host_limits import memory_supplies
 from gslb.runtime.shared_memory import PID
@@ -25,12 +26,12 @@ log = logging.getLogger("gslb.control")
 
 
 class HostMonitor(Component):
-    """Periodically measures this host. `shortages` has the last result."""
+    """Periodically measures this host. `shortages` describes what runs out, by component."""
 
     def __init__(self, context: NodeContext, plans: Plans) -> None:
         self._context = context
         self._plans = plans
-        self.shortages: list[Shortage] = []
+        self.shortages: dict[str, str] = {}
 
     async def run(self) -> None:
         while True:
@@ -41,11 +42,15 @@ class HostMonitor(Component):
 
     def update(self, measured: Iterable[Supply]) -> None:
         """Log each new shortage. One that freezes the host may be over before its alert is due."""
-        known = describe(self._context.node, self.shortages)
-        self.shortages = find_shortages(measured)
-        for component, text in describe(self._context.node, self.shortages).items():
+        known = self.shortages
+        self.shortages = describe(self._context.node, find_shortages(measured))
+        for component, text in self.shortages.items():
             if component not in known:
                 log.warning("%s", text)
+
+    def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
+        for component, text in self.shortages.items():
+            yield Problem("resource_shortage", component, text)
 
 
 def measure(context: NodeContext, plan: Plan) -> list[Supply]:

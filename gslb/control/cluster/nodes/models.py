@@ -14,7 +14,6 @@ from gslb.model.keys import doc
 from gslb.runtime.old_worker_table import OldWorker
 
 SUMMARY_ENTRIES_MAX = 80  # more than config/compile/fingerprints.py makes
-AUTHOR_MAX = 100
 
 SummaryValue = Annotated[
     str, StringConstraints(strict=True, max_length=64, pattern=r"^[A-Za-z0-9.+_-]+$")

@@ -1,4 +1,4 @@
-"""Problems with nodes: missing, lost, different from the others, outdated or short of resources."""
+"""Problems with nodes: missing, lost, different from the others, or outdated."""
 
 from __future__ import annotations
 
@@ -141,12 +141,6 @@ def misread_nodes(node: str, members: Iterable[Member]) -> Iterator[Problem]:
     misread = {member.node: member for member in members if member.invalid}
     for other in sorted(misread)[:MISREAD_SHOWN_MAX]:
         yield Problem("node_differs", f"{other} reports", misread_text(node, misread[other]))
-
-
-def resource_shortages(shortages: Mapping[str, str]) -> Iterator[Problem]:
-    """Report the resources that run out on this node, given a text for each component."""
-    for component, text in shortages.items():
-        yield Problem("resource_shortage", component, text)
 
 
 def old_geo_database(built_s: float, now_s: float) -> Iterator[Problem]:

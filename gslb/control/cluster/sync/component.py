@@ -13,7 +13,6 @@ from gslb.common.logs import LogThrottle
 from gslb.common.metrics import IGNORED
 from gslb.common.report_fields import DECLARED_FIELDS
 from gslb.common.tasks import Contained
-from gslb.config.compile.shared_hosts import own_host
 from gslb.control.cluster.members import DISCOVERY_S
 from gslb.control.cluster.sync.models import StoreStatus
 from gslb.control.cluster.sync.problems import StoreProblems, duplicate_name
@@ -59,7 +58,7 @@ class ReportSync(Component):
             report=self._report,
             raise_incarnation=context.directory.raise_incarnation,
             now_ms=context.now_ms,
-            own_host=own_host(config, context.name, listeners=()),
+            own_host=plans.plan.own_host,
         )
         self.sync = StoreSync(config.state.redis, self.signer, node)
         self.sync.inbox.invalid.connect(self._count_invalid)

@@ -4,7 +4,6 @@ from types import SimpleNamespace
 
 from gslb.control.cluster.members import Members
 from gslb.control.cluster.nodes.component import NodeMonitor
-from gslb.health.resources import Shortage
 from tests.support.members import hear
 
 
@@ -13,8 +12,7 @@ def test_a_lost_node_still_has_a_vote_and_a_stopped_one_has_none():
     plans = SimpleNamespace(
         plan=SimpleNamespace(regions={}), config=SimpleNamespace(reload=SimpleNamespace(canary=0.0))
     )
-    host = SimpleNamespace(shortages=[Shortage("disk", "/", 3)])
-    monitor = NodeMonitor(SimpleNamespace(node="a"), plans, host, members, members)
+    monitor = NodeMonitor(SimpleNamespace(node="a"), plans, None, members, members)
 
     def receive(now, **keys):
         for node, key in keys.items():
@@ -23,7 +21,6 @@ def test_a_lost_node_still_has_a_vote_and_a_stopped_one_has_none():
         return [one.nodes for one in monitor.differences]
 
     assert receive(0.0, b="x", c="x", d="y") == [("d",)]
-    assert list(monitor.shortages) == ["a disk /"]
     assert receive(600.0, d="y") == [("d",)], "b and c are silent"
     for node in "bc":
         hear(members, node, {"summary": {"cookie": "x"}, "stopped_by": ""}, 600.0)

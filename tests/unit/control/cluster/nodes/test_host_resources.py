@@ -71,3 +71,4 @@ def test_a_shortage_is_logged_when_it_begins(caplog):
         f"edge-1: {percent} % of the memory of the host is left; add memory, or use fewer workers"
         for percent in (4, 6)
     ]
+    assert [problem.rule for problem in monitor.find_problems(None)] == ["resource_shortage"]

@@ -3,6 +3,7 @@
 from types import SimpleNamespace
 
 from gslb.control.cluster.sync.component import LOGGED_NODES_MAX, ReportSync
+from gslb.model.regions import UNKNOWN_HOST
 from gslb.runtime.component import Component
 from gslb.runtime.shared_memory import CLOCK_WRONG_MS, Scoreboard
 from tests.support.node_clock import clock_fields
@@ -36,7 +37,8 @@ def start(parts=()):
         scoreboard=Scoreboard(1),
         **clock_fields(),
     )
-    return context, ReportSync(context, SimpleNamespace(config=config), parts)
+    plans = SimpleNamespace(config=config, plan=SimpleNamespace(own_host=UNKNOWN_HOST))
+    return context, ReportSync(context, plans, parts)
 
 
 def test_a_failing_component_stops_no_other():
