@@ -50,8 +50,6 @@ class RecentNetworkCollector(Component):
 
 def saved_clients(directory: StateDirectory) -> RecentClients:
     """Return the networks that were saved before the restart."""
-    clients = [RecentClients()]
-    directory.restore(
-        "recent-networks", lambda saved: clients.append(RecentClients.from_json(saved))
-    )
-    return clients[-1]
+    clients = RecentClients()
+    directory.restore("recent-networks", clients.restore)
+    return clients

@@ -13,6 +13,9 @@ import json
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from pydantic import StrictInt
+
+from gslb.common.json_documents import from_json
 from gslb.model.regions import UNKNOWN_HOST, OwnHost
 from gslb.store.redis_client import SESSIONS, RedisEndpoint
 from gslb.store.signatures import Signer
@@ -23,6 +26,7 @@ OWN_MAX = 1_000_000  # records in a Redis for sessions alone
 TRIM_MAX = 1000  # records that one batch removes: more than it adds
 TRIM_TIMEOUT_S = 5.0  # for two round trips with that many keys, at any distance
 RECORD_MAX_BYTES = 1024  # longer records are ignored
+_VALUE_FIELDS = "region", "server", "at", "expires"  # the others are in the name of a record
 
 # Writes records without overwriting newer ones, and returns 1 if there are more than the limit now.
 # SET is the first write, because a full Redis refuses only the first write of a script.
@@ -76,8 +80,8 @@ class SessionRecord(NamedTuple):
     key: str
     region: str
     server: str
-    at: int
-    expires: int
+    at: StrictInt
+    expires: StrictInt
 
 
 class RedisSessions(RedisEndpoint):
@@ -109,12 +113,7 @@ class RedisSessions(RedisEndpoint):
         keys = [self._index_key]
         arguments = [str(self._records_max).encode()]
         for record in records:
-            value = {
-                "region": record.region,
-                "server": record.server,
-                "at": record.at,
-                "expires": record.expires,
-            }
+            value = {field: getattr(record, field) for field in _VALUE_FIELDS}
             name = f"{record.pool}:{record.key}"
             ttl_s = max(1, record.expires - record.at)
             keys.append(f"{self._index_key}:{name}")
@@ -155,20 +154,8 @@ def decode(data: bytes, pool: str, key: str, signer: Signer, now: int) -> Sessio
     if not data or (signer.required and not signer.is_signed(f"{SESSIONS}:{pool}:{key}", data)):
         return None
     try:
-        fields = json.loads(data)
-    except (ValueError, RecursionError):
+        value = json.loads(data)
+        record = from_json(SessionRecord, [pool, key, *(value[field] for field in _VALUE_FIELDS)])
+    except (KeyError, TypeError, ValueError, RecursionError):
         return None
-    if not isinstance(fields, dict):
-        return None
-    region = fields.get("region")
-    server = fields.get("server")
-    at = fields.get("at")
-    expires = fields.get("expires")
-    if (
-        not isinstance(region, str)
-        or not isinstance(server, str)
-        or type(at) is not int
-        or type(expires) is not int
-    ):
-        return None
-    return SessionRecord(pool, key, region, server, at, expires) if expires > now else None
+    return record if record.expires > now else None

@@ -19,7 +19,6 @@ from gslb.control.cluster.members import DISCOVERY_S, Members
 from gslb.control.cluster.sync.inbox import Inbox
 from gslb.control.cluster.sync.models import StoreEndpointStatus
 from gslb.control.cluster.sync.outbox import Outbox
-from gslb.errors import StateError
 from gslb.health.region_reports import VIEW
 from gslb.model import State
 from gslb.model.identifiers import region_of_node
@@ -35,7 +34,6 @@ if TYPE_CHECKING:
 
 INTERVAL_S = 1.0  # between two heartbeats; the nearest server is also read halfway
 HURRY_GAP_S = 0.1  # between two heartbeats that come early
-ENDPOINTS_MAX = 64
 BULK_UPLOADS_MAX = 2  # at once; on a slow link, more would all time out
 # If the store has a newer heartbeat of this node twice within this time, another node has its name.
 DUPLICATE_S = 60.0
@@ -71,14 +69,9 @@ class StoreSync:
 
     Attributes:
         duplicate_at: When another node was last found to use this node's name.
-
-    Raises:
-        StateError: There are too many URLs.
     """
 
     def __init__(self, urls: Sequence[str], signer: Signer, node: LocalNode) -> None:
-        if len(urls) > ENDPOINTS_MAX:
-            raise StateError(f"{len(urls)} store URLs are more than the limit of {ENDPOINTS_MAX}")
         self.members = Members(node.name, has_store=bool(urls))
         self.replays = ReplayGuard(node.name, lambda: secrets.token_hex(6))
         fields = list(DECLARED_FIELDS.values()) if node.reads_values else []

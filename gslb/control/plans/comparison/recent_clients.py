@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from gslb.common.json_documents import JsonObject
+from gslb.common.json_documents import JsonObject, from_json
 from gslb.control.plans.comparison.answers import CLIENTS_MAX
 
 # A service with fewer recent subnets than this is compared with the even sample instead.
@@ -63,17 +63,7 @@ class RecentClients:
             ]
         }
 
-    @classmethod
-    def from_json(cls, data: JsonObject) -> RecentClients:
-        """Decode the result of `to_json`.
-
-        Raises:
-            TypeError: If the data has another shape.
-            ValueError: If an entry is invalid.
-        """
-        clients = cls()
-        clients._last_seen_ms = {
-            (str(service), int(unit)): int(seen_ms)
-            for service, unit, seen_ms in data.get("seen", ())
-        }
-        return clients
+    def restore(self, document: JsonObject) -> None:
+        """Load the result of `to_json`. Raises ValueError if it is invalid."""
+        rows = from_json(list[tuple[str, int, int]], document.get("seen", ()))
+        self._last_seen_ms = {(service, unit): seen_ms for service, unit, seen_ms in rows}

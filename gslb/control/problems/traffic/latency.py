@@ -11,12 +11,11 @@ from bisect import bisect_left
 from collections.abc import Iterable, Sequence
 from itertools import accumulate
 from operator import add
-from typing import TypeAlias, TypeGuard
+from typing import TypeAlias
 
 from gslb.common.metrics import TIMES
 
 BUCKETS = len(TIMES) + 1  # the last bucket is for longer times
-COUNT_MAX = 2**53 - 1
 
 # The index of the first non-empty bucket, followed by the counts from there to the last non-empty
 # bucket. A histogram without any requests is [].
@@ -31,13 +30,9 @@ def from_counts(counts: Sequence[int]) -> Histogram:
     return [used[0], *(max(0, count) for count in counts[used[0] : used[-1] + 1])]
 
 
-def is_histogram(value: object) -> TypeGuard[Histogram]:
-    """Return whether a value from another node is a valid histogram."""
-    if not isinstance(value, list) or len(value) > BUCKETS + 1:
-        return False
-    if not all(type(number) is int and 0 <= number <= COUNT_MAX for number in value):
-        return False
-    return not value or value[0] + len(value) - 1 <= BUCKETS
+def is_histogram(counts: Sequence[int]) -> bool:
+    """Return whether the counts from another node end within the last bucket."""
+    return not counts or counts[0] + len(counts) - 1 <= BUCKETS
 
 
 def add_to(counts: list[int], histogram: Histogram) -> None:

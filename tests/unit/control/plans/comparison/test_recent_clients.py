@@ -34,6 +34,8 @@ def test_networks_are_forgotten_after_a_day_and_the_longest_unseen_make_room():
 def test_they_survive_a_restart():
     clients = RecentClients()
     clients.add({"www": range(ENOUGH)}, 1000)
-    again = RecentClients.from_json(json.loads(json.dumps(clients.to_json())))
+    again = RecentClients()
+    again.restore(json.loads(json.dumps(clients.to_json())))
     assert again.sample(2000) == clients.sample(2000)
-    assert RecentClients.from_json({}).sample(0) == {}
+    again.restore({})
+    assert again.sample(0) == {}

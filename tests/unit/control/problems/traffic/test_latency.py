@@ -8,7 +8,8 @@ from collections import Counter
 import pytest
 
 from gslb.common.metrics import TIMES
-from gslb.control.problems.traffic.latency import BUCKETS, from_counts, is_histogram, merge, p95_of
+from gslb.control.problems.traffic.latency import BUCKETS, from_counts, merge, p95_of
+from gslb.control.problems.traffic.models import TRAFFIC
 from gslb.control.status.cluster_view import cluster_view, moment_of
 from tests.support.cluster_facts import facts, node
 
@@ -79,5 +80,5 @@ def test_the_cluster_adds_the_histograms_of_its_nodes():
     ],
 )
 def test_invalid_histogram_is_rejected(value):
-    assert not is_histogram(value)
-    assert is_histogram([0, *[1] * BUCKETS])
+    assert TRAFFIC.parse({"times": value}).times is None
+    assert TRAFFIC.parse({"times": [0, *[1] * BUCKETS]}).times
