@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Annotated, Literal
 
-from gslb.admin.handlers import Operations
+from gslb.admin.handlers import Function, Operations
 from gslb.common.json_documents import from_json
 from gslb.errors import ChangeRefused
 from gslb.model.keys import doc
@@ -23,6 +23,13 @@ from gslb.model.keys import doc
 # The environment variable with the path of the demo's Unix socket.
 DEMO_SOCKET = "GSLB_DEMO_SOCKET"
 TIMEOUT_S = 30.0
+ACTIONS = {
+    "kill": "Kill all processes of a region",
+    "start": "Restart a region",
+    "slow": "Make its servers answer late",
+    "errors": "Make them answer with 500",
+    "repair": "End either fault",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,39 +67,20 @@ def add_routes(api: Operations) -> None:
     """Add the endpoints if this node belongs to a demo."""
     if is_demo():
         api.get("/demo", "The regions of the demo, and the measured failover times", _get_state)
-        api.change("POST", "/demo/{region}/kill", "Kill all processes of a region", _kill, _preview)
-        api.change("POST", "/demo/{region}/start", "Restart a region", _start, _preview)
-        api.change("POST", "/demo/{region}/slow", "Make its servers answer late", _slow, _preview)
-        api.change("POST", "/demo/{region}/errors", "Make them answer with 500", _errors, _preview)
-        api.change("POST", "/demo/{region}/repair", "End either fault", _repair, _preview)
+        for action, summary in ACTIONS.items():
+            path = f"/demo/{{region}}/{action}"
+            api.change("POST", path, summary, _handler(action), preview=_handler("show"))
 
 
 async def _get_state() -> DemoState:
     return await _send_to_demo("show", None)
 
 
-async def _preview(region: str) -> DemoState:
-    return await _send_to_demo("show", region)
+def _handler(action: str) -> Function:
+    async def handle(region: str) -> DemoState:
+        return await _send_to_demo(action, region)
 
-
-async def _kill(region: str) -> DemoState:
-    return await _send_to_demo("kill", region)
-
-
-async def _start(region: str) -> DemoState:
-    return await _send_to_demo("start", region)
-
-
-async def _slow(region: str) -> DemoState:
-    return await _send_to_demo("slow", region)
-
-
-async def _errors(region: str) -> DemoState:
-    return await _send_to_demo("errors", region)
-
-
-async def _repair(region: str) -> DemoState:
-    return await _send_to_demo("repair", region)
+    return handle
 
 
 async def _send_to_demo(action: str, region: str | None) -> DemoState:

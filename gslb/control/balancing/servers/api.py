@@ -12,7 +12,6 @@ from gslb.control.balancing.servers.component import ServerRegistry
 from gslb.control.balancing.servers.models import NewServer, ServerChange
 from gslb.control.balancing.servers.overlay import CHANGEABLE
 from gslb.control.balancing.servers.responses import (
-    PartialSettings,
     RemovedServer,
     ServerDetails,
     ServerList,
@@ -23,7 +22,7 @@ from gslb.errors import ChangeRefused
 from gslb.model import ServerKey
 from gslb.runtime.component import Component
 
-_RESET: PartialSettings = dict.fromkeys(CHANGEABLE)  # None restores the configured value
+_RESET = ServerChange(**dict.fromkeys(CHANGEABLE))  # None restores the configured value
 SERVER_PATH = "/servers/{pool}/{server_id}"
 
 
@@ -128,13 +127,10 @@ class ServersApi(Component):
         return self._registry.preview(key, self._registry.removal(key))
 
     async def _reset(self, pool: str, server_id: str) -> ServerDetails:
-        key = ServerKey(pool, server_id)
-        await self._registry.change(key, _RESET)
-        return self._registry.server(key)
+        return await self._change(pool, server_id, _RESET)
 
     def _preview_reset(self, pool: str, server_id: str) -> ServerPreview:
-        key = ServerKey(pool, server_id)
-        return self._registry.preview(key, self._registry.modification(key, _RESET))
+        return self._preview_change(pool, server_id, _RESET)
 
 
 def no_servers() -> ChangeRefused:

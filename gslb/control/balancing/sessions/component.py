@@ -24,7 +24,6 @@ from gslb.control.plans.component import Plans
 from gslb.errors import StoreUnavailable
 from gslb.model import Plan
 from gslb.model.problems import Problem
-from gslb.model.regions import OwnHost
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.runtime.messages import FoundSessions, Sessions, WantSessions
@@ -120,31 +119,21 @@ class SessionSync(Component):
             run_once("closing Redis", old.close())
 
         if settings:
-            signer = Signer(
-                plan.cluster, config.secrets.cluster, required=config.state.require_signatures
-            )
-            self._store = self._open_store(
-                urls, signer, plan.own_host, is_dedicated=bool(dedicated_url)
-            )
+            self._store = self._open_store(urls, plan)
 
-    def _open_store(
-        self, urls: Sequence[str], signer: Signer, own_host: OwnHost, *, is_dedicated: bool
-    ) -> SessionStore:
-        """Open the store.
-
-        Args:
-            urls: The Redis servers.
-            signer: Signs and verifies the records.
-            own_host: The host of this node.
-            is_dedicated: Whether these servers hold nothing but sessions.
-        """
+    def _open_store(self, urls: Sequence[str], plan: Plan) -> SessionStore:
         # These imports take 0.15 s, and many nodes don't need them.
         from gslb.control.balancing.sessions.records import OWN_MAX, SHARED_MAX, RedisSessions  # noqa: PLC0415 - see above
         from gslb.control.balancing.sessions.store import SessionStore  # noqa: PLC0415 - see above
 
-        records_max = OWN_MAX if is_dedicated else SHARED_MAX
+        config = self._plans.config
+        signer = Signer(
+            plan.cluster, config.secrets.cluster, required=config.state.require_signatures
+        )
+        records_max = OWN_MAX if config.state.sessions_redis else SHARED_MAX
         endpoints = [
-            RedisSessions(url, signer, records_max=records_max, own_host=own_host) for url in urls
+            RedisSessions(url, signer, records_max=records_max, own_host=plan.own_host)
+            for url in urls
         ]
         return SessionStore(endpoints, self._all_records)
 

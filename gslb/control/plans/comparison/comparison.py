@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
+from functools import partial
 
 from gslb.control.plans.comparison.answers import (
     Names,
@@ -196,25 +197,15 @@ def compare_plans(
             name for name, zone in new.zones.items() if zone.image == old.zones[name].image
         }
 
-    before = answers(
-        old,
-        old_locator,
+    answers_of = partial(
+        answers,
         size=size,
         services=changed,
         recent=recent,
         names=names_differ,
         skipped_zones=unchanged,
     )
-    after = answers(
-        new,
-        new_locator,
-        size=size,
-        services=changed,
-        recent=recent,
-        names=names_differ,
-        skipped_zones=unchanged,
-    )
-    return compare(before, after)
+    return compare(answers_of(old, old_locator), answers_of(new, new_locator))
 
 
 def _names_key(plan: Plan) -> object:
