@@ -3,7 +3,7 @@
 Certificates travel in reports, so nothing is lost with a Redis. Each node lists the versions that
 it has. Whoever has a newer one puts it into its own report, with the private key encrypted for that
 node, until the node lists the new version. Edges send to all nodes, and region nodes only to edges,
-which matters if these have lost their disks. A chain counts only with the signature of an edge.
+which matters if these have lost their disks.
 """
 
 from __future__ import annotations
