@@ -302,6 +302,8 @@ def _print_scaling(responses: Responses[ScalingOverview]) -> None:
         for pool, state in overview.pools.items():
             if state.leader:
                 console.print(escape(f"  {pool}: {state.leader} decides"))
+            if state.suspended_reason and state.suspended_reason not in state.problems:
+                console.print(escape(f"  {pool}: scaling is suspended: {state.suspended_reason}"))
             for problem in state.problems:
                 console.print(f"  [red]{escape(pool)}[/]: {escape(problem)}")
         for event in overview.events:

@@ -137,6 +137,16 @@ def test_two_nodes_share_one_new_server_and_the_second_takes_over_from_the_first
     cluster.until(lambda: list(cloud.servers) == ["extra-2"], within_s=60)
 
 
+def test_the_command_says_why_a_node_without_redis_does_not_scale(new_cluster):
+    cluster, _ = prepare(new_cluster, nodes_per_region=2)
+    start_without_edge(cluster)
+    cluster.until(lambda: pool_state(cluster, "dublin-b")["leader"], 15, 1)
+    cluster.kill("redis")
+    reason = "the shared store is unreachable"
+    cluster.until(lambda: reason in pool_state(cluster, "dublin-b")["suspended_reason"], 15, 1)
+    assert reason in cluster.output("servers", "scaling", on="dublin-b")
+
+
 def test_two_nodes_with_a_redis_each_stop_scaling_and_say_so(new_cluster):
     cluster, cloud = prepare(new_cluster, nodes_per_region=2, store_count=2)
     alert_at_once(cluster, "scaling_suspended")
