@@ -37,7 +37,6 @@ from gslb.runtime.component import Component, NodeSnapshot
 
 CHECK_INTERVAL_S = 2.0
 EXPIRES_SOON_S = 14 * DAY_S
-LOG_INTERVAL_S = DAY_S
 NAMES_SHOWN_MAX = 5
 
 K = TypeVar("K", KeyPair, str)  # a certificate with its key, or the path of a CA file
@@ -84,7 +83,6 @@ class CertificateWatcher(Component):
 
         # The stamps of the files when they were last read, to detect changes.
         self._file_stamps: dict[KeyPair | str, tuple[FileStamp | None, ...]] = {}
-        self._expiry_logged_at: dict[KeyPair, float] = {}  # Unix time
 
     async def run(self) -> None:
         while True:
@@ -106,9 +104,6 @@ class CertificateWatcher(Component):
             key: stamp for key, stamp in self._file_stamps.items() if key in wanted
         }
         self.errors = {key: error for key, error in self.errors.items() if key in wanted}
-        self._expiry_logged_at = {
-            pair: at for pair, at in self._expiry_logged_at.items() if pair in wanted
-        }
 
         # The previous keys stay until the next check. Workers need them until they have the Plan,
         # and a listener that changes to `certificates: auto` takes them over.
@@ -160,7 +155,6 @@ class CertificateWatcher(Component):
             self._reload_if_changed(pairs, pair, files, partial(self._read_pair, pairs, now))
         for path in self._ca_paths:
             self._reload_if_changed(authorities, path, (path,), read_authorities)
-        self._log_expiring(pairs, now)
 
         if keep_unused:
             pairs = {**self.keys.pairs, **pairs}
@@ -247,16 +241,6 @@ class CertificateWatcher(Component):
         had_error = self.errors.pop(key, None) is not None
         if had_error or previous not in (None, loaded[key]):
             emit(log, "certificate", name, "applied", f"{name} was reloaded", level=logging.INFO)
-
-    def _log_expiring(self, pairs: dict[KeyPair, CertifiedKey], now: float) -> None:
-        """Log the certificates that expire within two weeks, once a day."""
-        for pair, key in pairs.items():
-            left_s = key.facts.expires - now
-            is_due = now - self._expiry_logged_at.get(pair, 0.0) >= LOG_INTERVAL_S
-            if left_s < EXPIRES_SOON_S and is_due:
-                self._expiry_logged_at[pair] = now
-                expiry = _describe_expiry(left_s)
-                log.warning("the certificate %s %s: renew it", pair.certificate, expiry)
 
     # Status and metrics
 
