@@ -17,6 +17,8 @@ TIMER_SLACK_S = 0.1  # Linux rounds a timer of one second up by as much as 80 ms
 # retransmission timeout of a new connection (RFC 6298 §2.2).
 RESPONSE_ROUND_TRIPS = 8
 SAMPLES = 8
+# A connect tries the next of a server's addresses after this time (RFC 8305 §5).
+NEXT_ADDRESS_S = 0.25
 
 
 class RoundTrip:

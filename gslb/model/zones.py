@@ -11,6 +11,10 @@ from typing import Any, SupportsIndex
 from gslb.model.regions import RegionAddresses
 from gslb.model.steering import Claims, State
 
+# The limits of a name in wire format (RFC 1035 §2.3.4).
+LABEL_BYTES_MAX = 63
+NAME_BYTES_MAX = 255
+
 
 @dataclass(frozen=True, slots=True)
 class Record:

@@ -24,6 +24,7 @@ from redis.backoff import NoBackoff
 from redis.crc import key_slot
 from redis.exceptions import RedisError
 
+from gslb.common.distance import NEXT_ADDRESS_S
 from gslb.common.keepalive import enable_keepalive
 from gslb.common.nat import HAIRPIN_REMEDY, local_address
 from gslb.common.outbound import tls_context
@@ -34,7 +35,6 @@ from gslb.model.regions import OwnHost
 CONNECTIONS_MAX = 4
 # For TCP and TLS with one host, or for asking it, so that a dead Sentinel leaves time for the next.
 HANDSHAKE_TIMEOUT_S = 4.0
-SECOND_ADDRESS_S = 0.25  # the head start of a server's first address (RFC 8305 §5)
 KEEPALIVE_S = 30
 SHARD_NODES_MAX = 6  # that are remembered: a master and its replicas
 _IP_ADDRESS_MISMATCH = 64  # OpenSSL's X509_V_ERR_IP_ADDRESS_MISMATCH
@@ -162,7 +162,7 @@ class RedisConnector:
             )
         async with TimeLimit(HANDSHAKE_TIMEOUT_S):
             addresses = await self._resolve(host, port)
-            sock = await start_connection(addresses, happy_eyeballs_delay=SECOND_ADDRESS_S)
+            sock = await start_connection(addresses, happy_eyeballs_delay=NEXT_ADDRESS_S)
             # A port without TLS takes the handshake for the start of a command, and waits.
             self.timeout_hint = ": check that this is its TLS port" if context else ""
             return await asyncio.open_connection(

@@ -28,7 +28,7 @@ from gslb.balancer.proxy.upstream import (
     ServerConnections,
     Upstream,
 )
-from gslb.common.distance import SYN_RETRANSMISSION_S, travel_allowance_s
+from gslb.common.distance import NEXT_ADDRESS_S, SYN_RETRANSMISSION_S, travel_allowance_s
 from gslb.common.limit_log import LimitLog
 from gslb.common.logs import is_repeat
 from gslb.common.nat import local_address
@@ -51,8 +51,6 @@ RECHECK_S = 1.0
 # delayed in the same way, so the server isn't blamed for that time.
 POLL_S = 0.005
 
-# A connect tries the next of a server's addresses after this time (RFC 8305 §5).
-NEXT_ADDRESS_S = 0.25
 
 # These errors mean that this host lacks descriptors, ports or memory. The server isn't to blame.
 _LOCAL_ERRNOS = frozenset(

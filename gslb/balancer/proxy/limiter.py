@@ -23,7 +23,7 @@ from gslb.balancer.proxy.exchange import HttpExchange, Refusal, Step, Verdict
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.routing.possible_routes import PossibleRoutes
 from gslb.common.metrics import LIMITED
-from gslb.common.telemetry import Cells, Counters
+from gslb.common.telemetry import MICROSECONDS, Cells, Counters
 from gslb.http.own_responses import RETRY_AFTER_S
 from gslb.model import (
     Address,
@@ -41,7 +41,6 @@ FLUSH_S = 0.005
 
 
 LAG_SMOOTHING = 0.5  # weight of a new measurement: one late timer doesn't mean overload, two do
-MICROSECONDS = 1_000_000
 
 _RETRY_AFTER_FIELD = b"Retry-After: %d\r\n" % RETRY_AFTER_S
 

@@ -14,8 +14,8 @@ from ipaddress import IPv6Address
 import dnslib
 from dnslib import QTYPE, RD, RR, DNSHeader, DNSLabel, DNSQuestion, DNSRecord
 
-LABEL_BYTES_MAX = 63
-NAME_BYTES_MAX = 255
+from gslb.model.zones import LABEL_BYTES_MAX, NAME_BYTES_MAX
+
 NAME_CHARACTERS_MAX = NAME_BYTES_MAX - 2
 POINTERS_MAX = 127  # compression pointers in one name; a name can't have more labels
 # A message without pointers takes at most two reads for a byte, if it is full of empty strings.

@@ -22,14 +22,12 @@ _NUMBERED_NAME_SERVER = re.compile(r"^ns(\d+)$")  # for `gslb init`, ns1 is edge
 
 def shared_hosts(config: Config) -> dict[str, frozenset[str]]:
     """Return the edges and other regions on the hosts of each region, if there are any."""
-    owners: dict[object, set[str]] = defaultdict(set)  # by key or address
+    owners: dict[str, set[str]] = defaultdict(set)  # by key or address
     for name, keys in config.node_keys.items():
         for key in keys:
             owners[key].add(name)
-    for name, text in _addresses(config):
-        address = ip_address(text)
-        if not (address.is_unspecified or address.is_loopback):  # every host has these
-            owners[address].add(name)
+    for name, address in _host_addresses(config):
+        owners[address].add(name)
 
     shared: dict[str, frozenset[str]] = {}
     regions = config.balancers.keys()
@@ -44,13 +42,21 @@ def own_host(config: Config, node: str | None, listeners: Iterable[Listener]) ->
     """Describe the host of an edge or a region. Of several addresses, any may be another host's."""
     addresses = {
         address
-        for name, address in _addresses(config)
+        for name, address in _host_addresses(config)
         if name == node and family_of(address) == 4 and not is_private(address)
-    } - {"0.0.0.0", "127.0.0.1"}
+    }
     if len(addresses) != 1:
         return UNKNOWN_HOST
     ports = (listener.address.rpartition(":")[2] for listener in listeners)
     return OwnHost(addresses.pop(), frozenset(int(port) for port in ports if port.isdigit()))
+
+
+def _host_addresses(config: Config) -> Iterator[tuple[str, str]]:
+    """Like `_addresses`, but without those that every host has."""
+    for name, text in _addresses(config):
+        address = ip_address(text)
+        if not (address.is_unspecified or address.is_loopback):
+            yield name, text
 
 
 def _addresses(config: Config) -> Iterator[tuple[str, str]]:

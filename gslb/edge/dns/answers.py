@@ -31,7 +31,6 @@ from gslb.edge.dns.wire import (
     HTTPS,
     IXFR,
     MX,
-    NAME_BYTES_MAX,
     NOERROR,
     NS,
     NSEC,
@@ -55,6 +54,7 @@ from gslb.edge.dns.wire import (
 )
 from gslb.edge.dns.zones import CHAIN_MAX, EMPTY, CompiledZone, Node, Zones
 from gslb.model import Service
+from gslb.model.zones import NAME_BYTES_MAX
 
 # The additional section has the addresses of at most this many hosts of one record set.
 ADDITIONAL_MAX = 16

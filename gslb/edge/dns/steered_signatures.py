@@ -12,8 +12,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from gslb.edge.dns.answers import Response, SignedOwner
 from gslb.edge.dns.dnssec.signatures import RRSIG_BYTES
 from gslb.edge.dns.dnssec.signed_zone import MissingSignature
-from gslb.edge.dns.wire import AAAA, NAME_BYTES_MAX, SERVFAIL, A, address_set
+from gslb.edge.dns.wire import AAAA, SERVFAIL, A, address_set
 from gslb.model import Decision, Region, RegionAddresses
+from gslb.model.zones import NAME_BYTES_MAX
 from gslb.steering.engine import shared_addresses
 
 _FIXED_RECORD_BYTES = 10  # type, class, TTL and length

@@ -17,10 +17,9 @@ from ipaddress import ip_address
 from typing import NamedTuple
 
 from gslb.errors import WireError
+from gslb.model.zones import LABEL_BYTES_MAX, NAME_BYTES_MAX
 
 HEADER_BYTES = 12
-NAME_BYTES_MAX = 255
-LABEL_BYTES_MAX = 63
 NAME_CHARACTERS_MAX = 1024  # of a name in presentation format: up to four characters for a byte
 NAME_PARTS_MAX = 254  # labels and compression pointers of one name
 POINTER_OFFSET_MAX = 0x3FFF

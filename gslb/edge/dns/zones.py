@@ -18,7 +18,6 @@ from gslb.edge.dns.wire import (
     CNAME,
     DNAME,
     DS,
-    NAME_BYTES_MAX,
     NS,
     NSEC,
     SOA,
@@ -33,6 +32,7 @@ from gslb.edge.dns.zone_builder import wire_name
 from gslb.edge.dns.zone_image import ZoneImage, count_labels
 from gslb.model import RegionAddresses, Service, World, Zone, ZoneUpdates
 from gslb.model.steering import Claims
+from gslb.model.zones import NAME_BYTES_MAX
 
 # At most this many CNAME and ALIAS records are followed inside our zones.
 CHAIN_MAX = 8

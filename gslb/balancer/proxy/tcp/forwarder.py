@@ -17,11 +17,12 @@ from functools import partial
 from aiohappyeyeballs import start_connection
 
 from gslb.balancer.own_address import HostPort
-from gslb.balancer.proxy.connector import NEXT_ADDRESS_S, refuse_admin
+from gslb.balancer.proxy.connector import refuse_admin
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.request_meter import RequestMeter
 from gslb.balancer.proxy.tcp.relay import Relay
 from gslb.balancer.server_stats import TOOK_US
+from gslb.common.distance import NEXT_ADDRESS_S
 from gslb.common.keepalive import enable_keepalive
 from gslb.common.limit_log import LimitLog
 from gslb.common.server_streams import connect_unix

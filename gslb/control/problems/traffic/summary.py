@@ -11,12 +11,12 @@ from itertools import accumulate
 
 from gslb.common.json_documents import json_fields
 from gslb.common.metrics import TIMES
+from gslb.common.telemetry import MICROSECONDS
 from gslb.control.problems.traffic.latency import BUCKETS, Histogram, from_counts, percentile
 from gslb.control.problems.traffic.models import RequestStatistics, TrafficSummary
 
 WINDOW_S = 60.0
 PERCENTILES = (("p50", 0.50), ("p95", 0.95), ("p99", 0.99))
-_MICROSECONDS = 1_000_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,7 +98,7 @@ def _statistics(
     requests = change.requests
     *counts, total_us = change.times
     sums = list(accumulate(counts))
-    average_s = round(total_us / _MICROSECONDS / sums[-1], 6) if sums[-1] else None
+    average_s = round(total_us / MICROSECONDS / sums[-1], 6) if sums[-1] else None
     p50, p95, p99 = (percentile(sums, share) for _, share in PERCENTILES)
     return RequestStatistics(
         total_requests=total_requests,
