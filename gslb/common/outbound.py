@@ -14,6 +14,7 @@ from functools import lru_cache
 from urllib.parse import urlsplit
 
 from gslb.common.file_stamp import file_stamp
+from gslb.model.units import port_of
 
 CONTEXTS_MAX = 32  # in the cache
 
@@ -95,7 +96,7 @@ def proxy_for(url: str) -> str | None:
     target = urlsplit(url)
     variable = f"{target.scheme}_proxy"
     proxy = _variable(variable)
-    port = target.port or (443 if target.scheme == "https" else 80)
+    port = port_of(target)
     # A proxy would connect to its own loopback interface.
     exempt = ["localhost", "127.0.0.0/8", "::1", *_variable("no_proxy").replace(",", " ").split()]
     if not proxy or any(_matches(pattern, target.hostname or "", port) for pattern in exempt):

@@ -35,6 +35,7 @@ from gslb.model.units import (
     DurationRange,
     Share,
     ShareRange,
+    is_address,
     parse_duration,
     split_host_port,
 )
@@ -228,7 +229,7 @@ def _published_address(text: str) -> str:
 def _target(text: str) -> str:
     """Normalize a region's target, which is a published address or a host name."""
     host = server_host(text)
-    return _published_address(host) if ":" in host or host.rpartition(".")[2].isdigit() else host
+    return _published_address(host) if is_address(host) else host
 
 
 def network(text: str) -> str:

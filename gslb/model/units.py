@@ -11,6 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Annotated, Any, ClassVar
+from urllib.parse import SplitResult
 
 from pydantic import GetCoreSchemaHandler, GetJsonSchemaHandler
 from pydantic.json_schema import JsonSchemaValue
@@ -37,6 +38,16 @@ def split_host_port(address: str) -> tuple[str, int]:
     """Split what `host_port` has joined. Raise `ValueError` if the port isn't a number."""
     host, _, port = address.rpartition(":")
     return host.strip("[]"), int(port)
+
+
+def port_of(url: SplitResult) -> int:
+    """Return the port of an HTTP or HTTPS URL, which defaults to that of its scheme."""
+    return url.port or (443 if url.scheme == "https" else 80)
+
+
+def is_address(host: str) -> bool:
+    """Return whether a valid host is an IP address rather than a name, without parsing it."""
+    return ":" in host or host.rpartition(".")[2].isdigit()
 
 
 def parse_duration(value: object) -> float:

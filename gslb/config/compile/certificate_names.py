@@ -22,6 +22,7 @@ from gslb.edge.dns.zone_builder import wire_name
 from gslb.edge.dns.zones import Zones
 from gslb.model import Listener, Plan
 from gslb.model.types import HOST_NAME_MAX
+from gslb.model.units import is_address
 
 # Each name has an entry in the report of every edge.
 NAMES_MAX = 500
@@ -158,7 +159,7 @@ def _names_in_regions(plan: Plan) -> Iterator[tuple[str, str]]:
 
 def is_host_name(host: str) -> bool:
     """Return whether a host is a name. An IP address gets no automatic certificate."""
-    return bool(host) and ":" not in host and not host.rpartition(".")[2].isdigit()
+    return bool(host) and not is_address(host)
 
 
 def _challenge_name(name: str) -> str:

@@ -20,6 +20,7 @@ from gslb.model import (
     ServerTls,
     Service,
 )
+from gslb.model.units import port_of
 from gslb.steering.restrictions import fenced_groups, follows_leader, with_fences_of
 from gslb.steering.spillover import has_spillover_limits
 
@@ -187,7 +188,10 @@ def _sessions_pool(regions: Iterable[Server], ca: str) -> Pool:
 def region_server(region: Region, addresses: tuple[str, ...]) -> Server:
     """Represent a region as a server at its URL. For ``addresses``, see `Server`."""
     parts = urlsplit(region.url)
-    port = parts.port or (443 if parts.scheme == "https" else 80)
     return Server(
-        region.name, parts.hostname or "", port, protocol=parts.scheme, addresses=addresses
+        region.name,
+        parts.hostname or "",
+        port_of(parts),
+        protocol=parts.scheme,
+        addresses=addresses,
     )

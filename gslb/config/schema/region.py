@@ -36,6 +36,7 @@ from gslb.model.types import (
     Url,
     Workers,
 )
+from gslb.model.units import is_address
 from gslb.steering.geo.centroids import centroid, continent
 
 ADDRESSES_MAX = 64
@@ -341,16 +342,12 @@ class RegionFile(Section):
     @property
     def named_targets(self) -> tuple[str, ...]:
         """The targets that are host names, and so have to be resolved."""
-        return tuple(
-            target
-            for target in self.targets
-            if ":" not in target and not target.rpartition(".")[2].isdigit()
-        )
+        return tuple(target for target in self.targets if not is_address(target))
 
     @property
     def literal_targets(self) -> tuple[str, ...]:
         """The targets that are IP addresses."""
-        return tuple(target for target in self.targets if target not in self.named_targets)
+        return tuple(filter(is_address, self.targets))
 
     @model_validator(mode="after")
     def _has_families(self) -> RegionFile:

@@ -32,7 +32,7 @@ from gslb.config.validate.zones import check_aliases, check_zones, key_as_writte
 from gslb.health.services.reports import CHECKS_MAX
 from gslb.model import UNIX, Policy, SharedBytes
 from gslb.model.server_address import server_address
-from gslb.model.units import split_host_port
+from gslb.model.units import port_of, split_host_port
 from gslb.steering.geo.ipv4_in_ipv6 import is_embedded
 
 EDGE_PARTS = ("dns", "frontdoor", "admin")
@@ -217,7 +217,7 @@ def _check_targets(document: Document, region: RegionFile, cluster: ClusterFile 
     Loopback is allowed if the region's URL is on loopback, too.
     """
     url = urlsplit(region.url)
-    port = url.port or {"http": 80, "https": 443}[url.scheme]
+    port = port_of(url)
     is_local = is_loopback(url.hostname or "")
 
     edges = []

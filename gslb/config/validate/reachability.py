@@ -29,7 +29,7 @@ from gslb.health.check import CheckRule, Handshake
 from gslb.http.client_address import parse_address
 from gslb.http.tls.contexts import certificates_by_name, verification_error
 from gslb.model import UNIX, Listener, ListenTls, Service, host_of
-from gslb.model.units import host_port
+from gslb.model.units import host_port, port_of
 
 _BEHIND_A_PROXY = "If a proxy is in front of this listener, add it to trusted_proxies"
 # OpenSSL's X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_CERT_HAS_EXPIRED. keys.py reports these.
@@ -99,7 +99,7 @@ def _listener_at(region: RegionFile, url: str) -> Listener | None:
     assert region.balancer is not None
     parts = urlsplit(url)
     host = parts.hostname or ""
-    port = parts.port or {"http": 80, "https": 443}[parts.scheme]
+    port = port_of(parts)
     addresses = (host,) if parse_address(host) else region.addresses
 
     listeners = {
@@ -265,7 +265,7 @@ def _check_conflict(
     own_url = service.urls.get(region.region, "")
     destination = urlsplit(own_url or region.url)
     requested = urlsplit(rule.url or own_url or region.url)
-    port = requested.port or (443 if requested.scheme == "https" else 80)
+    port = port_of(requested)
     url = f"{requested.scheme}://{host_port(destination.hostname or '', port)}"
 
     listener = _listener_at(region, url)

@@ -29,6 +29,7 @@ from gslb.edge.dns.aliases import alias_targets, host_names, unproven_aliases, u
 from gslb.errors import ConfigProblem
 from gslb.model import TTL_MAX_S, Plan, Region, RegionAddresses, Service
 from gslb.model.problems import Problem
+from gslb.model.units import port_of
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 
@@ -256,7 +257,7 @@ class TargetNames(Component):
         """
         url = urlsplit(region.url)
         parsed = ipaddress.ip_address(address)
-        port = url.port or (443 if url.scheme == "https" else 80)
+        port = port_of(url)
         is_local = is_loopback(address) and not is_loopback(url.hostname or "")
         is_this_node = is_own_address(address, port, self._plans.own_addresses)
         return not (is_local or is_this_node or parsed.is_unspecified or parsed.is_multicast)

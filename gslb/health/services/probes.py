@@ -23,7 +23,7 @@ from gslb.health.targets import AddressSet, options_of
 from gslb.http import region_hop
 from gslb.http.probe_token import check_signature
 from gslb.model import Region, RegionAddresses, Service, host_of
-from gslb.model.units import host_port
+from gslb.model.units import host_port, port_of
 
 Pair = tuple[str, str]  # a service and a region
 HOST_OPTIONS = ("host", "authority")  # options of checks that send a host
@@ -97,7 +97,7 @@ def service_probe(
     for option in HOST_OPTIONS:
         if getattr(check, option, None) == "":
             check = replace(check, **{option: host_port(name, url.port) if url.port else name})
-    port = url.port or {"http": 80, "https": 443}[url.scheme]
+    port = port_of(url)
     sends_sni = url.scheme == "https" and request is not None and not isinstance(request, Command)
     own_addresses = AddressSet(
         region.name,

@@ -20,6 +20,7 @@ from pydantic import ValidationError
 from gslb.common.json_documents import JsonObject, from_json
 from gslb.common.resolver.dns_message import MalformedMessage, data_text, edns_option, parse_message
 from gslb.errors import GslbError
+from gslb.model.units import port_of
 
 T = TypeVar("T")
 
@@ -166,7 +167,7 @@ def get(
         NoAnswer: If there is no valid response.
     """
     parts = urlsplit(url)
-    port = parts.port or (443 if parts.scheme == "https" else 80)
+    port = port_of(parts)
     timeout_s = timeout_s or TIMEOUT_S
     connection = http.client.HTTPConnection(
         parts.hostname or "", port, timeout_s, source_address=(source, 0) if source else None

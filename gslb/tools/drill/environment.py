@@ -23,7 +23,7 @@ from gslb.control.status.client_map import network_text
 from gslb.errors import NodeError, UnknownName
 from gslb.health.checks.http import HttpCheck
 from gslb.model import UNIX, ClientNetwork, Plan, Region, Service, Spillover, host_of
-from gslb.model.units import host_port
+from gslb.model.units import host_port, port_of
 from gslb.runtime.sockets import split
 from gslb.steering.engine import views
 from gslb.steering.restrictions import fenced_groups, fences, follows_leader
@@ -330,8 +330,7 @@ def _direct_url(plan: Plan, service: Service, region: Region) -> str:
     if not addresses:
         return url
     parts = urlsplit(url)
-    port = parts.port or (443 if parts.scheme == "https" else 80)
-    return f"{parts.scheme}://{host_port(addresses[0], port)}"
+    return f"{parts.scheme}://{host_port(addresses[0], port_of(parts))}"
 
 
 def _reachable_address(config: Config, listen: str, admin_host: str) -> tuple[str, int]:

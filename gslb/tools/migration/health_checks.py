@@ -12,9 +12,11 @@ from dataclasses import dataclass
 from typing import Literal, TypedDict
 from urllib.parse import urlsplit
 
+from gslb.balancer.own_address import is_loopback
 from gslb.common.patterns import wildcard_matcher
 from gslb.errors import GslbError
 from gslb.http.client_address import parse_address
+from gslb.model.regions import is_private
 from gslb.tools.migration.route53 import AwsHealthCheckConfig, RecordSet
 
 
@@ -38,23 +40,7 @@ ALWAYS_UP: CheckKeys = {"type": "exec", "command": ["/bin/true"]}
 PORTS = {"http": 80, "https": 443}
 # By check type. Route 53 allows 4 s for the connection, 2 s for the status and 2 s for the body.
 TIMEOUTS_S = {"HTTP": 6, "HTTPS": 6, "HTTP_STR_MATCH": 8, "HTTPS_STR_MATCH": 8, "TCP": 10}
-_LOCAL_NETWORKS = tuple(
-    map(
-        ipaddress.ip_network,
-        (
-            "0.0.0.0/8",
-            "10.0.0.0/8",
-            "100.64.0.0/10",
-            "127.0.0.0/8",
-            "169.254.0.0/16",
-            "172.16.0.0/12",
-            "192.168.0.0/16",
-            "::/127",
-            "fc00::/7",
-            "fe80::/10",
-        ),
-    )
-)
+_THIS_NETWORK = ipaddress.ip_network("0.0.0.0/8")
 
 
 @dataclass(frozen=True, slots=True)
@@ -197,8 +183,9 @@ def is_local(host: str) -> bool:
     """Return whether a host is the edge itself or in its network, like a cloud metadata service."""
     address = parse_address(host)
     if address is None:
-        return host.rpartition(".")[2] == "localhost"
-    return any(address in network for network in _LOCAL_NETWORKS)
+        return is_loopback(host)
+    is_own_host = address.is_loopback or address.is_unspecified or address in _THIS_NETWORK
+    return is_own_host or address.is_link_local or is_private(str(address))
 
 
 def url_of(scheme: str, host: str, port: int | None) -> str:

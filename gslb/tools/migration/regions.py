@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 from gslb.errors import GslbError
 from gslb.model import Location
 from gslb.model.regions import REGIONS_MAX
+from gslb.model.units import is_address
 from gslb.tools.migration.aws_regions import AWS_REGIONS, region_in
 from gslb.tools.migration.health_checks import ALWAYS_UP, CheckKeys, ImportedCheck
 from gslb.tools.migration.routing_policies import Endpoint
@@ -177,8 +178,3 @@ def _can_share(endpoints: Sequence[Endpoint]) -> bool:
         and _check_options(endpoint) == check
         for endpoint in endpoints
     )
-
-
-def is_address(target: str) -> bool:
-    """Return whether a target is an IP address rather than a host name."""
-    return ":" in target or target.rpartition(".")[2].isdigit()

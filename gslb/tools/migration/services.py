@@ -8,11 +8,12 @@ from dataclasses import dataclass, field, replace
 from fractions import Fraction
 from itertools import zip_longest
 
+from gslb.model.units import is_address
 from gslb.steering.engine import ADDRESSES_MAX
 from gslb.steering.region_rules import CONTINENTS
 from gslb.tools.migration.health_checks import CheckKeys, UnknownCheck
 from gslb.tools.migration.notes import ImportNotes
-from gslb.tools.migration.regions import Placement, Regions, is_address
+from gslb.tools.migration.regions import Placement, Regions
 from gslb.tools.migration.routing_policies import (
     EVERYWHERE,
     Endpoint,
