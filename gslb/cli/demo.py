@@ -53,7 +53,7 @@ def demo(directory: Path) -> int:
     Press Ctrl-C to stop everything.
     """
     config = load(directory, environment=dict(os.environ))
-    plan = compile_plan(config, generation=1, region=None, geo=None)
+    plan = compile_plan(config)
     if not plan.services or not plan.regions:
         raise NodeError(f"{directory} defines no service or no region: there is nothing to show")
     first_service = next(iter(plan.services))

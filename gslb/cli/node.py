@@ -63,9 +63,9 @@ def check(
         )
         if node is not None and node not in config.regions and config.edges:
             edge_settings(config, node)  # raises UnknownName
-        plan = compile_plan(config, generation=1, region=None, geo=None)
+        plan = compile_plan(config)
         for region in config.balancers:
-            compile_plan(config, generation=1, region=region, geo=None)
+            compile_plan(config, region=region)
         if not without_secrets:
             _open_databases(config)
     except GslbError as error:
@@ -142,7 +142,7 @@ def _open_databases(config: Config) -> tuple[Database | None, AsnDatabase | None
 def _explain_offline(directory: Path, name: str, client_text: str) -> Explanation:
     config = load_settings(current_texts(directory))
     edge = next(iter(config.edges), None)  # the edge that `_explain` queries first
-    plan = compile_plan(config, generation=1, region=None, geo=geo_source(config), edge=edge)
+    plan = compile_plan(config, geo=geo_source(config), edge=edge)
     try:
         database, asn = _open_databases(config)
     except GeoError as error:

@@ -197,7 +197,7 @@ def _load(directory: Path, environment: Mapping[str, str] | None) -> _Loaded:
     geo = Database(path) if path else None
     asn = AsnDatabase(asn_path) if asn_path else None
     geo_source = GeoSource(str(geo.path), geo.stamp) if geo else None
-    plan = compile_plan(config, generation=1, region=None, geo=geo_source)
+    plan = compile_plan(config, geo=geo_source)
     plan = replace(plan, asn=GeoSource(str(asn.path), asn.stamp) if asn else None)
     return _Loaded(config, plan, Locator(geo, plan.services, plan.corrections, asn), problems)
 

@@ -44,7 +44,8 @@ def to_json(value: object) -> Any:
 
 
 @cache
-def _adapter(annotation: Any) -> TypeAdapter[Any]:
+def adapter_of(annotation: Any) -> TypeAdapter[Any]:
+    """Return pydantic's validator for a type."""
     return TypeAdapter(annotation)
 
 
@@ -54,5 +55,5 @@ def from_json(value_type: type[T], document: object) -> T:
     Raises:
         pydantic.ValidationError: The value doesn't have this type.
     """
-    value: T = _adapter(value_type).validate_python(document)  # type: ignore[arg-type]  # classes are hashable
+    value: T = adapter_of(value_type).validate_python(document)  # type: ignore[arg-type]  # classes are hashable
     return value

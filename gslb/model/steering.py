@@ -229,6 +229,10 @@ class Service:
         return host_of(self.name)
 
     @property
+    def region_names(self) -> frozenset[str]:
+        return frozenset(region.name for region in self.regions)
+
+    @property
     def is_wildcard(self) -> bool:
         return self.name[0] == "*"
 

@@ -43,7 +43,7 @@ def _preload() -> None:
     for field in DECLARED_FIELDS.values():
         field.validate(())  # builds its schema
     for document_type in (ClusterResponse, Revisions, SavedRegions, SavedScaling, SavedServers):
-        json_documents._adapter(document_type)
+        json_documents.adapter_of(document_type)
     fingerprints(load(SAMPLE_CONFIG, environment={}), edge=True)
     # Each of these reads a table.
     nowhere = Location(0.0, 0.0)

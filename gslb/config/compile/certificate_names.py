@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from hashlib import sha256
 from urllib.parse import urlsplit
 
-from gslb.config.compile.plan import merged
+from gslb.config.compile.plan import all_edges
 from gslb.config.files.zone_names import zone_of
 from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.config import Config
@@ -74,8 +74,7 @@ def automatic_regions(config: Config) -> list[str]:
 
 def has_automatic_front_door(cluster: ClusterFile) -> bool:
     """Return whether the front door of any edge has `certificates: auto`."""
-    edges = [merged(cluster.edge, change) for change in cluster.edges.values()] or [cluster.edge]
-    return any(is_automatic(edge.frontdoor.listen) for edge in edges)
+    return any(is_automatic(edge.frontdoor.listen) for edge in all_edges(cluster))
 
 
 def automatic_names(config: Config, plan: Plan) -> dict[str, AutomaticName]:

@@ -13,7 +13,6 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 from operator import attrgetter
 from typing import Any, Literal
-from urllib.parse import urlsplit
 
 from gslb.config.compile.balancer import compile_balancer, session_cookies
 from gslb.config.compile.forwarding import (
@@ -50,6 +49,7 @@ from gslb.model import (
 )
 from gslb.model.alerts import AlertRule
 from gslb.model.types import WORKERS_MAX
+from gslb.model.units import split_host_port
 from gslb.steering.geo.centroids import continent
 from gslb.steering.geo.cities import country_of
 from gslb.steering.restrictions import follows_leader
@@ -119,12 +119,12 @@ def alert_rules(config: Config) -> dict[str, AlertRule]:
 def compile_plan(
     config: Config,
     *,
-    generation: int,
-    region: str | None,
-    geo: GeoSource | None,
+    generation: int = 1,
+    region: str | None = None,
+    geo: GeoSource | None = None,
     edge: str | None = None,
 ) -> Plan:
-    """Compile the Plan of a node.
+    """Compile the Plan of a node. The defaults suit a Plan that is only inspected.
 
     Args:
         config: The result of `load`.
@@ -214,10 +214,9 @@ def admin_addresses(
     cluster: ClusterFile, balancers: Iterable[BalancerSection]
 ) -> tuple[tuple[str, int], ...]:
     """Return the admin addresses of all nodes. Nodes on different hosts may share one."""
-    edges = [merged(cluster.edge, change) for change in cluster.edges.values()] or [cluster.edge]
+    edges = all_edges(cluster)
     listens = (*(edge.admin.listen for edge in edges), *(balancer.admin for balancer in balancers))
-    urls = [urlsplit(f"//{listen}") for listen in dict.fromkeys(listens)]
-    return tuple((url.hostname or "", url.port or 0) for url in urls)
+    return tuple(map(split_host_port, dict.fromkeys(listens)))
 
 
 # One node's settings

@@ -85,8 +85,8 @@ def compile_region_failover(
 
     pools: dict[frozenset[str], str] = {}
     for service in movable.values():
-        pools.setdefault(_region_names(service), f"{POOL}-{len(pools) + 1}" if pools else POOL)
-    pool_of = {name: pools[_region_names(service)] for name, service in movable.items()}
+        pools.setdefault(service.region_names, f"{POOL}-{len(pools) + 1}" if pools else POOL)
+    pool_of = {name: pools[service.region_names] for name, service in movable.items()}
     # Named after their regions, so that a reload never adds a region to the pool of a request that
     # is being retried.
     fenced_pools = {
@@ -142,14 +142,10 @@ def _fenced_sets(service: Service) -> Iterator[frozenset[str]]:
     if has_spillover_limits(service):
         yield from (frozenset({region.name}) for region in service.regions)
     for group in fenced_groups(service):
-        regions = group & _region_names(service)
+        regions = group & service.region_names
         if regions:
             yield regions
             yield from (frozenset({name}) for name in sorted(regions))
-
-
-def _region_names(service: Service) -> frozenset[str]:
-    return frozenset(region.name for region in service.regions)
 
 
 def region_pool(name: str, regions: Iterable[Server], ca: str, *, http2: bool) -> Pool:
@@ -175,14 +171,8 @@ def _sessions_pool(regions: Iterable[Server], ca: str) -> Pool:
     It has no circuit breaker, with which one client's failing requests would cut all sessions off
     from their region. A region that accepts no connections is avoided as a suspect.
     """
-    return Pool(
-        SESSIONS,
-        tuple(regions),
-        ALGORITHMS.get("round_robin")(),
-        retries=Retries(attempts=1, statuses=_UNSERVED),
-        tls=ServerTls(ca=ca),
-        connections=_CONNECTIONS,
-    )
+    pool = region_pool(SESSIONS, regions, ca, http2=False)
+    return replace(pool, retries=replace(pool.retries, attempts=1))
 
 
 def region_server(region: Region, addresses: tuple[str, ...]) -> Server:

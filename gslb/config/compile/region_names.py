@@ -85,7 +85,7 @@ def _build_service(
         )
         for region in (unmodified.get(member.name, member) for member in first.regions)
         if all(
-            region.name in _region_names_of(user)
+            region.name in user.region_names
             and _scheme_and_port(user.url_of(region)) == _scheme_and_port(url)
             for user in users
         )
@@ -121,7 +121,7 @@ def authorities(
         if (
             region_name is not None
             and region_name.home == other.name
-            and region.name in _region_names_of(region_name)
+            and region.name in region_name.region_names
         ):
             hosts[service.authority_of(other)] = None
     # Routes don't support wildcards with ports.
@@ -137,10 +137,6 @@ def direct_addresses(region: Region, services: Mapping[str, Service]) -> tuple[s
     service = closest(host, services)
     is_region_name = bool(service) and (service == host or bool(services[service].home))
     return (*region.ipv4, *region.ipv6) if is_region_name else ()
-
-
-def _region_names_of(service: Service) -> set[str]:
-    return {region.name for region in service.regions}
 
 
 def _host(url: str) -> str:

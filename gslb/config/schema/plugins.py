@@ -8,14 +8,14 @@ from __future__ import annotations
 
 import dataclasses
 import difflib
-import functools
 import json
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any, TypeVar
 
-from pydantic import TypeAdapter, ValidationError
+from pydantic import ValidationError
 from pydantic_core import InitErrorDetails, PydanticCustomError
 
+from gslb.common.json_documents import adapter_of
 from gslb.common.plugins import Registry
 from gslb.errors import UnknownName
 from gslb.health.check import CHECKS, CheckRule
@@ -26,12 +26,6 @@ KNOWN_SHOWN_MAX = 20
 
 KeyPath = tuple[str | int, ...]  # the keys and indexes that lead to a value in a file
 C = TypeVar("C", HealthCheck, CheckRule)
-
-
-@functools.cache
-def adapter_of(cls: Any) -> TypeAdapter[Any]:
-    """Return pydantic's validator for a type. The result is cached."""
-    return TypeAdapter(cls)
 
 
 def suggest(word: str, choices: Iterable[str]) -> str:

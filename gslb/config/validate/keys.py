@@ -114,7 +114,7 @@ def _failover_names(config: Config) -> dict[str, dict[str, str]]:
     Each name is mapped to the remedy for a missing certificate.
     """
     names: dict[str, dict[str, str]] = {}
-    for name, service in compile_plan(config, generation=1, region=None, geo=None).services.items():
+    for name, service in compile_plan(config).services.items():
         for region in service.regions:
             uses_https = service.url_of(region).startswith("https:")
             if service.home not in {"", region.name} and uses_https:

@@ -66,7 +66,7 @@ def alert_notes(config: Config) -> Iterator[str]:
 def notes(config: Config) -> list[str]:
     """Return all notes about a configuration."""
     external = sorted(config.regions.keys() - config.balancers.keys())
-    plan = compile_plan(config, generation=1, region=None, geo=None)
+    plan = compile_plan(config)
     result = [
         *config.zone_notes,
         *_note_unused_dnssec_keys(config),

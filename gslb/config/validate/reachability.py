@@ -14,7 +14,7 @@ from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from gslb.balancer.own_address import is_loopback
-from gslb.config.compile.plan import merged
+from gslb.config.compile.plan import all_edges
 from gslb.config.files.source import KeyChecks, Source
 from gslb.config.files.yaml_reader import Document
 from gslb.config.schema.cluster import ClusterFile
@@ -245,10 +245,9 @@ def _check_service(
 
 def _is_forwarded(cluster: ClusterFile, service: ServiceSection) -> bool:
     """Return whether any front door forwards requests of the service."""
-    edges = [merged(cluster.edge, change) for change in cluster.edges.values()] or [cluster.edge]
     return any(
         (service.frontdoor.mode or edge.frontdoor.mode) != "redirect"
-        for edge in edges
+        for edge in all_edges(cluster)
         if edge.frontdoor.listen
     )
 

@@ -190,7 +190,7 @@ def check_secondaries(document: Document, config: Config) -> None:
         return
     if not all(image.data for image in config.zone_images.values()):
         return  # the caller reads no zones
-    plan = compile_plan(config, generation=0, region=None, geo=None)
+    plan = compile_plan(config)
     for origin, name, service in _transferred_services(plan):
         for user in sorted(restricted.intersection(service.users or (service.name,))):
             answered = f"the secondaries of {origin} would answer {name}"

@@ -80,7 +80,7 @@ def main() -> None:
     edges = [
         split(edge_settings(config, name).dns_listen[0]) for name in config.edges or ("edge-1",)
     ]
-    plan = compile_plan(config, generation=1, region=None, geo=None)
+    plan = compile_plan(config)
     urls = {address: plan.regions[name].url for address, name in plan.regions_by_address.items()}
     first, *others = map(host_of, config.services)
     services = chain(repeat(first, FIRST_SERVICE_VISITORS), cycle(others or [first]))

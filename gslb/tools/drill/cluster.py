@@ -67,7 +67,7 @@ class LocalTarget:
         self._spec = spec
         self._hops = hops
         self._kill_store = kill_store
-        self.plan = compile_plan(config, generation=1, region=None, geo=None)
+        self.plan = compile_plan(config)
         self._region_hops: dict[str, _RegionHops] = {}
         region_urls = {}
         for name, region in config.regions.items():

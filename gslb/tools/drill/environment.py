@@ -215,11 +215,7 @@ def make_environment(
     service = spec.service
     if region not in plan.regions:
         raise UnknownName("region", region, plan.regions)
-    candidates = [
-        name
-        for name, candidate in plan.services.items()
-        if any(member.name == region for member in candidate.regions)
-    ]
+    candidates = [name for name, one in plan.services.items() if region in one.region_names]
     requested = plan.service_of(service.lower()) if service else ""
     if (service and requested not in candidates) or not candidates:
         subject = f"the service {service}" if service else "a service"

@@ -98,7 +98,7 @@ class LiveTarget:
     def __init__(
         self, config: Config, edge_name: str, urls: Sequence[AdminUrl], spec: DrillSpec
     ) -> None:
-        self.plan = compile_plan(config, generation=1, region=None, geo=None)
+        self.plan = compile_plan(config)
         self._urls = urls
         self._spec = spec
         # The random reason identifies the override of this drill.

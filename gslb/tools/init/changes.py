@@ -67,7 +67,7 @@ def current_layout(folder: ClusterFolder) -> ClusterLayout:
 
 def expected_findings(before: Config, after: Config) -> list[ConfigFinding]:
     """Return the findings that `gslb apply` may have about added or removed nodes."""
-    old, new = (compile_plan(one, generation=1, region=None, geo=None) for one in (before, after))
+    old, new = (compile_plan(one) for one in (before, after))
     comparison = compare_plans(old, Locator(None, old.services), new, Locator(None, new.services))
     # Only the edges know how many clients move.
     findings = list(replace(comparison, moves={}).large_changes(0.0))

@@ -30,7 +30,7 @@ def load_without_secrets(texts: ConfigTexts) -> Config:
     keys = KeyChecks(None, time.time(), files=False)
     config = load(texts.directory, environment=None, keys=keys, geo_files=False, texts=texts)
     for region in (None, *config.balancers):
-        compile_plan(config, generation=1, region=region, geo=None)
+        compile_plan(config, region=region)
     return config
 
 

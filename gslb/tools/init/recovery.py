@@ -151,7 +151,7 @@ def revoke(folder: ClusterFolder, recovery: Recovery, hosts: Collection[str]) ->
     holders = change.replace_token(tokens[1:], tokens[0], revokes_others=bool(edges))
     findings = trust_findings(added_credentials(config, change.check()))
 
-    names = automatic_names(config, compile_plan(config, generation=1, region=None, geo=None))
+    names = automatic_names(config, compile_plan(config))
     certificates = [name for name in names if edges or names[name].regions.intersection(nodes)]
     keys = [(folder.path / HOSTS / host / NODE_KEY).read_text().strip() for host in edges]
     tasks = _tasks(folder, hosts, holders, has_edge=bool(edges))

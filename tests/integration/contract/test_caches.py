@@ -32,9 +32,8 @@ SMALL = {"gslb.cli", "gslb.tools.init", "gslb.tools.demo", "gslb.tools.drill"}
 
 # `lru_cache` whose keys come from the configuration alone, or are a clock's
 CONFIGURED = {
-    "gslb.config.schema.plugins.adapter_of",
     "gslb.model.keys._fields_of",
-    "gslb.common.json_documents._adapter",
+    "gslb.common.json_documents.adapter_of",
     "gslb.common.outbound._load_context",
     "gslb.common.patterns.wildcard_matcher",
     "gslb.edge.dns.transfers.agreement._is_valid",  # the addresses of configured targets
