@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Generic, TypeVar
 
 from gslb.config.files.yaml_reader import Document
+from gslb.config.schema.region import BalancerSection, RegionFile
 from gslb.model.keys import Section
 
 S = TypeVar("S", bound=Section)
@@ -25,6 +26,11 @@ class Source(Generic[S]):
     pools: frozenset[str] = frozenset()
     zones: frozenset[str] = frozenset()
     limits: frozenset[str] = frozenset()
+
+    @property
+    def balancer(self) -> BalancerSection | None:
+        """The balancer in a region's file, if it has a usable one."""
+        return self.model.balancer if isinstance(self.model, RegionFile) else None
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,7 @@ from gslb.config.files.key_directory import KeyDirectory
 from gslb.config.files.yaml_reader import Document
 from gslb.config.files.zone_names import parent_of
 from gslb.config.schema.config import Config
-from gslb.config.validate.zones import key_as_written
+from gslb.config.validate.zones import path_of
 from gslb.edge.dns.wire import DS, NS
 from gslb.edge.dns.zone_builder import wire_name
 from gslb.edge.dns.zone_image import ZoneImage
@@ -20,7 +20,7 @@ def check_ds_records(document: Document, config: Config) -> None:
     directory = KeyDirectory(config.secrets.dnssec)
     for zone in config.zones:
         if error := ds_error(config, zone, directory.find(zone)):
-            document.add_at(("zones", key_as_written(document, "zones", zone)), *error)
+            document.add_at(path_of(document, "zones", zone), *error)
 
 
 def ds_error(config: Config, zone: str, ring: KeyRing | None) -> tuple[str, str] | None:

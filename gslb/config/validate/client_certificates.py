@@ -21,7 +21,7 @@ def check_client_certificates(regions: Sequence[Source[RegionFile]]) -> None:
     """Report routes whose listeners disagree about client certificates."""
     for source in regions:
         document = source.document
-        balancer = source.model.balancer if source.model is not None else None
+        balancer = source.balancer
         if balancer is None or document.any_invalid_in(("balancer",)):
             continue
 

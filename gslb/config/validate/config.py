@@ -13,7 +13,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from gslb.balancer.own_address import is_loopback, is_own_address
-from gslb.config.compile.plan import admin_addresses, merged
+from gslb.config.compile.plan import admin_addresses, all_edges, merged
 from gslb.config.files.source import Source
 from gslb.config.files.texts import ConfigTexts
 from gslb.config.files.yaml_reader import Document
@@ -28,9 +28,10 @@ from gslb.config.validate.restrictions import check_restrictions, check_secondar
 from gslb.config.validate.routes import check_routes, parts_with_access_rules
 from gslb.config.validate.services import check_services
 from gslb.config.validate.urls import has_front_door
-from gslb.config.validate.zones import check_aliases, check_zones, key_as_written
+from gslb.config.validate.zones import check_aliases, check_zones, path_of
 from gslb.health.services.reports import CHECKS_MAX
 from gslb.model import UNIX, Policy, SharedBytes
+from gslb.model.regions import family_of
 from gslb.model.server_address import server_address
 from gslb.model.units import port_of, split_host_port
 from gslb.steering.geo.ipv4_in_ipv6 import is_embedded
@@ -51,11 +52,7 @@ def check_all(
     Returns:
         The configuration, which may have errors, or None if ``gslb.yaml`` has too many.
     """
-    balancers = [
-        source.model.balancer
-        for source in regions
-        if source.model is not None and source.model.balancer is not None
-    ]
+    balancers = [source.balancer for source in regions if source.balancer is not None]
     admins = admin_addresses(main.model, balancers) if main.model is not None else ()
 
     for source in regions:
@@ -74,11 +71,11 @@ def check_all(
         _check_service(main.document, name, service)
         # Report unknown regions only if the name of every region could be read from its file.
         if "" not in region_names and len(region_names) == len(regions):
-            path: KeyPath = ("services", key_as_written(main.document, "services", name), "regions")
+            path: KeyPath = (*path_of(main.document, "services", name), "regions")
             _check_known(main.document, path, service.regions, "region", region_names)
 
     for source in regions:
-        balancer = source.model.balancer if source.model is not None else None
+        balancer = source.balancer
         if balancer is not None and not cluster.secrets.cookie:
             _check_sessions(source.document, balancer)
             has_checks = any(service.check is not None for service in cluster.services.values())
@@ -155,19 +152,13 @@ def _check_known(
             document.add_at((*path, index), f"there is no {kind} {name!r}", suggest(name, defined))
 
 
-def _split_listen(listen: str) -> tuple[ipaddress.IPv4Address | ipaddress.IPv6Address, int]:
-    """Split a validated ``address:port``."""
-    host, port = split_host_port(listen)
-    return ipaddress.ip_address(host), port
-
-
 def _overlap(listen: str, other: str) -> bool:
-    if UNIX in {listen[: len(UNIX)], other[: len(UNIX)]}:
+    if listen.startswith(UNIX) or other.startswith(UNIX):
         return listen == other
-    address, port = _split_listen(listen)
-    other_address, other_port = _split_listen(other)
-    same_host = address == other_address or address.is_unspecified or other_address.is_unspecified
-    return same_host and address.version == other_address.version and port == other_port
+    host, port = split_host_port(listen)
+    other_host, other_port = split_host_port(other)
+    same_host = host == other_host or not {host, other_host}.isdisjoint({"0.0.0.0", "::"})
+    return same_host and family_of(host) == family_of(other_host) and port == other_port
 
 
 def _check_listens(
@@ -220,11 +211,9 @@ def _check_targets(document: Document, region: RegionFile, cluster: ClusterFile 
     port = port_of(url)
     is_local = is_loopback(url.hostname or "")
 
-    edges = []
-    if cluster is not None:
-        edges = [cluster.edge, *(merged(cluster.edge, change) for change in cluster.edges.values())]
+    edges = [cluster.edge, *all_edges(cluster)] if cluster is not None else []
     doors = [
-        _split_listen(listener.address)
+        split_host_port(listener.address)
         for edge in edges
         for listener in edge.frontdoor.listen
         if UNIX not in listener.address
@@ -244,7 +233,7 @@ def _check_targets(document: Document, region: RegionFile, cluster: ClusterFile 
             document.add_at(
                 ("targets", index), message, "write the address at which clients reach the balancer"
             )
-        elif is_own_address(target, port, [(str(address), listen) for address, listen in doors]):
+        elif is_own_address(target, port, doors):
             message = (
                 f"the front door of an edge listens at {target}:{port}, and would redirect back "
                 "to this region"
@@ -287,7 +276,7 @@ def _check_balancer(
     ]
     _check_listens(document, [*listens, ((*prefix, "admin"), balancer.admin)])
     remote = [listen.address for listen in balancer.listen if not listen.address.startswith(UNIX)]
-    own = [(str(address), port) for address, port in map(_split_listen, [*remote, balancer.admin])]
+    own = [split_host_port(listen) for listen in (*remote, balancer.admin)]
 
     for name, pool in balancer.pools.items():
         path: KeyPath = (*prefix, "pools", name, "servers")
@@ -484,11 +473,7 @@ def _check_node_keys(
         )
 
     region_names = {source.region for source in regions}
-    with_balancer = {
-        source.region
-        for source in regions
-        if source.model is not None and source.model.balancer is not None
-    }
+    with_balancer = {source.region for source in regions if source.balancer is not None}
     watched = {name for service in cluster.services.values() for name in service.watched_regions}
     for name in sorted({*cluster.edges, *with_balancer, *watched} - {"", *cluster.node_keys}):
         remedy = f"gslb generate keys {name} generates one; [] stands for none"
@@ -555,19 +540,19 @@ def _check_service_checks(
 ) -> None:
     """Report checks that use one region's URL for all, and more checks than an edge can run."""
     checks = {
-        key_as_written(document, "services", name): service.check
+        path_of(document, "services", name): service.check
         for name, service in cluster.services.items()
         if service.check
     }
     urls = {source.model.url: source.region for source in regions if source.model is not None}
-    for name, check in checks.items():
+    for path, check in checks.items():
         if check.url in urls:
             message = (
                 f"this is the url of {urls[check.url]}, but the check is made in each region of "
                 "the service"
             )
             document.add_at(
-                ("services", name, "check", "url"),
+                (*path, "check", "url"),
                 message,
                 "leave it out, or write the service's own URL",
             )
@@ -577,13 +562,12 @@ def _check_service_checks(
             f"{len(checks)} services have a check: in {len(regions)} regions, that is more than "
             f"{CHECKS_MAX} checks"
         )
-        document.add_at(
-            ("services", [*checks][-1], "check"), message, "leave out the check of some services"
-        )
+        last = list(checks)[-1]
+        document.add_at((*last, "check"), message, "leave out the check of some services")
 
 
 def _check_service(document: Document, name: str, service: ServiceSection) -> None:
-    path: KeyPath = ("services", key_as_written(document, "services", name))
+    path = path_of(document, "services", name)
     _check_unique(document, (*path, "regions"), service.regions, "region")
     _check_chain(document, (*path, "steering"), service.steering, service.regions)
     for kind in type(service.by_location).model_fields:

@@ -14,7 +14,7 @@ from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.plugins import suggest
 from gslb.config.schema.region import BalancerSection, RegionFile
 from gslb.config.schema.routes import RouteSection
-from gslb.config.validate.urls import has_front_door
+from gslb.config.validate.urls import has_front_door, route_serves
 
 
 def check_hosts(main: Source[ClusterFile], regions: Sequence[Source[RegionFile]]) -> None:
@@ -25,7 +25,7 @@ def check_hosts(main: Source[ClusterFile], regions: Sequence[Source[RegionFile]]
     services = main.model.services if main.model is not None else {}
     by_url = main.model is not None and has_front_door(main.model)
     for source in regions:
-        balancer = source.model.balancer if source.model is not None else None
+        balancer = source.balancer
         if source.model is None or balancer is None:
             continue
         if any(listener.pool for listener in balancer.listen):
@@ -56,4 +56,4 @@ def hosts_matching(name: str) -> set[str]:
 
 def routes_serving(balancer: BalancerSection, service: str) -> list[RouteSection]:
     """Return the routes whose hosts match the name of a service."""
-    return [route for route in balancer.routes if serves({*route.match.host_patterns}, service)]
+    return [route for route in balancer.routes if route_serves(route, service)]

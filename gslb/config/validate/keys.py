@@ -20,7 +20,7 @@ from gslb.config.schema.config import Config
 from gslb.config.schema.plugins import KeyPath
 from gslb.config.schema.pool import PoolSection
 from gslb.config.schema.region import RegionFile
-from gslb.config.validate.zones import key_as_written
+from gslb.config.validate.zones import path_of
 from gslb.errors import ConfigError, TlsError
 from gslb.http.tls.contexts import set_ciphers
 from gslb.http.tls.material import CertificateInfo
@@ -102,7 +102,7 @@ def _check_cluster(document: Document, cluster: ClusterFile, checks: KeyChecks) 
     _check_authorities(document, ("probe",), cluster.probe.ca)
     for name, service in cluster.services.items():
         if service.check is not None:
-            path = ("services", key_as_written(document, "services", name), "check")
+            path = (*path_of(document, "services", name), "check")
             _check_authorities(document, path, service.check.ca)
     for name, receiver in cluster.alerts.receivers.items():
         _check_authorities(document, ("alerts", "receivers", name), receiver.ca)

@@ -15,7 +15,12 @@ from gslb.config.schema.plugins import suggest
 from gslb.config.schema.services import UpdateKeySection
 from gslb.config.validate.child_zones import missing_ds_notes
 from gslb.config.validate.region_notes import region_notes
-from gslb.config.validate.urls import forwarding_notes, frontdoor_timeout_notes, has_front_door
+from gslb.config.validate.urls import (
+    forwarding_notes,
+    frontdoor_timeout_notes,
+    has_front_door,
+    http_regions,
+)
 from gslb.edge.dns.records import tokens, type_name
 from gslb.edge.dns.wire import ALIAS, CNAME, HTTPS, MX, NS, SRV, SVCB, name_text
 from gslb.edge.dns.zone_builder import wire_name
@@ -319,17 +324,12 @@ def _note_unencrypted_failover(config: Config) -> Iterator[str]:
 
 def _note_https_records(config: Config) -> Iterator[str]:
     """Note services with an HTTPS record, which makes browsers use TLS, and a plain region."""
-    for name, service in config.services.items():
+    for name in config.services:
         image = config.zone_images.get(zone_of(name, config.zone_images) or "")
         if image is None or HTTPS not in (ZoneImage(image.data).get(wire_name(name)) or {}):
             continue
 
-        urls = {
-            region: service.urls.get(region, config.regions[region].url)
-            for region in service.regions
-        }
-        unencrypted = [region for region, url in urls.items() if not url.startswith("https:")]
-        if unencrypted:
+        if unencrypted := http_regions(config, name):
             yield (
                 f"{name}: browsers use TLS alone, since it has an HTTPS record. Their url is "
                 f"http: {', '.join(unencrypted)}"
@@ -345,17 +345,15 @@ def _note_address_hints(config: Config, plan: Plan) -> Iterator[str]:
         for address in (*region.ipv4, *region.ipv6)
     }
     for records in config.zone_images.values():
-        image = ZoneImage(records.data)
-        for owner, kinds in image.types():
-            for kind in kinds & {HTTPS, SVCB}:
-                hints = _address_hints((image.get(owner) or {})[kind].rdatas)
-                regions = sorted({region_at[hint] for hint in hints if hint in region_at})
-                if regions:
-                    yield (
-                        f"{name_text(owner)}: the address hints of its {type_name(kind)} "
-                        f"record lead clients to {_abbreviate(regions)} even during an outage "
-                        "there. Remove ipv4hint and ipv6hint"
-                    )
+        for rrset in ZoneImage(records.data).rrsets({HTTPS, SVCB}):
+            hints = _address_hints(rrset.rdatas)
+            regions = sorted({region_at[hint] for hint in hints if hint in region_at})
+            if regions:
+                yield (
+                    f"{name_text(rrset.owner)}: the address hints of its {type_name(rrset.type)} "
+                    f"record lead clients to {_abbreviate(regions)} even during an outage "
+                    "there. Remove ipv4hint and ipv6hint"
+                )
 
 
 def _address_hints(rdatas: Iterable[bytes]) -> Iterator[str]:
@@ -446,25 +444,21 @@ def _note_record_targets(config: Config, origin: str, zones: Zones) -> Iterator[
     """Note records whose target doesn't exist, or repeats the origin for lack of a trailing dot."""
     image = ZoneImage(config.zone_images[origin].data)
     wire_origin = wire_name(origin)
-    owners = [owner for owner, kinds in image.types() if kinds & TARGETS.keys()]
-    for owner in owners:
-        for rrset in (image.get(owner) or {}).values():
-            if rrset.type not in TARGETS:
-                continue
-            kind, offset = TARGETS[rrset.type]
-            for rdata in rrset.rdatas:
-                target = rdata[offset:].lower()
-                name = name_text(rdata[offset:])
-                record = f"{name_text(rrset.owner)}: the {kind} record leads to {name}"
+    for rrset in image.rrsets(TARGETS):
+        kind, offset = TARGETS[rrset.type]
+        for rdata in rrset.rdatas:
+            target = rdata[offset:].lower()
+            name = name_text(rdata[offset:])
+            record = f"{name_text(rrset.owner)}: the {kind} record leads to {name}"
 
-                if target.endswith(wire_origin[:-1] + wire_origin):
-                    intended = name[: -len(origin)]
-                    yield (
-                        f"{record}, since a name without its last dot is in the zone. Write "
-                        f"{intended} with its last dot"
-                    )
-                elif not _has_records(target, zones) and not _is_updatable(config, name.lower()):
-                    yield f"{record}, which has no records"
+            if target.endswith(wire_origin[:-1] + wire_origin):
+                intended = name[: -len(origin)]
+                yield (
+                    f"{record}, since a name without its last dot is in the zone. Write "
+                    f"{intended} with its last dot"
+                )
+            elif not _has_records(target, zones) and not _is_updatable(config, name.lower()):
+                yield f"{record}, which has no records"
 
 
 def _is_updatable(config: Config, name: str) -> bool:
@@ -506,10 +500,9 @@ def _note_public_names(config: Config, plan: Plan) -> Iterator[str]:
     # Find the CNAMEs that lead to a service, but aren't among its aliases.
     unlisted: dict[str, list[str]] = {}
     for records in config.zone_images.values():
-        image = ZoneImage(records.data)
-        for name in (name for name, kinds in image.types() if CNAME in kinds):
-            owner = name_text(name)
-            target = name_text((image.get(name) or {})[CNAME].rdatas[0].lower())
+        for cname in ZoneImage(records.data).rrsets({CNAME}):
+            owner = name_text(cname.owner)
+            target = name_text(cname.rdatas[0].lower())
             service = plan.service_of(target)
             # A wildcard service covers the target unless the zone defines that name itself.
             is_covered = (

@@ -23,7 +23,7 @@ from gslb.config.schema.region import BalancerSection, RegionFile
 from gslb.config.schema.services import ServiceSection
 from gslb.config.validate.hosts import routes_serving
 from gslb.config.validate.urls import has_front_door
-from gslb.config.validate.zones import key_as_written
+from gslb.config.validate.zones import path_of
 from gslb.errors import TlsError
 from gslb.health.check import CheckRule, Handshake
 from gslb.http.client_address import parse_address
@@ -219,7 +219,7 @@ def _check_service(
 ) -> None:
     """Report conflicts of a service's own URL in a region, and of its check there."""
     service = cluster.services[name]
-    path: KeyPath = ("services", key_as_written(document, "services", name))
+    path = path_of(document, "services", name)
     url = service.urls.get(region.region, region.url)
     if url != region.url and has_front_door(cluster):
         by_nodes = _is_forwarded(cluster, service)

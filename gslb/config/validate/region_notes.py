@@ -12,7 +12,6 @@ from gslb.config.files.zone_names import inside
 from gslb.config.schema.config import Config
 from gslb.config.schema.pool import PoolSection
 from gslb.config.schema.region import BalancerSection
-from gslb.config.schema.routes import RouteSection
 from gslb.config.validate.hosts import routes_serving, serves
 from gslb.config.validate.urls import takes_all
 from gslb.health.probe_options import RESPONSE_TIMEOUT_S
@@ -41,8 +40,7 @@ def region_notes(config: Config) -> Iterator[str]:
         )
         yield from (f"{name}: {note}" for note in notes)
     yield from _note_sessions(config)
-    yield from _note_unrestricted_regions(config)
-    yield from _note_regions_without_certificates(config)
+    yield from _note_unprotected_regions(config)
 
 
 def _note_addresses(config: Config) -> Iterator[str]:
@@ -239,40 +237,29 @@ def _note_other_listeners(balancer: BalancerSection) -> Iterator[str]:
             )
 
 
-def _note_regions_without_certificates(config: Config) -> Iterator[str]:
-    """Note services whose routes require client certificates in some of their regions only."""
+def _note_unprotected_regions(config: Config) -> Iterator[str]:
+    """Note services that have access rules, or require certificates, in some of their regions only."""
+    effect = "so clients that other regions refuse are served there"
+    balancers = config.balancers
     for name, service in config.services.items():
-        regions = [region for region in service.regions if region in config.balancers]
-        unprotected = []
+        regions = [region for region in service.regions if region in balancers]
+        without_rules = []
+        without_certificates = []
         for region in regions:
-            routes = routes_serving(config.balancers[region], name)
+            balancer = balancers[region]
+            routes = routes_serving(balancer, name)
+            if not (
+                balancer.allow or balancer.deny or any(one.allow or one.deny for one in routes)
+            ):
+                without_rules.append(region)
             if not any(route.requires_certificate for route in routes):
-                unprotected.append(region)
-        if unprotected and unprotected != regions:
-            yield (
-                f"{name}: no route requires a client certificate in {', '.join(unprotected)}, so "
-                "clients that other regions refuse are served there"
-            )
+                without_certificates.append(region)
 
-
-def _note_unrestricted_regions(config: Config) -> Iterator[str]:
-    """Note services that have access rules in some of their regions only."""
-    for name, service in config.services.items():
-        is_restricted = {
-            region: any(part.allow or part.deny for part in _parts_serving(balancer, name))
-            for region, balancer in config.balancers.items()
-            if region in service.regions
-        }
-        if any(is_restricted.values()) and not all(is_restricted.values()):
-            unrestricted = ", ".join(region for region, has in is_restricted.items() if not has)
-            yield (
-                f"{name}: there is no `allow` or `deny` in {unrestricted}, so clients that other "
-                "regions refuse are served there"
-            )
-
-
-def _parts_serving(balancer: BalancerSection, service: str) -> list[BalancerSection | RouteSection]:
-    return [balancer, *routes_serving(balancer, service)]
+        if 0 < len(without_rules) < len(regions):
+            yield f"{name}: there is no `allow` or `deny` in {', '.join(without_rules)}, {effect}"
+        if 0 < len(without_certificates) < len(regions):
+            names = ", ".join(without_certificates)
+            yield f"{name}: no route requires a client certificate in {names}, {effect}"
 
 
 def _note_sessions(config: Config) -> Iterator[str]:

@@ -12,7 +12,7 @@ from gslb.config.schema.config import Config
 from gslb.config.schema.plugins import KeyPath
 from gslb.config.schema.region import by_family
 from gslb.config.schema.services import ServiceSection
-from gslb.config.validate.zones import key_as_written
+from gslb.config.validate.zones import path_of
 from gslb.edge.dns.answers import resolve
 from gslb.edge.dns.wire import CLASS_IN, A, decode_name
 from gslb.edge.dns.zone_image import ZoneImage
@@ -26,7 +26,7 @@ from gslb.steering.restrictions import fences, follows_leader, is_restricted
 def check_restrictions(document: Document, config: Config) -> None:
     """Check each service on its own. ``config`` may have other errors."""
     for name, service in config.services.items():
-        path = _service_path(document, name)
+        path = path_of(document, "services", name)
         for kind in type(service.by_location).model_fields:
             for code, chain in getattr(service.by_location, kind).items():
                 if is_restricted(chain):
@@ -206,7 +206,7 @@ def check_secondaries(document: Document, config: Config) -> None:
                 remedy = (
                     "move this name to a zone without secondaries, and point to it with a CNAME"
                 )
-                document.add_at((*_service_path(document, user), "steering"), message, remedy)
+                document.add_at((*path_of(document, "services", user), "steering"), message, remedy)
             else:
                 remedy = "write a CNAME instead, or remove the secondaries of this zone"
                 message += f"; its ALIAS leads to {service.name}"
@@ -229,13 +229,9 @@ def _transferred_services(plan: Plan) -> Iterator[tuple[str, str, Service]]:
                 yield origin, decode_name(owner).removesuffix("."), steered[0]
 
 
-def _service_path(document: Document, service: str) -> KeyPath:
-    return "services", key_as_written(document, "services", service)
-
-
 def _alias_path(document: Document, config: Config, origin: str, owner: str) -> KeyPath:
     """Return the path of an ALIAS record: in the zone's ``records``, or else its ``file``."""
-    zone = "zones", key_as_written(document, "zones", origin)
+    zone = path_of(document, "zones", origin)
     for index, record in enumerate(config.zones[origin].records):
         if record.type == "ALIAS" and absolute(record.name, origin).lower() == owner:
             return *zone, "records", index

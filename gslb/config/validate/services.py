@@ -10,7 +10,7 @@ from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.plugins import KeyPath
 from gslb.config.schema.region import RegionFile, by_family
 from gslb.config.schema.services import ServiceSection
-from gslb.config.validate.zones import key_as_written
+from gslb.config.validate.zones import path_of
 from gslb.health.check import CheckRule
 from gslb.health.services.probes import HOST_OPTIONS
 from gslb.model import host_of
@@ -23,7 +23,7 @@ def check_services(
     """Report services whose clients would get no answer, and checks without a host to request."""
     models = {source.region: source.model for source in regions if source.model is not None}
     for name, service in cluster.services.items():
-        path: KeyPath = ("services", key_as_written(document, "services", name))
+        path = path_of(document, "services", name)
         for region, url in service.urls.items():
             if "*" in url and not name.startswith("*."):
                 message = "only the URL of a wildcard service can contain *"

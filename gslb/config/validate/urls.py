@@ -19,10 +19,9 @@ from gslb.config.files.yaml_reader import Document
 from gslb.config.files.zone_names import inside, zone_of
 from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.config import Config
-from gslb.config.schema.plugins import KeyPath
 from gslb.config.schema.region import BalancerSection, RegionFile
 from gslb.config.schema.routes import RouteSection
-from gslb.config.validate.zones import key_as_written
+from gslb.config.validate.zones import path_of
 from gslb.model import UNIX
 
 
@@ -51,14 +50,14 @@ def check_urls(main: Source[ClusterFile], regions: Sequence[Source[RegionFile]])
                 if name in reported:
                     continue
                 reported.add(name)
-                other = next(user for user in names if _serves(routes[route_index], user))
+                other = next(user for user in names if route_serves(routes[route_index], user))
                 message = (
                     f"the front door would send its clients to the pool of {other}: both services "
                     f"have the URL {url}, and the route in "
                     f"{document.file}:{document.line('balancer', 'routes', route_index)} takes "
                     "its requests"
                 )
-                path: KeyPath = ("services", key_as_written(main.document, "services", name))
+                path = path_of(main.document, "services", name)
                 main.document.add(
                     main.document.line(*path),
                     message,
@@ -78,7 +77,7 @@ def _check_schemes(
         own_urls = (service.urls.get(region, urls.get(region, "")) for region in service.regions)
         url = next((url for url in own_urls if url.startswith("http:")), "")
         if url and "redirect" in {service.frontdoor.mode or mode for mode in modes}:
-            path: KeyPath = ("services", key_as_written(document, "services", name))
+            path = path_of(document, "services", name)
             message = f"the front door has TLS, and never redirects from HTTPS to {url}"
             remedy = "write a URL with https, or set `frontdoor: {mode: auto}`"
             document.add(document.line(*path), message, remedy, path)
@@ -134,7 +133,7 @@ def forwarding_notes(config: Config) -> Iterator[str]:
             "client's address"
         )
     secure = {name for door, name in forwarded if any(listener.tls for listener in door.listen)}
-    unencrypted = {region for name in secure for region in _http_regions(config, name)}
+    unencrypted = {region for name in secure for region in http_regions(config, name)}
     if unencrypted:
         yield (
             f"{', '.join(sorted(unencrypted))}: requests that come to the front door with TLS are "
@@ -143,7 +142,7 @@ def forwarding_notes(config: Config) -> Iterator[str]:
         )
 
 
-def _http_regions(config: Config, name: str) -> list[str]:
+def http_regions(config: Config, name: str) -> list[str]:
     """Return the regions in which the URL of a service lacks TLS."""
     service = config.services[name]
     return [
@@ -202,7 +201,7 @@ def _find_captured_services(
     catch_alls = (
         index
         for index, route in enumerate(routes)
-        if takes_all(route) and any(_serves(route, name) for name in names)
+        if takes_all(route) and any(route_serves(route, name) for name in names)
     )
     index = next(catch_alls, None)
     if index is None or len(names) < 2:
@@ -210,8 +209,8 @@ def _find_captured_services(
 
     first = routes[index]
     for name in names:
-        if not _serves(first, name):
-            later = [route for route in routes[index + 1 :] if _serves(route, name)]
+        if not route_serves(first, name):
+            later = [route for route in routes[index + 1 :] if route_serves(route, name)]
             last = next(
                 (position for position, route in enumerate(later) if takes_all(route)), len(later)
             )
@@ -219,7 +218,8 @@ def _find_captured_services(
                 yield name, index
 
 
-def _serves(route: RouteSection, name: str) -> bool:
+def route_serves(route: RouteSection, name: str) -> bool:
+    """Return whether a host of the route, which may be a wildcard, matches a name."""
     return any(
         host == name or (host.startswith("*") and name.endswith(host[1:]))
         for host in route.match.host_patterns

@@ -75,7 +75,7 @@ def check_zones(
     steered = by_zone(cluster.services, origins)
     for name in cluster.services:
         if zone_of(name, origins) is None and not has_front_door:
-            path = ("services", key_as_written(document, "services", name))
+            path = path_of(document, "services", name)
             message = f"the service {name} is in no configured zone"
             remedy = (
                 "add its zone, or serve it at the front door by writing edge.frontdoor.listen; "
@@ -116,9 +116,7 @@ def check_aliases(document: Document, cluster: ClusterFile, region_urls: Iterabl
         region_urls, *(service.urls.values() for service in cluster.services.values())
     )
     taken = {urlsplit(url).hostname or "": f"the host of a region's URL, {url}" for url in urls}
-    paths: dict[str, KeyPath] = {
-        name: ("services", key_as_written(document, "services", name)) for name in cluster.services
-    }
+    paths = {name: path_of(document, "services", name) for name in cluster.services}
 
     taken |= {
         name: f"a service itself, on line {document.line(*path)}" for name, path in paths.items()
@@ -132,12 +130,12 @@ def check_aliases(document: Document, cluster: ClusterFile, region_urls: Iterabl
             taken.setdefault(alias, f"an alias of {name} already, on line {document.line(*path)}")
 
 
-def key_as_written(document: Document, section: str, name: str) -> str:
-    """Return a name as it is written in the file, where case and a trailing dot may differ."""
+def path_of(document: Document, section: str, name: str) -> KeyPath:
+    """Return the path of a service or a zone. In the file, case and a trailing dot may differ."""
     keys = document.tree.get(section, {})
     if name in keys:
-        return name
-    return next((key for key in keys if key.lower().removesuffix(".") == name), name)
+        return section, name
+    return section, next((key for key in keys if key.lower().removesuffix(".") == name), name)
 
 
 def _check_spellings(document: Document, section: str) -> None:
@@ -192,7 +190,7 @@ class ZoneCheck:
             (name, _encodable_nameservers(child, name), int(child.ttl))
             for name, child in children.items()
         ]
-        self._path: KeyPath = ("zones", key_as_written(document, "zones", origin))
+        self._path = path_of(document, "zones", origin)
         self._earlier_problems = len(document.problems)
         self.notes: list[str] = []
 

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import struct
 from array import array
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from zlib import crc32
 
 from gslb.edge.dns.wire import ALIAS, RRset
@@ -145,8 +145,13 @@ class ZoneImage:
         """Return the targets of all ALIAS records, in lower case, by owner."""
         if not self._flags & _HAS_ALIASES:
             return {}
-        owners = (name for name, kinds in self.types() if ALIAS in kinds)
-        return {name: (self.get(name) or {})[ALIAS].rdatas[0].lower() for name in owners}
+        return {rrset.owner: rrset.rdatas[0].lower() for rrset in self.rrsets({ALIAS})}
+
+    def rrsets(self, wanted: Collection[int]) -> Iterator[RRset]:
+        """Iterate over all record sets of these types."""
+        for name, kinds in self.types():
+            if not kinds.isdisjoint(wanted):
+                yield from (one for one in (self.get(name) or {}).values() if one.type in wanted)
 
     def types(self) -> Iterator[tuple[bytes, frozenset[int]]]:
         """Iterate over all names that have records, with the types of these records."""
