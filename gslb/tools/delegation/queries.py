@@ -10,6 +10,7 @@ import os
 import time
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import NamedTuple
 
 import dns.asyncquery
@@ -25,6 +26,7 @@ import dns.rdatatype
 import dns.resolver
 import dns.rrset
 
+from gslb.common.resolver.dns_query import PAYLOAD_BYTES
 from gslb.model import Record
 from gslb.tools.delegation.chain import ServedKeys, served_keys
 from gslb.tools.delegation.findings import Answers, Delegation, NameServer
@@ -38,8 +40,6 @@ TRY_S = 2.0
 TRIES = 3
 # The timeout of a lookup with this machine's resolver.
 RESOLVE_S = 10.0
-# The UDP payload size that queries advertise with EDNS.
-PAYLOAD_BYTES = 1232
 # The answers of at most this many services are compared.
 SERVICES_MAX = 10
 # At most this many CNAMEs are looked for in the parent zone.
@@ -201,7 +201,7 @@ async def _has_cname(record: Record, server: ServerAddress) -> bool:
     # A lost packet is ignored: there are other queries.
     with contextlib.suppress(dns.exception.DNSException, OSError):
         reply = await query_server(record.owner, "CNAME", server)
-        cname = _record_set(reply, dns.name.from_text(record.owner), "CNAME")
+        cname = _record_set(reply, record.owner, "CNAME")
         return cname is not None and f"{name_text(cname[0].target)}." == record.data
     return False
 
@@ -224,7 +224,7 @@ async def _query_own_server(expected: Delegation, server: ServerAddress) -> Name
                 *(query_server(service, "A", server, client=client) for client in CLIENTS)
             )
             for client, reply in zip(CLIENTS, replies, strict=True):
-                rrset = _record_set(reply, dns.name.from_text(service), "A")
+                rrset = _record_set(reply, service, "A")
                 steered[service, client] = frozenset(record.address for record in rrset or ())
     keys = (
         await query_keys(expected.zone, server, tcp=not has_zone)
@@ -260,9 +260,8 @@ async def _query_zone(
     except QUERY_ERRORS as error:
         return Answers(error=_query_failure(error))
 
-    origin = dns.name.from_text(zone)
-    ns_records = _record_set(ns_reply, origin, "NS")
-    soa = next(filter(None, (_record_set(reply, origin, "SOA") for reply in others)), None)
+    ns_records = _record_set(ns_reply, zone, "NS")
+    soa = next(filter(None, (_record_set(reply, zone, "SOA") for reply in others)), None)
     return Answers(
         rcode=dns.rcode.to_text(ns_reply.rcode()),
         authoritative=bool(ns_reply.flags & dns.flags.AA),
@@ -272,7 +271,7 @@ async def _query_zone(
         glue=_glue_of(ns_reply),
         serial=soa[0].serial if soa else 0,
         ds=frozenset(
-            ds.to_digestable() for reply in others for ds in _record_set(reply, origin, "DS") or ()
+            ds.to_digestable() for reply in others for ds in _record_set(reply, zone, "DS") or ()
         ),
         denies_zone=any(reply.rcode() == dns.rcode.NXDOMAIN for reply in others),
     )
@@ -320,33 +319,19 @@ async def query_server(
         return await dns.asyncquery.tcp(query, server.address, TRIES * TRY_S, server.port)
 
     # Only UDP is retried, because a packet may have been lost.
-    for tries_left in reversed(range(TRIES)):
-        try:
-            return await dns.asyncquery.udp(
-                query,
-                server.address,
-                TRY_S,
-                server.port,
-                ignore_unexpected=True,
-                ignore_errors=True,
-                ignore_trailing=True,
-            )
-        except dns.exception.Timeout:
-            if not tries_left:
-                raise
-    raise AssertionError
-
-
-def _record_set(
-    reply: dns.message.Message, owner: dns.name.Name, kind: str
-) -> dns.rrset.RRset | None:
-    """Find the records of a name and type in the answer or the authority section."""
-    # The class is compared, too, because records of other classes have other fields.
-    expected = owner, dns.rdataclass.IN, dns.rdatatype.from_text(kind)
-    sets = (*reply.answer, *reply.authority)
-    return next(
-        (rrset for rrset in sets if (rrset.name, rrset.rdclass, rrset.rdtype) == expected), None
+    send = partial(
+        dns.asyncquery.udp, ignore_unexpected=True, ignore_errors=True, ignore_trailing=True
     )
+    for _ in range(TRIES - 1):
+        with contextlib.suppress(dns.exception.Timeout):
+            return await send(query, server.address, TRY_S, server.port)
+    return await send(query, server.address, TRY_S, server.port)
+
+
+def _record_set(reply: dns.message.Message, owner: str, kind: str) -> dns.rrset.RRset | None:
+    """Find the records of a name and type in the answer or the authority section."""
+    key = dns.name.from_text(owner), dns.rdataclass.IN, dns.rdatatype.from_text(kind)
+    return reply.get_rrset(reply.answer, *key) or reply.get_rrset(reply.authority, *key)
 
 
 def _glue_of(reply: dns.message.Message) -> dict[str, frozenset[str]]:

@@ -19,6 +19,7 @@ import dns.flags
 import dns.message
 import dns.name
 import dns.rcode
+import dns.rdataclass
 import dns.rdatatype
 import dns.rrset
 
@@ -54,18 +55,8 @@ USUAL_NAMES = (
 )
 # This is the type of ALIAS records, as dnspython prints it.
 ALIAS = "TYPE65401"
-UNCOMPARED_TYPES = {
-    "SOA",
-    "RRSIG",
-    "NSEC",
-    "NSEC3",
-    "NSEC3PARAM",
-    "DNSKEY",
-    "CDS",
-    "CDNSKEY",
-    "ZONEMD",
-    ALIAS,
-}
+DNSSEC_TYPES = {"RRSIG", "NSEC", "NSEC3", "NSEC3PARAM", "DNSKEY", "CDS", "CDNSKEY", "ZONEMD"}
+UNCOMPARED_TYPES = {"SOA", ALIAS, *DNSSEC_TYPES}
 _CASE_SENSITIVE_TYPES = {"TXT", "SPF", "CAA", "HINFO", "NAPTR", "URI"}
 
 Names = Mapping[str, AbstractSet[str]]  # the types of each name
@@ -139,13 +130,13 @@ def read_answer(reply: dns.message.Message, zone: str) -> DnsAnswer:
 
     # Follow the CNAME chain until it reaches the queried type, ends, or leaves the zone.
     for _ in range(CNAMES_MAX):
-        records = _record_set(reply.answer, owner, question.rdtype)
+        records = reply.get_rrset(reply.answer, owner, dns.rdataclass.IN, question.rdtype)
         if records is not None:
             ttls.append(records.ttl)
             data = _record_data(records)
             break
 
-        cname = _record_set(reply.answer, owner, dns.rdatatype.CNAME)
+        cname = reply.get_rrset(reply.answer, owner, dns.rdataclass.IN, dns.rdatatype.CNAME)
         if cname is None:
             break
         ttls.append(cname.ttl)
@@ -161,12 +152,6 @@ def read_answer(reply: dns.message.Message, zone: str) -> DnsAnswer:
 
     scopes = [option.scopelen for option in reply.options if isinstance(option, dns.edns.ECSOption)]
     return DnsAnswer(data, min(ttls, default=0), max(scopes, default=0) or 0)
-
-
-def _record_set(
-    section: Iterable[dns.rrset.RRset], owner: dns.name.Name, kind: int
-) -> dns.rrset.RRset | None:
-    return next((rrset for rrset in section if rrset.name == owner and rrset.rdtype == kind), None)
 
 
 def _record_data(rrset: dns.rrset.RRset) -> frozenset[str]:
@@ -236,16 +221,12 @@ class OwnAnswers:
 
         It doesn't if the answer depends on host names, or if any region may be the leader.
         """
-        if self.has_names(question):
+        if question.name in self._aliases:
             return False
         service = self._plan.services.get(question.name)
-        return service is None or not follows_leader(service.chain)
-
-    def has_names(self, question: Question) -> bool:
-        """Return whether the answer consists of the current addresses of a host name."""
-        service = self._plan.services.get(question.name)
-        has_host_names = service is not None and any(region.names for region in service.regions)
-        return has_host_names or question.name in self._aliases
+        if service is None:
+            return True
+        return not (follows_leader(service.chain) or any(one.names for one in service.regions))
 
     def possible(self, question: Question) -> frozenset[str]:
         """Return all addresses that any client may get for a service or an ALIAS record."""

@@ -20,10 +20,9 @@ from gslb.errors import ConfigError, ConfigProblem
 from gslb.model import Record
 from gslb.tools.migration.conversion import ImportedZone
 from gslb.tools.migration.dialects import standard_text, zone_name
+from gslb.tools.migration.dns_answers import DNSSEC_TYPES
 from gslb.tools.migration.files import flow
 from gslb.tools.migration.notes import ImportNotes
-
-SIGNATURES = {"RRSIG", "NSEC", "NSEC3", "NSEC3PARAM", "DNSKEY", "CDS", "CDNSKEY", "ZONEMD"}
 
 
 class _SingleZoneTexts(ConfigTexts):
@@ -77,7 +76,7 @@ def read_master_file(file: Path, text: str, zone: str | None, notes: ImportNotes
     origin = dns.name.from_text(name)
     records = []
     for record in _records(ZoneImage(config.zone_images[name].data)):
-        if record.type in SIGNATURES:
+        if record.type in DNSSEC_TYPES:
             notes.add(f"its {record.type} records are left out: see docs/reference/dnssec.md", name)
         elif record.type != "NS" or dns.name.from_text(record.owner) != origin:
             # The zone's own NS records come from `nameservers`.

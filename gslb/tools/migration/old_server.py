@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable, Sequence
 
 import dns.exception
@@ -12,11 +13,12 @@ import dns.rcode
 import dns.rdatatype
 
 from gslb.errors import GslbError
-from gslb.tools.delegation.queries import ServerAddress, query_server
+from gslb.tools.delegation.queries import QUERY_ERRORS, ServerAddress, name_text, query_server
 from gslb.tools.migration.dns_answers import DnsAnswer, Question, read_answer
 
 PARALLEL = 8
 PER_SECOND = 100
+PROGRESS_S = 5.0
 FAILED_MAX = 20  # consecutive unanswered queries after which the comparison is aborted
 NO_ANSWER = DnsAnswer(frozenset({"no answer"}))
 TRANSFER_S = 120.0
@@ -28,12 +30,13 @@ class OldServer:
 
     Args:
         server: The server's name, address and port.
-        on_query: Called for each query, with the number of queries so far.
+        report: Receives a progress message every PROGRESS_S.
     """
 
-    def __init__(self, server: ServerAddress, on_query: Callable[[int], None]) -> None:
+    def __init__(self, server: ServerAddress, report: Callable[[str], None]) -> None:
         self._server = server
-        self._on_query = on_query
+        self._report = report
+        self._started_at = self._reported_at = time.monotonic()
         self._next_query_at = 0.0
         self._sent = 0
         self._failures_in_a_row = 0
@@ -46,7 +49,7 @@ class OldServer:
         """
         try:
             reply = await query_server(zone, "SOA", self._server)
-        except (dns.exception.DNSException, OSError, EOFError) as error:
+        except QUERY_ERRORS as error:
             raise GslbError(f"{self._server.host} doesn't answer: {error}") from None
         return bool(reply.flags & dns.flags.AA) and any(
             rrset.rdtype == dns.rdatatype.SOA for rrset in reply.answer
@@ -70,16 +73,19 @@ class OldServer:
         return answers
 
     async def _query(self, question: Question, zone: str, network: str) -> DnsAnswer:
-        now = asyncio.get_running_loop().time()
+        now = time.monotonic()
         self._next_query_at = max(now, self._next_query_at) + 1 / PER_SECOND
         await asyncio.sleep(self._next_query_at - now)
         self._sent += 1
-        self._on_query(self._sent)
+        now = time.monotonic()
+        if now >= self._reported_at + PROGRESS_S:
+            self._reported_at = now
+            self._report(f"{self._sent:,} queries after {now - self._started_at:.0f} s")
         try:
             reply = await query_server(*question, self._server, client=network)
             if reply.flags & dns.flags.TC:
                 reply = await query_server(*question, self._server, tcp=True, client=network)
-        except (dns.exception.DNSException, OSError, EOFError):
+        except QUERY_ERRORS:
             self._failures_in_a_row += 1
             if self._failures_in_a_row >= FAILED_MAX:
                 raise GslbError(
@@ -94,7 +100,7 @@ class OldServer:
         try:
             async with asyncio.timeout(TRANSFER_S):
                 return await self._transfer(zone)
-        except (TimeoutError, OSError, EOFError, dns.exception.DNSException):
+        except QUERY_ERRORS:
             return None
 
     async def _transfer(self, zone: str) -> dict[str, set[str]] | None:
@@ -120,7 +126,7 @@ class OldServer:
                 for rrset in reply.answer:
                     if rrset.rdtype == dns.rdatatype.SOA:
                         soa_count += 1
-                    name = rrset.name.to_text(omit_final_dot=True).lower()
+                    name = name_text(rrset.name)
                     types_by_name.setdefault(name, set()).add(dns.rdatatype.to_text(rrset.rdtype))
             return types_by_name
         finally:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
@@ -13,6 +12,7 @@ import dns.name
 import dns.rdatatype
 
 from gslb.config.files.zone_names import by_zone
+from gslb.config.schema.region import by_family
 from gslb.control.plans.comparison.answers import answers
 from gslb.edge.dns.aliases import alias_targets
 from gslb.errors import GslbError
@@ -31,8 +31,6 @@ from gslb.tools.migration.dns_answers import (
     questions,
 )
 from gslb.tools.migration.old_server import PER_SECOND, OldServer
-
-PROGRESS_S = 5.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,7 +90,7 @@ async def compare_zones(
     Raises:
         GslbError: If the server doesn't answer, or is authoritative for none of the zones.
     """
-    old = OldServer(server, _progress_callback(report))
+    old = OldServer(server, report)
     region_hosts = {name for region in plan.regions.values() for name in region.names}
     targets = region_hosts | alias_targets(plan)
     addresses = await asyncio.gather(*(_resolve(name, report) for name in targets))
@@ -249,9 +247,7 @@ async def _resolve(name: str, report: Callable[[str], None]) -> RegionAddresses:
     except (dns.exception.DNSException, OSError) as error:
         report(f"{name} can't be resolved here, so its addresses aren't compared: {error}")
         addresses = []
-    ipv4 = tuple(address for address in addresses if ":" not in address)
-    ipv6 = tuple(address for address in addresses if ":" in address)
-    return RegionAddresses(ipv4, ipv6)
+    return RegionAddresses(*by_family(addresses))
 
 
 def _region_addresses(region: Region, resolved: Mapping[str, RegionAddresses]) -> RegionAddresses:
@@ -262,17 +258,3 @@ def _region_addresses(region: Region, resolved: Mapping[str, RegionAddresses]) -
         ipv4 += resolved[name].ipv4
         ipv6 += resolved[name].ipv6
     return RegionAddresses(tuple(ipv4), tuple(ipv6))
-
-
-def _progress_callback(report: Callable[[str], None]) -> Callable[[int], None]:
-    """Create a callback that reports the number of queries, at most once in PROGRESS_S."""
-    started = time.monotonic()
-    last_report = started
-
-    def on_query(sent: int) -> None:
-        nonlocal last_report
-        if time.monotonic() - last_report >= PROGRESS_S:
-            last_report = time.monotonic()
-            report(f"{sent:,} queries after {last_report - started:.0f} s")
-
-    return on_query

@@ -22,12 +22,13 @@ ZONE = "example.com"
 WWW = Question("www.example.com", "A")
 
 
-def ask(port, count=1, on_query=lambda _: None):
-    old = OldServer(queries.ServerAddress("old", "127.0.0.1", port), on_query)
+def ask(port, count=1, report=lambda _: None):
+    old = OldServer(queries.ServerAddress("old", "127.0.0.1", port), report)
     return asyncio.run(old.answers(ZONE, [(WWW, "")] * count))
 
 
-def test_it_gets_no_more_queries_than_promised():
+def test_it_gets_no_more_queries_than_promised(monkeypatch):
+    monkeypatch.setattr(old_server, "PROGRESS_S", 0.0)
     sent = []
     with DnsServer() as server:
         server.records = {WWW: (60, ["192.0.2.1"])}
@@ -35,7 +36,7 @@ def test_it_gets_no_more_queries_than_promised():
         answers = ask(server.port, 50, sent.append)
         took_s = time.monotonic() - started
     assert answers == [DnsAnswer(frozenset({"192.0.2.1"}), 60)] * 50
-    assert sent == list(range(1, 51))
+    assert [int(message.split()[0]) for message in sent] == list(range(1, 51))
     assert took_s >= 49 / PER_SECOND
 
 

@@ -114,7 +114,7 @@ def test_our_answers_are_those_of_an_edge(tmp_path):
     assert own_answers.query(mail, "example.com", "81.2.69.0/24") == DnsAnswer(
         frozenset({"192.0.2.25"}), 3600
     )
-    assert [own_answers.has_names(name) for name in (WWW, apex, mail)] == [True, True, False]
+    assert [own_answers.is_exact(name) for name in (WWW, apex, mail)] == [False, False, True]
     assert [own_answers.is_shared(name, ClientNetwork()) for name in (WWW, apex, mail, share)] == [
         True,
         True,
