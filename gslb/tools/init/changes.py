@@ -40,6 +40,7 @@ from gslb.tools.init.host_folders import (
 )
 from gslb.tools.init.layout import ClusterLayout, Host, NewRegion, Site, nameserver_of
 from gslb.tools.init.yaml_edit import YamlText
+from gslb.tools.yaml_values import flow
 
 
 def current_layout(folder: ClusterFolder) -> ClusterLayout:
@@ -129,11 +130,11 @@ class ClusterChange:
         common = config.edge
         entry = yaml_files.edge_entry(name, addresses, common.admin.listen, common.dns.listen)
         self._main.append(["edges"], entry)
-        self._main.append(["state", "redis"], yaml_files.scalar(redis_files.url(addresses)))
+        self._main.append(["state", "redis"], flow(redis_files.url(addresses)))
 
         # Each zone gets it in the way in which it lists the first edge: by address, or by name.
         for zone, listed in self._nameserver_entries(next(iter(config.edges))).items():
-            entry = f"{nameserver_of(name)}: {yaml_files.flow_list(addresses)}"
+            entry = f"{nameserver_of(name)}: {flow(addresses)}"
             if not config.zones[host_name(zone)].nameservers[listed.lower()]:
                 entry = f"{nameserver_of(name)}.{self._folder.domain}.: []"
             self._append_once(["zones", zone, "nameservers"], entry.partition(":")[0], entry)
@@ -145,7 +146,7 @@ class ClusterChange:
             path = ["services", service, "regions"]
             # A service that leaves out a region does so on purpose.
             if self._folder.config.regions.keys() <= set(self._main.names(*path)):
-                self._append_once(path, name, yaml_files.scalar(name))
+                self._append_once(path, name, flow(name))
 
     def _append_once(self, path: list[str], name: str, entry: str) -> None:
         if name not in self._main.names(*path):  # with an alias, several paths lead to one list
@@ -247,7 +248,7 @@ class ClusterChange:
         hashes = {fingerprint(token) for token in tokens}
         own = next((name for name in operators if operators[name].token in hashes), "")
         others = [name for name in operators if revokes_others and name != own]
-        entry = f"{{token: {yaml_files.scalar(fingerprint(new))}, scope: operate}}"
+        entry = f"{{token: {flow(fingerprint(new))}, scope: operate}}"
         self._main.put(["admin", "operators"], own or "recovery", entry)
         for name in others:
             self._main.remove(["admin", "operators"], name.__eq__)

@@ -13,7 +13,7 @@ from ruamel.yaml import YAML
 from ruamel.yaml.nodes import CollectionNode, MappingNode, Node
 
 from gslb.errors import GslbError
-from gslb.tools.init.yaml_files import scalar
+from gslb.tools.yaml_values import flow
 
 _COMMA = re.compile(r"(?P<before>(?:\s|#[^\n]*+)*+), *")
 
@@ -60,7 +60,7 @@ class YamlText:
     def put(self, path: Sequence[str], key: str, value: str) -> None:
         """Set an entry of a mapping, which becomes its last one. Raises `GslbError`."""
         is_replaced = key in self.names(*path)
-        self.append(path, f"{scalar(key)}: {value}")
+        self.append(path, f"{flow(key)}: {value}")
         if is_replaced:
             self.remove(path, key.__eq__)
 

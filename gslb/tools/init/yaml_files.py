@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Iterable, Mapping, Sequence
 
 from gslb.config.schema.config import MAIN_FILE
@@ -11,6 +10,7 @@ from gslb.model import Spillover
 from gslb.model.types import NAME_MAX
 from gslb.tools.init import redis_files
 from gslb.tools.init.layout import ClusterLayout, NewRegion
+from gslb.tools.yaml_values import flow
 
 COMMENT_COLUMN = 44
 SPILLOVER_MEANINGS = {
@@ -20,7 +20,6 @@ SPILLOVER_MEANINGS = {
 }
 ADMIN_PORT = 9470
 ALERTS_FILE = "alerts.key"
-_is_plain = re.compile(r"[a-z/][a-z0-9./@-]*|\d+\.\d+\.\d+\.\d+").fullmatch
 
 
 def yaml_files(
@@ -50,15 +49,15 @@ def _cluster_file(
     addresses = [address for edge in layout.edges.values() for address in edge]
     dns = _dns_listen(addresses)
     admin = _admin_listen(addresses[0])
-    regions = flow_list(layout.regions)
+    regions = flow(list(layout.regions))
     return [
         "# yaml-language-server: $schema=../schema/cluster.json",
         "# Settings for all nodes. Each other file here is a region. After a change: gslb apply config",
-        f"cluster: {scalar(layout.domain[:NAME_MAX].rstrip('.-'))}",
+        f"cluster: {flow(layout.domain[:NAME_MAX].rstrip('.-'))}",
         "",
         "edge:",
-        f"  dns: {{listen: {flow_list(dns)}}}",
-        f"  admin: {{listen: {scalar(admin)}}}\t# for gslb apply and the dashboard",
+        f"  dns: {{listen: {flow(dns)}}}",
+        f"  admin: {{listen: {flow(admin)}}}\t# for gslb apply and the dashboard",
         "edges:\t# what differs from `edge`",
         *(f"  {edge_entry(name, edge, admin, dns)}" for name, edge in layout.edges.items()),
         "reload: {canary: 20s}\t# how long one node tries a change before the others",
@@ -68,7 +67,7 @@ def _cluster_file(
         *_alerts_section(layout),
         "state:",
         "  redis:\t# one on the host of each edge; any one of them is enough",
-        *(f"    - {scalar(redis_files.url(edge))}" for edge in layout.edges.values()),
+        *(f"    - {flow(redis_files.url(edge))}" for edge in layout.edges.values()),
         "secrets:",
         "  cluster: {file: cluster.key}\t# signs what the nodes share",
         "  cookie: {file: cookie.key}\t# signs session cookies and forwarded requests",
@@ -76,20 +75,20 @@ def _cluster_file(
         "admin:",
         "  tls: {certificates: [{certificate: admin.pem, key: admin.key}]}",
         "  operators:\t# the token is in access.json; `gslb generate token` makes more",
-        f"    owner: {{token: {scalar(token_hash)}, scope: operate}}",
+        f"    owner: {{token: {flow(token_hash)}, scope: operate}}",
         "node_keys:\t# public keys, so that no host can impersonate another",
         *(f"  {key_entry(name, key)}" for name, key in public_keys.items()),
         "",
         "zones:",
-        f"  {scalar(layout.domain)}:",
+        f"  {flow(layout.domain)}:",
         "    nameservers:\t# the edges",
-        *(f"      {name}: {flow_list(edge)}" for name, edge in layout.nameservers.items()),
+        *(f"      {name}: {flow(edge)}" for name, edge in layout.nameservers.items()),
         "",
         "services:\t# each client gets the nearest region that is up",
         "  # `spillover` says when clients leave a region that passes its checks, but fails them:",
         *(f"  #   {value + ':':7} {meaning}" for value, meaning in SPILLOVER_MEANINGS.items()),
         *(
-            f"  {scalar(name)}: {{regions: {regions}, spillover: {layout.spillover}}}"
+            f"  {flow(name)}: {{regions: {regions}, spillover: {layout.spillover}}}"
             for name in layout.services
         ),
     ]
@@ -97,17 +96,17 @@ def _cluster_file(
 
 def edge_entry(name: str, addresses: Sequence[str], admin: str, dns: Sequence[str]) -> str:
     """Return an entry of `edges`. ``admin`` and ``dns`` are the listening addresses in `edge`."""
-    own = []
+    own: dict[str, object] = {}
     if _admin_listen(addresses[0]) != admin:
-        own.append(f"admin: {{listen: {scalar(_admin_listen(addresses[0]))}}}")
+        own["admin"] = {"listen": _admin_listen(addresses[0])}
     if not set(_dns_listen(addresses)) <= set(dns):
-        own.append(f"dns: {{listen: {flow_list(_dns_listen(addresses))}}}")
-    return f"{name}: {{{', '.join(own)}}}"
+        own["dns"] = {"listen": _dns_listen(addresses)}
+    return f"{name}: {flow(own)}"
 
 
 def key_entry(node: str, public_key: str) -> str:
     """Return an entry of `node_keys`."""
-    return f"{scalar(node)}: {json.dumps(public_key)}"
+    return f"{flow(node)}: {json.dumps(public_key)}"
 
 
 def _admin_listen(address: str) -> str:
@@ -134,9 +133,9 @@ def _acme_section(layout: ClusterLayout) -> list[str]:
         return []
     lines = ["acme:\t# for `certificates: auto`", "  agree_to_terms: true"]
     if layout.email:
-        lines.append(f"  email: {scalar(layout.email)}")
+        lines.append(f"  email: {flow(layout.email)}")
     if layout.acme_directory:
-        lines.append(f"  directory: {scalar(layout.acme_directory)}")
+        lines.append(f"  directory: {flow(layout.acme_directory)}")
     return [*lines, ""]
 
 
@@ -144,22 +143,22 @@ def _region_lines(layout: ClusterLayout, region: NewRegion) -> list[str]:
     site = region.site
     point = f"latitude: {site.location.latitude:.2f}, longitude: {site.location.longitude:.2f}"
     country = f", country: {site.location.country}" if site.location.country else ""
-    check = f"type: http, path: {scalar(layout.health_path)}"
+    check = f"type: http, path: {flow(layout.health_path)}"
     lines = [
         "# yaml-language-server: $schema=../schema/region.json",
-        f"region: {scalar(site.name)}" + (f"\t# {site.city}" if site.city else ""),
+        f"region: {flow(site.name)}" + (f"\t# {site.city}" if site.city else ""),
         f"location: {{{point}{country}}}",
         f"url: https://{site.name}.{layout.domain}\t# the region's own name, for other nodes",
     ]
     if not region.servers:
         return [
             *lines,
-            f"targets: {flow_list(region.addresses)}\t# your load balancer",
-            f"check: {{{check}, url: {scalar(f'https://{layout.domain}')}, expect: 200-399}}",
+            f"targets: {flow(region.addresses)}\t# your load balancer",
+            f"check: {{{check}, url: {flow(f'https://{layout.domain}')}, expect: 200-399}}",
         ]
 
     lines += [
-        f"addresses: {flow_list(region.addresses)}\t# in DNS answers",
+        f"addresses: {flow(region.addresses)}\t# in DNS answers",
         "",
         "balancer:",
         "  listen:",
@@ -172,32 +171,20 @@ def _region_lines(layout: ClusterLayout, region: NewRegion) -> list[str]:
     return [
         *lines,
         *(
-            f"  {key}: {flow_list(networks)}\t# as in the other regions"
+            f"  {key}: {flow(networks)}\t# as in the other regions"
             for key, networks in layout.access.items()
         ),
         "  pools:\t# without `routes`, the only pool gets all requests",
         "    web:",
-        f"      health: {{{check}, host: {scalar(layout.domain)}}}",
+        f"      health: {{{check}, host: {flow(layout.domain)}}}",
         "      servers:",
-        *(f"        - {{host: {scalar(host)}, port: {port}}}" for host, port in region.servers),
+        *(f"        - {{host: {flow(host)}, port: {port}}}" for host, port in region.servers),
     ]
 
 
 def _wildcards(addresses: Iterable[str]) -> list[str]:
     """Return the wildcard address of each family. Behind NAT, a host lacks its public address."""
     return sorted({"[::]" if ":" in address else "0.0.0.0" for address in addresses})
-
-
-def scalar(value: str) -> str:
-    """Format a text for YAML, in quotes unless it is certain to be read as this text."""
-    return (
-        value if _is_plain(value) and value not in {"true", "false", "null"} else json.dumps(value)
-    )
-
-
-def flow_list(values: Iterable[str]) -> str:
-    """Format texts as a YAML list on one line."""
-    return f"[{', '.join(map(scalar, values))}]"
 
 
 def _join(lines: Iterable[str]) -> str:

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import itertools
-import json
-import re
 import textwrap
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -18,15 +16,12 @@ from gslb.tools.migration.health_checks import url_of
 from gslb.tools.migration.notes import ImportNotes
 from gslb.tools.migration.regions import ImportedRegion
 from gslb.tools.migration.services import Chain, ImportedService
+from gslb.tools.yaml_values import flow
 
 CLUSTER_MAX = 63  # characters of a cluster's name
 TTL_MIN_S = 5
 HTTP_PORT = 80
 NOWHERE = Location(0.0, 0.0)  # written for a region whose location is unknown
-# Strings that YAML allows without quotes, and those of them that it would read as another type
-_is_plain = re.compile(r"(?:https?://)?[A-Za-z0-9_/][A-Za-z0-9_./-]*").fullmatch
-_NUMBER = r"0[ox][0-9a-f]*|[0-9]++(?:\.[0-9]*+)?(?:e-?[0-9]++)?"
-_is_other_type = re.compile(rf"(?i:true|false|null|yes|no|on|off|y|n|{_NUMBER})").fullmatch
 
 
 @dataclass(frozen=True, slots=True)
@@ -218,17 +213,6 @@ def _unused_url(host: str, used: set[str]) -> str:
     """Return a unique URL for a region. Regions with the same host get different ports."""
     urls = (url_of("http", host, port) for port in itertools.count(HTTP_PORT))
     return next(url for url in urls if url not in used)
-
-
-def flow(value: object) -> str:
-    """Render a value in YAML's flow style, on one line and with quotes only where necessary."""
-    if isinstance(value, Mapping):
-        return f"{{{', '.join(f'{flow(key)}: {flow(item)}' for key, item in value.items())}}}"
-    if isinstance(value, list | tuple):
-        return f"[{', '.join(map(flow, value))}]"
-    if isinstance(value, str) and _is_plain(value) and not _is_other_type(value):
-        return value
-    return json.dumps(value, ensure_ascii=False)
 
 
 # The master file

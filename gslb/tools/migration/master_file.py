@@ -21,8 +21,8 @@ from gslb.model import Record
 from gslb.tools.migration.conversion import ImportedZone
 from gslb.tools.migration.dialects import standard_text, zone_name
 from gslb.tools.migration.dns_answers import DNSSEC_TYPES
-from gslb.tools.migration.files import flow
 from gslb.tools.migration.notes import ImportNotes
+from gslb.tools.yaml_values import flow
 
 
 class _SingleZoneTexts(ConfigTexts):

@@ -6,12 +6,13 @@ from ruamel.yaml import YAML
 from gslb.config.load import load
 from gslb.model import Location, Record
 from gslb.tools.migration.conversion import ImportedZone
-from gslb.tools.migration.files import ExistingFolder, config_files, flow, master_file
+from gslb.tools.migration.files import ExistingFolder, config_files, master_file
 from gslb.tools.migration.folder import write_files
 from gslb.tools.migration.health_checks import ALWAYS_UP
 from gslb.tools.migration.notes import ImportNotes
 from gslb.tools.migration.regions import ImportedRegion
 from gslb.tools.migration.services import ImportedService
+from gslb.tools.yaml_values import flow
 
 ZONE = "example.com"
 
