@@ -23,7 +23,6 @@ from gslb.tools.demo.models import EchoResponse
 from gslb.tools.demo.scaler import FOLDER, LIFE
 from gslb.tools.demo.server_faults import DELAY_S, current_fault
 
-BODY_MAX_BYTES = 64 << 20
 LIFE_CHECK_S = 1.0
 
 
@@ -55,7 +54,7 @@ def make_app(region: str, folder: Path | None) -> web.Application:
         status = 500 if fault == "errors" else 200
         return web.json_response(response, status=status, dumps=dumps, headers={"X-Server": server})
 
-    app = web.Application(client_max_size=BODY_MAX_BYTES)
+    app = web.Application()
     app.router.add_get("/health", health)
     app.router.add_route("*", "/{path:.*}", echo)
     return app

@@ -9,7 +9,6 @@ from __future__ import annotations
 import contextlib
 import json
 import socket
-import ssl
 import time
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
@@ -18,6 +17,7 @@ from pydantic import ValidationError
 
 from gslb.admin.demo_api import DemoRegion, DemoState
 from gslb.common.json_documents import dumps, from_json
+from gslb.common.outbound import tls_context
 from gslb.config.compile.plan import edge_settings
 from gslb.http.own_responses import WELL_KNOWN
 from gslb.model import Region
@@ -196,10 +196,8 @@ class RegionButtons:
         Any response counts if it comes from the stand-in for a third-party balancer.
         """
         file = self._cluster.config.regions[region]
-        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         # The certificate isn't verified: only a time on the dashboard depends on the response.
-        tls.check_hostname = False
-        tls.verify_mode = ssl.CERT_NONE
+        tls = tls_context(None, verify=False)
         try:
             reply = get(file.url.rstrip("/") + WELL_KNOWN.decode(), tls=tls)
             return file.balancer is None or reply.json().get("state") == "up"

@@ -31,6 +31,7 @@ from gslb.model.units import host_port, split_host_port
 from gslb.runtime.context import CLUSTER_KEY, OPERATOR
 from gslb.runtime.sockets import open_socket, split
 from gslb.tools.demo import child_process, scaler
+from gslb.tools.demo.ports import wait_until_listening
 
 # How long to wait for processes to exit.
 STOP_S = 20.0
@@ -77,14 +78,6 @@ def _living_groups() -> Iterator[int]:
             threads = int(stat[17])
             if state != b"Z" or threads > 1:
                 yield group
-
-
-def _accepts_connections(address: str) -> bool:
-    try:
-        socket.create_connection(split_host_port(address), 1.0).close()
-    except OSError:
-        return False
-    return True
 
 
 @dataclass(slots=True)
@@ -250,15 +243,12 @@ class Cluster:
         """
         servers = self.members[f"{region}-backends"]
         self.start(servers.name)
+        assert servers.process is not None
 
         deadline = time.monotonic() + SERVERS_START_S
         for address in self._server_addresses(self.config.regions[region]):
-            while (
-                servers.running
-                and time.monotonic() < deadline
-                and not _accepts_connections(address)
-            ):
-                time.sleep(POLL_S)
+            left_s = deadline - time.monotonic()
+            wait_until_listening(split_host_port(address), servers.process, left_s)
         self.start(region)
 
     def _environment(self, name: str) -> dict[str, str]:

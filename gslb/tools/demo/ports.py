@@ -7,13 +7,14 @@ import random
 import socket
 import subprocess
 import time
-from collections.abc import Container
+from collections.abc import Callable, Container
 from pathlib import Path
 
 from gslb.errors import NodeError
 
 LOWEST = 10_240
 TRIES_MAX = 200
+POLL_S = 0.02
 
 
 def free_port(except_for: Container[int] = ()) -> int:
@@ -39,11 +40,24 @@ def free_port(except_for: Container[int] = ()) -> int:
     raise NodeError(f"no free port between {LOWEST} and {highest} on loopback")
 
 
-def accepts(port: int, process: subprocess.Popen[bytes], within_s: float) -> bool:
-    """Wait until a loopback port accepts connections; False on timeout or if `process` exits."""
-    deadline = time.monotonic() + within_s
-    while time.monotonic() < deadline and process.poll() is None:
-        with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port), 0.2):
+def wait_until_listening(
+    address: tuple[str, int] | str,
+    process: subprocess.Popen[bytes],
+    timeout_s: float,
+    give_up: Callable[[], bool] = lambda: False,
+) -> bool:
+    """Wait until a TCP address, or the path of a Unix socket, accepts connections.
+
+    Return False on timeout, if `process` exits, or if `give_up` returns true.
+    """
+    deadline = time.monotonic() + timeout_s
+    while time.monotonic() < deadline and process.poll() is None and not give_up():
+        with contextlib.suppress(OSError):
+            if isinstance(address, str):
+                with socket.socket(socket.AF_UNIX) as probe:
+                    probe.connect(address)
+            else:
+                socket.create_connection(address, 1.0).close()
             return True
-        time.sleep(0.02)
+        time.sleep(POLL_S)
     return False

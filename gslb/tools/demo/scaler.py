@@ -17,7 +17,7 @@ import sys
 from pathlib import Path
 from typing import NamedTuple, TypedDict
 
-from gslb.tools.demo.ports import accepts, free_port
+from gslb.tools.demo.ports import free_port, wait_until_listening
 
 FOLDER = "GSLB_DEMO_FOLDER"  # the environment variable with the folder for the driver's files
 LIFE = "GSLB_DEMO_PID"  # the one with the ID of the process whose exit stops all servers
@@ -93,7 +93,7 @@ def _start_server(folder: Path, region: str, pool: str) -> None:
             command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True
         )
     (pid_files(folder) / str(port)).write_text(f"{process.pid} {region} {pool}")
-    if accepts(port, process, START_MAX_S):
+    if wait_until_listening(("127.0.0.1", port), process, START_MAX_S):
         return
     terminate(port, folder)
     raise SystemExit(

@@ -5,10 +5,8 @@ from __future__ import annotations
 import contextlib
 import importlib.util
 import shutil
-import socket
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -16,11 +14,11 @@ from urllib.parse import quote
 
 from gslb.errors import NodeError
 from gslb.tools.demo import child_process
+from gslb.tools.demo.ports import wait_until_listening
 from gslb.tools.demo.private_folder import socket_path
 
 PROGRAMS = ("redis-server", "valkey-server")
 START_MAX_S = 120.0
-POLL_S = 0.02
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,12 +50,9 @@ def shared_store(folder: Path, give_up: Callable[[], bool] = lambda: False) -> I
                 start_new_session=True,
             )
         try:
-            deadline = time.monotonic() + START_MAX_S
-            while not _accepts(path) and not give_up():
-                if process.poll() is not None or time.monotonic() > deadline:
-                    last_line = log.read_text(errors="replace").strip().rpartition("\n")[2]
-                    raise NodeError(f"the demo's store doesn't start: {last_line or 'no output'}")
-                time.sleep(POLL_S)
+            if not wait_until_listening(path, process, START_MAX_S, give_up) and not give_up():
+                last_line = log.read_text(errors="replace").strip().rpartition("\n")[2]
+                raise NodeError(f"the demo's store doesn't start: {last_line or 'no output'}")
             yield DemoStore(name, f"unix://{quote(path)}")
         finally:
             process.kill()
@@ -83,8 +78,3 @@ def _command(path: str, folder: Path) -> tuple[str, list[str]]:
         )
     name = "fakeredis (neither redis-server nor valkey-server is installed)"
     return name, [sys.executable, "-P", "-m", "gslb.tools.demo.embedded_store", path]
-
-
-def _accepts(path: str) -> bool:
-    with socket.socket(socket.AF_UNIX) as probe:
-        return probe.connect_ex(path) == 0

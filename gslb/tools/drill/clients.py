@@ -52,7 +52,6 @@ class ClientSimulator:
     Attributes:
         environment: Where the clients send their queries and requests.
         is_server_fault: Whether the kind of the drill is one of SERVER_FAULTS.
-        clock: Returns the time for the records.
         answers: The answers that the watchers have received.
         requests: The requests that the clients have sent.
         states: The changes of the failing region's state on an edge, as (time, state).
@@ -60,7 +59,6 @@ class ClientSimulator:
 
     environment: ClientEnvironment
     is_server_fault: bool = False
-    clock: Callable[[], float] = time.monotonic
     answers: list[DrillAnswer] = field(default_factory=list)
     requests: list[DrillRequest] = field(default_factory=list)
     states: list[tuple[float, str]] = field(default_factory=list)
@@ -102,7 +100,7 @@ class ClientSimulator:
 
     def success(self, last_s: float) -> float:
         """Return the share of successes among the requests that ended in `last_s`; 1 if none."""
-        since = self.clock() - last_s
+        since = time.monotonic() - last_s
         outcomes = [request.ok for request in self.requests[-1000:] if request.ended_at >= since]
         return sum(outcomes) / len(outcomes) if outcomes else 1.0
 
@@ -130,12 +128,12 @@ class ClientSimulator:
         """Create a step that records which region `source` currently answers with."""
 
         def step() -> None:
-            at = self.clock()
+            at = time.monotonic()
             try:
                 region = query_region()
             except NoAnswer:
                 region = ""
-            self.answers.append(DrillAnswer(at, source, region, self.clock() - at))
+            self.answers.append(DrillAnswer(at, source, region, time.monotonic() - at))
             self._stop.wait(WATCH_S)
 
         return step
@@ -144,7 +142,7 @@ class ClientSimulator:
         """Create a step that records the failing region's state whenever it changes."""
 
         def step() -> None:
-            at = self.clock()
+            at = time.monotonic()
             current = state()
             if current and (not self.states or self.states[-1][1] != current):
                 self.states.append((at, current))
@@ -153,7 +151,7 @@ class ClientSimulator:
         return step
 
     def _front_door_region(self) -> str:
-        reply = self.environment.get(self.environment.front_door_url, self.environment.host)
+        reply = self.environment.get(self.environment.front_door_url)
         return reply.headers.get("x-gslb-region", "")
 
     # Clients
@@ -166,7 +164,7 @@ class ClientSimulator:
 
         def resolve() -> str:
             nonlocal region, expires_at
-            now = self.clock()
+            now = time.monotonic()
             if region is None or expires_at <= now:
                 region, ttl_s = self.environment.region_for(location)
                 expires_at = now + (ttl_s if cache_s is None else cache_s)
@@ -182,9 +180,7 @@ class ClientSimulator:
             nonlocal region
             region = ""  # in case the query fails
             region = resolve()
-            return region, self.environment.get(
-                self.environment.region_urls[region], self.environment.host
-            )
+            return region, self.environment.get(self.environment.region_urls[region])
 
         return lambda: self._visit(client, visit, resolved_to=lambda: region)
 
@@ -204,13 +200,13 @@ class ClientSimulator:
         timeout_s = 2 * DELAY_S if is_patient else ROUND_S
         resolve = self._resolver(client, location)
         source = loopback_source(location.subnet)
-        next_at = self.clock() + phase * ROUND_S
+        next_at = time.monotonic() + phase * ROUND_S
 
         def step() -> None:
             nonlocal next_at
-            if self._stop.wait(next_at - self.clock()):
+            if self._stop.wait(next_at - time.monotonic()):
                 return
-            at = self.clock()
+            at = time.monotonic()
             next_at = at + ROUND_S
             region = ""
             try:
@@ -222,7 +218,7 @@ class ClientSimulator:
                     region = reply.parse(EchoResponse).region
             except NoAnswer as error:
                 failure = str(error)
-            latency_s = self.clock() - at
+            latency_s = time.monotonic() - at
             if latency_s > SLOW_S and not is_patient:
                 failure = f"no response within {SLOW_S:g} s"
             if location in environment.locations:
@@ -236,7 +232,7 @@ class ClientSimulator:
         """Send one request as a client that follows the front door's redirect."""
 
         def follow() -> tuple[str, HttpReply]:
-            redirect = self.environment.get(self.environment.front_door_url, self.environment.host)
+            redirect = self.environment.get(self.environment.front_door_url)
             region = redirect.headers.get("x-gslb-region", "")
             url = urlsplit(redirect.headers.get("location", ""))
             if region not in self.environment.region_urls:
@@ -257,7 +253,7 @@ class ClientSimulator:
         resolved_to: Callable[[], str] = str,
     ) -> None:
         """Send and record one request. It has failed only if the retry fails, too."""
-        at = self.clock()
+        at = time.monotonic()
         failure = ""
         region = ""
         for _ in range(2):
@@ -271,6 +267,8 @@ class ClientSimulator:
             if not failure:
                 break
         self.requests.append(
-            DrillRequest(at, client, not failure, failure, region, self.clock() - at, resolved_to())
+            DrillRequest(
+                at, client, not failure, failure, region, time.monotonic() - at, resolved_to()
+            )
         )
         self._stop.wait(PAUSE_S)

@@ -97,15 +97,14 @@ class ClientEnvironment:
             )
         return self.addresses[addresses[0]], ttl_s
 
-    def get(self, base: str, host: str, path: str | None = None) -> HttpReply:
-        """Send one request, by default to the path of `check`.
+    def get(self, base: str, host: str = "", path: str | None = None) -> HttpReply:
+        """Send one request, by default for the service and the path of `check`.
 
         Raises:
             NoAnswer: If there is no response.
         """
-        return get(
-            f"{base}{self.check.path if path is None else path}", host, self.tls, self.timeout_s
-        )
+        url = base + (self.check.path if path is None else path)
+        return get(url, host or self.host, self.tls, self.timeout_s)
 
     def locate(self, region: str, edge: DrilledEdge) -> None:
         """Choose the locations of the clients, and store them in `locations`.
