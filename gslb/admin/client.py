@@ -47,7 +47,11 @@ def operator() -> str:
     return os.environ.get("SUDO_USER") or unix_socket.user_name(os.getuid())
 
 
-class NodeUnreachable(GslbError):
+class RequestFailed(GslbError):
+    """A request has failed at one node, and may still succeed at another."""
+
+
+class NodeUnreachable(RequestFailed):
     """No node responds at an admin address.
 
     Attributes:
@@ -63,7 +67,7 @@ class NodeUnreachable(GslbError):
         super().__init__(message)
 
 
-class NodeRefused(GslbError):
+class NodeRefused(RequestFailed):
     """A node refused a request; `body` is its response."""
 
     def __init__(self, message: str, status: int, body: JsonObject) -> None:
@@ -72,7 +76,7 @@ class NodeRefused(GslbError):
         super().__init__(message)
 
 
-class InvalidResponse(GslbError):
+class InvalidResponse(RequestFailed):
     """A response doesn't have the expected type, for example because the node is much older."""
 
 

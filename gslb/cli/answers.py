@@ -103,10 +103,8 @@ def request_all(
     for name, url in urls.items():
         try:
             responses.add(name, client.request_json(url, path, **options), response_type)
-        except (client.NodeUnreachable, client.InvalidResponse) as error:
-            responses.add_failure(name, error)
-        except client.NodeRefused as error:
-            if strict:
+        except client.RequestFailed as error:
+            if strict and isinstance(error, client.NodeRefused):
                 raise
             responses.add_failure(name, error)
     return responses

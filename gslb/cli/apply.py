@@ -117,10 +117,8 @@ def _run(command: Callable[[RolloutSession], str], *, as_json: bool) -> int:
         return session.finish(ended.code, str(ended))
     except ConfigError as error:
         return session.finish(EXIT_ERROR, str(error))
-    except client.NodeRefused as error:
-        return session.finish(EXIT_ERROR, "\n  ".join([f"gslb: {error}", *problems_of(error)]))
     except GslbError as error:
-        return session.finish(EXIT_ERROR, f"gslb: {error}")
+        return session.finish(EXIT_ERROR, "\n  ".join([f"gslb: {error}", *problems_of(error)]))
 
 
 @click.command()

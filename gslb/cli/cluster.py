@@ -26,7 +26,7 @@ from gslb.admin.config_responses import ActiveConfig, AdminUrls, NodeAddress, co
 from gslb.admin.operators import CONFIG
 from gslb.admin.unix_socket import installed_sockets
 from gslb.cli import options
-from gslb.cli.answers import is_local, request_first
+from gslb.cli.answers import is_local, request_all, request_first
 from gslb.config.files.deploy_keys import has_public_keys
 from gslb.config.files.texts import ConfigTexts, Revision
 from gslb.config.files.yaml_reader import FILE_BYTES_MAX
@@ -236,12 +236,6 @@ def _guess_nodes(files: Iterable[Path]) -> list[NodeAddress]:
             text = _COMMENT.sub("", read_text(path, FILE_BYTES_MAX))
             addresses = _ADMIN_ADDRESS.findall(text) or [default]
             nodes += [NodeAddress(path.stem, f"http://{one}", is_edge) for one in addresses]
-    return [node for node in nodes if is_local(node.url) and _responds(node.url)]
-
-
-def _responds(url: str) -> bool:
-    try:
-        client.request(url, "/admin-urls", AdminUrls, timeout_s=NAME_TIMEOUT_S)
-    except GslbError:
-        return False
-    return True
+    local = {node.url: node.url for node in nodes if is_local(node.url)}
+    running = request_all(local, "/admin-urls", AdminUrls, timeout_s=NAME_TIMEOUT_S).received
+    return [node for node in nodes if node.url in running]

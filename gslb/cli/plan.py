@@ -25,6 +25,7 @@ from gslb.cli.options import config_option, json_option, node_option, secrets_op
 from gslb.cli.render import console, table
 from gslb.cli.terminal import escape, new_console
 from gslb.common import packaged_data
+from gslb.common.json_documents import dumps
 from gslb.common.text import counted
 from gslb.config.compile.plan import compile_plan
 from gslb.config.compile.region_names import direct_addresses
@@ -309,8 +310,7 @@ def _compare_with_server(new: _Loaded, server: str, parent: str | None, *, as_js
     results = asyncio.run(_query_server(new.config, new.plan, new.locator, server, parent_address))
     unchecked = _unchecked_regions(new.config)
     if as_json:
-        zones = {zone: asdict(result) for zone, result in results.items()}
-        click.echo(json.dumps({"server": server, "zones": zones, "unchecked": unchecked}, indent=2))
+        click.echo(dumps({"server": server, "zones": results, "unchecked": unchecked}, indent=2))
     else:
         for zone, result in results.items():
             _print_zone(zone, result, server)

@@ -19,7 +19,7 @@ from gslb.cli import render
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, Responses
 from gslb.cli.cluster import find_access, host_urls
 from gslb.cli.options import accept_findings_option, node_options
-from gslb.cli.rollout import NODE_ERRORS, Ended, problems_of
+from gslb.cli.rollout import Ended, problems_of
 from gslb.cli.terminal import escape
 from gslb.common.json_documents import JsonObject, json_fields
 from gslb.config.files.deploy_keys import PUBLIC_FILE, has_public_keys
@@ -106,7 +106,7 @@ def _reload_each(urls: Mapping[str, AdminUrl], *, as_json: bool, **query: str) -
             document = _reload(name, url, **query)
             _follow(client.parse(ReloadResult, document, name).node, url, as_json=as_json)
             responses.add(name, document, ReloadResult)
-        except (Ended, *NODE_ERRORS) as error:
+        except (Ended, client.RequestFailed) as error:
             responses.add_failure(name, error)
             if isinstance(error, client.NodeRefused):
                 responses.documents[name] |= error.body

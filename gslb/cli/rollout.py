@@ -39,8 +39,6 @@ POLL_S = 0.5
 RENEW_S = 3.0  # a tenth of the lease
 UPLOAD_MAX_S = 180.0  # a node compiles a large zone for the plan
 START_MAX_S = 10.0  # for a node that has just started to hear from the others
-# These concern one node, so a change is still sent to the others.
-NODE_ERRORS = (client.NodeRefused, client.NodeUnreachable, client.InvalidResponse)
 
 
 @dataclass(slots=True)
@@ -146,7 +144,7 @@ class RolloutSession:
         asked_at = time.monotonic()
         try:
             view = self._request(url, path, RolloutOverview, **options)
-        except NODE_ERRORS as error:
+        except client.RequestFailed as error:
             is_refusal = isinstance(error, client.NodeRefused)
             self._errors[url] = GslbError(f"{url}: {error}") if is_refusal else error
             self.overviews.pop(url, None)
@@ -207,9 +205,8 @@ class RolloutSession:
         options = {"method": "POST", "timeout_s": UPLOAD_MAX_S, "dry_run": "yes", "body": bundle}
         try:
             return self._request(url, "/bundle", BundlePreview, **options)
-        except NODE_ERRORS as error:
-            problems = problems_of(error) if isinstance(error, client.NodeRefused) else []
-            lines = ["\n  ".join([f"{name}: {error}", *problems]), "Nothing was changed."]
+        except client.RequestFailed as error:
+            lines = ["\n  ".join([f"{name}: {error}", *problems_of(error)]), "Nothing was changed."]
             if len(self.overviews) > 1:
                 lines.append(f"If {name} itself is broken, add `--without {name}`.")
             raise GslbError("\n".join(lines)) from None
@@ -277,8 +274,10 @@ class RolloutSession:
         self.result.nodes = commit.nodes
 
 
-def problems_of(error: client.NodeRefused) -> list[str]:
-    """Return the errors in the configuration that an error response lists, if any."""
+def problems_of(error: GslbError) -> list[str]:
+    """Return the errors in the configuration that a node's refusal lists, if any."""
+    if not isinstance(error, client.NodeRefused):
+        return []
     try:
         response = client.parse(ErrorResponse, error.body, "the node")
     except client.InvalidResponse:

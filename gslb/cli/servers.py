@@ -13,6 +13,7 @@ from rich.table import Table
 
 from gslb.admin import client
 from gslb.admin.access_file import AdminUrl
+from gslb.admin.responses import NodeVersion
 from gslb.cli import render
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, Responses, request_all, show
 from gslb.cli.cluster import region_urls
@@ -175,12 +176,11 @@ def _single_url(directory: Path, node: str | None, region: str | None) -> AdminU
     Raises:
         GslbError: If there is none or more than one. The message explains how to select one.
     """
-    candidates = region_urls(directory, node, region)
-    urls = set(candidates.values())
+    urls = region_urls(directory, node, region)
     if len(urls) > 1:
-        urls = {url for url in urls if _is_running(url)}
+        urls = {name: urls[name] for name in request_all(urls, "/version", NodeVersion).received}
     if len(urls) > 1:
-        names = ", ".join(name for name, url in candidates.items() if url in urls)
+        names = ", ".join(urls)
         raise GslbError(f"several regions run here: use --region with one of {names}")
     if not urls:
         text = (
@@ -188,15 +188,7 @@ def _single_url(directory: Path, node: str | None, region: str | None) -> AdminU
             "--node"
         )
         raise client.NodeUnreachable(text)
-    return urls.pop()
-
-
-def _is_running(url: AdminUrl) -> bool:
-    try:
-        client.request_json(url, "/version")
-    except GslbError:
-        return False
-    return True
+    return next(iter(urls.values()))
 
 
 def _path(target: str) -> str:
