@@ -1,6 +1,6 @@
 """Lists and watches objects at a Kubernetes API server, with the credentials of a service account.
 
-CONTRIBUTING.md explains why this uses no client library.
+ARCHITECTURE.md explains why this uses no client library.
 """
 
 from __future__ import annotations
@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import ssl
 import time
 from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Mapping
@@ -21,7 +20,7 @@ from aiohttp.http import HttpProcessingError
 
 from gslb import __version__
 from gslb.common.json_documents import JsonObject
-from gslb.common.outbound import new_client_context
+from gslb.common.outbound import tls_context
 from gslb.errors import KubernetesError
 from gslb.kubernetes.documents import parse_document
 from gslb.kubernetes.protobuf_events import LENGTH_BYTES, METADATA_TYPE, namespace_of
@@ -74,7 +73,6 @@ class KubernetesClient:
         self._url = f"https://{host_port(host, int(port))}"
         self._account = Path(os.environ.get("GSLB_SERVICE_ACCOUNT", ACCOUNT_DIRECTORY))
         self.authority = ""
-        self._tls: ssl.SSLContext | None = None
         self._session = aiohttp.ClientSession(
             timeout=aiohttp.ClientTimeout(connect=CONNECT_S, sock_read=SILENCE_MAX_S),
             headers={"User-Agent": f"gslb/{__version__}"},
@@ -192,7 +190,10 @@ class KubernetesClient:
         """Return the first response that isn't throttled, or else the last one."""
         retries = 0
         while True:
-            token, tls = self._credentials()
+            # The kubelet replaces the CA and the token while the pod runs.
+            tls = tls_context(str(self._account / "ca.crt"))
+            self.authority = (self._account / "ca.crt").read_text()
+            token = (self._account / "token").read_text().strip()
             headers = {"Authorization": f"Bearer {token}", "Accept": media_type}
             response = await self._session.get(
                 url, params=query, headers=headers, ssl=tls, allow_redirects=False
@@ -202,16 +203,6 @@ class KubernetesClient:
             response.release()
             retries += 1
             await asyncio.sleep(THROTTLED_RETRY_S)
-
-    def _credentials(self) -> tuple[str, ssl.SSLContext]:
-        """Read the token and the CA. The kubelet replaces both while the pod runs."""
-        authority = (self._account / "ca.crt").read_text()
-        if self._tls is None or authority != self.authority:
-            tls = new_client_context()
-            tls.load_verify_locations(cadata=authority)
-            self._tls = tls
-            self.authority = authority
-        return (self._account / "token").read_text().strip(), self._tls
 
     def _refusal(self, path: str, status: int, message: str) -> KubernetesError:
         if status == HTTPStatus.FORBIDDEN:
