@@ -16,7 +16,7 @@ from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, request_any, sho
 from gslb.cli.check_results import CheckErrors, CheckSummary, print_check_summary
 from gslb.cli.cluster import current_texts, edge_urls, find_access, load_settings
 from gslb.cli.options import DIRECTORY, config_option, json_option, node_options, secrets_option
-from gslb.config.compile.plan import compile_plan, edge_settings, geo_source
+from gslb.config.compile.plan import compile_plan, edge_settings
 from gslb.config.files.source import KeyChecks
 from gslb.config.load import load
 from gslb.config.schema.config import Config
@@ -142,7 +142,7 @@ def _open_databases(config: Config) -> tuple[Database | None, AsnDatabase | None
 def _explain_offline(directory: Path, name: str, client_text: str) -> Explanation:
     config = load_settings(current_texts(directory))
     edge = next(iter(config.edges), None)  # the edge that `_explain` queries first
-    plan = compile_plan(config, geo=geo_source(config), edge=edge)
+    plan = compile_plan(config, edge=edge)
     try:
         database, asn = _open_databases(config)
     except GeoError as error:

@@ -43,8 +43,6 @@ class Plan:
         aliases: The service of each public name. Wildcard services map to themselves.
         asn: The database of AS numbers.
         corrections: The actual locations of client networks.
-        trusted_proxies: The proxies in front of the front door.
-        real_ip_header: The field in which they give the client's address.
         balancer: The proxy of a region node, or None on an edge.
         forwarding: The proxy of the front door.
         session_secret: Signs session cookies. It is the same on every node.
@@ -69,8 +67,6 @@ class Plan:
     geo: GeoSource | None = None
     asn: GeoSource | None = None
     corrections: Mapping[str, Location] = field(default_factory=dict)
-    trusted_proxies: tuple[str, ...] = ()
-    real_ip_header: str = "x-forwarded-for"
     balancer: Balancer | None = None
     forwarding: Forwarding = field(default_factory=Forwarding)
     session_secret: bytes = field(default=b"", repr=False)

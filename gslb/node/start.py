@@ -18,7 +18,7 @@ from gslb import __version__
 from gslb.common import logs
 from gslb.common.events import emit
 from gslb.common.text import counted
-from gslb.config.compile.plan import compile_plan, geo_source
+from gslb.config.compile.plan import compile_plan
 from gslb.config.files.zone_cache import ZoneCache
 from gslb.config.load import load
 from gslb.config.schema.config import Config
@@ -174,8 +174,6 @@ def _compile(context: NodeContext) -> None:
     """Compile the configuration, as control will. Raises ConfigError."""
     compile_plan(
         context.config,
-        generation=1,
-        geo=geo_source(context.config),
         region=context.name if context.role == "region" else None,
         edge=context.name if context.role == "edge" else None,
     )

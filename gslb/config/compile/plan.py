@@ -196,8 +196,6 @@ def compile_plan(
         zones=zones,
         geo=geo,
         corrections=corrections,
-        trusted_proxies=node.frontdoor.trusted_proxies,
-        real_ip_header=node.frontdoor.real_ip_header.lower(),
         session_cookies={} if region is not None else session_cookies(config),
         session_records=region is not None and has_redis,
         listeners=served.listen,
@@ -275,11 +273,6 @@ def needs_restart(
     new = settings(now, name).fixed()
     changed = [key for key, value in new.items() if old[key] != value]
     return changed + [key for key in FIXED if attrgetter(key)(before) != attrgetter(key)(now)]
-
-
-def geo_source(config: Config) -> GeoSource | None:
-    """Return the configured GeoIP database, without a stamp, or None if there is none."""
-    return None if config.geo.database is None else GeoSource(config.geo.database, "")
 
 
 def all_edges(config: ClusterFile) -> list[EdgeSection]:

@@ -109,8 +109,9 @@ class FrontDoor(RedirectServer):
         self.head_bytes_max = balancer.buffers.head_bytes
         edits = own_response_edits(balancer.response_fields)
         self.edit_response = edits.apply_to_message if edits is not None else None
-        self.trusted = parse_networks(world.plan.trusted_proxies)
-        self.real_ip_header = world.plan.real_ip_header
+        settings = world.plan.forwarding.balancer
+        self.trusted = parse_networks(settings.trusted_proxies)
+        self.real_ip_header = settings.real_ip_header
         self.extra_special = extra_special_for(self.real_ip_header)
         self.cell_302 = counters.index("gslb_frontdoor_requests_total", code=302)
         self.cell_307 = counters.index("gslb_frontdoor_requests_total", code=307)

@@ -95,7 +95,7 @@ class ClientLimits:
         )
         self.handshakes.capacity = max(HANDSHAKES_MIN, memory_bytes // HANDSHAKE_BYTES)
         self.clients.client_max = balancer.client_connections
-        self.clients.trusted = parse_networks((plan.balancer or plan).trusted_proxies)
+        self.clients.trusted = parse_networks(balancer.trusted_proxies)
         self.handshakes.trusted = self.clients.trusted
         self.clients.probe_tokens = plan.probe_tokens
 

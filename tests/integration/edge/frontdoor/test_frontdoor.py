@@ -20,6 +20,8 @@ from gslb.balancer.sessions.session import Session, moved, seal
 from gslb.edge.frontdoor.frontdoor import FrontDoor
 from gslb.http.listeners import redirect_server
 from gslb.model import (
+    Balancer,
+    Forwarding,
     Location,
     Plan,
     Region,
@@ -51,7 +53,7 @@ class Geography:
         return place, 8
 
 
-def plan(trusted=()) -> Plan:
+def plan(trusted=(), **settings) -> Plan:
     services = (
         Service("www.example.com", (EU, US), (POLICIES.get("nearest")(),)),
         Service("loop.example.com", (LOOP,), (POLICIES.get("failover")(),)),
@@ -64,7 +66,7 @@ def plan(trusted=()) -> Plan:
         regions,
         {service.name: service for service in services},
         {},
-        trusted_proxies=tuple(trusted),
+        forwarding=Forwarding(balancer=Balancer("", (), {}, trusted_proxies=trusted, **settings)),
     )
 
 
@@ -137,7 +139,7 @@ class Running:
 UP = Status(1, {name: RegionStatus(State.UP) for name in ("eu", "us", "loop")})
 PLAIN = World(plan(), UP)
 TRUSTING = World(plan(("127.0.0.0/8", "10.0.0.0/8")), UP)
-BY_FORWARDED = World(replace(TRUSTING.plan, real_ip_header="forwarded"), UP)
+BY_FORWARDED = World(plan(("127.0.0.0/8", "10.0.0.0/8"), real_ip_header="forwarded"), UP)
 
 
 @pytest.fixture(scope="module")

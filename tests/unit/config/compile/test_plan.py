@@ -11,7 +11,6 @@ from gslb.common.packaged_data import geo_database
 from gslb.config.compile.plan import (
     compile_plan,
     edge_settings,
-    geo_source,
     needs_restart,
     region_settings,
 )
@@ -48,7 +47,7 @@ def test_a_plan_of_an_edge(tmp_path):
     service = compiled.services["www.example.com"]
     assert service.regions == (west, compiled.regions["east"])
     assert (service.ttl_min_s, service.ttl_max_s) == (5.0, 10.0)
-    assert compiled.trusted_proxies == ("10.0.0.0/8",)
+    assert compiled.forwarding.balancer.trusted_proxies == ("10.0.0.0/8",)
 
 
 def test_a_region_knows_the_admin_address_of_every_node(tmp_path):
@@ -63,11 +62,11 @@ def test_the_geo_source_is_the_callers(tmp_path):
         tmp_path, {"gslb.yaml": changed("gslb.yaml", "probe:", "geo: {database: geo.mmdb}\nprobe:")}
     )
     source = GeoSource(str(tmp_path / "geo.mmdb"), "")
-    assert geo_source(config) == source
+    assert config.geo.database == source.path
     assert compile_plan(config, generation=1, region=None, geo=source).geo is source
-    assert geo_source(loaded(tmp_path)) == GeoSource(str(geo_database()), "")
+    assert loaded(tmp_path).geo.database == str(geo_database())
     without = changed("gslb.yaml", "probe:", "geo: {database: null}\nprobe:")
-    assert geo_source(loaded(tmp_path, {"gslb.yaml": without})) is None
+    assert loaded(tmp_path, {"gslb.yaml": without}).geo.database is None
 
 
 def test_unknown_region_or_edge_raises_unknown_name(tmp_path):
@@ -196,8 +195,10 @@ def test_an_edges_own_proxies_are_in_its_plan(tmp_path):
     text = changed(
         "gslb.yaml", "  edge-1: {}", "  edge-1: {frontdoor: {trusted_proxies: [172.16.0.0/12]}}"
     )
-    assert plan(tmp_path, {"gslb.yaml": text}, edge="edge-1").trusted_proxies == ("172.16.0.0/12",)
-    assert plan(tmp_path, {"gslb.yaml": text}, edge="edge-2").trusted_proxies == ("10.0.0.0/8",)
+    door = plan(tmp_path, {"gslb.yaml": text}, edge="edge-1").forwarding.balancer
+    assert door.trusted_proxies == ("172.16.0.0/12",)
+    door = plan(tmp_path, {"gslb.yaml": text}, edge="edge-2").forwarding.balancer
+    assert door.trusted_proxies == ("10.0.0.0/8",)
     settings = edge_settings(loaded(tmp_path, {"gslb.yaml": text}), "edge-1")
     assert settings.listen == ("127.0.0.1:8080",)
 
@@ -229,7 +230,9 @@ def test_auto_workers_follows_cpu_count_within_bounds(tmp_path):
 def test_the_sample_compiles_for_every_node():
     config = load(ROOT / "regions", environment={})
     for region in (None, "eu-west", "us-east", "ap-south"):
-        compiled = compile_plan(config, generation=1, region=region, geo=geo_source(config))
+        compiled = compile_plan(
+            config, generation=1, region=region, geo=GeoSource(config.geo.database, "")
+        )
         assert set(compiled.regions) == {"eu-west", "us-east", "ap-south"}
         assert Zones(compiled.zones.values(), compiled.services.values())
         assert (compiled.balancer is None) == (region is None)

@@ -5,12 +5,12 @@ import pytest
 from gslb.admin import client
 from gslb.cli.cluster import load_settings
 from gslb.common.json_documents import to_json
-from gslb.config.compile.plan import compile_plan, geo_source
+from gslb.config.compile.plan import compile_plan
 from gslb.config.files.texts import ConfigTexts
 from gslb.control.plans.plan_comparison import locator_of
 from gslb.control.status.explain import ExplainInput, explain
 from gslb.errors import NodeError
-from gslb.model import Status, World
+from gslb.model import GeoSource, Status, World
 from gslb.tools.demo.clients import NoAnswer
 from gslb.tools.drill.admin import DrilledEdge
 from gslb.tools.drill.environment import ClientEnvironment, make_environment
@@ -28,7 +28,7 @@ def configured(folder, steering):
         "regions: [east]", "regions: [west, east]"
     )
     config = loaded(folder, {"gslb.yaml": text})
-    return config, compile_plan(config, generation=1, region=None, geo=geo_source(config))
+    return config, compile_plan(config, geo=GeoSource(config.geo.database, ""))
 
 
 def located(folder, monkeypatch, fence):
