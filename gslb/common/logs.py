@@ -22,7 +22,6 @@ from contextvars import ContextVar
 from datetime import UTC, datetime
 from typing import TextIO
 
-FORMATS = ("text", "json")
 VALUE_MAX_CHARACTERS = 8192
 LOG_INTERVAL_S = 60.0  # the default of LogThrottle
 REPEAT_INTERVAL_S = 3600.0  # see `is_repeat`
@@ -167,20 +166,12 @@ class NodeLog:
         """Apply the node's settings.
 
         Args:
-            style: One of `FORMATS`.
+            style: "text" or "json".
             level: A name such as "info". Other libraries always log at WARNING and above.
             node: The node's name, for JSON lines.
-
-        Raises:
-            ValueError: If the style or the level is unknown.
         """
-        levels = logging.getLevelNamesMapping()
-        if style not in FORMATS:
-            raise ValueError(f"unknown log format {style!r}; known: {', '.join(FORMATS)}")
-        if level.upper() not in levels:
-            raise ValueError(f"unknown log level {level!r}")
         self._handler.setFormatter(JsonFormatter(node) if style == "json" else TextFormatter())
-        self._level = levels[level.upper()]
+        self._level = logging.getLevelNamesMapping()[level.upper()]
 
     def write(self, record: logging.LogRecord) -> None:
         """Write a record, unless it is one of gslb's own below the node's level."""

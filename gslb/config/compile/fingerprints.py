@@ -35,7 +35,7 @@ _PER_HOST_MARKS = (
 _PER_HOST_KEYS = {
     "Config": {"state", "edge", "edges", "secrets", "log", "regions", "zone_images"},
     "AlertsSection": {"receivers"},
-    "BalancerSection": {"workers", "listen", "admin", "zone", "access_log"},
+    "BalancerSection": {"workers", "listen", "admin", "access_log"},
 }
 
 

@@ -63,11 +63,6 @@ class ConfigTexts:
         """All texts that were read, by relative path."""
         return self._texts_read if self._saved_texts is None else self._saved_texts
 
-    @property
-    def version(self) -> str:
-        """The version of these texts; see `Revision`."""
-        return _version(self.contents)
-
     def pack(self) -> Revision:
         return Revision.of(self.contents)
 

@@ -67,13 +67,12 @@ class YamlMapping(dict[str, Any]):
 
 
 class YamlSequence(list[Any]):
-    """A sequence that knows its line and the line of each item."""
+    """A sequence that knows the line of each item."""
 
-    __slots__ = ("line", "lines")
+    __slots__ = ("lines",)
 
-    def __init__(self, line: int) -> None:
+    def __init__(self) -> None:
         super().__init__()
-        self.line = line
         self.lines: list[int] = []
 
     def remove_at(self, part: str | int) -> None:
@@ -330,7 +329,7 @@ class _Builder:
         elif isinstance(event, MappingStartEvent):
             value = self._build_mapping(line, depth)
         else:
-            value = self._build_sequence(line, depth)
+            value = self._build_sequence(depth)
 
         anchor = getattr(event, "anchor", None)
         if anchor is not None:
@@ -370,8 +369,8 @@ class _Builder:
                 mapping.put(key, value, key_line)
         return mapping
 
-    def _build_sequence(self, line: int, depth: int) -> YamlSequence:
-        items = YamlSequence(line)
+    def _build_sequence(self, depth: int) -> YamlSequence:
+        items = YamlSequence()
         for event in self._events:
             if isinstance(event, SequenceEndEvent):
                 break

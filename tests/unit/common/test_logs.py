@@ -8,7 +8,6 @@ import sys
 import warnings
 from datetime import datetime
 
-import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -136,12 +135,6 @@ def test_warnings_of_python_are_logged(restore_logging, monkeypatch):
         warnings.warn("old", stacklevel=1)
         logging.captureWarnings(capture=False)
     assert "old" in json.loads(stderr.getvalue())["msg"]
-
-
-@pytest.mark.parametrize(("style", "level"), [("xml", "info"), ("text", "loud")])
-def test_an_unknown_style_or_level_is_refused(style, level):
-    with pytest.raises(ValueError, match=r"xml|loud"):
-        logs.NodeLog().configure(style, level, "edge-1")
 
 
 def test_a_log_that_cannot_be_written_stops_nothing():
