@@ -71,7 +71,7 @@ class Signer:
         ]
         self.required = required and bool(secrets)
         self.senders = senders or Senders()
-        self._node_key = _load_private_key(node_key) if node_key else None
+        self._node_key = load_private_key(node_key) if node_key else None
         self.public_key = self._node_key.public_key().public_bytes_raw() if self._node_key else b""
 
     @property
@@ -151,7 +151,8 @@ def _seal_mac(key: bytes, message: bytes) -> bytes:
     return blake2b(message, key=key, digest_size=_SEAL_MAC_BYTES).digest()
 
 
-def _load_private_key(key: str) -> Ed25519PrivateKey:
+def load_private_key(key: str) -> Ed25519PrivateKey:
+    """Load an Ed25519 key from its hexadecimal form, or raise `ValueError`."""
     # cryptography takes 17 MB, and not every node needs it.
     from cryptography.hazmat.primitives.asymmetric import ed25519  # noqa: PLC0415 - see above
 

@@ -6,6 +6,8 @@ import base64
 import secrets
 from dataclasses import dataclass
 
+from gslb.store.signatures import load_private_key
+
 
 @dataclass(frozen=True, slots=True)
 class NodeKeyPair:
@@ -23,10 +25,7 @@ def generate_key_pair() -> NodeKeyPair:
 
 def public_key_of(private: str) -> str:
     """Return the public key that belongs to `secrets.node`."""
-    from cryptography.hazmat.primitives.asymmetric import ed25519  # noqa: PLC0415 - slow import
-
-    key = ed25519.Ed25519PrivateKey.from_private_bytes(bytes.fromhex(private))
-    return base64.b64encode(key.public_key().public_bytes_raw()).decode()
+    return base64.b64encode(load_private_key(private).public_key().public_bytes_raw()).decode()
 
 
 def new_token() -> str:

@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from gslb.errors import ConfigError, ConfigProblem, GslbError
+from gslb.store.signatures import load_private_key
 
 PRIVATE_FILE = "deploy.key"
 PUBLIC_FILE = "deploy.pub"
@@ -65,15 +66,11 @@ class DeployKey:
     @property
     def public(self) -> str:
         """The public key in Base64."""
-        from cryptography.hazmat.primitives.asymmetric import ed25519  # noqa: PLC0415 - 17 MB that not every node needs
-
-        private = ed25519.Ed25519PrivateKey.from_private_bytes(self.secret)
+        private = load_private_key(self.secret.hex())
         return base64.b64encode(private.public_key().public_bytes_raw()).decode()
 
     def sign(self, message: bytes) -> bytes:
-        from cryptography.hazmat.primitives.asymmetric import ed25519  # noqa: PLC0415 - see above
-
-        return ed25519.Ed25519PrivateKey.from_private_bytes(self.secret).sign(message)
+        return load_private_key(self.secret.hex()).sign(message)
 
     def write(self, path: Path) -> None:
         """Write the private key to a new file that only its owner can read, or raise `OSError`."""
