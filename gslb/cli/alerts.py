@@ -11,7 +11,7 @@ from gslb.admin import client
 from gslb.cli import render
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, Responses, request_all
 from gslb.cli.cluster import node_urls
-from gslb.cli.options import duration, node_options
+from gslb.cli.options import duration, has_subcommand, node_options
 from gslb.cli.terminal import escape
 from gslb.common.text import quoted
 from gslb.control.alerts.api import SilenceResponse
@@ -20,15 +20,12 @@ from gslb.control.alerts.models import AlertsResponse, ReceiverCounters
 
 @click.group(invoke_without_command=True)
 @node_options
-@click.pass_context
-def alerts(
-    context: click.Context, /, directory: Path, node: str | None, as_json: bool
-) -> int | None:
+def alerts(directory: Path, node: str | None, as_json: bool) -> int | None:
     """Show firing, pending and silenced alerts.
 
     Exits with 0 if no alert is firing, and with 1 if one is or no node responds.
     """
-    if context.invoked_subcommand is not None:
+    if has_subcommand():
         return None
     responses = request_all(node_urls(directory, node, as_json=as_json), "/alerts", AlertsResponse)
     responses.show(print_alerts, as_json=as_json)

@@ -14,7 +14,7 @@ from gslb.admin.access_file import AdminUrl
 from gslb.cli import render
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, Responses, request_all, request_any, show
 from gslb.cli.cluster import edge_urls, node_urls
-from gslb.cli.options import node_options
+from gslb.cli.options import has_subcommand, node_options
 from gslb.cli.terminal import escape
 from gslb.control.certificates.acme.models import (
     AutomaticCertificate,
@@ -40,16 +40,13 @@ class CertificateList:
 
 @click.group(invoke_without_command=True)
 @node_options
-@click.pass_context
-def certificates(
-    context: click.Context, /, directory: Path, node: str | None, as_json: bool
-) -> int | None:
+def certificates(directory: Path, node: str | None, as_json: bool) -> int | None:
     """Show the automatic certificates, and why one is missing.
 
     Exits with 0 if all are valid. Exits with 1 if one is missing, has expired, or has leaked and
     isn't revoked yet, or if no node responds.
     """
-    if context.invoked_subcommand is not None:
+    if has_subcommand():
         return None
     responses = request_all(node_urls(directory, node, as_json=as_json), "/status", CertificateList)
     responses.show(_print_certificates, as_json=as_json)

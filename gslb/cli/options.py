@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TypeVar
 
 import click
+from click.core import ParameterSource
 
 from gslb.model.units import parse_duration
 
@@ -56,6 +57,23 @@ def together(*options: Callable[[F], F]) -> Callable[[F], F]:
         return command
 
     return add
+
+
+def has_subcommand() -> bool:
+    """Return whether a group that is also a command was called with a subcommand.
+
+    Raises:
+        UsageError: If the group has got options, too. The subcommand would ignore them, and might
+            change another cluster than the one that they name.
+    """
+    context = click.get_current_context()
+    if context.invoked_subcommand is None:
+        return False
+    sources = map(context.get_parameter_source, context.params)
+    if ParameterSource.COMMANDLINE in sources:  # GSLB_CONFIG applies to the subcommand, too
+        command = f"gslb {context.info_name} {context.invoked_subcommand}"
+        raise click.UsageError(f"put the options after the subcommand: {command} …")
+    return True
 
 
 def duration(_context: click.Context, option: click.Parameter, text: str | None) -> float | None:

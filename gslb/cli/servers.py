@@ -8,7 +8,6 @@ from pathlib import Path
 from urllib.parse import quote
 
 import click
-from click.core import ParameterSource
 from rich.table import Table
 
 from gslb.admin import client
@@ -17,7 +16,7 @@ from gslb.admin.responses import NodeVersion
 from gslb.cli import render
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, Responses, request_all, show
 from gslb.cli.cluster import region_urls
-from gslb.cli.options import config_option, json_option, node_option, together
+from gslb.cli.options import config_option, has_subcommand, json_option, node_option, together
 from gslb.cli.terminal import escape
 from gslb.control.balancing.autoscaling.responses import PoolScaling, ScalingOverview
 from gslb.control.balancing.servers.responses import RemovedServer, ServerDetails, ServerList
@@ -71,21 +70,13 @@ server_options = together(
 
 @click.group(invoke_without_command=True)
 @region_options
-@click.pass_context
-def servers(
-    context: click.Context, /, directory: Path, region: str | None, node: str | None, as_json: bool
-) -> int | None:
+def servers(directory: Path, region: str | None, node: str | None, as_json: bool) -> int | None:
     """List a region's servers, or change them at run time.
 
     Changes are stored in the state directory and survive a restart. The configuration files are not
     modified.
     """
-    if context.invoked_subcommand is not None:
-        sources = map(context.get_parameter_source, context.params)
-        if ParameterSource.COMMANDLINE in sources:  # GSLB_CONFIG applies to the subcommand, too
-            raise click.UsageError(
-                f"put the options after the subcommand: gslb servers {context.invoked_subcommand} …"
-            )
+    if has_subcommand():
         return None
     responses = request_all(
         region_urls(directory, node, region, as_json=as_json), "/servers", ServerList

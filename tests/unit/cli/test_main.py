@@ -345,3 +345,14 @@ def test_a_drain_reports_its_cost_first_and_does_not_depend_on_it(run, tmp_path,
     assert (done.exit_code, "log in" in done.output) == (0, False)
     refused = run(cli, ["drain", "west", "--dry-run", *files])
     assert (refused.exit_code, "there is no /drain-cost" in refused.output) == (2, True)
+
+
+@pytest.mark.parametrize(
+    "command", ["alerts silence", "certificates revoke www.example.com", "servers reset web/a"]
+)
+def test_options_before_a_subcommand_are_refused_rather_than_ignored(command, tmp_path):
+    group, subcommand, *arguments = command.split()
+    words = [group, "--node", "http://127.0.0.1:1", subcommand, *arguments]
+    result = CliRunner().invoke(cli, words, env={"GSLB_CONFIG": str(tmp_path)})
+    assert result.exit_code == 2
+    assert f"put the options after the subcommand: gslb {group} {subcommand}" in result.stderr
