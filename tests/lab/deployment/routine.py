@@ -15,6 +15,7 @@ from functools import partial
 from pathlib import Path
 
 from gslb import __version__
+from gslb.control.cluster.members import DISCOVERY_S
 from tests.lab.deployment.application import BROKEN_PATH
 from tests.lab.deployment.attacker import Attacker
 from tests.lab.deployment.clients import Clients, error_rate, summary
@@ -432,6 +433,7 @@ class Routine:
             self._run(begin.replace("frankfurt", host))
             yield re.sub(r"192\.0\.2\.\d+", address, reboot)
             self._wait_for_nodes()
+            time.sleep(DISCOVERY_S)  # an edge refuses changes for this long: see apply.md
 
     @contextlib.contextmanager
     def _shut_down(self, host: str, command: str) -> Iterator[None]:
