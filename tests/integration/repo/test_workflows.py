@@ -8,7 +8,11 @@ import pytest
 from ruamel.yaml import YAML
 
 ROOT = Path(__file__).resolve().parents[3]
-TARGETS = set(re.findall(r"^([a-z.-]+):", (ROOT / "Makefile").read_text(), re.MULTILINE))
+_targets_in = re.compile(r"^([a-z.-]+):", re.MULTILINE).findall
+TARGETS = {
+    *_targets_in((ROOT / "Makefile").read_text()),
+    *(f"-C tests/lab {name}" for name in _targets_in((ROOT / "tests/lab/Makefile").read_text())),
+}
 
 
 def read_yaml(name: str) -> Any:
@@ -17,7 +21,7 @@ def read_yaml(name: str) -> Any:
 
 def make_targets(job: dict[str, Any]) -> list[str]:
     scripts = "\n".join(step.get("run", "") for step in job.get("steps", ()))
-    return re.findall(r"^make (\S+)", scripts, re.MULTILINE)
+    return re.findall(r"^make ((?:-C \S+ )?\S+)", scripts, re.MULTILINE)
 
 
 def hooks() -> list[dict[str, Any]]:
