@@ -82,11 +82,12 @@ docs: .cache/tools/.installed  ## build the documentation site in build/site
 REPEATABLE = --randomly-seed $(or $(SEED),1) --hypothesis-profile repeatable
 # A worker takes whole files, so that their tests share a cluster. One that crashes isn't replaced: no test runs twice.
 IN_PARALLEL = --dist loadfile --no-loadscope-reorder --max-worker-restart 0 --numprocesses
-# Most tests of `make test` compute, and most of the others wait. There are port ranges for eight workers.
+# Most tests of `make test` compute, and most of the others wait. Each worker takes 15 s to collect them.
+# There are port ranges for eight workers.
 workers = $(shell n=$$(($$(nproc) + $(1))); echo $$((n < 8 ? n : 8)))
 
 test: .venv/.tools  ## run the tests that need nothing outside .venv, as any user; PYTEST="-k dns" runs some
-	$(BIN)/pytest --basic $(REPEATABLE) $(IN_PARALLEL) $(call workers,2) $(PYTEST)
+	$(BIN)/pytest --basic $(REPEATABLE) $(IN_PARALLEL) $(call workers,1) $(PYTEST)
 
 test-all: .venv/.tools  ## run all tests, also those that need other programs, root or real time; lists what it had to skip
 	@.ci/apt $$($(BIN)/python -m tests.support.needs) || true

@@ -10,6 +10,7 @@ from tests.support.sandbox import running, until
 pytestmark = [pytest.mark.e2e]
 
 
+@pytest.mark.slow
 def test_one_process_serves_fails_over_and_reloads(sandbox):
     sandbox.file("gslb.yaml").set("edge/workers", 0)
     sandbox.file("eu-west.yaml").set("balancer/workers", 0)

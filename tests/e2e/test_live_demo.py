@@ -17,7 +17,7 @@ from tests.support.live_demo import START_S, live_demo, request
 from tests.support.sandbox import running, until
 from tests.support.small_sandbox import SmallSandbox, wait_for_nodes
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 EU_WEST, US_EAST = ["192.0.2.10"], ["198.51.100.10"]
 BROWSER = {"Accept": "text/html"}
@@ -304,7 +304,6 @@ def test_any_flood_of_signals_stops_it_and_leaves_nothing(small, moment):
     assert "Traceback" not in demo.output
 
 
-@pytest.mark.slow
 def test_sigkill_ends_all_its_processes_and_the_next_demo_works_and_removes_its_folder(small):
     with live_demo(small, "first", forked=False) as first:
         first.wait_until_printed()

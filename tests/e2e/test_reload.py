@@ -22,6 +22,7 @@ def wait_for_all_processes(box):
     until(lambda: all(process["ready"] for process in box.status()["processes"]), 20, "the edge")
 
 
+@pytest.mark.slow
 def test_a_new_control_continues_with_the_active_configuration_and_gets_signals(small):
     file = small.file("gslb.yaml")
     file.add("reload", {"moves_max": "100%"})

@@ -10,6 +10,7 @@ from tests.support.sandbox import running, until
 pytestmark = [pytest.mark.e2e]
 
 
+@pytest.mark.slow
 def test_an_operator_follows_a_request_from_the_query_to_the_server(small):
     logs = small.folder / "logs"
     logs.mkdir()

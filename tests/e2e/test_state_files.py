@@ -11,6 +11,7 @@ from tests.support.sandbox import FORK_SERVER, until
 pytestmark = [pytest.mark.e2e]
 
 
+@pytest.mark.slow
 def test_a_node_without_a_usable_disk_starts_and_says_so(small):
     """Nobody can make a folder in /proc, not even root."""
     small.file("gslb.yaml").set("state/directory", "/proc/gslb")

@@ -22,6 +22,7 @@ def answers(sandbox, subnet, region):
     return addresses == [ADDRESSES[region]] and scope
 
 
+@pytest.mark.slow
 def test_rules_for_networks_and_corrected_locations(sandbox):
     rule = {"cidr": {"networks": {"141.20.0.0/28": ["us-east"]}}}
     sandbox.file("gslb.yaml").set("services/www.example.com/steering", [rule, "nearest"])

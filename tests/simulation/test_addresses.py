@@ -1,7 +1,5 @@
 """Health belongs to each address: of a region, for internal clients, and of a service."""
 
-import pytest
-
 from tests.simulation.cluster import address, ipv6_address
 from tests.simulation.config_edits import remove_redis, use_node_keys
 from tests.simulation.helpers import (
@@ -43,7 +41,6 @@ def problem_texts(cluster, on="edge-1"):
     return {(one.rule, one.level): one.text for one in cluster.status(on).problems}
 
 
-@pytest.mark.slow
 def test_broken_ipv6_moves_only_ipv6_clients_and_names_the_address(new_cluster):
     cluster = dual_stack(new_cluster)
     start(cluster)
@@ -65,7 +62,6 @@ def test_broken_ipv6_moves_only_ipv6_clients_and_names_the_address(new_cluster):
     cluster.until(lambda: not cluster.problems(), RETURN_S)
 
 
-@pytest.mark.slow
 def test_an_edge_that_loses_ipv6_keeps_its_answers_and_says_so(new_cluster):
     cluster = dual_stack(new_cluster, region_count=3, round_trip_s=0.2)
     remove_redis(cluster)
@@ -81,7 +77,6 @@ def test_an_edge_that_loses_ipv6_keeps_its_answers_and_says_so(new_cluster):
             stays(cluster, ["dublin", "virginia"])
 
 
-@pytest.mark.slow
 def test_an_edge_without_ipv6_follows_those_that_have_it(new_cluster):
     cluster = dual_stack(new_cluster, region_count=3)
     network.hosts["edge-1"].ipv6_address = ""
@@ -99,7 +94,6 @@ def test_an_edge_without_ipv6_follows_those_that_have_it(new_cluster):
         assert region_states(cluster)["mumbai"] != "down"
 
 
-@pytest.mark.slow
 def test_two_hosts_leave_a_closed_ipv6_port_but_not_a_cut_between_them(new_cluster):
     cluster = dual_stack(new_cluster, edge_count=2, store_count=2, shares_hosts=True)
     use_node_keys(cluster)
@@ -114,7 +108,6 @@ def test_two_hosts_leave_a_closed_ipv6_port_but_not_a_cut_between_them(new_clust
         stays(cluster, ["dublin", "virginia"], 3, edges)
 
 
-@pytest.mark.slow
 def test_an_active_passive_service_is_not_split_by_family(new_cluster):
     cluster = dual_stack(new_cluster)
     cluster.file("dublin.yaml").add("failback", "manual")
@@ -130,7 +123,6 @@ def test_an_active_passive_service_is_not_split_by_family(new_cluster):
     cluster.until(lambda: answers(cluster) == ["virginia", "virginia"], TIMEOUT_FAILOVER_S)
 
 
-@pytest.mark.slow
 def test_a_dual_stack_region_is_left_as_fast_as_any_other(new_cluster):
     cluster = dual_stack(new_cluster, round_trip_s=0.1)
     start(cluster)
@@ -140,7 +132,6 @@ def test_a_dual_stack_region_is_left_as_fast_as_any_other(new_cluster):
         stays(cluster, ["virginia", "virginia"], 3)
 
 
-@pytest.mark.slow
 def test_forwarding_does_not_wait_for_an_address_that_drops_packets(new_cluster):
     cluster = dual_stack(new_cluster)
     configure(cluster, frontdoor={"mode": "proxy"})
@@ -168,7 +159,6 @@ def test_a_dead_address_of_a_region_leaves_the_answers(new_cluster):
     assert region_status(cluster, "dublin")["state"] == "up"
 
 
-@pytest.mark.slow
 def test_a_dead_address_of_a_service_leaves_the_answers_and_its_region_stays(new_cluster):
     cluster = new_cluster(edge_count=2)
     first, second = map(address, cluster.topology.servers_of("dublin"))
@@ -186,7 +176,6 @@ def test_a_dead_address_of_a_service_leaves_the_answers_and_its_region_stays(new
     cluster.until(lambda: sorted(query()[0]) == [first, second], RETURN_S)
 
 
-@pytest.mark.slow
 def test_internal_addresses_are_judged_by_those_who_are_in_their_network(new_cluster):
     cluster = new_cluster(edge_count=2, nodes_per_region=3, servers_per_region=1)
     configure(cluster)

@@ -1,10 +1,6 @@
 """All nodes know each alert, but only one sends it. Another one takes over if that node dies."""
 
-import pytest
-
 from tests.support.certificates import Authority
-
-pytestmark = pytest.mark.slow
 
 
 def test_the_second_edge_resolves_an_alert_that_the_dead_first_edge_has_sent(new_cluster):

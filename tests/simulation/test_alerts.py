@@ -30,7 +30,6 @@ def kill_dublin(new_cluster, **size):
     return cluster
 
 
-@pytest.mark.slow
 def test_a_restarted_node_does_not_resolve_a_new_incident_with_the_end_of_an_old_one(new_cluster):
     cluster = start(new_cluster, {"region_down": {"for": "10s"}}, edge_count=2)
     cluster.kill("dublin")
@@ -46,7 +45,6 @@ def test_a_restarted_node_does_not_resolve_a_new_incident_with_the_end_of_an_old
     assert cluster.notified("region_down") == [FIRING, RESOLVED, FIRING]
 
 
-@pytest.mark.slow
 def test_a_restarted_node_does_not_fire_an_alert_that_was_resolved_without_it(new_cluster):
     cluster = kill_dublin(new_cluster, edge_count=2)
     cluster.wait(2)
@@ -58,7 +56,6 @@ def test_a_restarted_node_does_not_fire_an_alert_that_was_resolved_without_it(ne
     assert cluster.notified("region_down") == [FIRING, RESOLVED]
 
 
-@pytest.mark.slow
 def test_a_dead_region_that_is_forced_up_is_not_resolved(new_cluster):
     cluster = kill_dublin(new_cluster)
     forced = cluster.gslb("override", "force", "up", "dublin", "--for", "10s", "--break-glass")
@@ -77,7 +74,6 @@ def test_a_dead_region_is_not_resolved_while_no_edge_observes_it(new_cluster):
     wait_for(cluster, "region_down", FIRING, RESOLVED)
 
 
-@pytest.mark.slow
 def test_an_edge_that_starts_without_redis_resolves_no_problem_of_a_region(new_cluster):
     cluster = start(new_cluster, {"servers_down": {"for": "1s"}, "region_down": {"enabled": False}})
     cluster.kill("dublin-web-1")
@@ -92,7 +88,6 @@ def test_an_edge_that_starts_without_redis_resolves_no_problem_of_a_region(new_c
     wait_for(cluster, "servers_down", firing, ("resolved", "dublin/web"))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["frozen", "without Redis"])
 def test_a_node_that_has_missed_the_return_of_a_problem_does_not_resolve_it(new_cluster, fault):
     cluster = start(new_cluster, {"region_down": {"keep": "15s"}}, edge_count=2)
@@ -112,7 +107,6 @@ def test_a_node_that_has_missed_the_return_of_a_problem_does_not_resolve_it(new_
     assert cluster.notified("region_down") == [FIRING]
 
 
-@pytest.mark.slow
 def test_a_dead_edge_is_not_resolved_when_all_its_observers_have_restarted(new_cluster):
     cluster = start(new_cluster, {"node_unreachable": {"for": "1s", "keep": "10s"}}, edge_count=2)
     cluster.kill("edge-2")
@@ -124,7 +118,6 @@ def test_a_dead_edge_is_not_resolved_when_all_its_observers_have_restarted(new_c
     assert cluster.notified("node_unreachable") == [("firing", "edge-2")]
 
 
-@pytest.mark.slow
 def test_the_reboot_of_an_edge_sends_nothing(new_cluster):
     cluster = start(new_cluster, {}, edge_count=2)
     cluster.wait(5)
@@ -134,7 +127,6 @@ def test_the_reboot_of_an_edge_sends_nothing(new_cluster):
     assert cluster.trace.notifications == []
 
 
-@pytest.mark.slow
 def test_a_different_cookie_key_is_sent_a_minute_after_it_is_shown_as_a_page(new_cluster):
     cluster = new_cluster(servers_per_region=1)
     file = cluster.file("gslb.yaml")
@@ -147,7 +139,6 @@ def test_a_different_cookie_key_is_sent_a_minute_after_it_is_shown_as_a_page(new
     cluster.until(lambda: cluster.notified("node_differs") == [("firing", "cookie")], within_s=65)
 
 
-@pytest.mark.slow
 def test_the_loss_of_redis_does_not_resolve_the_alert_of_a_missing_edge(new_cluster):
     cluster = new_cluster(edge_count=2, servers_per_region=1)
     rule = {"for": "1s", "keep": f"{KEEP_S}s"}

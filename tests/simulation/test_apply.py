@@ -197,7 +197,6 @@ def test_an_interrupted_rollback_can_be_repeated(new_cluster):
     assert releases(cluster) == {"good"}
 
 
-@pytest.mark.slow
 def test_a_node_that_dies_during_a_rollback_keeps_no_other_on_the_bad_revision(new_cluster):
     cluster = started(new_cluster, edge_count=1, region_count=2)
     apply(cluster, "good")
@@ -250,7 +249,6 @@ def test_a_node_ignores_its_files_and_starts_from_its_disk(new_cluster):
     assert configuration(cluster, "edge-1")["version"] != version
 
 
-@pytest.mark.slow
 def test_a_node_that_was_off_for_three_versions_catches_up_from_an_empty_redis(new_cluster):
     cluster = started(new_cluster, region_count=2)
     cluster.kill("edge-2")
@@ -275,7 +273,6 @@ def test_a_node_that_was_off_for_three_versions_catches_up_from_an_empty_redis(n
 # Interruptions
 
 
-@pytest.mark.slow
 def test_after_a_killed_command_the_nodes_go_back_and_one_that_returns_takes_nothing(new_cluster):
     cluster = started(new_cluster, canary_s=CANARY_S)
     first = apply(cluster, 1)
@@ -366,7 +363,6 @@ def test_of_two_applies_with_the_same_plan_the_second_fails(new_cluster, monkeyp
     cluster.until(lambda: versions(cluster) == {"20000101000000-000000"}, within_s=3)
 
 
-@pytest.mark.slow
 def test_of_two_confirmations_across_a_partition_the_higher_wins_and_says_so(new_cluster):
     cluster = started(new_cluster)
     first = apply(cluster, 1)
@@ -435,7 +431,6 @@ def kill_nodes_that_apply(cluster, monkeypatch, after_s=0):
     monkeypatch.setattr(Plans, "apply", apply_and_die)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("after_s", [0, 0.9])  # the second has passed by then
 def test_a_bundle_that_kills_a_node_kills_no_other(new_cluster, monkeypatch, after_s):
     cluster = started(new_cluster, edge_count=1, region_count=3)
@@ -477,7 +472,6 @@ def with_broken_edge(monkeypatch, respond):
     return "--node", BROKEN, "--node", EDGE_URL
 
 
-@pytest.mark.slow
 def test_a_node_that_asks_for_older_texts_delays_no_other(new_cluster, monkeypatch):
     cluster = started(new_cluster)
     apply(cluster, 0)

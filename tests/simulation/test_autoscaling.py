@@ -1,14 +1,10 @@
 """Autoscaling with a webhook as the driver. The pool has three servers, and needs a fourth."""
 
-import pytest
-
 from tests.simulation.applications import Cloud
 from tests.simulation.cluster import address
 from tests.simulation.config_edits import remove_redis
 from tests.simulation.helpers import alert_at_once, configure, start_without_edge
 from tests.simulation.http_clients import responding_servers
-
-pytestmark = pytest.mark.slow
 
 WINDOW_S = 2  # a server is replaced after it has been down for this time
 

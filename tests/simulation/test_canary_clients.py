@@ -28,8 +28,6 @@ from tests.simulation.outcomes import between, error_rate
 from tests.simulation.processes import clock
 from tests.simulation.trace import NEAREST
 
-pytestmark = pytest.mark.slow
-
 CANARY_S = 12
 DENY = {"allow": ["172.16.0.0/12"]}
 HARMLESS = {"response_headers": {"set": {"X-Release": "2"}}}

@@ -36,8 +36,6 @@ from tests.simulation.programs import CLUSTER_KEY, Program
 from tests.simulation.trace import NEAREST
 from tests.support.certificates import Authority
 
-pytestmark = pytest.mark.slow
-
 OTHER = "other.example.com"
 WILDCARD = "*.example.com"
 ORDERED_S = 12  # from a start until all nodes have a certificate

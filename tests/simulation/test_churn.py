@@ -15,8 +15,6 @@ import os
 import re
 import sqlite3
 
-import pytest
-
 from gslb.balancer.limits.table import PLACES_MAX
 from gslb.balancer.sessions import stickiness
 from gslb.common import telemetry
@@ -41,8 +39,6 @@ from tests.simulation.processes import clock
 from tests.simulation.programs import HTTP_PORT, Node, Server
 from tests.simulation.trace import NEAREST
 from tests.support.footprint import Footprint
-
-pytestmark = pytest.mark.slow
 
 GENERATIONS = int(os.environ.get("CHURN_GENERATIONS", "2"))  # between two measurements
 VETERANS = "edge-1", "dublin-a"  # these nodes run all the time

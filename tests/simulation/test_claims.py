@@ -431,7 +431,6 @@ def test_a_region_that_has_lost_most_endpoints_gives_up_a_share_of_that_name(new
     assert staying(NEW) == staying(NEAREST) == 100
 
 
-@pytest.mark.slow
 def test_100_000_ingresses_of_one_namespace_leave_room_for_10_000_other_names(new_cluster):
     cluster, _, virginia = prepare(new_cluster)
     virginia.claims = [

@@ -30,8 +30,6 @@ from tests.simulation.programs import TOKEN
 from tests.simulation.topology import STORE
 from tests.simulation.trace import NEAREST
 
-pytestmark = pytest.mark.slow
-
 
 def set_operators(cluster, **tokens):
     operators = {name: {"token": fingerprint(token)} for name, token in tokens.items()}

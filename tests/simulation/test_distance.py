@@ -6,16 +6,14 @@ from tests.simulation.clients import start_clients
 from tests.simulation.scenario import WARM_UP_S
 from tests.simulation.trace import NEAREST
 
-slow = pytest.mark.slow
-
 
 @pytest.mark.parametrize(
     ("seed", "sites", "store_count", "duration_s"),
     [
         pytest.param(1, 2, 2, 40, id="two sites, briefly"),
-        pytest.param(2, 2, 2, 120, id="two sites", marks=slow),
-        pytest.param(3, 2, 1, 120, id="two sites with one Redis", marks=slow),
-        pytest.param(4, 3, 3, 60, id="three sites", marks=slow),
+        pytest.param(2, 2, 2, 120, id="two sites"),
+        pytest.param(3, 2, 1, 120, id="two sites with one Redis"),
+        pytest.param(4, 3, 3, 60, id="three sites"),
     ],
 )
 def test_400_ms_and_3_percent_loss_cause_no_failover_and_no_alert(

@@ -25,8 +25,6 @@ from tests.simulation.http_clients import request
 from tests.simulation.processes import clock
 from tests.simulation.trace import NEAREST
 
-pytestmark = pytest.mark.slow
-
 # The edge and Redis are in Dublin, so Virginia is the distant region.
 ALL_UP = {"dublin": "up", "virginia": "up"}
 

@@ -24,8 +24,6 @@ from tests.simulation.signed_zone import (
 )
 from tests.simulation.trace import NEAREST
 
-pytestmark = pytest.mark.slow
-
 SWITCH = "rollover", "--step", "switch"
 FINISH = "rollover", "--step", "finish"
 RELEASE = "unsign", "--step", "finish"

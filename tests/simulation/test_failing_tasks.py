@@ -4,8 +4,6 @@ import asyncio
 import json
 from collections import Counter
 
-import pytest
-
 from gslb.common import tasks
 from tests.simulation.cluster import address
 from tests.simulation.network import DNS_PORT
@@ -91,7 +89,6 @@ def test_every_task_of_an_edge_fails_and_goes_on(new_cluster):
     cluster.until(lambda: "Connection refused" in last_probe(cluster, "dublin"), within_s=2)
 
 
-@pytest.mark.slow
 def test_every_task_of_a_region_fails_and_goes_on(new_cluster):
     cluster = new_cluster(servers_per_region=1)
     record = {"name": "servers", "type": "A", "data": address("dublin-web-1")}

@@ -1,7 +1,5 @@
 """What an operator meets on the first day: short configurations, mistakes and first failures."""
 
-import pytest
-
 from gslb.tools.demo.clients import get
 from tests.simulation.cluster import address
 from tests.simulation.config_edits import remove_redis, set_steering
@@ -13,7 +11,6 @@ def open_front_door(cluster):
     cluster.file("gslb.yaml").set("edge/frontdoor/listen", [f"0.0.0.0:{HTTP_PORT}"])
 
 
-@pytest.mark.slow
 def test_dead_servers_are_noticed_without_a_configured_check_and_the_log_says_why(new_cluster):
     cluster = new_cluster(servers_per_region=1)
     open_front_door(cluster)
@@ -36,7 +33,6 @@ def test_dead_servers_are_noticed_without_a_configured_check_and_the_log_says_wh
     assert cluster.logged("dublin", "server web/dublin-web-1 is up")
 
 
-@pytest.mark.slow
 def test_two_services_that_have_lost_different_regions_are_both_served(new_cluster):
     """Both regions once counted as down, and the clients of both services got a 503."""
     cluster = new_cluster(servers_per_region=1)
@@ -63,7 +59,6 @@ def test_two_services_that_have_lost_different_regions_are_both_served(new_clust
     assert responses() == from_the_other_region
 
 
-@pytest.mark.slow
 def test_two_applications_behind_the_front_door_have_urls_of_their_own(new_cluster):
     cluster = new_cluster(servers_per_region=1)
     open_front_door(cluster)

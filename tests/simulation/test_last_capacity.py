@@ -123,7 +123,6 @@ def servers_down(cluster):
 # Checks that fail everywhere
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("has_redis", [True, False])
 @pytest.mark.parametrize("apart_s", [0, 0.7, DOWN_S])
 def test_no_request_fails_while_the_checks_fail_in_one_region_after_another(
@@ -144,7 +143,6 @@ def test_no_request_fails_while_the_checks_fail_in_one_region_after_another(
     assert region_states(cluster) == dict.fromkeys(REGIONS, "down")
 
 
-@pytest.mark.slow
 def test_regions_that_fail_open_page_and_follow_when_all_down(new_cluster):
     service = {"when_all_down": {"fallback": ["192.0.2.99"]}}
     cluster = prepare(new_cluster, service=service)
@@ -161,7 +159,6 @@ def test_regions_that_fail_open_page_and_follow_when_all_down(new_cluster):
     assert set(responding_servers(cluster)) == {SECOND}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("mode", "served_by"), [("proxy", "virginia"), ("refuse", "")])
 def test_a_region_whose_checks_fail_alone_serves_nobody(new_cluster, mode, served_by):
     cluster = prepare(new_cluster)
@@ -194,7 +191,6 @@ def with_api(new_cluster, pool=None, **service):
     return run(cluster)
 
 
-@pytest.mark.slow
 def test_one_pool_fails_open_in_regions_that_are_up(new_cluster):
     cluster = with_api(new_cluster)
     fail_checks(cluster, *REGIONS, path="/api-health")
@@ -203,7 +199,6 @@ def test_one_pool_fails_open_in_regions_that_are_up(new_cluster):
     assert [cluster.get(region, host=API).status for region in REGIONS] == [200, 200]
 
 
-@pytest.mark.slow
 def test_a_forwarded_request_fails_open_if_its_first_region_has_no_servers(new_cluster):
     cluster = with_api(new_cluster)
     cluster.kill(FIRST, SECOND)
@@ -212,7 +207,6 @@ def test_a_forwarded_request_fails_open_if_its_first_region_has_no_servers(new_c
     assert cluster.get("dublin", host=API).body.startswith(b"virginia")
 
 
-@pytest.mark.slow
 def test_the_check_of_a_service_does_not_fail_open(new_cluster):
     cluster = with_api(new_cluster, check={"type": "http", "path": "/"})
     fail_checks(cluster, *REGIONS, path="/api-health")
@@ -222,7 +216,6 @@ def test_the_check_of_a_service_does_not_fail_open(new_cluster):
     assert cluster.get("dublin", host=API).body.startswith(b"dublin")
 
 
-@pytest.mark.slow
 def test_a_request_returns_from_a_region_that_has_just_died(new_cluster):
     cluster = run(prepare(new_cluster))
     fail_checks(cluster, "dublin")
@@ -232,7 +225,6 @@ def test_a_request_returns_from_a_region_that_has_just_died(new_cluster):
         assert serving_region(cluster, "dublin") == "dublin"
 
 
-@pytest.mark.slow
 def test_a_fenced_client_is_served_by_its_only_region(new_cluster):
     fence = {"fence": {"countries": {"DE": ["dublin"]}}}
     cluster = prepare(new_cluster, service={"steering": [fence, "nearest"]})
@@ -244,7 +236,6 @@ def test_a_fenced_client_is_served_by_its_only_region(new_cluster):
         assert request(cluster, "dublin", **{"X-Forwarded-For": client}).body.startswith(region)
 
 
-@pytest.mark.slow
 def test_sessions_keep_their_servers_while_a_pool_fails_open(new_cluster):
     cluster = prepare(new_cluster, {"sticky": {"by": "cookie"}}, region_count=1)
     shops = replace_servers(cluster, UnreadyShop)
@@ -258,7 +249,6 @@ def test_sessions_keep_their_servers_while_a_pool_fails_open(new_cluster):
     assert Browser(cluster).visit("dublin", "dublin") == 1
 
 
-@pytest.mark.slow
 def test_a_session_is_not_served_by_a_pool_that_fails_in_one_region(new_cluster):
     cluster = with_api(new_cluster, {"sticky": {"by": "cookie"}})
     browser = Browser(cluster, host=API)
@@ -270,7 +260,6 @@ def test_a_session_is_not_served_by_a_pool_that_fails_in_one_region(new_cluster)
     assert browser.server.startswith("dublin")
 
 
-@pytest.mark.slow
 def test_a_region_does_not_fail_open_while_another_waits_for_its_failback(new_cluster):
     cluster = prepare(new_cluster, service={"steering": ["failover"]})
     cluster.file("dublin.yaml").add("failback", "after 10m")
@@ -289,7 +278,6 @@ def test_a_region_does_not_fail_open_while_another_waits_for_its_failback(new_cl
     assert cluster.get("dublin").status == 503
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("pool", "service"),
     [
@@ -310,7 +298,6 @@ def test_checks_that_may_select_a_primary_never_fail_open(new_cluster, pool, ser
     assert cluster.get("dublin").status == 503
 
 
-@pytest.mark.slow
 def test_a_tcp_pool_never_fails_open(new_cluster):
     cluster = prepare(new_cluster, region_count=1)
     listen = [f"0.0.0.0:{HTTP_PORT}", {"address": "0.0.0.0:5432", "tcp": "web"}]
@@ -320,7 +307,6 @@ def test_a_tcp_pool_never_fails_open(new_cluster):
     assert cluster.get("dublin").status == 503
 
 
-@pytest.mark.slow
 def test_only_servers_that_have_worked_and_that_nobody_has_removed_fail_open(new_cluster):
     cluster = prepare(new_cluster, {}, region_count=1, servers_per_region=4)
     good, never_ready, dead, drained = cluster.topology.servers
@@ -370,7 +356,6 @@ def overloaded(new_cluster, pool=None, **region):
     return cluster, sites
 
 
-@pytest.mark.slow
 def test_busy_servers_stay_up(new_cluster):
     cluster, _ = overloaded(new_cluster)
     cluster.wait(40)
@@ -378,14 +363,12 @@ def test_busy_servers_stay_up(new_cluster):
     assert cluster.logged("dublin", "pool web: busy")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("settings", [{"pool": {"panic": "fail"}}, {"failback": "manual"}])
 def test_with_these_settings_the_checks_of_busy_servers_count(new_cluster, settings):
     cluster, _ = overloaded(new_cluster, **settings)
     cluster.until(lambda: servers_down(cluster), within_s=20)
 
 
-@pytest.mark.slow
 def test_in_a_busy_pool_a_server_that_hangs_or_is_not_ready_goes_down(new_cluster):
     cluster, sites = overloaded(new_cluster)
     cluster.wait(5)
@@ -395,7 +378,6 @@ def test_in_a_busy_pool_a_server_that_hangs_or_is_not_ready_goes_down(new_cluste
     cluster.until(lambda: SECOND in servers_down(cluster), within_s=20)
 
 
-@pytest.mark.slow
 def test_a_check_that_hangs_counts_if_the_other_servers_are_fast(new_cluster):
     cluster = prepare(new_cluster, region_count=1)
     sites = replace_servers(cluster, Site)
@@ -410,7 +392,6 @@ def test_a_check_that_hangs_counts_if_the_other_servers_are_fast(new_cluster):
 # Breakers
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "pool",
     [
@@ -433,7 +414,6 @@ def test_a_url_that_drops_connections_takes_out_no_pool(new_cluster, pool):
     assert cluster.logged("dublin", "breaker half_open")
 
 
-@pytest.mark.slow
 def test_truncated_responses_do_not_cut_sessions_off_from_their_region(new_cluster):
     cluster = prepare(new_cluster, {"sticky": {"by": "cookie"}})
     share_cookie_key(cluster)

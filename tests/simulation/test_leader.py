@@ -92,7 +92,6 @@ def test_the_name_follows_the_primary_and_stays_with_the_last_one(cluster):
     promote(cluster, "dublin")
 
 
-@pytest.mark.slow
 def test_the_leader_cannot_be_drained_and_is_used_even_if_its_region_is_down(cluster):
     promote(cluster, "virginia")
     # Without Redis, a region's node only knows that no other region passes the check.
@@ -108,7 +107,6 @@ def test_the_leader_cannot_be_drained_and_is_used_even_if_its_region_is_down(clu
     assert not node_status(cluster)["overrides"]
 
 
-@pytest.mark.slow
 def test_with_two_primaries_the_answer_survives_a_restart_until_the_operator_decides(cluster):
     promote(cluster, "virginia")
     promote(cluster, "dublin")
@@ -127,7 +125,6 @@ def test_with_two_primaries_the_answer_survives_a_restart_until_the_operator_dec
     assert answer() == "virginia"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("was_off", [True, False], ids=["off", "paused"])
 def test_after_three_years_an_edge_has_its_leader_overrides_and_last_answers(cluster, was_off):
     promote(cluster, "virginia")

@@ -34,8 +34,6 @@ SITES = ("edge-1", "redis", "dublin"), ("edge-2", "redis-2", "virginia")
 CALM_S = SAME_LOSS_MS / 1000  # until then, the start of a node confirms any loss
 KINDS = pytest.mark.parametrize("kind", ["own", "external"])
 
-pytestmark = pytest.mark.slow
-
 
 def prepare(new_cluster, kind="own", *, of_service=False, store_count=2, **size):
     cluster = new_cluster(edge_count=2, store_count=store_count, servers_per_region=1, **size)

@@ -1,13 +1,10 @@
 """The limits of reports and alerts lose nothing when many things fail at once."""
 
-import pytest
-
 from tests.simulation.cluster import address
 
 POOLS = 150
 
 
-@pytest.mark.slow
 def test_each_of_many_failed_pools_is_notified_once(new_cluster):
     from tests.simulation.config_edits import use_node_keys
 
@@ -33,7 +30,6 @@ def test_each_of_many_failed_pools_is_notified_once(new_cluster):
     assert sum(event["kind"] == "alert" for event in events) == POOLS * len(cluster.nodes)
 
 
-@pytest.mark.slow
 def test_a_ticket_among_many_pages_is_resolved_only_at_its_end(new_cluster):
     cluster = new_cluster(servers_per_region=3)
     rules = {"servers_down": {"for": "1s", "keep": "1s"}, "capacity_short": {"enabled": False}}
@@ -66,7 +62,6 @@ def test_a_ticket_among_many_pages_is_resolved_only_at_its_end(new_cluster):
     assert sent() == ["firing", "resolved"]
 
 
-@pytest.mark.slow
 def test_all_alerts_of_many_problems_are_resolved_after_their_node_was_replaced(new_cluster):
     """If only that node knew some of the problems, nobody would resolve their alerts."""
     cluster = new_cluster(nodes_per_region=2, region_count=1)

@@ -75,7 +75,6 @@ def test_an_edge_that_reaches_neither_a_region_nor_the_other_edge_follows_the_ma
         assert_answers_stay(cluster, 2)
 
 
-@pytest.mark.slow
 def test_edges_that_lose_a_region_in_one_direction_give_the_same_answer(cluster):
     with cluster.partition("edge-1", "dublin", one_way=True):
         assert_answers_stay(cluster, 4)
@@ -87,7 +86,6 @@ def test_edges_that_lose_a_region_in_one_direction_give_the_same_answer(cluster)
             assert probe_fails(cluster, "edge-2")
 
 
-@pytest.mark.slow
 def test_an_isolated_edge_keeps_its_last_good_answers_even_after_a_restart(cluster):
     with cluster.partition("edge-1", "edge-2", "dublin", "virginia"):
         assert_answers_stay(cluster, 8)
@@ -105,14 +103,12 @@ def test_clients_leave_a_region_that_is_lost_together_with_its_redis(cluster):
     assert dns_regions(cluster) == VIRGINIA
 
 
-@pytest.mark.slow
 def test_the_loss_of_every_redis_changes_no_answer(cluster):
     cluster.kill(*STORES)
     assert_answers_stay(cluster, 10)
     assert not any(store["up"] for store in node_status(cluster)["store"])
 
 
-@pytest.mark.slow
 def test_the_loss_of_a_fifth_of_all_packets_changes_no_answer(new_cluster):
     cluster = start_cluster(new_cluster, timeout="2s")  # a lost SYN is sent again after 1 s
     for node in cluster.nodes.values():
@@ -125,7 +121,6 @@ def test_the_loss_of_a_fifth_of_all_packets_changes_no_answer(new_cluster):
         cluster.wait(0.5)
 
 
-@pytest.mark.slow
 def test_a_slow_region_is_used_until_its_probes_time_out(cluster):
     """Probes adapt to a round trip of 400 ms, but not to one of 2 s."""
     network.hosts["dublin-a"].delay_s = 0.15
@@ -134,7 +129,6 @@ def test_a_slow_region_is_used_until_its_probes_time_out(cluster):
     cluster.until(lambda: dns_regions(cluster) == VIRGINIA, within_s=7)
 
 
-@pytest.mark.slow
 def test_clocks_that_jump_by_a_day_affect_no_answer_override_or_failover(cluster):
     for error_s in (DAY_S, -DAY_S):
         for name in ("edge-1", "dublin-a"):

@@ -2,8 +2,6 @@
 
 import time
 
-import pytest
-
 from data.geoip.mmdb import ABSENT, MmdbHeader, serialize
 from gslb import __version__
 from gslb.admin import client
@@ -18,7 +16,6 @@ from tests.simulation.programs import TOKEN
 from tests.simulation.trace import APPS, IN_BOTH
 from tests.simulation.watchers import add_watcher, claim
 
-pytestmark = pytest.mark.slow
 DAY_S = 86_400
 COMPARISON_S = 6  # nodes compare their reports every five seconds
 

@@ -3,8 +3,6 @@
 import asyncio
 import time
 
-import pytest
-
 from gslb.cli.keys import generate_key_pair
 from gslb.control.cluster.sync.store_sync import INTERVAL_S, LocalNode, StoreSync
 from gslb.edge.dns.updates.records import Change, DynamicRecords
@@ -140,7 +138,6 @@ def harmful_payload(**fields):
     }
 
 
-@pytest.mark.slow
 def test_with_node_keys_an_edge_shows_the_servers_of_a_region(new_cluster):
     hosts = Hosts(new_cluster, uses_node_keys=True)
     servers = hosts.cluster.api("/cluster/servers")["servers"]
@@ -166,7 +163,6 @@ def test_the_key_of_a_region_speaks_only_for_that_region(new_cluster):
     hosts.assert_dublin_is_unharmed()
 
 
-@pytest.mark.slow
 def test_the_key_of_an_edge_speaks_only_for_that_edge(new_cluster):
     hosts = Hosts(new_cluster, uses_node_keys=True)
     payloads = {
@@ -184,7 +180,6 @@ def test_the_key_of_an_edge_speaks_only_for_that_edge(new_cluster):
     hosts.assert_dublin_is_unharmed()
 
 
-@pytest.mark.slow
 def test_the_shared_key_alone_speaks_for_any_configured_node_but_for_no_other(new_cluster):
     hosts = Hosts(new_cluster, uses_node_keys=False)
     unknown_nodes = "edge-9", "mars/x"
@@ -197,7 +192,6 @@ def test_the_shared_key_alone_speaks_for_any_configured_node_but_for_no_other(ne
     assert "dublin" in hosts.overridden("edge-1"), "this is why nodes have keys of their own"
 
 
-@pytest.mark.slow
 def test_a_running_cluster_gets_node_keys_and_replaces_one_node_by_node(new_cluster):
     """These are the steps that `gslb generate keys` prints."""
     hosts = Hosts(new_cluster, uses_node_keys=False)

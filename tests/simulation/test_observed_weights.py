@@ -19,8 +19,6 @@ from tests.simulation.helpers import (
 )
 from tests.simulation.trace import NEAREST
 
-pytestmark = pytest.mark.slow
-
 GERMANY = [f"141.20.{number}.0/24" for number in range(20, 80)]
 
 

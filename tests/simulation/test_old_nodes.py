@@ -16,8 +16,6 @@ from tests.simulation.helpers import (
 )
 from tests.simulation.network import network
 
-pytestmark = pytest.mark.slow
-
 EDGES = ("edge-1", "edge-2")
 MONTH_S = 30 * 86_400
 

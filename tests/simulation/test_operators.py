@@ -6,8 +6,6 @@ import json
 import re
 from typing import Any, NamedTuple
 
-import pytest
-
 from tests.simulation.cluster import ADMIN_PORTS
 from tests.simulation.config_edits import remove_redis
 from tests.support.config_file import parse
@@ -84,7 +82,6 @@ def test_an_operator_is_limited_by_its_scope_and_is_the_author_of_its_overrides(
     edge.cluster.output("undrain", "dublin")
 
 
-@pytest.mark.slow
 def test_a_removed_operator_is_refused_at_the_next_request(new_cluster):
     edge = Edge(new_cluster)
     assert edge.status_for("bob") == 200

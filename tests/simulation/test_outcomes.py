@@ -45,25 +45,21 @@ def test_a_named_scenario_reaches_its_aim(new_cluster, name):
     play(new_cluster, NAMED[name])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, 3])  # a dead region, and errors in all regions
 def test_a_random_scenario_keeps_the_invariants(new_cluster, seed):
     play(new_cluster, generate_load(seed))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", [6, 18])  # scanners at night, and two nodes with long polls
 def test_a_healthy_but_untidy_cluster_moves_and_pages_nobody(new_cluster, seed):
     play(new_cluster, generate_untidy(seed))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", [1])
 def test_a_region_serves_the_product_of_two_factors(new_cluster, seed):
     play(new_cluster, generate_factors(seed))
 
 
-@pytest.mark.slow
 def test_mild_errors_cost_logins_only_if_the_service_allows_it(new_cluster):
     off, outage, always = generate_incident(7)
     # A process has only one cluster, so the first two run in child processes.
@@ -95,7 +91,6 @@ def test_a_region_serves_its_capacity_and_refuses_what_its_queues_cannot_hold(ne
     assert {request.result for request in requests} == {"200", "503"}
 
 
-@pytest.mark.slow
 def test_clients_keep_the_answer_of_their_resolver_for_its_ttl(new_cluster):
     cluster = start(new_cluster, Crowd("dublin", 20, from_s=20, resolvers=1))
     cluster.wait(21)

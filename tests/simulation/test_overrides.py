@@ -70,7 +70,6 @@ def test_a_drain_is_obeyed_and_shown_everywhere_until_it_is_removed(new_cluster,
     assert node_status(cluster)["overrides"] == []
 
 
-@pytest.mark.slow
 def test_an_override_for_one_service_moves_no_other(cluster):
     assert dns_region(cluster, NEW_YORK, API) == dns_region(cluster, NEW_YORK) == "virginia"
     cluster.output("override", "force", "down", f"{API}@vir*")
@@ -81,7 +80,6 @@ def test_an_override_for_one_service_moves_no_other(cluster):
     assert dns_region(cluster, NEW_YORK, API) == "virginia"
 
 
-@pytest.mark.slow
 def test_a_region_that_is_forced_up_is_used_although_it_is_down(cluster):
     cluster.kill("dublin-web-1")
     cluster.until(lambda: region_status(cluster, "dublin")["state"] == "down", within_s=8)
@@ -93,7 +91,6 @@ def test_a_region_that_is_forced_up_is_used_although_it_is_down(cluster):
     cluster.until(lambda: region_status(cluster, "dublin")["state"] == "up", within_s=10)
 
 
-@pytest.mark.slow
 def test_a_drain_ends_after_its_duration(cluster):
     [override] = run_json(cluster, "drain", "dublin", "--for", "4s")["edge-1"]["overrides"]
     assert override["ends_in_s"] == pytest.approx(4, abs=0.1)
@@ -102,7 +99,6 @@ def test_a_drain_ends_after_its_duration(cluster):
     cluster.until(lambda: dns_region(cluster) == "dublin", within_s=1)
 
 
-@pytest.mark.slow
 def test_servers_are_selected_by_a_glob(region):
     # Brackets are for IPv6 addresses, so this names no server.
     refusal = region.output("drain", "dublin/*/dublin-web-[12]", on="dublin", exit_code=1)
@@ -117,7 +113,6 @@ def test_servers_are_selected_by_a_glob(region):
     assert "dublin-web-1" in responding_servers(region)
 
 
-@pytest.mark.slow
 def test_only_break_glass_overrules_a_safety_rule(new_cluster):
     cluster = new_cluster(region_count=3, servers_per_region=1)
     configure(cluster)
@@ -174,7 +169,6 @@ def test_an_override_at_one_node_reaches_all_and_survives_restarts_without_redis
     assert node_status(cluster, "dublin")["draining"]
 
 
-@pytest.mark.slow
 def test_a_region_keeps_the_share_of_its_clients_that_its_weight_gives_it(cluster):
     subnets = {f"141.{block}.{number}.0/24" for block in (20, 30, 89) for number in range(20)}
 
@@ -193,7 +187,6 @@ def test_a_region_keeps_the_share_of_its_clients_that_its_weight_gives_it(cluste
     assert clients_of_dublin() == subnets
 
 
-@pytest.mark.slow
 def test_a_server_with_the_weight_zero_gets_no_request(region):
     assert "dublin-web-1" in responding_servers(region)
     region.output("override", "weight", "dublin/web/dublin-web-1", "0%", on="dublin")

@@ -55,7 +55,6 @@ def kill_and_start_edge(cluster):
     cluster.wait(1)
 
 
-@pytest.mark.slow
 def test_the_plan_is_the_same_against_a_node_and_against_old_files(cluster, tmp_path):
     start(cluster)
     old_files = copy_of_active_configuration(cluster, tmp_path)
@@ -82,7 +81,6 @@ def test_the_plan_is_the_same_against_a_node_and_against_old_files(cluster, tmp_
     assert "--against" in without_node.stderr
 
 
-@pytest.mark.slow
 def test_a_dry_run_reports_what_a_reload_would_report(cluster):
     def post(path, **query):
         try:
@@ -147,7 +145,6 @@ def test_a_reload_that_changes_too_much_needs_a_confirmation(cluster):
     assert status(cluster)["reloads"] == {"ok": 2, "refused": 3}
 
 
-@pytest.mark.slow
 def test_a_rollback_works_after_a_crash_and_without_the_files(cluster):
     start(cluster)
     send_all_clients_to(cluster, "virginia")
@@ -166,7 +163,6 @@ def test_a_rollback_works_after_a_crash_and_without_the_files(cluster):
     assert cluster.resolve() == ["virginia"]
 
 
-@pytest.mark.slow
 def test_the_networks_that_have_queried_recently_count_in_a_comparison(cluster, tmp_path):
     """All clients are in Germany, which has only a few percent of the addresses."""
     use_geo_database(cluster, tmp_path / "geo.mmdb", {"0.0.0.0/0": "US", "136.0.0.0/5": "DE"})
@@ -193,7 +189,6 @@ def test_the_networks_that_have_queried_recently_count_in_a_comparison(cluster, 
     assert cluster.resolve() == ["dublin"]
 
 
-@pytest.mark.slow
 def test_a_geoip_database_that_moves_all_clients_needs_a_confirmation(cluster, tmp_path):
     database = tmp_path / "geo.mmdb"
     use_geo_database(cluster, database, {"0.0.0.0/0": "DE"})

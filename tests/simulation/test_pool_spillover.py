@@ -17,8 +17,6 @@ from tests.simulation.processes import clock
 from tests.simulation.programs import COST_S, FiniteServer
 from tests.simulation.trace import FENCED, NEAREST
 
-pytestmark = pytest.mark.slow
-
 API = "api.example.com"
 ALWAYS = {"spillover": "always"}
 MOVE_S = 22  # nearly all clients of a region that fails every request have left after this time

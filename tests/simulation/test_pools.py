@@ -38,7 +38,6 @@ def status(cluster):
     return node_status(cluster, "dublin")
 
 
-@pytest.mark.slow
 def test_in_panic_mode_all_servers_get_requests(cluster):
     breaker = {"failures": 2, "open_for": "1h", "max_open": "100%"}
     cluster.file("dublin.yaml").update(POOL, breaker=breaker, panic_threshold="60%")
@@ -91,7 +90,6 @@ def test_servers_come_and_go_with_their_dns_records(cluster, resolver):
     assert discovery["problem"] == ""
 
 
-@pytest.mark.slow
 def test_discovered_servers_stay_while_dns_fails_even_after_a_restart(cluster, resolver):
     for rcode in (dns.rcode.SERVFAIL, dns.rcode.NXDOMAIN):
         resolver.rcode = rcode
@@ -109,7 +107,6 @@ def test_discovered_servers_stay_while_dns_fails_even_after_a_restart(cluster, r
     cluster.until(lambda: "can't be resolved" in discovery_problem(cluster), within_s=3)
 
 
-@pytest.mark.slow
 def test_a_discovered_server_can_be_drained(cluster, resolver):
     server = f"web/{address(FIRST)}:{HTTP_PORT}"
     cluster.output("drain", f"dublin/{server}", on="dublin")
@@ -119,7 +116,6 @@ def test_a_discovered_server_can_be_drained(cluster, resolver):
     wait_for_servers(cluster, FIRST, SECOND)
 
 
-@pytest.mark.slow
 def test_a_typo_in_the_name_takes_no_server_from_clients(cluster, resolver):
     """This holds for a pool that has servers, and for a new one that has found none yet."""
     file = cluster.file("dublin.yaml")

@@ -12,7 +12,6 @@ from tests.simulation.invariant_problems import (
 )
 from tests.simulation.scenario import Action, Feature, Scenario, Step
 
-slow = pytest.mark.slow
 TWO_NODES = {"nodes_per_region": 2}
 
 
@@ -32,10 +31,10 @@ def run(cluster, problem, on="edge-1"):
     return cluster.output(*shlex.split(problem.command)[1:], on=on)
 
 
-def row(action, host, rule, *, peer="", amount=0.0, size=None, marks=()):
+def row(action, host, rule, *, peer="", amount=0.0, size=None):
     fault = Step(action, host, 0.0, 0.0, peer=peer, amount=amount)
     name = "-".join(filter(None, (action, host, peer)))
-    return pytest.param(fault, rule, size or {}, marks=marks, id=name)
+    return pytest.param(fault, rule, size or {}, id=name)
 
 
 @pytest.mark.parametrize(
@@ -44,22 +43,22 @@ def row(action, host, rule, *, peer="", amount=0.0, size=None, marks=()):
         row(Action.KILL, "dublin", "region_down"),
         row(Action.KILL, "dublin-b", "address_down", size=TWO_NODES),
         row(Action.KILL, "dublin-web-1", "servers_down"),
-        row(Action.KILL, "edge-1", "node_unreachable", marks=slow),
+        row(Action.KILL, "edge-1", "node_unreachable"),
         row(Action.KILL, "redis", "store_unreachable"),
         row(Action.FREEZE, "dublin", "region_down"),
         row(Action.FREEZE, "dublin-web-1", "servers_down"),
-        row(Action.FREEZE, "edge-1", "node_unreachable", marks=slow),
+        row(Action.FREEZE, "edge-1", "node_unreachable"),
         row(Action.FREEZE, "redis", "store_unreachable"),
         row(Action.ISOLATE, "dublin", "region_down"),
         row(Action.PARTITION, "edge-1", "health_uncertain", peer="dublin"),
         row(Action.PARTITION, "dublin", "health_uncertain", peer="virginia"),
-        row(Action.PARTITION, "dublin", "node_unreachable", peer="redis", marks=slow),
+        row(Action.PARTITION, "dublin", "node_unreachable", peer="redis"),
         row(Action.BLOCK, "dublin-web-1", "servers_down", peer="dublin"),
         row(Action.LOSE, "dublin", "region_down", amount=0.5),
         row(Action.DELAY, "dublin-web-1", "servers_down", amount=1.0),
         row(Action.SET_CLOCK, "dublin", "clock_skew", amount=3600),
         row(Action.SET_CLOCK, "edge-1", "clock_skew", amount=-30),
-        row(Action.SLOW, "edge-1", "host_overloaded", amount=0.02, marks=slow),
+        row(Action.SLOW, "edge-1", "host_overloaded", amount=0.02),
         row(Action.FILL_DISK, "dublin", "resource_shortage"),
         row(Action.SPLIT_BRAIN, "dublin", "several_leaders"),
     ],
@@ -96,7 +95,6 @@ def send_requests(cluster, until):
     return cluster.until(send, within_s=90, poll_s=1.0)
 
 
-@slow
 def test_the_command_for_a_failing_server_drains_it_from_an_edge(new_cluster):
     cluster = started(new_cluster)
     cluster.servers["dublin-web-1"].status = 500
@@ -107,7 +105,6 @@ def test_the_command_for_a_failing_server_drains_it_from_an_edge(new_cluster):
     assert {cluster.get("dublin").body for _ in range(10)} == {b"dublin-web-2"}
 
 
-@slow
 def test_the_errors_of_an_outage_do_not_page_after_its_end(new_cluster):
     """They are a symptom while the regions are down, and are counted for another minute."""
     cluster = started(new_cluster, servers_per_region=1)
@@ -191,7 +188,6 @@ def test_no_advice_undoes_a_change_that_has_reached_only_one_node(new_cluster):
     )
 
 
-@slow
 def test_an_overloaded_edge_has_one_problem_and_still_detects_a_dead_region(new_cluster):
     cluster = started(new_cluster)
     cluster.nodes["edge-1"].host.callback_s = 0.02
@@ -204,7 +200,6 @@ def test_an_overloaded_edge_has_one_problem_and_still_detects_a_dead_region(new_
     cluster.until(lambda: cluster.logged("edge-1", "region dublin is down"), within_s=45)
 
 
-@slow
 def test_an_overloaded_region_node_blames_neither_its_servers_nor_other_nodes(new_cluster):
     cluster = started(new_cluster)
     cluster.nodes["dublin-a"].host.callback_s = 0.02

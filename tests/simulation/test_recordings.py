@@ -98,7 +98,6 @@ def write_state(node, files):
                 directory.save(file, content)
 
 
-@pytest.mark.slow
 @each_version
 def test_nodes_continue_with_the_state_and_the_configuration(new_cluster, monkeypatch, version):
     """Without Redis, all that they know comes from their files."""
@@ -138,7 +137,6 @@ def test_nodes_continue_with_the_state_and_the_configuration(new_cluster, monkey
     assert min(event["at"] for event in cluster.api("/events")["events"]) < started_unix_s
 
 
-@pytest.mark.slow
 def test_what_earlier_versions_and_scripts_read_is_still_there(new_cluster):
     recorder = Recorder(new_cluster(**SIZE))
     current = recorder.record()

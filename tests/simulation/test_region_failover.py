@@ -29,7 +29,6 @@ def cluster(new_cluster):
     return cluster
 
 
-@pytest.mark.slow
 def test_a_drained_region_forwards_its_clients_until_they_have_left(cluster):
     client = SteadyClient(cluster, "dublin")
     cluster.until(lambda: client.region == "dublin", within_s=1)
@@ -62,14 +61,12 @@ def test_a_region_whose_servers_are_killed_fails_no_request(cluster):
     assert not client.failures
 
 
-@pytest.mark.slow
 def test_the_drain_of_a_server_cannot_be_waited_for(cluster):
     arguments = "drain", "dublin/web/dublin-web-1", "--wait", "5s"
     assert "gslb servers" in cluster.output(*arguments, on="dublin", exit_code=2)
     assert node_status(cluster, "dublin")["overrides"] == []
 
 
-@pytest.mark.slow
 def test_a_drained_region_keeps_sessions_and_websockets_until_their_deadline(new_cluster):
     cluster = new_cluster()
     configure(cluster)
@@ -110,7 +107,6 @@ def test_a_drained_region_keeps_sessions_and_websockets_until_their_deadline(new
     assert serving_region(cluster, "dublin") == "dublin"
 
 
-@pytest.mark.slow
 def test_a_drain_at_an_edge_waits_for_the_websockets_of_the_region(new_cluster):
     cluster = new_cluster()
     configure(cluster, ttl={"min": "1s", "max": "1s"})
@@ -126,7 +122,6 @@ def test_a_drain_at_an_edge_waits_for_the_websockets_of_the_region(new_cluster):
     assert "its nodes have no clients left" in cluster.output("drain", "dublin", "--wait", "30s")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("returns", [True, False])
 def test_an_undrained_region_pages_only_if_it_does_not_return(new_cluster, returns):
     cluster = new_cluster(servers_per_region=1)
@@ -143,7 +138,6 @@ def test_an_undrained_region_pages_only_if_it_does_not_return(new_cluster, retur
     assert pages == (set() if returns else {"region_down"})
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("on", ["dublin", "edge-1"])
 def test_a_drain_waits_for_clients_that_ignore_the_ttl_but_not_for_health_checks(new_cluster, on):
     cluster = new_cluster(servers_per_region=1)

@@ -42,7 +42,7 @@ def reports_itself(cluster, region):
     [
         ("kill", "start", "dublin", FAILOVER_S),
         ("freeze", "thaw", "dublin", SILENT_FAILOVER_S),
-        pytest.param("kill", "start", "dublin-web-1", 5, marks=pytest.mark.slow),
+        ("kill", "start", "dublin-web-1", 5),
     ],
     ids=["killed", "frozen", "no server"],
 )
@@ -57,7 +57,6 @@ def test_clients_leave_a_lost_region_and_return(new_cluster, fault, repair, host
     cluster.until(lambda: destinations(cluster) == {"dublin"}, within_s=10)
 
 
-@pytest.mark.slow
 def test_failover_works_without_redis_and_reports_arrive_again_when_it_is_back(new_cluster):
     cluster = new_cluster(servers_per_region=1)
     configure(cluster)
@@ -78,7 +77,6 @@ def test_failover_works_without_redis_and_reports_arrive_again_when_it_is_back(n
     cluster.until(lambda: reports_itself(cluster, "dublin"), within_s=10)
 
 
-@pytest.mark.slow
 def test_all_edges_answer_with_the_same_last_good_regions_if_all_are_lost(new_cluster):
     """Dublin and virginia were up for long before the edges start. Mumbai is up only briefly."""
     cluster = new_cluster(edge_count=2, region_count=3, servers_per_region=1)
@@ -112,7 +110,6 @@ def test_all_edges_answer_with_the_same_last_good_regions_if_all_are_lost(new_cl
     assert dns_regions(cluster) == dns_regions(cluster, MUMBAI) == ["dublin"] * 2
 
 
-@pytest.mark.slow
 def test_with_manual_failback_a_region_waits_for_the_operator(new_cluster):
     cluster = new_cluster(servers_per_region=1)
     configure(cluster)

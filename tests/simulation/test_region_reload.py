@@ -4,8 +4,6 @@ import asyncio
 import contextlib
 from collections import Counter
 
-import pytest
-
 from gslb.control.cluster.members import DISCOVERY_S
 from gslb.control.rollout.judgement import QUIET_S
 from tests.simulation.cluster import address
@@ -94,7 +92,6 @@ def test_a_typo_in_a_health_check_reaches_no_client(new_cluster):
             assert configuration(cluster, node)["refused"] == ""
 
 
-@pytest.mark.slow
 def test_a_reload_refuses_each_mistake_that_leaves_clients_without_a_server(new_cluster):
     cluster = start_regions(new_cluster)
     file = cluster.file("dublin.yaml")
@@ -122,7 +119,6 @@ def test_a_reload_refuses_each_mistake_that_leaves_clients_without_a_server(new_
             cluster.output("reload", on=node)
 
 
-@pytest.mark.slow
 def test_a_node_rolls_back_the_configuration_that_it_started_with_if_its_servers_fail(new_cluster):
     """Nobody could try this configuration: there is no Redis, and the node was stopped."""
     cluster = new_regions(new_cluster, canary_s=60)

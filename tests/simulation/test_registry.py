@@ -139,7 +139,6 @@ class SlowServer(Shop):
         return response
 
 
-@pytest.mark.slow
 def test_a_removed_server_finishes_its_requests_and_no_client_notices(cluster):
     server = cluster.add("slow", SlowServer)
     cluster.start("slow")
@@ -175,7 +174,6 @@ def test_a_removed_server_finishes_its_requests_and_no_client_notices(cluster):
     assert call(cluster, "GET", "/servers/web/slow")[0] == 404
 
 
-@pytest.mark.slow
 def test_a_reload_keeps_the_changes_and_shows_those_whose_server_is_gone(cluster):
     assert register(cluster)[0] == 201
     assert call(cluster, "PATCH", f"/servers/web/{THIRD}", {"weight": 4})[0] == 200
@@ -191,7 +189,6 @@ def test_a_reload_keeps_the_changes_and_shows_those_whose_server_is_gone(cluster
     assert server_entry(cluster, SPARE)["origin"] == "registered"
 
 
-@pytest.mark.slow
 def test_a_corrupt_database_is_renamed_and_reported_and_a_missing_one_is_recreated(cluster):
     database = cluster.nodes["dublin-a"].state_directory / "dublin-a/registry.db"
     assert register(cluster)[0] == 201
@@ -218,7 +215,6 @@ def test_a_corrupt_database_is_renamed_and_reported_and_a_missing_one_is_recreat
     assert registry(cluster)["rows"] == 2
 
 
-@pytest.mark.slow
 def test_a_refused_command_says_what_is_wrong(cluster):
     for command, exit_code, message in (
         ("reset web/nobody", 1, "no server 'nobody' in pool 'web'"),
@@ -234,7 +230,6 @@ def test_a_refused_command_says_what_is_wrong(cluster):
     servers_command(cluster, "list", exit_code=2)
 
 
-@pytest.mark.slow
 def test_commands_find_the_region_of_their_host_and_an_edge_refers_to_it(new_cluster):
     cluster = new_cluster(servers_per_region=1)
     configure(cluster)
@@ -262,7 +257,6 @@ def test_a_drained_server_gets_no_new_requests(cluster):
     assert registry(cluster)["rows"] == 0
 
 
-@pytest.mark.slow
 def test_a_registered_server_can_have_a_health_check_of_its_own(cluster):
     path = f"/servers/web/{SPARE}"
     closed_port = f"http://{address(SPARE)}:1/health"

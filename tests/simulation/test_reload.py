@@ -87,7 +87,6 @@ def test_a_broken_configuration_changes_nothing_and_a_corrected_one_is_applied(c
     assert regions_of_dns_and_front_door() == ["virginia", "virginia"]
 
 
-@pytest.mark.slow
 def test_a_node_whose_region_has_left_the_configuration_goes_on_and_reports_that(cluster):
     cluster.start("virginia-web-1", "virginia")
     cluster.wait(1)
@@ -101,7 +100,6 @@ def test_a_node_whose_region_has_left_the_configuration_goes_on_and_reports_that
     assert status(cluster, "virginia")["reloads"] == {"ok": 0, "refused": 1}
 
 
-@pytest.mark.slow
 def test_a_start_applies_a_small_change(cluster):
     cluster.start()
     cluster.wait(1)
@@ -144,7 +142,6 @@ def test_a_start_keeps_the_last_configuration_if_the_new_one_is_risky_or_broken(
     assert "nearst" in start.stderr
 
 
-@pytest.mark.slow
 def test_an_edge_uses_its_own_copy_of_a_geoip_database_that_is_damaged_or_gone(cluster, tmp_path):
     database = tmp_path / "geo.mmdb"
     countries = {"0.0.0.0/0": "US", "141.0.0.0/8": "DE"}

@@ -28,7 +28,6 @@ def occupy(cluster, host, port):
     return sock
 
 
-@pytest.mark.slow
 def test_one_edge_restarts_first_for_another_redis_and_for_its_rollback(new_cluster):
     cluster = with_bundles(new_cluster, canary="3s", edge_count=3)
     # Unlike a real restart, a simulated one closes the ports for a second.
@@ -48,7 +47,6 @@ def test_one_edge_restarts_first_for_another_redis_and_for_its_rollback(new_clus
     assert not [alert for alert in cluster.trace.notifications if alert.level == "page"]
 
 
-@pytest.mark.slow
 def test_a_region_is_removed_while_it_runs_and_added_before_its_host_exists(new_cluster):
     cluster = with_bundles(new_cluster, canary="2s", region_count=2)
     start(cluster)
@@ -153,7 +151,6 @@ def test_dns_does_not_need_the_admin_port(new_cluster):
     cluster.until(lambda: not cluster.problems(), within_s=15)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("revokes", [False, True])
 def test_a_node_that_can_not_bind_uses_its_previous_revision_unless_that_trusts_more(
     new_cluster, revokes
@@ -187,7 +184,6 @@ def test_a_node_that_can_not_bind_uses_its_previous_revision_unless_that_trusts_
     assert versions(cluster) == {version}
 
 
-@pytest.mark.slow
 def test_a_node_does_not_fall_back_to_a_bundle_of_a_revoked_deploy_key(new_cluster):
     cluster = with_bundles(new_cluster)
     cluster.file("cookie.key").path.write_text("s" * 32)

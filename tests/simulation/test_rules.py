@@ -70,14 +70,12 @@ def in_berlin():
     current_process.reset(token)
 
 
-@pytest.mark.slow
 def test_1_a_region_whose_addresses_all_fail_keeps_them(new_cluster):
     cluster = started(new_cluster(nodes_per_region=2))
     cluster.kill("virginia")
     assert answered(cluster, 4, FENCED) == {"virginia"}
 
 
-@pytest.mark.slow
 def test_1_a_client_for_which_no_region_has_room_is_answered(new_cluster):
     cluster = started(new_cluster(servers_per_region=3))
     cluster.kill(*DUBLIN_SERVERS, *VIRGINIA_SERVERS)
@@ -88,7 +86,6 @@ def test_1_a_client_for_which_no_region_has_room_is_answered(new_cluster):
         assert addresses
 
 
-@pytest.mark.slow
 def test_2_an_edge_without_a_network_keeps_its_last_answers(new_cluster):
     cluster = started(new_cluster(), hold="1s")
     cluster.kill("dublin")
@@ -98,7 +95,6 @@ def test_2_an_edge_without_a_network_keeps_its_last_answers(new_cluster):
         assert answered(cluster, 14) == {"virginia"}
 
 
-@pytest.mark.slow
 def test_2_the_region_that_responds_last_stays_up_when_the_network_of_an_edge_returns(new_cluster):
     cluster = started(new_cluster())
     cluster.kill("redis")
@@ -157,7 +153,6 @@ def test_4_a_node_that_has_lost_its_state_is_heard_despite_its_old_report(new_cl
     until_answered(cluster, "virginia", within_s=2)
 
 
-@pytest.mark.slow
 def test_4_a_node_is_heard_after_a_second_start_with_a_full_disk(new_cluster):
     cluster = started(new_cluster(edge_count=2))
     network.hosts["edge-2"].is_disk_full = True
@@ -194,7 +189,6 @@ def test_5_a_region_without_servers_is_left_before_its_probes_decide(new_cluster
     until_answered(cluster, "virginia", within_s=8)
 
 
-@pytest.mark.slow
 def test_5_the_nodes_of_a_region_have_one_vote_which_is_their_best_view(new_cluster):
     cluster = started(new_cluster(nodes_per_region=2))
     with cluster.partition("dublin", "edge-1", "redis", "virginia-b"):
@@ -290,7 +284,6 @@ def test_9_an_edge_that_starts_without_a_network_answers_as_before(new_cluster):
         assert answered(cluster, 4) == {"virginia"}
 
 
-@pytest.mark.slow
 def test_9_a_region_that_was_down_stays_down_until_a_new_edge_has_checked_it(new_cluster):
     cluster = started(new_cluster(), fall=8)
     cluster.output("drain", "virginia", "--break-glass")  # a region that is unknown would be better
@@ -311,7 +304,6 @@ def test_13_a_report_with_another_key_changes_nothing(new_cluster):
     assert cluster.status().nodes.reporting == len(cluster.nodes) - 1
 
 
-@pytest.mark.slow
 def test_13_an_old_report_that_is_written_again_changes_nothing(new_cluster):
     cluster = started(new_cluster())
     cluster.kill(*DUBLIN_SERVERS)
@@ -381,7 +373,6 @@ def test_17_a_second_primary_does_not_win_when_the_network_of_an_edge_fails_and_
     assert answered(cluster, 4, LEADER) == {"virginia"}
 
 
-@pytest.mark.slow
 def test_17_an_edge_that_has_missed_a_failover_follows_it_by_its_own_checks(new_cluster):
     cluster = started(new_cluster(), Feature.LEADER)
     cluster.kill("redis")
@@ -392,7 +383,6 @@ def test_17_an_edge_that_has_missed_a_failover_follows_it_by_its_own_checks(new_
     until_answered(cluster, "dublin", within_s=8, service=LEADER)
 
 
-@pytest.mark.slow
 def test_17_an_edge_that_reaches_only_a_second_primary_is_outvoted(new_cluster):
     cluster = started(new_cluster(), Feature.LEADER)
     set_primary(cluster, "dublin", is_now=True)

@@ -55,14 +55,12 @@ def test_a_killed_region_is_left_and_used_again(new_cluster):
     assert alerts == ["firing", "resolved"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("action", [Action.FREEZE, Action.ISOLATE])
 def test_a_silent_region_is_left_while_the_store_is_down(new_cluster, action):
     trace = play(new_cluster, Step(Action.KILL, "redis", 20, 20), Step(action, "dublin", 26, 10))
     assert regions_of_berlin(trace) == ["dublin", "virginia", "dublin"]
 
 
-@pytest.mark.slow
 def test_one_of_two_hosts_loses_power_and_its_clients_leave(new_cluster):
     steps = (Step(Action.POWER_OFF, host, 20, 15) for host in ("virginia", "edge-2", "redis-2"))
     trace = play(new_cluster, *steps, edge_count=2, store_count=2, shares_hosts=True)
@@ -75,7 +73,6 @@ def test_one_of_two_hosts_loses_power_and_its_clients_leave(new_cluster):
     assert during == {("dublin",)}
 
 
-@pytest.mark.slow
 def test_planned_work_of_all_kinds_is_accepted_and_sends_no_alert(new_cluster):
     trace = play(
         new_cluster,
@@ -94,13 +91,11 @@ def test_planned_work_of_all_kinds_is_accepted_and_sends_no_alert(new_cluster):
     assert trace.notifications == []
 
 
-@pytest.mark.slow
 def test_a_node_that_was_dead_during_a_rollback_ends_with_the_same_configuration(new_cluster):
     trace = play(new_cluster, Step(Action.ROLLBACK, "", 20, 5), Step(Action.KILL, "dublin", 23, 6))
     assert any("a rollback of this node" in line for line in trace.log)
 
 
-@pytest.mark.slow
 def test_bad_configurations_are_refused_even_by_an_edge_that_restarts(new_cluster):
     trace = play(
         new_cluster,
@@ -114,7 +109,6 @@ def test_bad_configurations_are_refused_even_by_an_edge_that_restarts(new_cluste
     assert regions_of_berlin(trace) == ["dublin"]
 
 
-@pytest.mark.slow
 def test_a_full_disk_is_reported_and_an_override_works_despite_it(new_cluster):
     trace = play(
         new_cluster, Step(Action.FILL_DISK, "edge-1", 20, 75), Step(Action.DRAIN, "dublin", 22, 5)
@@ -124,7 +118,6 @@ def test_a_full_disk_is_reported_and_an_override_works_despite_it(new_cluster):
     assert "resource_shortage" in {alert.rule for alert in trace.notifications}
 
 
-@pytest.mark.slow
 def test_two_applies_at_once_a_replay_and_a_rollback_end_with_one_version(new_cluster):
     trace = play(
         new_cluster,
@@ -137,7 +130,6 @@ def test_two_applies_at_once_a_replay_and_a_rollback_end_with_one_version(new_cl
     assert [one.exit_code for one in trace.commands if one.arguments[0] == "rollback"] == [0]
 
 
-@pytest.mark.slow
 def test_claims_keep_changing_while_an_edge_restarts_without_redis(new_cluster):
     trace = play(
         new_cluster,

@@ -12,8 +12,6 @@ from tests.simulation.processes import clock
 from tests.simulation.programs import FiniteServer
 from tests.simulation.trace import NEAREST
 
-pytestmark = pytest.mark.slow
-
 IRISH_CLIENT = "11.0.1.7"
 REPORTED_S = 20  # a report covers 10 s, and is up to 10 s old
 # The screens and the test sample different seconds of random arrivals.

@@ -3,8 +3,6 @@
 Dublin has gslb's balancer, and virginia has another one.
 """
 
-import pytest
-
 from gslb.tools.demo.clients import get
 from tests.simulation.applications import VirtualHosts
 from tests.simulation.cluster import address, admin_url
@@ -79,7 +77,6 @@ def test_only_the_dead_service_leaves_its_region(new_cluster):
     cluster.until(lambda: answers(cluster) == {WEBSITE: "virginia", API: "dublin"}, RETURN_S)
 
 
-@pytest.mark.slow
 def test_a_service_that_is_dead_everywhere_is_steered_as_if_it_were_up(new_cluster):
     cluster, dublin, virginia = prepare(new_cluster)
     start(cluster)
@@ -101,7 +98,6 @@ def test_a_service_that_is_dead_everywhere_is_steered_as_if_it_were_up(new_clust
     assert counts == {"0.0"}
 
 
-@pytest.mark.slow
 def test_edges_agree_on_a_service_and_wait_for_its_manual_failback(new_cluster):
     cluster, dublin, _ = prepare(new_cluster, edge_count=2)
     edges = cluster.topology.edges
@@ -128,7 +124,6 @@ def test_edges_agree_on_a_service_and_wait_for_its_manual_failback(new_cluster):
     assert dns_region(cluster, service=API) == "dublin"
 
 
-@pytest.mark.slow
 def test_a_region_that_forwards_the_requests_of_a_service_has_lost_that_service(new_cluster):
     """Its balancer answers with the servers of the other region, which is a detour for clients."""
     cluster, _, _ = prepare(new_cluster)
@@ -144,7 +139,6 @@ def test_a_region_that_forwards_the_requests_of_a_service_has_lost_that_service(
     assert cluster.get("dublin", host=API).body == b"virginia-web-1"
 
 
-@pytest.mark.slow
 def test_the_apex_and_wildcards_are_steered_like_other_services(new_cluster):
     cluster, dublin, virginia = prepare(new_cluster)
     urls = {"dublin": "http://*.eu.example.com", "virginia": "http://*.us.example.com"}
@@ -180,7 +174,6 @@ def test_the_apex_and_wildcards_are_steered_like_other_services(new_cluster):
     assert "c.shops.example.com" in virginia.visited
 
 
-@pytest.mark.slow
 def test_a_service_with_an_address_of_its_own_is_checked_there(new_cluster):
     cluster, _, _ = prepare(new_cluster)
     own_site = cluster.add("virginia-api", VirtualHosts)

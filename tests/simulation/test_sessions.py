@@ -2,8 +2,6 @@
 
 import shutil
 
-import pytest
-
 from tests.simulation.applications import Shop
 from tests.simulation.cluster import address
 from tests.simulation.config_edits import remove_redis
@@ -39,7 +37,6 @@ def open_shops(cluster, **sticky):
         cluster.add(server, Shop)
 
 
-@pytest.mark.slow
 def test_a_cookie_survives_a_restart_of_the_node_and_the_first_key_of_the_cluster(new_cluster):
     cluster = new_cluster()
     configure(cluster)
@@ -60,7 +57,6 @@ def test_a_cookie_survives_a_restart_of_the_node_and_the_first_key_of_the_cluste
     assert [user.visit("dublin", "dublin") for user in users] == [1] * 6
 
 
-@pytest.mark.slow
 def test_users_keep_their_servers_when_only_redis_remembers_them(new_cluster):
     """The pool gets another server, to which a third of the users would move without the records."""
     cluster = new_cluster(region_count=1, servers_per_region=3)
@@ -93,7 +89,6 @@ def test_users_keep_their_servers_when_only_redis_remembers_them(new_cluster):
     assert cluster.metric('gslb_session_lookups_total{result="found"}', on="dublin") == len(users)
 
 
-@pytest.mark.slow
 def test_the_front_door_finds_the_region_of_a_learned_session_by_a_domain_cookie(new_cluster):
     cluster = new_cluster(servers_per_region=1)
     configure(cluster, regions=["virginia", "dublin"])
@@ -113,7 +108,6 @@ def test_the_front_door_finds_the_region_of_a_learned_session_by_a_domain_cookie
     assert redirect_region(f"SID={user.cookies['SID']}") == "virginia"
 
 
-@pytest.mark.slow
 def test_only_the_loss_of_their_region_logs_users_out_and_failback_decides_about_the_return(
     new_cluster,
 ):
@@ -191,7 +185,6 @@ def test_users_of_a_public_name_stay_logged_in_during_a_drain(new_cluster):
     assert reply.headers["x-host"] == public_name
 
 
-@pytest.mark.slow
 def test_a_region_with_a_wrong_clock_logs_nobody_out(new_cluster):
     """A session lasts an hour. Two of the three nodes know the right time."""
     cluster = new_cluster()

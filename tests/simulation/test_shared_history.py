@@ -16,7 +16,6 @@ from tests.simulation.trace import NEAREST
 DRAIN = "drain", "dublin", "--reason", "new disks"
 
 
-@pytest.mark.slow
 def test_an_override_and_the_new_state_of_its_region_are_events(new_cluster, monkeypatch):
     cluster = new_cluster()
     cluster.start()
@@ -37,7 +36,6 @@ def test_an_override_and_the_new_state_of_its_region_are_events(new_cluster, mon
     cluster.output("undrain", "dublin")
 
 
-@pytest.mark.slow
 def test_a_drain_is_remembered_after_its_edge_has_died_and_redis_has_lost_it(
     new_cluster, monkeypatch
 ):
@@ -75,7 +73,6 @@ def test_a_drain_is_remembered_after_its_edge_has_died_and_redis_has_lost_it(
     assert "override removed: dublin" in cluster.output("history"), "the new Redis carries it"
 
 
-@pytest.mark.slow
 def test_the_history_shows_where_the_clients_of_a_drained_region_went(
     new_cluster, tmp_path, monkeypatch
 ):
@@ -95,7 +92,6 @@ def test_the_history_shows_where_the_clients_of_a_drained_region_went(
     cluster.until(lambda: moved in cluster.output("history"), within_s=10, poll_s=1)
 
 
-@pytest.mark.slow
 def test_failed_requests_stay_in_the_history_after_a_restart_of_the_edge(new_cluster):
     cluster = new_cluster(servers_per_region=1)
     cluster.start()
@@ -111,7 +107,6 @@ def test_failed_requests_stay_in_the_history_after_a_restart_of_the_edge(new_clu
     assert any(cluster.api("/timeline")["regions"]["dublin"])
 
 
-@pytest.mark.slow
 def test_events_during_an_outage_of_redis_reach_the_edge_afterwards(new_cluster):
     cluster = new_cluster()
     cluster.start()

@@ -8,8 +8,6 @@ from tests.simulation.helpers import start
 from tests.simulation.http_clients import request
 from tests.simulation.processes import clock
 
-pytestmark = pytest.mark.slow
-
 SHARED_OK = 'gslb_limit_shared_ok{limit="api"}'
 
 

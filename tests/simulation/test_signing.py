@@ -125,7 +125,6 @@ def test_every_answer_during_a_reload_is_valid(new_cluster):
     assert not has_mail()
 
 
-@pytest.mark.slow
 def test_while_the_signer_crashes_the_last_signed_zone_stays_in_service(new_cluster, monkeypatch):
     cluster = start_signed(new_cluster)
     assert add_challenge("old") == dns.rcode.NOERROR
@@ -147,7 +146,6 @@ def test_while_the_signer_crashes_the_last_signed_zone_stays_in_service(new_clus
     assert validated(CHALLENGE, "TXT") == ['"new"', '"old"']
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("wrong_days", [-31, 31])
 def test_an_edge_that_cannot_know_that_its_clock_is_wrong_signs_validly(new_cluster, wrong_days):
     cluster = start_signed(new_cluster)
@@ -158,7 +156,6 @@ def test_an_edge_that_cannot_know_that_its_clock_is_wrong_signs_validly(new_clus
     assert validated(f"nowhere.{ZONE}") == []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("off_days", [7, 60])
 def test_an_edge_that_was_off_renews_and_tells_its_secondaries(new_cluster, off_days):
     cluster = start_signed(new_cluster, secondaries=[{"addresses": ["192.0.2.53"]}])
@@ -188,7 +185,6 @@ def transfer_rcode():
     return exchange("edge-1", dns.message.make_query(ZONE, "AXFR").to_wire()).rcode()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("was_off", [True, False], ids=["restart", "jump"])
 def test_18_expired_signatures_are_never_served(new_cluster, monkeypatch, was_off):
     cluster = start_signed(new_cluster, secondaries=[{"addresses": ["0.0.0.0/0"]}])
@@ -227,7 +223,6 @@ def test_18_expired_signatures_are_never_served(new_cluster, monkeypatch, was_of
     assert transfer_rcode() == dns.rcode.NOERROR
 
 
-@pytest.mark.slow
 def test_a_clock_that_was_ahead_costs_no_signatures(new_cluster, monkeypatch):
     cluster = start_signed(new_cluster)
     cluster.kill("redis")
@@ -238,7 +233,6 @@ def test_a_clock_that_was_ahead_costs_no_signatures(new_cluster, monkeypatch):
     assert validated(NEAREST)
 
 
-@pytest.mark.slow
 def test_a_secondary_that_a_reload_adds_is_told_about_renewed_signatures(new_cluster):
     cluster = start_signed(new_cluster)
     cluster.file("gslb.yaml").update(f"zones/{ZONE}", secondaries=[{"addresses": ["192.0.2.53"]}])
@@ -251,7 +245,6 @@ def test_a_secondary_that_a_reload_adds_is_told_about_renewed_signatures(new_clu
     cluster.until(lambda: validated(ZONE, "SOA") != soa, within_s=5)
 
 
-@pytest.mark.slow
 def test_a_reload_does_not_take_back_an_update_that_came_during_it(new_cluster, monkeypatch):
     cluster = start_signed(new_cluster)
     assert add_challenge("old") == dns.rcode.NOERROR
@@ -275,7 +268,6 @@ def test_a_reload_does_not_take_back_an_update_that_came_during_it(new_cluster, 
     assert validated(CHALLENGE, "TXT") == ['"new"', '"old"']
 
 
-@pytest.mark.slow
 def test_a_frozen_signer_does_not_hold_up_the_updates_of_an_unsigned_zone(new_cluster, monkeypatch):
     start_signed(new_cluster, edge_count=2, others={"example.org": UNSIGNED_ZONE})
     assert add_challenge("old") == dns.rcode.NOERROR
@@ -287,7 +279,6 @@ def test_a_frozen_signer_does_not_hold_up_the_updates_of_an_unsigned_zone(new_cl
     assert exchange("edge-1", update.to_wire()).rcode() == dns.rcode.NOERROR
 
 
-@pytest.mark.slow
 def test_an_update_that_needs_too_many_copies_of_a_wildcard_is_refused(new_cluster, monkeypatch):
     monkeypatch.setattr("gslb.control.dns.dnssec.wildcard_copies.COPY_SIGNATURES_MAX", 100)
     start_signed(new_cluster, records=[MAIL | {"name": "*"}])
@@ -298,7 +289,6 @@ def test_an_update_that_needs_too_many_copies_of_a_wildcard_is_refused(new_clust
     assert add_challenge("token") == dns.rcode.NOERROR
 
 
-@pytest.mark.slow
 def test_a_large_zone_that_was_edited_is_served_while_it_is_signed_at_a_start(
     new_cluster, monkeypatch
 ):

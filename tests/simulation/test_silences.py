@@ -1,11 +1,8 @@
 """A silence holds back the notifications of its rules, on all nodes, until it ends."""
 
-import pytest
-
 from tests.simulation.config_edits import remove_redis
 
 
-@pytest.mark.slow
 def test_a_silenced_alert_is_sent_when_the_silence_ends(new_cluster):
     cluster = new_cluster(servers_per_region=1)
     remove_redis(cluster)
@@ -47,7 +44,6 @@ def sent_by_the_edge(cluster):
     ]
 
 
-@pytest.mark.slow
 def test_the_reasons_of_silences_and_overrides_are_quoted(new_cluster, monkeypatch):
     """Another node may have set them. The dashboard shows `GET /cluster` as it is."""
     cluster = new_cluster()

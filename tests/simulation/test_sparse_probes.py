@@ -1,7 +1,5 @@
 """Among seven regions, each probes only three others, and can still forward to all of them."""
 
-import pytest
-
 from tests.simulation.applications import Shop
 from tests.simulation.config_edits import remove_redis
 from tests.simulation.helpers import (
@@ -18,8 +16,6 @@ from tests.simulation.processes import clock
 PROBED_BY_DUBLIN = {"oregon", "sao-paulo", "tokyo"}
 SERVING = ["dublin", "virginia", "mumbai"]
 START_S = 4.0
-
-pytestmark = pytest.mark.slow
 
 
 def seven_regions(new_cluster, **topology):

@@ -4,8 +4,6 @@ import hashlib
 import json
 from collections import Counter
 
-import pytest
-
 from tests.simulation.config_edits import remove_redis
 
 # As from another version, or written by hand: the checksum is right, but the content isn't.
@@ -84,7 +82,6 @@ def test_a_state_file_that_cannot_be_written_is_an_alert_and_is_saved_later(new_
     assert b"flapping" in (folder / "alerts").read_bytes()
 
 
-@pytest.mark.slow
 def test_request_totals_begin_at_zero_after_a_stop_and_a_start(new_cluster):
     """They also do after a restart in place: see tests/e2e/test_restart.py."""
     cluster = new_cluster()
@@ -105,7 +102,6 @@ def test_request_totals_begin_at_zero_after_a_stop_and_a_start(new_cluster):
         cluster.stop("dublin")
 
 
-@pytest.mark.slow
 def test_idle_nodes_write_only_their_uptimes_and_traffic_and_those_once_a_minute(new_cluster):
     cluster = new_cluster(servers_per_region=1)
     cluster.start()

@@ -1,9 +1,6 @@
 """The status says where requests may fail without being counted."""
 
-import pytest
 
-
-@pytest.mark.slow
 def test_a_node_that_reports_but_does_not_answer_is_a_gap(new_cluster):
     """Found by seed 7078, in which the status named no gap while clients got no response."""
     cluster = new_cluster(region_count=2, nodes_per_region=2, servers_per_region=1)

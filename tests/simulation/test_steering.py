@@ -50,7 +50,6 @@ def fenced(new_cluster):
     return cluster
 
 
-@pytest.mark.slow
 def test_fenced_clients_stay_in_a_drained_region(fenced):
     assert f"the fence of {NEAREST} for country DE" in fenced.output("drain", "dublin", exit_code=2)
     fenced.output("drain", "dublin", "--break-glass")
@@ -76,7 +75,6 @@ def test_fenced_clients_stay_in_a_dead_region(fenced):
     assert notes["virginia"] == [outside]
 
 
-@pytest.mark.slow
 def test_an_edge_that_starts_with_a_broken_geoip_database_keeps_the_fence(new_cluster, tmp_path):
     cluster = new_cluster(servers_per_region=1)
     configure(cluster, steering=fence_germany("virginia"), families="together")
@@ -103,7 +101,6 @@ def test_internal_clients_get_internal_addresses(new_cluster):
     assert "the client gets its internal addresses" in json.dumps(explain(cluster, "10.1.2.3"))
 
 
-@pytest.mark.slow
 def test_a_rule_for_an_as_number_survives_a_damaged_database(new_cluster, tmp_path):
     cluster = new_cluster(servers_per_region=1)
     rule = {"asn": {"numbers": {"AS64496": ["virginia"]}}}
@@ -152,7 +149,6 @@ def test_explain_agrees_with_dns_and_the_front_door(three_regions):
             assert region["evidence"]["probe"]["age_s"] < 2
 
 
-@pytest.mark.slow
 def test_explain_prints_the_answer_first_and_one_line_for_each_region(three_regions):
     cluster = three_regions
     explanation = cluster.output("explain", NEAREST, "--client", "81.2.69.142")

@@ -48,7 +48,6 @@ def add_resolver(cluster):
     return resolver
 
 
-@pytest.mark.slow
 def test_a_reload_with_which_a_healthy_region_would_be_down_is_refused(cluster):
     start(cluster)
     file = cluster.file("virginia.yaml")
@@ -64,7 +63,6 @@ def test_a_reload_with_which_a_healthy_region_would_be_down_is_refused(cluster):
     reload(cluster)
 
 
-@pytest.mark.slow
 def test_a_drain_reports_the_logins_that_it_costs_and_waits_for_the_resolvers(cluster):
     ttl = {"min": "5s", "max": "5s"}
     shop = {"regions": ["virginia", "dublin"], "steering": ["failover"], "ttl": ttl}
@@ -108,7 +106,6 @@ def resolver(cluster):
     return resolver
 
 
-@pytest.mark.slow
 def test_answers_have_only_those_addresses_of_a_host_name_that_are_up(cluster, resolver):
     alive, dead = address("virginia-web-2"), address("clients")
     resolver.records[BALANCER_NAME, "A"] = 6, [alive, dead]
@@ -122,7 +119,6 @@ def test_answers_have_only_those_addresses_of_a_host_name_that_are_up(cluster, r
     cluster.until(lambda: "address_down" in cluster.firing(), within_s=3)
 
 
-@pytest.mark.slow
 def test_the_answer_can_be_a_cname_to_the_host_name(cluster, resolver):
     cluster.file("virginia.yaml").add("answer", "cname")
     reload(cluster, "--skip-canary")
@@ -131,7 +127,6 @@ def test_the_answer_can_be_a_cname_to_the_host_name(cluster, resolver):
     assert (record.rdtype, record[0].to_text()) == (dns.rdatatype.CNAME, f"{BALANCER_NAME}.")
 
 
-@pytest.mark.slow
 def test_an_edge_that_restarts_without_a_resolver_uses_the_last_known_addresses(cluster, resolver):
     cluster.wait(2)
     cluster.freeze("resolver")
@@ -151,7 +146,6 @@ class Redirector(Application):
         return web.Response(status=301, headers={"Location": f"https://{NEAREST}/"})
 
 
-@pytest.mark.slow
 def test_a_region_whose_target_leads_nowhere_is_down_with_the_reason(new_cluster):
     cluster = new_cluster(region_count=5, servers_per_region=1)
     configure(cluster)

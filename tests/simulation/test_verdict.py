@@ -32,7 +32,6 @@ def test_a_deploy_that_answers_with_404_is_not_called_harmless(new_cluster):
     assert headline(cluster) == ("unknown", text)
 
 
-@pytest.mark.slow
 def test_a_failing_check_is_not_called_an_outage_while_requests_succeed(new_cluster):
     cluster = new_cluster()
     check = {"type": "http", "path": "/broken"}
@@ -48,7 +47,6 @@ def test_a_failing_check_is_not_called_an_outage_while_requests_succeed(new_clus
     assert text.startswith(f"Service {NEAREST} is down in region ")
 
 
-@pytest.mark.slow
 def test_only_the_clients_without_a_region_are_named(new_cluster):
     cluster = started(new_cluster(region_count=3))
     cluster.kill("mumbai")  # it has no clients
@@ -72,7 +70,6 @@ def test_checks_are_not_said_to_pass_when_no_region_is_up(new_cluster):
     assert impact.unknown[0].startswith("Health checks fail for dublin and virginia;")
 
 
-@pytest.mark.slow
 def test_the_headline_and_the_pages_say_that_all_regions_are_dead(new_cluster):
     cluster = started(new_cluster(servers_per_region=1))
     cluster.wait(5)
@@ -139,7 +136,6 @@ def history(cluster, *arguments):
     return cluster.gslb("history", *arguments).stdout
 
 
-@pytest.mark.slow
 def test_an_alert_has_ended_although_a_node_that_fired_it_has_died(new_cluster):
     cluster = new_cluster(region_count=3)
     cluster.file("gslb.yaml").update("alerts", rules={"region_down": {"keep": "1s"}})

@@ -22,8 +22,6 @@ from tests.simulation.helpers import (
 from tests.simulation.network import network
 from tests.simulation.processes import clock
 
-pytestmark = pytest.mark.slow
-
 EDGES = ("edge-1", "edge-2")
 LIFETIME_S = 600
 HOUR_S = 3600

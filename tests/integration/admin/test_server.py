@@ -16,6 +16,8 @@ from gslb.admin import server as admin
 from gslb.admin.server import AdminServer
 from tests.support.certificates import Authority
 
+pytestmark = pytest.mark.slow
+
 HALF = b"GET / HTTP/1.1\r\nHost: x\r\n"
 WHOLE = HALF + b"\r\n"
 NO_BODY = b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\n"

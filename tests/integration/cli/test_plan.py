@@ -38,6 +38,7 @@ def plan(folder, *options):
     return CliRunner().invoke(cli, ["plan", *files, *options])
 
 
+@pytest.mark.slow
 def test_a_mistyped_address(tmp_path, region):
     port, requests = region
     west = (

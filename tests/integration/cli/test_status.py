@@ -69,6 +69,7 @@ def test_a_node_that_hangs_delays_nothing(box):
         assert list(request_first(urls, "/cluster", ClusterResponse).documents) == ["edge-1"]
 
 
+@pytest.mark.slow
 def test_in_a_pipe_only_changes_are_printed(box):
     command = [sys.executable, "-m", "gslb", "status", "--follow", "--config", str(box.config)]
     reading, writing = os.pipe()

@@ -111,6 +111,7 @@ def allocated_bytes():
     return values[4] + values[7]  # hblkhd and uordblks
 
 
+@pytest.mark.slow
 async def test_an_idle_connection_keeps_little_memory_after_large_transfers(connect):
     async def use_connection():
         client, application = await connect()
@@ -293,6 +294,7 @@ async def test_closing_waits_for_a_slow_download_whose_client_keeps_sending(conn
     assert not application.received
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cause", ["close", "close_notify", "FIN"])
 async def test_closing_gives_up_on_a_client_that_does_not_read(connect, caplog, monkeypatch, cause):
     monkeypatch.setattr(socket_reader, "is_repeat", lambda *_: False)

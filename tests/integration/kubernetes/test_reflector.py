@@ -173,6 +173,7 @@ async def test_a_missing_kind_is_empty_but_known_objects_outlast_a_restart(api):
     assert api.names() == [] and not api.reflector.problem
 
 
+@pytest.mark.slow
 async def test_an_object_that_grows_sixfold_as_json_does_not_stop_the_watch(api):
     large = route("large") | {"padding": "\1" * (3 << 19)}  # as much as etcd stores
     while api.names() == []:

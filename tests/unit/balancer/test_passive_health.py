@@ -79,6 +79,7 @@ def test_nobody_moves_without_a_region_that_takes_clients(passive_health, status
     assert (share.score, share.weight) == (1.0, 1.0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("other_requests", "dns_weight"), [(0, 0.25), (500, 1.0)])
 def test_dns_does_not_follow_a_minor_pool(passive_health, other_requests, dns_weight):
     assert run(passive_health, ClusterEvidence(UP), 90, other_requests).dns_weight == dns_weight

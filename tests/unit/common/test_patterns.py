@@ -97,6 +97,7 @@ def test_a_set_matches_all_that_fit():
     assert list(patterns.matching(b"/d")) == []
 
 
+@pytest.mark.slow
 def test_a_set_is_bounded():
     with pytest.raises(ValueError, match="need more than 16 MiB"):
         PatternSet([f"/{number}(a{{1,400}}b?){{1,2}}" for number in range(200)])

@@ -946,6 +946,7 @@ def test_a_mistake_is_told_with_file_line_and_remedy(case, tmp_path):
     assert remedy in found[0].remedy
 
 
+@pytest.mark.slow
 def test_an_edge_must_be_able_to_run_all_service_checks(tmp_path):
     checked = "".join(
         f"  s{n}.example.com: {{regions: [east], check: {{type: tcp}}}}\n" for n in range(2000)

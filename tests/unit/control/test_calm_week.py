@@ -448,6 +448,7 @@ def test_a_calm_week_pages_nobody(monkeypatch):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hour", [3, 12])
 @pytest.mark.parametrize(
     ("rule", "subject", "fault", "noticed_s"),

@@ -158,6 +158,7 @@ def many(count=400):
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size_bytes", [1_500, 4_000, 8_000, 50_000])
 def test_the_size_is_obeyed_and_used(tmp_path, size_bytes):
     source = write_source(tmp_path / "many.mmdb", many())

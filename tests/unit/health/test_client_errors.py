@@ -52,6 +52,7 @@ def test_four_networks_veto_nothing_however_many_requests_they_send(visitors):
     assert not worse({"www": votes(50) * 8}, {"www": votes(visitors) + attack})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("networks", [5, 8, 30, 200])
 @pytest.mark.parametrize("share", [0.05, 0.5])
 def test_chance_rarely_looks_like_a_rise(networks, share):

@@ -27,6 +27,7 @@ def test_exactly_the_managed_fields_are_skipped(before, fields, after):
     assert parse_document(json.dumps(document).encode()) == document | {"managedFields": []}
 
 
+@pytest.mark.slow
 def test_large_managed_fields_take_little_memory():
     fields = b",".join(b'"f:%d":{}' % number for number in range(100_000))
     data = b'{"managedFields":[{"fieldsV1":{%b}}]}' % fields

@@ -100,6 +100,7 @@ def test_the_rule_of_other_clients_holds_nobody():
     assert shares(SLOW, (Geo(countries={"FR": ("a",)}),)) == {"a": 0.25, "b": 0.75}
 
 
+@pytest.mark.slow
 def test_a_region_of_weight_0_gets_no_spillover():
     assert shares(OUTAGE, (Weighted({"b": 0, "c": 0}),)) == {"a": 1}
     in_rule = Geo(countries={"DE": ("a", "b")}), Weighted({"b": 0})
@@ -124,6 +125,7 @@ def test_a_region_of_weight_0_gets_no_clients_because_the_others_are_full():
     assert {decision.regions[0].name for decision in decisions} == {"b"}
 
 
+@pytest.mark.slow
 def test_the_secret_decides_who_spills_over_but_not_who_leaves_for_a_weight():
     one, other = (spillover_key([secret]) for secret in ("one secret", "another"))
     pairs = zip(answers(OUTAGE, key=one), answers(OUTAGE, key=other), strict=True)

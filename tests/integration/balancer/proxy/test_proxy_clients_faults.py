@@ -17,7 +17,7 @@ from gslb.model import BreakerRule, Timeouts
 from tests.support.counters import server_stats
 from tests.support.proxy_harness import OK, one_response, plan_of, pool_of, read_head, until
 
-pytestmark = pytest.mark.quick_clock
+pytestmark = [pytest.mark.quick_clock, pytest.mark.slow]
 
 GET = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n"
 POST = b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 3000000\r\n\r\n"

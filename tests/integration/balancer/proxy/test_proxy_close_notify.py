@@ -57,6 +57,7 @@ async def begins_only(backend, reader, writer):
     await reader.read()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
 async def test_a_slow_and_large_response_arrives_whole(connect, version):
     async def slow(backend, reader, writer):
@@ -71,6 +72,7 @@ async def test_a_slow_and_large_response_arrives_whole(connect, version):
     assert parsed(await client.read(ALL)).whole == LARGE
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sends_fin", [False, True])
 async def test_all_pipelined_requests_are_answered(connect, sends_fin):
     async def slow(backend, reader, writer):

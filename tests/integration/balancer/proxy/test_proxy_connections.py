@@ -60,6 +60,7 @@ async def test_connections_are_kept_on_both_sides(start, backend):
     assert running.count("gslb_http_sent_bytes_total") >= 20 * len(OK)
 
 
+@pytest.mark.slow
 @pytest.mark.quick_clock
 async def test_clients_share_connections_and_idle_ones_are_closed(start, backend):
     server = await backend()

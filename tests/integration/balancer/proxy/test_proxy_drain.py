@@ -144,6 +144,7 @@ async def test_websockets_leave_with_their_sessions_between_two_frames(websocket
     assert set(codes) == {1000}, "servers see the clients' answers"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("grace_s", [8.0, 3600.0])
 async def test_websockets_leave_evenly_before_their_node_stops(websockets, grace_s, monkeypatch):
     """Also in the only region: their clients connect to its next process. An old worker doesn't stay for them."""

@@ -80,6 +80,7 @@ async def listener(start, backend, tmp_path, caplog, monkeypatch):
     Listener.acceptor.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("data", "reason", "detail"),
     [

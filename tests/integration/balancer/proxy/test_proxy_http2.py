@@ -301,6 +301,7 @@ async def test_a_client_may_cancel_all_its_requests_again_and_again(http2, backe
         assert not client.goaway
 
 
+@pytest.mark.slow
 async def test_a_connection_carries_a_thousand_long_streams(http2, backend):
     calls = []
 

@@ -61,6 +61,7 @@ async def loses_patience(backend, reader, writer):
         await asyncio.wait_for(reader.readexactly(20), 1.5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("handler", "pieces"), [(waits_for_the_body, 100), (answers_late, 20), (loses_patience, 3)]
 )

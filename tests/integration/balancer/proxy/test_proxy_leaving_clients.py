@@ -183,6 +183,7 @@ async def test_a_server_gets_the_request_of_a_client_that_does_not_wait(start, b
     assert server.connections == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "delay_s"), [(100, 0.01), (3, 2 * LEAVE_S)])
 @pytest.mark.parametrize("sent", [GET, POST.replace(b"50000000", b"1") + b"a"], ids=["GET", "POST"])
 async def test_pipelined_requests_before_a_half_close_are_all_answered(

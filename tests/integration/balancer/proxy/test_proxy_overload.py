@@ -38,6 +38,8 @@ from tests.support.proxy_harness import (
     until,
 )
 
+pytestmark = pytest.mark.slow
+
 GET = b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"
 TOKEN = "gslb-0123456789abcdef"
 CHECK = GET.replace(b"Host", b"X-Gslb-Probe: %b\r\nHost" % TOKEN.encode())
@@ -222,7 +224,6 @@ async def far_away(port, count):
     await asyncio.gather(*relays)
 
 
-@pytest.mark.slow
 async def test_handshakes_with_distant_clients_run_at_the_same_time(
     start, backend, listen, context
 ):
@@ -231,7 +232,6 @@ async def test_handshakes_with_distant_clients_run_at_the_same_time(
         assert await asyncio.gather(*(get_over_tls(port) for _ in range(100))) == [200] * 100
 
 
-@pytest.mark.slow
 async def test_handshakes_with_a_distant_server_run_at_the_same_time(start, backend, context):
     async with far_away((await backend(tls=context)).port, 100) as port:
         running = await start(plan_of(replace(pool_of([port]), tls=UNVERIFIED)))
@@ -524,7 +524,6 @@ async def test_a_client_that_stops_sending_while_its_request_waits_gets_the_resp
 # Servers
 
 
-@pytest.mark.slow
 async def test_a_burst_to_a_tls_server_is_served(start, backend, context):
     """Each request needs a connection of its own, and all are kept for the next burst."""
     count = 300

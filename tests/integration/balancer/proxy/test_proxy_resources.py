@@ -27,7 +27,7 @@ from tests.support.proxy_harness import (
     until,
 )
 
-pytestmark = pytest.mark.quick_clock
+pytestmark = [pytest.mark.quick_clock, pytest.mark.slow]
 
 HEAVY = "127.0.0.2"
 OTHER = "127.0.0.3"

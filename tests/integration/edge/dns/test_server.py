@@ -419,6 +419,7 @@ async def test_a_client_that_does_not_read_is_not_read_from_and_loses_nothing(mo
         writer.close()
 
 
+@pytest.mark.slow
 @on_both_loops
 async def test_idle_connections_end_and_busy_ones_stay(monkeypatch):
     monkeypatch.setattr(server_module, "IDLE_TIMEOUT_S", 0.5 * patience())

@@ -334,6 +334,7 @@ async def test_failing_and_healthy_targets_are_probed_at_the_same_rate():
     assert max(counts.values()) - min(counts.values()) <= 3, counts
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("loop", [asyncio.new_event_loop, uvloop.new_event_loop])
 @pytest.mark.parametrize("ok", [True, False])
 def test_a_stall_of_our_own_is_not_a_targets_failure(loop, ok):

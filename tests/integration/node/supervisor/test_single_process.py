@@ -126,6 +126,7 @@ async def test_the_events_and_failures_of_two_nodes_stay_apart(box):
             assert reported_tasks(control) == {name, "thread", "the event loop"}
 
 
+@pytest.mark.slow
 async def test_each_node_has_its_own_log(box, restore_logging):
     """Each has its own name, format and level, in threads too, and suppresses only its repeats."""
     log = logging.getLogger("gslb.test")

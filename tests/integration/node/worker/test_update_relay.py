@@ -172,6 +172,7 @@ def test_known_updates_have_a_limit(monkeypatch):
     assert worker.results() == {"SERVFAIL": 15}, "a client whose update is forgotten gets an RCODE"
 
 
+@pytest.mark.slow
 def test_a_key_may_send_a_wave_of_1000_updates_at_once():
     worker = Worker()
     for _ in range(1001):
@@ -464,6 +465,7 @@ def test_a_flood_of_long_updates_over_udp_is_refused_unread(caplog):
     assert len(worker.sent) == 2
 
 
+@pytest.mark.slow
 def test_a_key_may_send_all_its_long_updates_over_udp(clock):
     worker = Worker()
     for number in range(75):  # 50 at once, then 25 a second

@@ -367,6 +367,7 @@ async def rcodes(reader, count):
     return rcode_counts
 
 
+@pytest.mark.slow
 async def test_a_secondary_that_asks_without_end_waits_or_is_refused(caplog, monkeypatch):
     """All others are answered meanwhile."""
     monkeypatch.setattr(zone_transfers, "SHARE", 0.9)

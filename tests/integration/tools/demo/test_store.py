@@ -58,6 +58,7 @@ async def check_store(store, folder):
     await second.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["a b?#%41", "long" * 40], ids=["odd name", "long name"])
 async def test_without_redis_it_is_fakeredis_on_a_private_unix_socket(programs, tmp_path, name):
     folder = tmp_path / name

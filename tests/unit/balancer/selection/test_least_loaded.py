@@ -114,6 +114,7 @@ def test_light_servers_get_their_share_from_few_clients():
     assert min(seen[f"s{i}"] for i in range(25, 100)) >= 35
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("clients", [1, 16, 256])
 @pytest.mark.parametrize(
     "weights", [(3,) * 25 + (1,) * 75, (3, 1), (5, 1, 1), (3, 2, 1, 1), (100,) + (1,) * 100]

@@ -47,6 +47,7 @@ def test_a_file_outside_the_directory_is_refused():
         pack({"gslb.yaml": b"", "../zones/example.zone": b""})
 
 
+@pytest.mark.slow
 def test_200_000_records_fit_but_incompressible_megabytes_do_not():
     chance = random.Random(1)
     records = (

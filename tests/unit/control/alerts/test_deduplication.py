@@ -223,6 +223,7 @@ def test_all_tables_are_bounded():
     assert len(node.dump()) == SENT_MAX
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("receivers", [["ops"], ["ops", "chat", "mail"]])
 def test_as_many_alerts_as_there_can_be_are_sent_once(receivers):
     cluster = Cluster(receivers=receivers)

@@ -5,6 +5,8 @@ import time
 from itertools import pairwise
 from types import SimpleNamespace
 
+import pytest
+
 from gslb.admin.request_schema import ClusterServersQuery
 from gslb.config.load import load
 from gslb.control.cluster.members import ALIVE_S, Members
@@ -118,6 +120,7 @@ async def test_tables_are_wanted_only_while_somebody_looks(monkeypatch):
     assert not edge.members.wanted
 
 
+@pytest.mark.slow
 async def test_dashboards_share_the_own_table_and_other_work_goes_on_while_it_is_made(monkeypatch):
     edge, made, seen = Edge(monkeypatch), [], []
 

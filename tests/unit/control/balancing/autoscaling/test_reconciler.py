@@ -119,6 +119,7 @@ def at_max(nodes="a"):
     return region
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(10))
 def test_random_faults_stop_no_busy_server_exceed_no_limit_and_leave_no_orphan(seed):
     chance = random.Random(seed)

@@ -1,5 +1,7 @@
 """The reloads that take all claims from a name. tests/simulation/test_claims.py has the causes."""
 
+import pytest
+
 from gslb.config.compile.plan import compile_plan
 from gslb.control.dns.claims.admission import Admission
 from gslb.control.dns.claims.changes import lost_claims
@@ -25,6 +27,7 @@ def test_each_lost_name_is_a_finding(tmp_path):
     assert (len(findings), findings[0].name) == (5000, "no-claim/n0.example.com")
 
 
+@pytest.mark.slow
 def test_names_that_another_region_claims_are_not_lost(tmp_path):
     old = admission(tmp_path / "old", "west")
     new = admission(tmp_path / "new", "east")

@@ -52,6 +52,7 @@ def cdn_targets(count, seed):
     return TransferInputs({f"r{seed}": State.DOWN}, {}, aliases)
 
 
+@pytest.mark.slow
 def test_beyond_the_limit_of_targets_an_edge_uses_its_own_lookups():
     first = cdn_targets(TARGETS_MAX + 1, 1)
     own = cdn_targets(TARGETS_MAX + 1, 2)
