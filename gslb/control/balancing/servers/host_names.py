@@ -12,6 +12,7 @@ from collections import Counter
 
 from gslb.common.tasks import keep_running
 from gslb.model import Plan, Server
+from gslb.model.units import is_address
 from gslb.runtime.component import Component
 
 INTERVAL_S = 60.0  # a service may be scaled at any time
@@ -36,7 +37,7 @@ class ServerHostNames(Component):
             # The addresses of a hosting platform are those of its own load balancer.
             if not pool.auto_host_rewrite
             for server in pool.servers
-            if _is_name(server.host)
+            if not is_address(server.host)  # `unix:` sockets count as addresses
         }
         self._reported &= self._servers.keys()
         if self._servers and self._task is None:
@@ -60,11 +61,6 @@ class ServerHostNames(Component):
                         server.port,
                     )
             await asyncio.sleep(INTERVAL_S)
-
-
-def _is_name(host: str) -> bool:
-    """Whether a valid host is neither an address nor a socket. Parsing is too slow for large pools."""
-    return ":" not in host and not host.rpartition(".")[2].isdigit()
 
 
 async def _count_addresses(host: str) -> int:
