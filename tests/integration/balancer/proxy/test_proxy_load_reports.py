@@ -104,23 +104,23 @@ async def test_a_try_that_failed_counts_as_the_penalty(handler, start, backend, 
         plan_of(pool_by("peak_ewma", [await backend(handler)], attempts=1), timeouts=FAST)
     )
     await talk(running.port, CLOSING)
-    state = running.proxy.pools["web"].state
-    assert (state._picker._states["web-1"].cost, state.active("web-1")) == (30.0, 0)
+    picker = running.proxy.pools["web"].state._picker
+    assert (picker._states["web-1"].cost, picker._pending) == (30.0, {})
 
 
 async def test_a_client_that_disconnects_is_no_failure_of_the_server(start, backend):
     server = await backend(hangs)
     running = await start(plan_of(pool_by("peak_ewma", [server])))
-    state = running.proxy.pools["web"].state
+    picker = running.proxy.pools["web"].state._picker
     _, writer = await asyncio.open_connection("127.0.0.1", running.port)
     writer.write(GET)
-    await until(lambda: state.active("web-1") == 1)
+    await until(lambda: picker._pending == {"web-1": 1})
     sock = writer.get_extra_info("socket")
     # a mere end would still want the answer
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET_ON_CLOSE)
     writer.transport.abort()
-    await until(lambda: state.active("web-1") == 0)
-    assert state._picker._states["web-1"].cost is None
+    await until(lambda: picker._pending == {})
+    assert picker._states["web-1"].cost is None
 
 
 # Load reports
