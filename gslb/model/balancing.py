@@ -484,8 +484,7 @@ class RegionFailoverRule:
             URL are omitted.
         pools: Pools whose servers are regions, by name. A server's ID is the region's name.
         pool_of: The name of the pool for each service.
-        own: The service for each host in a URL of this region, or of a region that it replaces. The
-            first one also applies to all other hosts.
+        own: The service for each host in a URL of this region, or of a region that it replaces.
         sessions: The name of the pool for requests whose sticky session is in another region, or ""
             if such sessions move here.
         shared: For a host that several services share, some with a fence: the service that applies,
@@ -493,6 +492,8 @@ class RegionFailoverRule:
         fenced_pools: The name of a pool with exactly these regions, so that no retry leaves a
             fence. Each region of a fence also has a pool of its own, and so has each region of a
             service with limits for its spillover.
+        of_route: The service with which the requests of a route fail over if their Host belongs to
+            none, by the route's index. The requests of other routes then stay in this region.
     """
 
     mode: Literal["proxy", "redirect", "refuse"] = "proxy"
@@ -503,6 +504,7 @@ class RegionFailoverRule:
     sessions: str = ""
     shared: Mapping[str, Service] = field(default_factory=dict)
     fenced_pools: Mapping[frozenset[str], str] = field(default_factory=dict)
+    of_route: Mapping[int, str] = field(default_factory=dict)
 
     @property
     def steered(self) -> Mapping[str, Service]:
@@ -510,12 +512,18 @@ class RegionFailoverRule:
         return {**self.services, **self.shared}
 
     @staticmethod
-    def shared_key(host: str) -> str:
-        """Return the key in ``shared`` for a host in ``own``, or for "", which means any other.
+    def shared_key(service: str, host: str) -> str:
+        """Return the key in ``shared`` for a host whose requests fail over with a service.
 
-        No service can have such a name.
+        `host` is one in ``own``, or "" for those that belong to no service. No service can have
+        such a key as its name.
         """
-        return f"@{host}"
+        return f"@{service}@{host}"
+
+    def steered_as(self, service: str, host: str) -> str:
+        """Return the key in `steered` for a host. The arguments are those of `shared_key`."""
+        key = self.shared_key(service, host)
+        return key if key in self.shared else service
 
 
 @dataclass(frozen=True, slots=True)

@@ -31,14 +31,14 @@ def region_plan(
 
     `urls`: those of a service that is a wildcard, instead of www.example.com.
     """
-    here = region(name, 50, ports.get(name, 1))
+    here = replace(region(name, 50, 1), url=f"http://{name[:2]}.example.test:8101")
     others = [region(other, 40, port, scheme) for other, port in ports.items() if other != name]
     chain = (POLICIES.get("failover")(),)
     service = Service("www.example.com", (here, *others), chain, aliases=("*.apps.example.com",))
     service = Service("*.example.com", (here, *others), chain, urls=urls) if urls else service
     service = replace(service, spillover=spillover)
     plan = plan_of(pool or pool_of(backends), session_secret=SECRET, **balancer)
-    rule = compile_region_failover(mode, here, {service.name: service})
+    rule = compile_region_failover(mode, here, {service.name: service}, plan.balancer.routes)
     built = replace(plan.balancer, region=name, region_failover=rule)
     regions = {entry.name: entry for entry in (here, *others)}
     aliases = dict.fromkeys(service.aliases or (service.name,), service.name)

@@ -33,7 +33,8 @@ def region_plan(name, servers, ports, scheme="http", forward=True, ca="", **stic
     pool = replace(pool_of(servers), sticky=Sticky(forward=forward, **sticky))
     plan = plan_of(pool, session_secret=SECRET)
     here = next(region for region in regions if region.name == name)
-    rule = compile_region_failover("proxy", here, {HOST: service}, sessions=forward, ca=ca)
+    routes = plan.balancer.routes
+    rule = compile_region_failover("proxy", here, {HOST: service}, routes, sessions=forward, ca=ca)
     built = replace(plan.balancer, region=name, region_failover=rule)
     by_name = {region.name: region for region in regions}
     return replace(

@@ -92,6 +92,7 @@ class CompiledRoute:
 
     Attributes:
         pool: Its first pool. It is None if the route answers by itself.
+        service: See `RegionFailoverRule.of_route`; "" if it has none.
         deadlines: The Runtime, unless its timeouts differ from the balancer's.
         error_edits: The changes to gslb's own errors, if it has `response_headers` of its own.
         is_conditional: Whether it has conditions beyond host and path.
@@ -104,6 +105,7 @@ class CompiledRoute:
     config: Route
     pool: ProxyPool
     deadlines: Deadlines
+    service: str = ""
     actions: RouteActions | None = None
     compression: Compression | None = None
     error_edits: HeaderEdits | None = None

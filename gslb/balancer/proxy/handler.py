@@ -353,7 +353,7 @@ class RequestHandler:
             return True
 
         if exchange.session.away is not None:
-            decision = self._shared.failover.decide_by_session(exchange, self._connection.peer)
+            decision = self._shared.failover.decide_by_session(exchange)
             if not isinstance(decision, ServedHere):
                 exchange.follows_session()
                 self._carry_out(decision)
@@ -531,7 +531,7 @@ class RequestHandler:
         if failover.is_session_pool(request.pool) or self.exchange.is_moved:
             return True
 
-        if self.exchange.route.config.stays_in_region or self.exchange.has_failed_open:
+        if self.exchange.has_failed_open or not failover.may_leave(self.exchange):
             return False
 
         # A request that came from another region is never forwarded a second time.

@@ -7,6 +7,11 @@ session lives in another region, or if its pool spills over.
 The other regions are the servers of special pools, with persistent connections. This module only
 decides, and the handler carries out the decision. A request goes to at most one other region (see
 `http/region_hop.py`).
+
+Forwarding never changes which route a request is for. The request keeps its Host, unless that is a
+name of this region, which other regions may not know. The service's name then replaces it, provided
+that both get the same route. A Host that belongs to no service leaves with the service whose route
+it shares, if there is one.
 """
 
 from __future__ import annotations
@@ -16,10 +21,18 @@ from dataclasses import replace
 from http import HTTPStatus
 from typing import NamedTuple
 
-from gslb.balancer.proxy.exchange import Forward, HttpExchange, RegionRedirect, ServedHere
+from gslb.balancer.proxy.exchange import (
+    CompiledRoute,
+    Forward,
+    HttpExchange,
+    RegionRedirect,
+    ServedHere,
+)
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.upstream_request import UpstreamRequest
+from gslb.balancer.routing.pool_services import PoolServices
+from gslb.balancer.routing.router import Router
 from gslb.balancer.self_report import has_servers
 from gslb.balancer.sessions.session import Session, lives_in, session_unit, states_for
 from gslb.balancer.sessions.stickiness import MOVES, STAYS
@@ -39,6 +52,7 @@ from gslb.model import (
     PoolSpillover,
     Region,
     RegionFailoverRule,
+    Route,
     Server,
     State,
     Status,
@@ -46,6 +60,7 @@ from gslb.model import (
     below,
     closest,
 )
+from gslb.model.regions import authority
 from gslb.steering.decision_cache import DecisionCache
 from gslb.steering.geo.locate import Locator
 from gslb.steering.hashing import client_unit
@@ -85,6 +100,23 @@ class _Choice(NamedTuple):
     is_draining: bool
 
 
+class _Site(NamedTuple):
+    """What the Host of a request stands for.
+
+    Attributes:
+        service: The service with which the request fails over, or "" if it has no other region.
+        steered_as: The key in `RegionFailoverRule.steered` by which the request is steered.
+        is_service_name: The Host is the name of the service, or an alias.
+        public_name: The name of the service that replaces the Host, if that is a name of this region
+            or of one that it stands in for. The front door redirects clients to those.
+    """
+
+    service: str = ""
+    steered_as: str = ""
+    is_service_name: bool = False
+    public_name: str = ""
+
+
 class RegionFailover:
     """Decides whether a request leaves this region, and where it goes.
 
@@ -109,6 +141,8 @@ class RegionFailover:
         self._secret = b""
         self._old_secrets: tuple[bytes, ...] = ()
         self._rule = _REFUSE
+        self._pool_services: Mapping[str, frozenset[str]] = {}
+        self._router = Router[CompiledRoute]((), ())
         self._world: World | None = None
         self._has_servers: bool | None = None  # by this World, once it is needed
         # The metrics are looked up by `swap`.
@@ -133,6 +167,7 @@ class RegionFailover:
 
         if previous is None or previous.plan is not world.plan:
             self._rule = balancer.region_failover
+            self._pool_services = PoolServices(world.plan).by_pool
             self._secret = world.plan.session_secret
             self._old_secrets = world.plan.old_session_secrets
             self._bind_metrics(counters)
@@ -159,6 +194,10 @@ class RegionFailover:
             self._result_cells[result] = counters.index(
                 "gslb_remote_session_requests_total", result=result
             )
+
+    def routes_compiled(self, router: Router[CompiledRoute]) -> None:
+        """Use the routes of a new Plan."""
+        self._router = router
 
     def locate(self, locator: Locator) -> None:
         """Use this Locator from now on, and discard the cached decisions."""
@@ -280,12 +319,16 @@ class RegionFailover:
             return False
         here = self._runtime.balancer.region
         host = host_name(exchange.host)
-        steered, named = self._find_service(exchange.host)
+        site = self._find_site(exchange)
+        steered = site.service
         # The region's own name may stand for several services, of which only some are held.
         is_for_all = not self.session_share or all(
             here in status.held.get(name, ()) for name in self._rule.services
         )
-        service = plan.services.get(steered if steered and is_for_all else plan.service_of(host))
+        name = plan.service_of(host)
+        if is_for_all:
+            name = steered or name or self._service_of_pools(exchange.route.config)
+        service = plan.services.get(name)
         if service is None:
             return False
         own = status.of(service.name, here)
@@ -295,22 +338,21 @@ class RegionFailover:
         # The client may have no other region. Without region failover, that can't be told here.
         if is_restricted(service.chain) and not steered:
             return False
-        permitted = self._permitted(exchange, steered, named=named) if steered else None
+        permitted = self._permitted(exchange, site) if steered else None
         fence = None if permitted is None else Restriction(permitted, Fence.name, "")
         service = service.with_claims(status.claims_for(host, service.name))
         remaining = without_held(service, fence, status)
         return remaining is not None and here not in remaining.regions
 
-    def _permitted(
-        self, exchange: HttpExchange, service: str, *, named: bool
-    ) -> frozenset[str] | None:
+    def _service_of_pools(self, route: Route) -> str:
+        """Return a service with other regions whose servers a route uses, too; or ""."""
+        users = (name for pool in route.pools for name in self._pool_services.get(pool, ()))
+        return min(filter(self._rule.services.__contains__, users), default="")
+
+    def _permitted(self, exchange: HttpExchange, site: _Site) -> frozenset[str] | None:
         """Return the regions that the client of a request may get, or None for all."""
-        request = exchange.original or exchange.request.message
-        client = self._identify_client(request, exchange.hop or exchange.connection.peer)
-        return self._decisions.permitted(
-            self._steered_as(service, exchange.host, named=named),
-            _parse_client_address(client.address),
-        )
+        client = self._identify_client(exchange)
+        return self._decisions.permitted(site.steered_as, _parse_client_address(client.address))
 
     # Failing open
 
@@ -325,8 +367,8 @@ class RegionFailover:
         assert self._world is not None
         status = self._world.status
         hop = exchange.hop
-        service, named = self._find_service(exchange.host)
-        name = service or self._world.plan.service_of(host_name(exchange.host))
+        site = self._find_site(exchange)
+        name = site.service or self._world.plan.service_of(host_name(exchange.host))
 
         # A service's check must keep failing, and an override for the service holds.
         own = status.of(name, self._runtime.balancer.region)
@@ -337,12 +379,15 @@ class RegionFailover:
             return True
         if hop is not None and not hop.from_edge:
             return hop.is_unserved
+        # Neither forwarding nor DNS takes these requests to another region.
+        if (self._rule.services and not name) or self._would_change_route(exchange, site):
+            return True
 
         configured = self._world.plan.services.get(name)
         others = {region.name for region in configured.regions} if configured else {*status.regions}
         others.discard(self._runtime.balancer.region)
-        if service:
-            permitted = self._permitted(exchange, service, named=named)
+        if site.service:
+            permitted = self._permitted(exchange, site)
             others = others if permitted is None else others & permitted
 
         # A drained region gets the clients if no other is up, unless it is held for manual failback.
@@ -355,6 +400,10 @@ class RegionFailover:
     def applies(self, reason: str, request: UpstreamRequest) -> bool:
         """Whether a request that has failed may be sent to another region."""
         return may_be_sent_again(reason, request) and not self.has_left(request)
+
+    def may_leave(self, exchange: HttpExchange) -> bool:
+        """Whether a request with this Host and route is ever served by another region."""
+        return self._may_forward(exchange, self._find_site(exchange))
 
     def has_left(self, request: UpstreamRequest) -> bool:
         """Whether a request was sent to another region."""
@@ -374,87 +423,80 @@ class RegionFailover:
 
         if exchange.route.config.stays_in_region:
             return None
-        message = exchange.original or exchange.request.message
         return self.decide(
-            exchange.host,
-            message,
-            connection.peer,
-            exchange.hop,
+            exchange,
             keeps_session=keeps_session,
             is_unserved=bool(exchange.reason),
             is_excluded=is_excluded,
-            is_check=exchange.request.is_check,
         )
 
     def decide(
         self,
-        host: str,
-        request: bytes,
-        peer: Peer,
-        hop: Peer | None,
+        exchange: HttpExchange,
         *,
         keeps_session: bool = False,
         is_unserved: bool = False,
         is_excluded: bool = False,
-        is_check: bool = False,
     ) -> Forward | RegionRedirect | None:
         """Decide where a request goes. Return None if no other region can take it.
 
         Args:
-            host: The request's host, in lower case.
-            request: The request before our rules changed it; the other region applies its own.
-            peer: The peer of the client connection.
-            hop: The client, if another node has forwarded the request (see `forwarded_client`).
+            exchange: The request.
             keeps_session: Only this request leaves; its sticky session stays here.
             is_unserved: The request leaves because no server here could take it.
             is_excluded: It leaves because of `must_leave`.
-            is_check: It is a health check. If that were counted, a drain would never be done.
         """
+        # If health checks were counted, a drain would never be done.
+        is_check = exchange.request.is_check
+
         # A request that came from another region is never forwarded again, which prevents loops.
-        if hop is not None and not hop.from_edge:
+        if exchange.hop is not None and not exchange.hop.from_edge:
             self._count("second_hop", is_check=is_check)
             return None
 
-        service, named = self._find_service(host)
-        client = self._identify_client(request, hop or peer)
+        site = self._find_site(exchange)
+        client = self._identify_client(exchange)
         choice = None
-        if service:
-            steered_as = self._steered_as(service, host, named=named)
-            choice = self._choose_region(service, steered_as, client.address, host)
-        if choice is not None and not self._may_go_to(choice, service, is_excluded=is_excluded):
-            choice = None
-        if choice is None:
+        if self._may_forward(exchange, site):
+            choice = self._choose_region(site, client.address, exchange.host)
+        if choice is None or not self._may_go_to(choice, site.service, is_excluded=is_excluded):
             self._count("no_region", is_check=is_check)
             return None
         pool, server, region, _ = choice
 
-        # Don't redirect a request that came through an edge, because an edge forwards only the
-        # requests that a redirect would break. A redirect would also break gRPC calls and presigned
-        # URLs.
-        may_redirect = named and hop is None and not grpc.is_call(request)
-        if (
-            self._rule.mode == "redirect"
-            and may_redirect
-            and not is_presigned(request)
-            and self._world is not None
-        ):
-            url = self._rule.services[service].url_of(region)
+        if self._rule.mode == "redirect" and self._may_redirect(exchange, site):
+            url = self._url_of(region, exchange, site)
             if url.startswith("https:") or not uses_tls(client.scheme):  # never from HTTPS to HTTP
                 self._count("redirected", is_check=is_check)
-                url = url.replace("*", self._world.plan.below(host_name(host)), 1)
-                return _redirect(region, url, request)
+                return _redirect(region, url, _as_received(exchange))
 
         # Go at once where a retry would go. The pool tests its suspects in the background.
         if server.id in pool.state.suspects and self._lacks_evidence(server.id):
             server = pool.state.pick(None, self._runtime.clock()) or server
 
-        # Forward the request. If its Host names this region, replace it with a name that the other
-        # region knows.
         self._count("proxied", is_check=is_check)
-        public_name = "" if named else self._public_name(service, host)
         client = client._replace(keeps_session=keeps_session, is_unserved=is_unserved)
-        signed = self._sign(request, client, public_name)
-        return Forward(pool, server, signed)
+        return Forward(pool, server, self._sign(exchange, client, site))
+
+    def _may_redirect(self, exchange: HttpExchange, site: _Site) -> bool:
+        """Whether a request would still work at the URL of another region."""
+        request = _as_received(exchange)
+        # An edge forwards only the requests that a redirect would break.
+        if not site.is_service_name or exchange.hop is not None:
+            return False
+        if grpc.is_call(request) or is_presigned(request):
+            return False
+
+        # The URL of a region may get the route of another service. Ours tells what theirs do.
+        assert self._world is not None
+        here = self._world.plan.regions[self._runtime.balancer.region]
+        return self._has_same_route(exchange, authority(self._url_of(here, exchange, site)))
+
+    def _url_of(self, region: Region, exchange: HttpExchange, site: _Site) -> str:
+        """Return the URL of a region for a request whose Host is a name of the service."""
+        assert self._world is not None
+        url = self._rule.services[site.service].url_of(region)
+        return url.replace("*", self._world.plan.below(host_name(exchange.host)), 1)
 
     def move(
         self, exchange: HttpExchange, service: str, spillover: PoolSpillover, *, keeps_session: bool
@@ -472,18 +514,15 @@ class RegionFailover:
         """
         assert self._world is not None
         hop = exchange.hop
-        host = exchange.host
-        if (hop is not None and not hop.from_edge) or exchange.route.config.stays_in_region:
+        site = self._find_site(exchange)
+        if (hop is not None and not hop.from_edge) or not self._may_forward(exchange, site):
             return None
-        # The other region would take any other Host for one of the first service.
-        found, named = self._find_service(host)
-        if not found or not (found == service if service else self._own_host(host)):
+        # The spillover of one service says nothing about the regions of another.
+        if not (site.service == service if service else site.public_name):
             return None
 
-        message = exchange.original or exchange.request.message
-        client = self._identify_client(message, hop or exchange.connection.peer)
-        steered_as = self._steered_as(found, host, named=named)
-        settings = self._rule.services[found]
+        client = self._identify_client(exchange)
+        settings = self._rule.services[site.service]
         regions = frozenset(region.name for region in settings.regions)
         address = _parse_client_address(client.address)
         unit = client_unit(int(address), address.version)
@@ -497,30 +536,24 @@ class RegionFailover:
             and excess(traffic_weight_of(settings, name, status), name, unit, key) is None
         )
         here = self._runtime.balancer.region
-        limits = self._decisions.spillover_limits(steered_as, address, here)
+        limits = self._decisions.spillover_limits(site.steered_as, address, here)
         takers = limits.destinations(with_room, is_outage=spillover.is_outage)
         overflow = takers.intersection(settings.overflow.get(here, ()))
         for candidates in filter(None, (overflow, takers)):
-            choice = self._choose_region(
-                found, steered_as, client.address, host, regions - candidates
-            )
+            choice = self._choose_region(site, client.address, exchange.host, regions - candidates)
             if choice is not None and not choice.is_draining:
                 self._count("proxied")
-                name = "" if named else self._public_name(found, host)
-                signed = self._sign(message, client._replace(keeps_session=keeps_session), name)
+                signed = self._sign(exchange, client._replace(keeps_session=keeps_session), site)
                 # If some regions are ruled out, a retry in the service's pool could reach them.
                 alone = self._rule.fenced_pools.get(frozenset({choice.region.name}), "")
                 return Forward(self.pools.get(alone, choice.pool), choice.server, signed)
         return None
 
-    def decide_by_session(
-        self, exchange: HttpExchange, peer: Peer
-    ) -> Forward | RegionRedirect | ServedHere:
+    def decide_by_session(self, exchange: HttpExchange) -> Forward | RegionRedirect | ServedHere:
         """Decide where a request goes whose sticky session may live in another region."""
         session = exchange.session.away
         stickiness = exchange.pool.stickiness
         hop = exchange.hop
-        host = exchange.host
 
         # A request that came from another region is served here. That region has decided whether
         # the session moves with it.
@@ -532,18 +565,17 @@ class RegionFailover:
 
         # Don't forward a request for an unknown host, for which the other region may serve
         # something else.
-        service, named = self._find_service(host)
-        is_known_host = named or bool(self._own_host(host))
+        site = self._find_site(exchange)
+        is_known_host = site.is_service_name or bool(site.public_name)
+        is_known_host = is_known_host and not self._would_change_route(exchange, site)
         if not is_known_host:
             self._count("unknown_host")
 
         # Find the region of the session, among those to which this client may be sent.
-        client = self._identify_client(exchange.original, hop or peer)
-        states = self._region_states(service, session) if is_known_host else {}
+        client = self._identify_client(exchange)
+        states = self._region_states(site.service, session) if is_known_host else {}
         if states:
-            permitted = self._decisions.permitted(
-                self._steered_as(service, host, named=named), _parse_client_address(client.address)
-            )
+            permitted = self._permitted(exchange, site)
             states = {
                 name: state
                 for name, state in states.items()
@@ -562,15 +594,14 @@ class RegionFailover:
         # Forward the request, unless that would take a request with TLS over a plain connection.
         if server is not None and (client.scheme != b"https" or server.protocol == "https"):
             self._count("forwarded")
-            name = "" if named else self._public_name(service, host)
-            return Forward(pool, server, self._sign(exchange.original, client, name))
+            return Forward(pool, server, self._sign(exchange, client, site))
         if server is not None:
             self._count("no_tls")
 
         # The session can't be served in its region. It moves here, unless this region drains and
         # another one can take it.
         if self.draining:
-            return self.decide(host, exchange.original, peer, hop) or ServedHere(MOVES)
+            return self.decide(exchange) or ServedHere(MOVES)
         return ServedHere(MOVES)
 
     def _region_states(self, service: str, session: Session) -> dict[str, State]:
@@ -601,31 +632,23 @@ class RegionFailover:
         if not is_check:
             self._cells[self._result_cells[result]] += 1
 
-    def _own_host(self, host: str) -> str:
-        """Return the host or wildcard in this region's URLs that matches `host`, or ""."""
-        own_hosts = self._rule.own
-        match = host if host in own_hosts else closest(host_name(host), own_hosts)
-        return match if match == host or match[:1] == "*" else ""
-
-    def _public_name(self, service: str, host: str) -> str:
-        """Translate `host`, from this region's URL, to the name that other regions know."""
-        settings = self._rule.services[service]
-        labels = below(host_name(host), self._own_host(host))
-        return service.replace("*", labels, 1) if settings.is_wildcard else settings.public_name
-
-    def _sign(self, request: bytes, client: region_hop.RegionHop, host: str) -> bytes:
-        """Return the request with the signed hop field. `host` replaces its Host, unless empty."""
+    def _sign(self, exchange: HttpExchange, client: region_hop.RegionHop, site: _Site) -> bytes:
+        """Return the request for another region, with the signed hop field."""
         runtime = self._runtime
+        request = _as_received(exchange)
+        host = site.public_name.encode()
         return region_hop.sign(
-            request, runtime.balancer.region, client, self._secret, runtime.wall_s, host.encode()
+            request, runtime.balancer.region, client, self._secret, runtime.wall_s, host
         )
 
-    def _identify_client(self, request: bytes, peer: Peer) -> region_hop.RegionHop:
-        """Return the client's address and scheme, from the headers if `peer` is trusted."""
+    def _identify_client(self, exchange: HttpExchange) -> region_hop.RegionHop:
+        """Return the client's address and scheme, from the headers if the peer is trusted."""
+        peer = exchange.hop or exchange.connection.peer
         digest = peer.certificate.digest
         if not peer.trusted:
             return region_hop.RegionHop(peer.address, peer.scheme, certificate_digest=digest)
 
+        request = _as_received(exchange)
         specials = request_specials(request[: request.index(b"\r\n\r\n") + 4])
         # Never vouch for the proxy in place of an unknown client: access rules rely on the address.
         # This is the head for a server, in which only the lists still show that it is unknown.
@@ -636,44 +659,56 @@ class RegionFailover:
             address, b"https" if has_tls else b"http", certificate_digest=digest
         )
 
-    def _find_service(self, host: str) -> tuple[str, bool]:
-        """Find the service that a Host stands for.
+    # Hosts and routes
 
-        Returns:
-            The service, or "" if it has no other region; and whether Host is a name of the service.
-            Otherwise Host is the name of this region, or of one that it stands in for, and the
-            front door has redirected the client there.
-        """
-        name = host_name(host)
-        own_host = self._own_host(host)
-        service = self._world.plan.service_of(name) if self._world is not None else ""
+    def _find_site(self, exchange: HttpExchange) -> _Site:
+        """Find the service with which a request fails over."""
+        assert self._world is not None
+        rule = self._rule
+        name = host_name(exchange.host)
+        own_host = self._own_host(exchange.host)
+        service = self._world.plan.service_of(name)
 
         # A wildcard service may also match the name of this region. In that case the region's name
         # takes precedence, unless Host is exactly the name of the service.
-        if service in self._rule.services and (not own_host or name == service):
-            return service, True
+        if service in rule.services and (not own_host or name == service):
+            return _Site(service, service, is_service_name=True)
 
-        # A host that belongs to no service at all is treated like this region's first one.
-        default = "" if service else next(iter(self._rule.own.values()), "")
-        return self._rule.own.get(own_host) or default, False
+        if own_host:
+            service = rule.own[own_host]
+            public_name = rule.services[service].public_name
+            if rule.services[service].is_wildcard:
+                public_name = service.replace("*", below(name, own_host), 1)
+            return _Site(service, rule.steered_as(service, own_host), public_name=public_name)
 
-    def _steered_as(self, service: str, host: str, *, named: bool) -> str:
-        """Return the key in `RegionFailoverRule.steered` by which a request is steered.
+        # The route may be that of an older Plan.
+        of_route = exchange.route.service
+        if service or of_route not in rule.services:
+            return _Site()
+        return _Site(of_route, rule.steered_as(of_route, ""))
 
-        `service` and `named` are the results of `_find_service`.
-        """
-        if named or not self._rule.shared:
-            return service
-        key = self._rule.shared_key(self._own_host(host))
-        return key if key in self._rule.shared else service
+    def _own_host(self, host: str) -> str:
+        """Return the host or wildcard in this region's URLs that matches `host`, or ""."""
+        own_hosts = self._rule.own
+        match = host if host in own_hosts else closest(host_name(host), own_hosts)
+        return match if match == host or match[:1] == "*" else ""
+
+    def _may_forward(self, exchange: HttpExchange, site: _Site) -> bool:
+        if not site.service or exchange.route.config.stays_in_region:
+            return False
+        return not self._would_change_route(exchange, site)
+
+    def _would_change_route(self, exchange: HttpExchange, site: _Site) -> bool:
+        """Whether the Host that another region would get leads to another route."""
+        return bool(site.public_name) and not self._has_same_route(exchange, site.public_name)
+
+    def _has_same_route(self, exchange: HttpExchange, host: str) -> bool:
+        return self._router.choose(exchange, host) is self._router.choose(exchange)
+
+    # Choosing the region
 
     def _choose_region(
-        self,
-        service: str,
-        steered_as: str,
-        address: bytes,
-        host: str,
-        excluded: frozenset[str] = frozenset(),
+        self, site: _Site, address: bytes, host: str, excluded: frozenset[str] = frozenset()
     ) -> _Choice | None:
         """Choose another region for a client, except the `excluded`. Return None if all are down.
 
@@ -682,6 +717,7 @@ class RegionFailover:
         """
         client = _parse_client_address(address)
         rule = self._rule
+        service, steered_as = site.service, site.steered_as
         claims = self._world.status.claims_for(host_name(host), service) if self._world else ()
         now = self._runtime.clock()
         found = self._decisions.find_without(excluded, steered_as, client, now, claims)
@@ -738,6 +774,11 @@ def may_be_sent_again(reason: str, request: UpstreamRequest) -> bool:
     if retries is None or not retries.lost_at:
         return True
     return len(retries.lost_at) < LOSSES_MAX and retries.tried[-1] not in retries.lost_at
+
+
+def _as_received(exchange: HttpExchange) -> bytes:
+    """Return a request as it was before our rules changed it. Another region applies its own."""
+    return exchange.original or exchange.request.message
 
 
 def _parse_client_address(address: bytes) -> Address:

@@ -111,7 +111,13 @@ class Rules:
         has_access_rules = balancer.access or any(route.is_restricted for route in balancer.routes)
         self._access = AccessControl(balancer, secrets) if has_access_rules else None
 
-        self._router = Router(balancer.routes, [self._compile(route) for route in balancer.routes])
+        services = balancer.region_failover.of_route
+        routes = [
+            self._compile(route, services.get(index, ""))
+            for index, route in enumerate(balancer.routes)
+        ]
+        self._router = Router(balancer.routes, routes)
+        self._failover.routes_compiled(self._router)
 
         # If only the conditions of a route rule a request out, it may still leave in a drain.
         checks = tuple(self._checks(_NOT_FOUND))
@@ -124,10 +130,11 @@ class Rules:
         route.shedding_steps = *checks, *shedding, _fail_without_route
         return route
 
-    def _compile(self, config: Route) -> CompiledRoute:
+    def _compile(self, config: Route, service: str) -> CompiledRoute:
         runtime = self._runtime
         pools = [self.pools[name] for name in config.pools]
         route = CompiledRoute(config, cast("ProxyPool", pools[0] if pools else None), runtime)
+        route.service = service
         route.is_conditional = config.conditional
         route.actions = compile_actions(config, runtime.balancer.response_fields)
         if route.actions is not None and route.actions.split is not None:

@@ -168,14 +168,18 @@ class Router(Generic[T]):
             best = paths.first(path, best)
         return self._values[best] if best < len(self._values) else None
 
-    def choose(self, request: Request) -> T | None:
-        """Return the value of the first route that matches, including its conditions, or None."""
-        return next(self.matching(request, request.path.decode("ascii")), None)
+    def choose(self, request: Request, host: str = "") -> T | None:
+        """Return the value of the first route that matches, including its conditions, or None.
 
-    def matching(self, request: Request, path: str) -> Iterator[T]:
+        `host` replaces that of the request, unless it is empty.
+        """
+        return next(self.matching(request, request.path.decode("ascii"), host), None)
+
+    def matching(self, request: Request, path: str, host: str = "") -> Iterator[T]:
         """Yield the values of all routes that would match a request with this path, in order."""
         path = normal_path(path)
-        matching = set[int]().union(*(paths.all(path) for paths in self._indexes_for(request.host)))
+        indexes = self._indexes_for(host or request.host)
+        matching = set[int]().union(*(paths.all(path) for paths in indexes))
         for index in sorted(matching):
             conditions = self._conditions[index]
             if conditions is None or conditions(request):

@@ -45,11 +45,12 @@ def compile_balancer(
     routes = tuple(
         route for section in balancer.routes for route in compile_routes(section, region, services)
     )
+    routes = routes or (_default_route(balancer),)
     pools = {name: _compile_pool(name, pool) for name, pool in balancer.pools.items()}
     forwards = any(pool.sticky is not None and pool.sticky.forward for pool in pools.values())
     return Balancer(
         region=region.name,
-        routes=routes or (_default_route(balancer),),
+        routes=routes,
         pools=pools,
         timeouts=balancer.timeouts,
         buffers=balancer.buffers,
@@ -62,6 +63,7 @@ def compile_balancer(
             balancer.region_failover,
             region,
             services,
+            routes,
             sessions=forwards,
             ca=region_ca,
             http2=balancer.has_http2,

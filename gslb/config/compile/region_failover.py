@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Literal
 from urllib.parse import urlsplit
 
+from gslb.balancer.routing.router import Router
 from gslb.balancer.selection.algorithm import ALGORITHMS
 from gslb.config.compile.region_names import authorities, direct_addresses
 from gslb.http.region_hop import MISDIRECTED
@@ -16,9 +17,11 @@ from gslb.model import (
     Region,
     RegionFailoverRule,
     Retries,
+    Route,
     Server,
     ServerTls,
     Service,
+    host_of,
 )
 from gslb.model.units import port_of
 from gslb.steering.restrictions import fenced_groups, follows_leader, with_fences_of
@@ -37,6 +40,7 @@ def compile_region_failover(
     mode: Literal["proxy", "redirect", "refuse"],
     region: Region,
     services: Mapping[str, Service],
+    routes: Sequence[Route] = (),
     *,
     sessions: bool = False,
     ca: str = "",
@@ -50,6 +54,7 @@ def compile_region_failover(
         mode: The value of ``region_failover``.
         region: This region.
         services: All services, by name.
+        routes: The routes of this region.
         sessions: Whether any pool forwards requests to the region of their session.
         ca: The CA file for verifying other regions; see `ServerTls`.
         http2: See `region_pool`.
@@ -81,7 +86,18 @@ def compile_region_failover(
         service_of_host.update(
             {host: name for host in hosts[name][1:] if host not in service_of_host}
         )
-    shared = _shared_hosts(service_of_host, movable, local, hosts)
+
+    # Nobody knows for which of its services a shared host is meant, so the fences of all apply.
+    users: dict[tuple[str, str], dict[str, Service]] = {}  # by the arguments of `shared_key`
+    for name, service in local.items():
+        for host in filter(service_of_host.__contains__, hosts[name]):
+            users.setdefault((service_of_host[host], host), {})[name] = service
+    of_route = {}
+    for index, of_this_route in _services_by_route(routes, local.values()).items():
+        if first := next((name for name in of_this_route if name in movable), ""):
+            of_route[index] = first
+            users.setdefault((first, ""), {}).update(of_this_route)
+    shared = _with_shared_fences(movable, users)
 
     pools: dict[frozenset[str], str] = {}
     for service in movable.values():
@@ -102,38 +118,47 @@ def compile_region_failover(
     if sessions_pool:
         by_name[SESSIONS] = _sessions_pool(servers.values(), ca)
     return RegionFailoverRule(
-        mode, movable, by_name, pool_of, service_of_host, sessions_pool, shared, fenced_pools
+        mode,
+        movable,
+        by_name,
+        pool_of,
+        service_of_host,
+        sessions_pool,
+        shared,
+        fenced_pools,
+        of_route,
     )
 
 
-def _shared_hosts(
-    service_of_host: Mapping[str, str],
-    movable: Mapping[str, Service],
-    local: Mapping[str, Service],
-    hosts: Mapping[str, tuple[str, ...]],
+def _services_by_route(
+    routes: Sequence[Route], services: Iterable[Service]
+) -> dict[int, dict[str, Service]]:
+    """Return the services whose requests can get each route, by the route's index."""
+    by_host = Router([Route(hosts=route.hosts) for route in routes], range(len(routes)))
+    result: dict[int, dict[str, Service]] = {}
+    for service in services:
+        for name in (service.name, *service.aliases):
+            for index in sorted(by_host.of_host(host_of(name))):
+                result.setdefault(index, {})[service.name] = service
+                if routes[index].takes_any:
+                    break
+    return result
+
+
+def _with_shared_fences(
+    movable: Mapping[str, Service], users: Mapping[tuple[str, str], Mapping[str, Service]]
 ) -> dict[str, Service]:
     """Compute `RegionFailoverRule.shared`.
 
     Args:
-        service_of_host: The service by which requests for each host fail over.
         movable: The services that can fail over, restricted to the other regions.
-        local: All services of this region.
-        hosts: The hosts that the clients of each service use.
+        users: For a service and a host that fails over with it, all services that share the host.
     """
-    users: dict[str, list[Service]] = {"": list(local.values())}
-    for name, service in local.items():
-        for host in hosts[name]:
-            users.setdefault(host, []).append(service)
-    if not service_of_host:
-        return {}
-    # The key "" stands for any other host, whose requests fail over by the first service.
-    first_service = next(iter(service_of_host.values()))
-    defaults = {"": first_service, **service_of_host}
     shared = {}
-    for host, name in defaults.items():
-        chain = with_fences_of(movable[name].chain, users[host])
+    for (name, host), services in users.items():
+        chain = with_fences_of(movable[name].chain, services.values())
         if chain != movable[name].chain:
-            shared[RegionFailoverRule.shared_key(host)] = replace(movable[name], chain=chain)
+            shared[RegionFailoverRule.shared_key(name, host)] = replace(movable[name], chain=chain)
     return shared
 
 

@@ -18,7 +18,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gslb.balancer.proxy.exchange import Forward, RegionRedirect
+from gslb.balancer.proxy.exchange import CompiledRoute, Forward, RegionRedirect
 from gslb.balancer.proxy.proxy import Proxy
 from gslb.balancer.sessions.session import Session, seal
 from gslb.config.compile.plan import compile_plan
@@ -253,25 +253,29 @@ def destinations(decision):
     }
 
 
-def check_region(random, cluster, failover):
+def check_region(random, cluster, proxy):
+    balancer = proxy.runtime.balancer
+    [config] = balancer.routes
+    route = CompiledRoute(
+        config, proxy.pools["web"], proxy.runtime, balancer.region_failover.of_route[0]
+    )
     for client in CLIENTS:
         for host in (FENCED, *cluster.hosts.values(), "192.0.2.1"):
-            peer = Peer(client.encode(), trusted=False)
             message = b"GET / HTTP/1.1\r\nHost: %b\r\n\r\n" % host.encode()
-            assert destinations(failover.decide(host, message, peer, None)) <= cluster.permitted(
-                client
-            )
             exchange = SimpleNamespace(
                 host=host,
+                path=b"/",
                 hop=None,
+                route=route,
                 original=message,
-                route=SimpleNamespace(config=SimpleNamespace(stays_in_region=False)),
+                connection=SimpleNamespace(peer=Peer(client.encode(), trusted=False)),
+                request=SimpleNamespace(is_check=False),
                 session=SimpleNamespace(away=random_session(random)),
                 pool=SimpleNamespace(stickiness=SimpleNamespace(sticky=Sticky(failback_s=1.0))),
             )
-            assert destinations(failover.decide_by_session(exchange, peer)) <= cluster.permitted(
-                client
-            )
+            permitted = cluster.permitted(client)
+            assert destinations(proxy.failover.decide(exchange)) <= permitted
+            assert destinations(proxy.failover.decide_by_session(exchange)) <= permitted
 
 
 async def check_cluster(random, cluster):
@@ -287,7 +291,7 @@ async def check_cluster(random, cluster):
             status = random_status(random, edge, generation)
             check_edge(random, cluster, World(edge, status), locator)
             proxy.swap(World(region, status))
-            check_region(random, cluster, proxy.failover)
+            check_region(random, cluster, proxy)
     finally:
         proxy.close()
 
