@@ -402,3 +402,22 @@ def test_17_an_edge_that_never_saw_a_single_leader_answers_servfail(new_cluster)
     cluster.wait_ready()
     with pytest.raises(NoAnswer, match="SERVFAIL"):
         cluster.resolve(LEADER)
+
+
+def test_25_a_drain_sends_no_request_to_the_pool_of_another_site(new_cluster):
+    cluster = new_cluster()
+    for region in cluster.topology.regions:
+        shop, wiki = cluster.topology.servers_of(region)
+        cluster.file(f"{region}.yaml").update(
+            "balancer",
+            pools={
+                "web": {"servers": [{"host": address(shop), "port": 80}]},
+                "wiki": {"servers": [{"host": address(wiki), "port": 80}]},
+            },
+            routes=[{"match": {"host": "wiki.example.org"}, "pool": "wiki"}, {"pool": "web"}],
+        )
+    started(cluster)
+    assert "wiki.example.org stay here" in cluster.output("check")
+    cluster.output("drain", "dublin", on="dublin")
+    cluster.until(lambda: cluster.get("dublin").body == b"virginia-web-1", within_s=2)
+    assert cluster.get("dublin", host="wiki.example.org").body == b"dublin-web-2"

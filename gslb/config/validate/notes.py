@@ -14,6 +14,7 @@ from gslb.config.schema.config import Config
 from gslb.config.schema.plugins import suggest
 from gslb.config.schema.services import UpdateKeySection
 from gslb.config.validate.child_zones import missing_ds_notes
+from gslb.config.validate.other_hosts import other_host_notes
 from gslb.config.validate.region_notes import region_notes
 from gslb.config.validate.urls import (
     forwarding_notes,
@@ -93,6 +94,7 @@ def notes(config: Config) -> list[str]:
         *_note_wildcard_urls(config),
         *_note_open_claims(config),
         *region_notes(config),
+        *other_host_notes(config, plan),
         *forwarding_notes(config),
         *frontdoor_timeout_notes(config),
         *_note_shared_fences(plan),

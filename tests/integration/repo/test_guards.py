@@ -16,10 +16,11 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
-RULES = range(1, 25)  # the numbers of that list
+RULES = range(1, 26)  # the numbers of that list
 FENCE_PROPERTY = "tests/integration/steering/test_fence_property.py"
 SIMULATED_TESTS = "tests/simulation/test_rules.py"
 LAST_CAPACITY_TESTS = "tests/simulation/test_last_capacity.py"
+OTHER_HOSTS_TESTS = "tests/integration/balancer/proxy/test_proxy_other_hosts.py"
 LEADER_TESTS = "tests/unit/control/health/test_leader_monitor.py"
 
 
@@ -352,6 +353,21 @@ GUARDS = [
         "if evidence.needs_outage and not self.is_outage:",
         "if False:",
         "tests/unit/health/test_spillover_controller.py",
+    ),
+    Guard(
+        25,
+        "gslb/balancer/proxy/region_failover.py",
+        "of_route = exchange.route.service",
+        'of_route = next(iter(rule.services), "")',
+        OTHER_HOSTS_TESTS,
+        simulated="test_25_a_drain",
+    ),
+    Guard(
+        25,
+        "gslb/balancer/proxy/region_failover.py",
+        "return self._router.choose(exchange, host) is self._router.choose(exchange)",
+        "return True",
+        OTHER_HOSTS_TESTS,
     ),
 ]
 
