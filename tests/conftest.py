@@ -12,7 +12,6 @@ import os
 import resource
 import signal
 import socket
-from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, Phase, settings
@@ -39,15 +38,6 @@ pytest.register_assert_rewrite(
 
 LONGEST = ("tests/e2e/faults/", "tests/e2e/size/")
 worker_pids: list[int] = []
-
-
-def pytest_addoption(parser):
-    parser.addoption(
-        "--simulated-results",
-        type=Path,
-        metavar="FOLDER",
-        help="keep the results of simulated tests there, and report those that it has already",
-    )
 
 
 def pytest_configure(config):
@@ -79,11 +69,9 @@ def pytest_keyboard_interrupt(excinfo):
             os.killpg(pid, signal.SIGINT)
 
 
-def pytest_collection_modifyitems(config, items):
+def pytest_collection_modifyitems(items):
     """The longest files go first, so that no worker is left alone with one at the end."""
     items.sort(key=lambda item: not item.nodeid.startswith(LONGEST))
-    if config.option.simulated_results:  # other processes work on these in the meantime
-        items.sort(key=lambda item: item.nodeid.startswith("tests/simulation/"))
 
 
 @pytest.fixture(scope="session", autouse=True)

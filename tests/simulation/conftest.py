@@ -2,12 +2,8 @@
 
 The simulator replaces the clock and the sockets of its process before gslb is imported, so it can't
 share pytest's. See pytest_server.py for the other side.
-
-A simulated test has the same result however little CPU time it gets. So .ci/run runs them in the
-background, at idle priority, and its last run of pytest reports their results: see `--simulated-results`.
 """
 
-import hashlib
 import json
 import os
 import signal
@@ -23,19 +19,9 @@ class SimulatedTest(pytest.Item):
     """Stands for a test function that the simulator runs."""
 
     def runtest(self):
-        folder = self.config.option.simulated_results
-        result = self._simulate_once(folder) if folder else self._simulate()
+        result = self._simulate()
         if not result["passed"]:
             pytest.fail(result["output"], pytrace=False)
-
-    def _simulate_once(self, folder):
-        file = folder / f"{hashlib.sha256(self.nodeid.encode()).hexdigest()}.json"
-        if not file.exists():
-            # Other processes read and write the folder, and this one may be interrupted.
-            unfinished = file.with_suffix(f".{os.getpid()}")
-            unfinished.write_text(json.dumps(self._simulate()))
-            unfinished.replace(file)
-        return json.loads(file.read_text())
 
     def _simulate(self):
         if _SERVER not in self.config.stash:

@@ -61,12 +61,11 @@ def test_a_script_parses_and_may_be_run(script: str) -> None:
     assert run("bash", "-n", script).returncode == 0
 
 
-def run_ci(folder: Path, failing: str = "none") -> subprocess.CompletedProcess[str]:
+def run_ci(folder: Path, failing: str) -> subprocess.CompletedProcess[str]:
     """Runs .ci/run with a `make` that prints its arguments, and fails for one target."""
     scripts = {
         ".ci/run": (ROOT / ".ci/run").read_text(),
         ".ci/apt": "#!/bin/sh\n",
-        "setsid": "#!/bin/sh\n",  # a job at idle priority may take long to end on a busy machine
         "make": f'#!/bin/sh\n[ "$1" != -C ] || shift 2\necho "$@"\n[ "$1" != {failing} ]\n',
     }
     (folder / ".ci").mkdir()
@@ -74,23 +73,6 @@ def run_ci(folder: Path, failing: str = "none") -> subprocess.CompletedProcess[s
         (folder / name).write_text(text)
         (folder / name).chmod(0o755)
     return run(str(folder / ".ci/run"), PATH=f"{folder}:{os.defpath}")
-
-
-def test_ci_holds_every_commit_to_all_of_it_and_ends_with_the_tests(tmp_path: Path) -> None:
-    done = run_ci(tmp_path)
-    assert done.returncode == 0, done.stderr
-    assert re.sub(r"results=\S+", "results=FOLDER", done.stdout).splitlines() == [
-        ".venv",
-        "drill-report RUNS=1 KINDS=kill partition",
-        "soak MINUTES=1 SEED=1",
-        "deployment DEPLOYMENT=--short",
-        "lint lint-ci docs",
-        "attack ATTACK=--short",
-        "differential DIFFERENTIAL=--ci",
-        "failover-load FAILOVER=--short",
-        "0 simulated tests have run so far.",
-        "test-all PYTEST=--require-programs --simulated-results=FOLDER",
-    ]
 
 
 @pytest.mark.parametrize("target", ["lint", "soak", "test-all"])
