@@ -11,7 +11,7 @@ unexport PYTHONDONTWRITEBYTECODE  # without cached bytecode the tests need a fif
 
 # Both environment targets write to .venv.
 .NOTPARALLEL:
-.PHONY: help .venv demo lint reference size format lint-ci docs test test-all bench simulate recording dist audit lock clean
+.PHONY: help .venv demo lint reference size format lint-ci docs test check test-all coverage programs bench simulate recording dist audit lock clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z.-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## */\t/' | expand -t 12
@@ -89,14 +89,28 @@ workers = $(shell n=$$(($$(nproc) + $(1))); echo $$((n < 8 ? n : 8)))
 test: .venv/.tools  ## run the tests that need nothing outside .venv, as any user; PYTEST="-k dns" runs some
 	$(BIN)/pytest --basic $(REPEATABLE) $(IN_PARALLEL) $(call workers,1) $(PYTEST)
 
-test-all: .venv/.tools  ## run all tests, also those that need other programs, root or real time; lists what it had to skip
+check: lint  ## run what a pull request must pass, in about ten minutes: lint, make test, each rule's scenarios, some pairs of settings
+	$(BIN)/pytest --basic --rules $(REPEATABLE) $(IN_PARALLEL) $(call workers,1)
+
+test-all: programs  ## run all tests, also those that need other programs, root or real time; lists what it had to skip
+	$(BIN)/pytest $(REPEATABLE) $(IN_PARALLEL) $(call workers,3) $(PYTEST)
+
+# Tracing slows the tests down, so some that measure time fail. With Python 3.14, it costs much less than before.
+coverage: programs  ## report the branches that no test takes, also in the simulator and in nodes; PYTEST="tests/unit" runs some
+	rm -rf build/coverage
+	-$(BIN)/coverage run -m pytest $(REPEATABLE) $(IN_PARALLEL) $(call workers,1) $(PYTEST)
+	$(BIN)/coverage combine --quiet
+	$(BIN)/coverage html --quiet --directory build/coverage/html
+	@$(BIN)/coverage json --quiet -o - | $(BIN)/python .ci/coverage_by_package.py
+	@echo "The lines and branches of each file are in build/coverage/html/index.html."
+
+programs: .venv/.tools  ## install the programs that the tests need
 	@.ci/apt $$($(BIN)/python -m tests.support.needs) || true
 	@# Debian has no Traefik and no Helm. Without them and without micromamba, their tests are skipped.
 	@command -v traefik .cache/traefik/bin/traefik >/dev/null || ! command -v micromamba >/dev/null \
 		|| micromamba create -qy -p $(CURDIR)/.cache/traefik -c conda-forge 'traefik=3' || true
 	@command -v helm .cache/helm/bin/helm >/dev/null || ! command -v micromamba >/dev/null \
 		|| micromamba create -qy -p $(CURDIR)/.cache/helm -c conda-forge $$(grep helm .ci/kubernetes.txt) || true
-	$(BIN)/pytest $(REPEATABLE) $(IN_PARALLEL) $(call workers,3) $(PYTEST)
 
 bench: .venv/.tools  ## compare CPU time and memory with nginx, HAProxy, Caddy, gdnsd and Knot; BENCH=--help lists the options
 	.ci/apt gdnsd:gdnsd nginx:nginx haproxy:haproxy dnsperf:dnsperf caddy:caddy taskset:util-linux \

@@ -29,8 +29,7 @@ jobs:
           python-version: ${{ matrix.python }}
           cache: pip
           cache-dependency-path: requirements-dev.txt
-      - run: make lint
-      - run: make test
+      - run: make check
 
   docs:
     name: Documentation and workflows

@@ -273,6 +273,7 @@ def test_a_node_that_was_off_for_three_versions_catches_up_from_an_empty_redis(n
 # Interruptions
 
 
+@pytest.mark.rule(23)
 def test_after_a_killed_command_the_nodes_go_back_and_one_that_returns_takes_nothing(new_cluster):
     cluster = started(new_cluster, canary_s=CANARY_S)
     first = apply(cluster, 1)
@@ -313,6 +314,7 @@ def test_a_trial_can_be_ended_at_once(new_cluster, remedy):
     assert releases(cluster) == {"0"}
 
 
+@pytest.mark.rule(23)
 def test_a_node_that_crashes_during_its_trial_returns_and_fails_the_apply(new_cluster):
     cluster = started(new_cluster, canary_s=CANARY_S)
     [files] = versions(cluster)
@@ -553,6 +555,7 @@ def test_a_token_can_not_introduce_a_bundle(new_cluster):
     assert versions(cluster) == {version}
 
 
+@pytest.mark.rule(13)
 def test_a_compromised_node_can_not_introduce_a_bundle(new_cluster, monkeypatch):
     cluster = started(new_cluster, edge_count=1)
     apply(cluster, 1)

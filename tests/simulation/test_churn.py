@@ -15,6 +15,8 @@ import os
 import re
 import sqlite3
 
+import pytest
+
 from gslb.balancer.limits.table import PLACES_MAX
 from gslb.balancer.sessions import stickiness
 from gslb.common import telemetry
@@ -354,6 +356,7 @@ def state_files(directory):
             yield f"the file {path.name}", content
 
 
+@pytest.mark.rule(10)
 def test_only_a_planted_leak_outlives_its_owner(new_cluster, tmp_path, monkeypatch):
     monkeypatch.setattr(telemetry, "LEFT_MAX", LEFT_MAX)
     churn = Churn(new_cluster, tmp_path)

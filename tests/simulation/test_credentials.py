@@ -65,6 +65,7 @@ def status_text(cluster):
     return " ".join(cluster.gslb("status").stdout.split())
 
 
+@pytest.mark.rule(22)
 def test_a_token_returns_only_if_it_is_accepted_by_name(new_cluster):
     cluster = started(new_cluster)
     set_operators(cluster, ada="gslb_ada")
@@ -115,6 +116,7 @@ def test_a_shared_key_is_replaced_without_cutting_off_a_node(new_cluster, key):
     assert not cluster.trace.notifications
 
 
+@pytest.mark.rule(22)
 def test_an_outdated_edge_refuses_tokens_and_updates_and_pages(new_cluster, monkeypatch):
     monkeypatch.setenv("GSLB_ADMIN_TOKEN", TOKEN)
     cluster = with_bundles(new_cluster, edge_count=2)

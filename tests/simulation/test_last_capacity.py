@@ -125,6 +125,7 @@ def servers_down(cluster):
 
 @pytest.mark.parametrize("has_redis", [True, False])
 @pytest.mark.parametrize("apart_s", [0, 0.7, DOWN_S])
+@pytest.mark.rule(19)
 def test_no_request_fails_while_the_checks_fail_in_one_region_after_another(
     new_cluster, has_redis, apart_s
 ):
@@ -143,6 +144,7 @@ def test_no_request_fails_while_the_checks_fail_in_one_region_after_another(
     assert region_states(cluster) == dict.fromkeys(REGIONS, "down")
 
 
+@pytest.mark.rule(19)
 def test_regions_that_fail_open_page_and_follow_when_all_down(new_cluster):
     service = {"when_all_down": {"fallback": ["192.0.2.99"]}}
     cluster = prepare(new_cluster, service=service)
@@ -160,6 +162,7 @@ def test_regions_that_fail_open_page_and_follow_when_all_down(new_cluster):
 
 
 @pytest.mark.parametrize(("mode", "served_by"), [("proxy", "virginia"), ("refuse", "")])
+@pytest.mark.rule(19)
 def test_a_region_whose_checks_fail_alone_serves_nobody(new_cluster, mode, served_by):
     cluster = prepare(new_cluster)
     cluster.file("dublin.yaml").update("balancer", region_failover=mode)
@@ -199,6 +202,7 @@ def test_one_pool_fails_open_in_regions_that_are_up(new_cluster):
     assert [cluster.get(region, host=API).status for region in REGIONS] == [200, 200]
 
 
+@pytest.mark.rule(19)
 def test_a_forwarded_request_fails_open_if_its_first_region_has_no_servers(new_cluster):
     cluster = with_api(new_cluster)
     cluster.kill(FIRST, SECOND)
@@ -356,6 +360,7 @@ def overloaded(new_cluster, pool=None, **region):
     return cluster, sites
 
 
+@pytest.mark.rule(15, 19)
 def test_busy_servers_stay_up(new_cluster):
     cluster, _ = overloaded(new_cluster)
     cluster.wait(40)

@@ -60,6 +60,7 @@ def test_a_region_serves_the_product_of_two_factors(new_cluster, seed):
     play(new_cluster, generate_factors(seed))
 
 
+@pytest.mark.rule(24)
 def test_mild_errors_cost_logins_only_if_the_service_allows_it(new_cluster):
     off, outage, always = generate_incident(7)
     # A process has only one cluster, so the first two run in child processes.

@@ -148,6 +148,7 @@ def test_a_split_moves_only_the_requests_for_its_failing_pool(new_cluster):
     ],
     ids=["spillover", "service", "region"],
 )
+@pytest.mark.rule(20)
 def test_these_settings_keep_all_clients_and_page_instead(new_cluster, file, section, settings):
     cluster = prepare(new_cluster, servers_per_region=4)
     cluster.file(file).update(section, **settings)
@@ -224,6 +225,7 @@ def test_the_overflow_region_is_preferred(new_cluster):
 
 
 @pytest.mark.parametrize("status", [404, 500])
+@pytest.mark.rule(20)
 def test_an_idle_region_that_is_no_better_gets_only_a_trial(new_cluster, status):
     cluster = prepare(new_cluster, region_count=3)
     set_servers(cluster, "virginia", status=status)
@@ -339,6 +341,7 @@ def test_a_capacity_is_an_upper_limit_that_one_network_cannot_exceed(new_cluster
     assert cluster.logged("dublin", "dublin is at its capacity")
 
 
+@pytest.mark.rule(20)
 def test_a_few_networks_move_nobody_in_a_quiet_region(new_cluster):
     cluster = prepare(new_cluster)
     paths = tuple(f"/{name}" for name in ("a", "b", "c"))

@@ -50,6 +50,7 @@ def start_edge_without_state(cluster, folder):
     return cluster.gslb("edge", "--name", "edge-1", "--state-directory", str(folder / "empty"))
 
 
+@pytest.mark.rule(12)
 def test_a_broken_configuration_changes_nothing_and_a_corrected_one_is_applied(cluster):
     file = cluster.file("gslb.yaml")
     file.set("edge/frontdoor/listen", [f"0.0.0.0:{HTTP_PORT}"])

@@ -1,7 +1,8 @@
 """The rules of "What must never happen" (gslb/ARCHITECTURE.md), each in a whole cluster.
 
 The number in a test's name is that of its rule. tests/integration/repo/test_guards.py names these tests:
-`make -C tests/lab guards` shows that each fails without the code that guarantees its rule.
+`make -C tests/lab guards` shows that each fails without the code that guarantees its rule. The scenarios
+of the other rules are in the files of their features, and have the mark `rule`. `make check` runs them all.
 """
 
 import contextlib
@@ -20,6 +21,8 @@ from tests.simulation.processes import Process, current_process
 from tests.simulation.scenario import Feature
 from tests.simulation.simulation import configure
 from tests.simulation.trace import FENCED, LEADER, NEAREST
+
+pytestmark = pytest.mark.rule
 
 DUBLIN_SERVERS = ("dublin-web-1", "dublin-web-2")
 VIRGINIA_SERVERS = ("virginia-web-1", "virginia-web-2")

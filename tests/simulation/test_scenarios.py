@@ -45,6 +45,7 @@ def test_the_command_gives_the_same_run_for_the_same_seed():
     assert first["digest"] == second["digest"]
 
 
+@pytest.mark.rule(11)
 def test_a_killed_region_is_left_and_used_again(new_cluster):
     death = Step(Action.KILL, "dublin", at_s=20, for_s=10)
     trace = play(new_cluster, death, features=(Feature.MANUAL_FAILBACK,))
@@ -96,6 +97,7 @@ def test_a_node_that_was_dead_during_a_rollback_ends_with_the_same_configuration
     assert any("a rollback of this node" in line for line in trace.log)
 
 
+@pytest.mark.rule(12)
 def test_bad_configurations_are_refused_even_by_an_edge_that_restarts(new_cluster):
     trace = play(
         new_cluster,

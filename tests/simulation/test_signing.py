@@ -95,6 +95,7 @@ def test_an_update_is_confirmed_when_all_edges_serve_it_signed(new_cluster):
         assert validated(CHALLENGE, "TXT", edge) == ['"token"']
 
 
+@pytest.mark.rule(18)
 def test_neither_queries_nor_a_failover_need_the_signer(new_cluster, monkeypatch):
     cluster = start_signed(new_cluster)
     cluster.wait(3)
@@ -186,6 +187,7 @@ def transfer_rcode():
 
 
 @pytest.mark.parametrize("was_off", [True, False], ids=["restart", "jump"])
+@pytest.mark.rule(18)
 def test_18_expired_signatures_are_never_served(new_cluster, monkeypatch, was_off):
     cluster = start_signed(new_cluster, secondaries=[{"addresses": ["0.0.0.0/0"]}])
     assert add_challenge("token") == dns.rcode.NOERROR

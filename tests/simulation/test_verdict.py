@@ -22,6 +22,7 @@ def headline(cluster, on="edge-1"):
     return impact.level, impact.text
 
 
+@pytest.mark.rule(21)
 def test_a_deploy_that_answers_with_404_is_not_called_harmless(new_cluster):
     cluster = started(new_cluster())
     assert headline(cluster) == ("ok", "All health checks pass. There are no recent requests")
@@ -61,6 +62,7 @@ def test_only_the_clients_without_a_region_are_named(new_cluster):
         cluster.get(cluster.resolve(FENCED)[0])
 
 
+@pytest.mark.rule(21)
 def test_checks_are_not_said_to_pass_when_no_region_is_up(new_cluster):
     cluster = started(new_cluster())
     cluster.kill("dublin", "virginia")

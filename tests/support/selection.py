@@ -1,8 +1,9 @@
 """A pytest plug-in that divides the tests between `make test` and `make test-all`.
 
-A test with one of the EXTENDED_MARKS is left to `make test-all`. A test that names no program in
-`needs` runs with a PATH that has only `.venv/bin` and BASIC_PROGRAMS. So a forgotten mark makes the test fail on its
-author's machine, and not only for a user who lacks the program.
+A test with one of the EXTENDED_MARKS is left to `make test-all`; `make check` also runs it if it has the mark `rule`.
+
+A test that names no program in `needs` runs with a PATH that has only `.venv/bin` and BASIC_PROGRAMS. So a forgotten
+mark makes the test fail on its author's machine, and not only for a user who lacks the program.
 """
 
 import os
@@ -29,6 +30,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "--basic",
         action="store_true",
         help=f"leave out the tests marked {', '.join(EXTENDED_MARKS)}",
+    )
+    parser.addoption(
+        "--rules", action="store_true", help="with --basic, keep the tests marked rule"
     )
     parser.addoption(
         "--require-programs", action="store_true", help="a test whose program is missing fails"
@@ -74,7 +78,8 @@ def _leave_out_extended(config: pytest.Config, items: list[pytest.Item]) -> None
     basic, extended = [], []
     for item in items:
         is_extended = any(item.get_closest_marker(name) for name in EXTENDED_MARKS)
-        (extended if is_extended else basic).append(item)
+        is_kept = config.option.rules and item.get_closest_marker("rule")
+        (extended if is_extended and not is_kept else basic).append(item)
     items[:] = basic
     config.hook.pytest_deselected(items=extended)
     text = f"{len(extended)} more tests need other programs, root, IPv6 or more time: `make test-all` runs them, too."

@@ -7,6 +7,7 @@ does the same, and name it here.
 
 import compileall
 import py_compile
+import re
 import shutil
 import subprocess
 import sys
@@ -16,7 +17,12 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
-RULES = range(1, 26)  # the numbers of that list
+RULES = {
+    int(number)
+    for number in re.findall(
+        r"^(\d+)\. \*\*", (ROOT / "gslb/ARCHITECTURE.md").read_text(), re.MULTILINE
+    )
+}
 FENCE_PROPERTY = "tests/integration/steering/test_fence_property.py"
 SIMULATED_TESTS = "tests/simulation/test_rules.py"
 LAST_CAPACITY_TESTS = "tests/simulation/test_last_capacity.py"
@@ -440,4 +446,14 @@ def test_the_code_has_each_guard_once(guard):
 
 
 def test_every_rule_has_a_guard():
-    assert {guard.rule for guard in GUARDS} == set(RULES)
+    assert {guard.rule for guard in GUARDS} == RULES
+
+
+def test_make_check_has_a_scenario_for_every_rule():
+    numbers = re.findall(r"^def test_(\d+)_", (ROOT / SIMULATED_TESTS).read_text(), re.MULTILINE)
+    for path in (ROOT / "tests").rglob("test_*.py"):
+        for arguments in re.findall(
+            r"^@pytest\.mark\.rule\((.*)\)$", path.read_text(), re.MULTILINE
+        ):
+            numbers += arguments.split(",")
+    assert set(map(int, numbers)) == RULES

@@ -28,6 +28,7 @@ def test_missing():
     pass
 
 @pytest.mark.slow
+@pytest.mark.rule
 def test_slow():
     test_unmarked()
 """
@@ -43,7 +44,7 @@ def run(tmp_path):
     """Runs the sample on a machine that has nginx, but no Knot; returns the output."""
     (tmp_path / "test_sample.py").write_text(SAMPLE)
     (tmp_path / "conftest.py").write_text(CONFTEST)
-    (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers =\n  needs\n  slow\n")
+    (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers =\n  needs\n  slow\n  rule\n")
     (tmp_path / "nginx").write_text("#!/bin/sh\nexit 42\n")
     (tmp_path / "nginx").chmod(0o755)
     environment = os.environ | {
@@ -68,6 +69,10 @@ def test_the_basic_set_announces_the_others_before_it_runs(run, options):
     assert re.search(
         r"(?s)\n3 more tests .*`make test-all`.*100%.*\n1 passed", run("--basic", *options)
     )
+
+
+def test_the_scenario_of_a_rule_can_join_the_basic_set(run):
+    assert run("--basic", "--rules").splitlines()[-1].startswith("2 passed, 2 deselected")
 
 
 @pytest.mark.slow

@@ -32,7 +32,7 @@ def hooks() -> list[dict[str, Any]]:
     return repository["hooks"]
 
 
-def test_lint_and_tests_run_with_each_supported_python() -> None:
+def test_the_checks_run_with_each_supported_python() -> None:
     supported = re.search(
         r"supports Python 3\.(\d+) to 3\.(\d+)", (ROOT / "CONTRIBUTING.md").read_text()
     )
@@ -41,7 +41,7 @@ def test_lint_and_tests_run_with_each_supported_python() -> None:
     assert job["strategy"]["matrix"]["python"] == [
         f"3.{minor}" for minor in range(oldest, newest + 1)
     ]
-    assert make_targets(job) == ["lint", "test"]
+    assert make_targets(job) == ["check"]
 
 
 @pytest.mark.parametrize(

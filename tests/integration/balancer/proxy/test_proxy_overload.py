@@ -335,6 +335,7 @@ async def test_the_wait_for_our_queue_does_not_count_against_a_handshake(
 
 
 @pytest.mark.parametrize("has_tls", [False, True])
+@pytest.mark.rule(15)
 async def test_a_probe_overtakes_clients_and_an_imitation_does_not(
     has_tls, start, backend, listen, context
 ):
@@ -391,6 +392,7 @@ async def test_a_congested_worker_serves_requests_with_bodies_and_pipelined_ones
 
 @pytest.mark.quick_clock
 @pytest.mark.parametrize(("wait_s", "status"), [(1.0, 200), (5.5, 503)])
+@pytest.mark.rule(15)
 async def test_overload_makes_us_slower_and_then_we_shed_load(
     wait_s, status, start, backend, monkeypatch
 ):

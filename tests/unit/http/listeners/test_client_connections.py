@@ -62,11 +62,13 @@ def clients(reports):
     return ClientConnections(90, on_limit=on_limit)
 
 
+@pytest.mark.rule(14)
 def test_one_address_may_use_the_room_of_a_large_worker():
     fill(ClientConnections(100_000), busy(88_000), ONE)
 
 
 @pytest.mark.parametrize(("first", "same"), [(ONE, ONE), ("2001:db8::1", "2001:db8::ffff:0:0:2")])
+@pytest.mark.rule(14)
 def test_one_client_leaves_the_last_room_to_others(clients, reports, first, same):
     fill(clients, busy(80), first)
     surplus = Connection(NOW)
