@@ -83,6 +83,15 @@ def shared_cache(request, tmp_path_factory):
 
 
 @pytest.fixture
+def new_node(tmp_path, tmp_path_factory):
+    """Creates nodes with a real NodeContext: see `NodeFactory.__call__`."""
+    from tests.support.node_context import NodeFactory
+
+    with contextlib.closing(NodeFactory(tmp_path, tmp_path_factory.getbasetemp())) as factory:
+        yield factory
+
+
+@pytest.fixture
 def patient_redis(monkeypatch):
     """For tests in which no Redis hangs: on a busy machine, an exchange can take longer than gslb waits for it."""
     for module in (
