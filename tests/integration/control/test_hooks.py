@@ -4,9 +4,8 @@ import asyncio
 import json
 import ssl
 import sys
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 from aiohttp import ClientSession, web
@@ -81,14 +80,23 @@ async def test_a_command_that_takes_too_long_is_killed_with_its_children(tmp_pat
 # Webhooks
 
 
+@dataclass
+class Webhook:
+    url: str = ""
+    status: int = 200
+    text: str = ""
+    headers: dict = field(default_factory=dict)
+    delay_s: float = 0.0
+    told: list = field(default_factory=list)
+
+
 @pytest.fixture
 async def hook():
     """A server whose answer the test sets; what it was sent."""
-    told = []
-    wanted = SimpleNamespace(status=200, text="", headers={}, delay_s=0.0, told=told)
+    wanted = Webhook()
 
     async def take(request):
-        told.append((request.path_qs, dict(request.headers), await request.json()))
+        wanted.told.append((request.path_qs, dict(request.headers), await request.json()))
         await asyncio.sleep(wanted.delay_s)
         return web.Response(status=wanted.status, text=wanted.text, headers=wanted.headers)
 

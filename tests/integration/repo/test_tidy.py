@@ -357,6 +357,15 @@ def outside_loops(node: ast.AST) -> Iterator[ast.AST]:
             yield from outside_loops(child)
 
 
+def test_the_tests_of_control_use_real_types() -> None:
+    """A fake breaks whenever the code reads one more field. Start from the fixture `new_node`."""
+    folders = ("tests/unit/control/", "tests/integration/control/")
+    tests = [name for name in TESTS if name.startswith(folders)]
+    fakes = re.compile(r"SimpleNamespace|unittest.*\bmock\b")
+    assert tests
+    assert [name for name in tests if fakes.search(source(name))] == []
+
+
 TEST_IMPORT = re.compile(r"\b(from|import) (tests\b|\.)[\w., ]*\b(test_\w+|conftest)\b")
 
 

@@ -10,7 +10,6 @@ from bisect import bisect_left, bisect_right
 from collections import defaultdict, deque
 from dataclasses import replace
 from functools import cache
-from types import SimpleNamespace
 
 import pytest
 
@@ -20,9 +19,7 @@ from gslb.balancer.passive_health import PassiveHealth
 from gslb.balancer.server_stats import PoolCounters
 from gslb.common.metrics import TIMES
 from gslb.config.compile.plan import alert_rules
-from gslb.config.schema.alerts import AlertsSection
 from gslb.control.alerts.rules import Alerts
-from gslb.control.cluster.members import Members
 from gslb.control.cluster.nodes.problems import lost_nodes
 from gslb.control.health.problems.checks import servers_down
 from gslb.control.health.region_monitor import RegionMonitor
@@ -36,7 +33,7 @@ from gslb.health.passive_checks import RequestCounts, RequestGroup, RequestSampl
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.region_view import RegionHealth
 from gslb.model import Balancer, Location, Plan, Pool, Region, Route, Server, Service, State, Status
-from gslb.steering.geo.locate import Locator
+from tests.support.manual_clock import ManualClock
 from tests.support.members import hear
 from tests.support.votes import hear_votes
 
@@ -58,10 +55,6 @@ SERVICES = {
     f"{pool}.example.com": Service(f"{pool}.example.com", tuple(REGION_PLANS.values()), ())
     for pool in POOLS
 }
-CONFIG = SimpleNamespace(
-    alerts=AlertsSection(), regions=REGIONS, edges={}, services={}, balancers={}
-)
-RULES = alert_rules(CONFIG)
 
 # Its week, which begins on Monday at 00:00 UTC
 
@@ -171,21 +164,17 @@ def random_count(chance, mean):
 class RegionNode:
     """The node of a region, and its servers."""
 
-    def __init__(self, shop, name):
+    def __init__(self, shop, node):
         self.shop = shop
-        self.name = name
-        self.chance = random.Random(name)
+        self.name = node.context.region
+        self.chance = random.Random(self.name)
         # of each server: answers, 5xx, lost, µs, 4xx
         self.counts = defaultdict(lambda: [0, 0, 0, 0, 0])
         # requests, failures, times
         self.pools = {pool: [0, 0, [0] * (len(TIMES) + 2)] for pool in POOLS}
         self.samples = deque(maxlen=MINUTE // STEP + 1)
         self.down = {}
-        self.plans = SimpleNamespace(config=CONFIG, locator=Locator(None, {}, {}), plan=None)
-        self.publisher = SimpleNamespace(on=lambda *_: None, status=Status())
-        context = SimpleNamespace(
-            role="region", node=f"{name}/a", region=name, unix_s=lambda: shop.now
-        )
+        context, self.plans, self.publisher = node.context, node.plans, node.publisher
         self.passive_health = PassiveHealth()
         self.traffic = TrafficMonitor(
             context, self.plans, self.publisher, self.passive_health, None, self.summary
@@ -193,7 +182,7 @@ class RegionNode:
         self.servers = ServerMonitor(self.publisher)
         self.configure(replaced=False)
         self.problems = problem_list.ProblemList(
-            context, self.plans, self.publisher, [self], Members(context.node, has_store=True), set
+            context, self.plans, self.publisher, [self], node.members, set
         )
 
     def summary(self, within_s):
@@ -340,33 +329,29 @@ class Shop:
     changes. So what lasts for some of these times is not taken for something that has lasted for hours.
     """
 
-    def __init__(self, monkeypatch):
-        self.now = 1e9
-        monkeypatch.setattr(problem_list, "time", SimpleNamespace(monotonic=lambda: self.now))
-        self.nodes = [RegionNode(self, name) for name in REGIONS]
+    def __init__(self, new_node, monkeypatch):
+        self.clock = ManualClock(1e9)
+        monkeypatch.setattr(problem_list, "time", self.clock)
+        self.nodes = [RegionNode(self, new_node(f"{name}/a", clock=self.clock)) for name in REGIONS]
+        edge = new_node(clock=self.clock)
+        context, plans = edge.context, edge.plans
+        self.publisher, self.members = edge.publisher, edge.members
+        self.rules = alert_rules(context.config)
         self.health = RegionHealth("edge-1", ProbeOptions())
         self.health.configure([*REGIONS], ProbeOptions())
-        self.members = Members("edge-1", has_store=True)
         self.members.connected_at = self.now
         self.orders = Overrides("edge-1")
         self.out = {}
-        self.publisher = SimpleNamespace(status=Status())
-        plans = SimpleNamespace(
-            config=CONFIG, plan=SimpleNamespace(regions=REGION_PLANS, services={})
-        )
-        context = SimpleNamespace(
-            role="edge",
-            node="edge-1",
-            region="",
-            unix_s=lambda: self.now,
-            directory=SimpleNamespace(restore=lambda *_: None),
-        )
-        self.regions = RegionMonitor(context, plans, self.publisher, self.members, None)
+        self.regions = RegionMonitor(context, plans, self.publisher, self.members, lambda: None)
         self.regions.health = self.health
         self.problems = problem_list.ProblemList(
             context, plans, self.publisher, [self], self.members, lambda: self.out
         )
         self.alerts = Alerts("shop")
+
+    @property
+    def now(self):
+        return self.clock.now
 
     def find_problems(self, snapshot):
         at_ms = self.at * 1000
@@ -384,7 +369,7 @@ class Shop:
 
     def live(self, at, dead="", fault=None):
         """The alerts that begin in these ten seconds. `fault`: by pool of eu-west, the time and the failures."""
-        self.now = self.now + STEP
+        self.clock.now += STEP
         self.at = at
         if at in {DRAIN, DRAIN + HOUR}:
             self.orders.set(
@@ -402,7 +387,7 @@ class Shop:
                 node.live(at, (fault or {}) if node.name == "eu-west" else {})
                 node.problems.update(self.now)
                 hear(self.members, f"{node.name}/a", node.problems.report(), self.now)
-        events = self.alerts.update(self.problems.update(self.now), RULES, self.now, self.now)
+        events = self.alerts.update(self.problems.update(self.now), self.rules, self.now, self.now)
         return [
             (event.level, event.rule, event.subject, event.text, at)
             for event in events
@@ -440,8 +425,8 @@ class Shop:
 
 
 @pytest.mark.slow
-def test_a_calm_week_pages_nobody(monkeypatch):
-    shop = Shop(monkeypatch)
+def test_a_calm_week_pages_nobody(new_node, monkeypatch):
+    shop = Shop(new_node, monkeypatch)
     fired = [event for at in week() for event in shop.live(at)]
     assert [alert[:3] for alert in fired] == [("ticket", "servers_down", "us-east/web")], (
         "it was dead for eight minutes"
@@ -458,8 +443,10 @@ def test_a_calm_week_pages_nobody(monkeypatch):
         ("latency", "eu-west/web", {"fault": {"web": (5.0, 0.001)}}, MINUTE),
     ],
 )
-def test_a_real_fault_pages_once_and_in_time(monkeypatch, hour, rule, subject, fault, noticed_s):
-    shop = Shop(monkeypatch)
+def test_a_real_fault_pages_once_and_in_time(
+    new_node, monkeypatch, hour, rule, subject, fault, noticed_s
+):
+    shop = Shop(new_node, monkeypatch)
     begin = DAY + hour * HOUR + 20 * MINUTE
     assert [event for at in range(begin - MINUTE, begin, STEP) for event in shop.live(at)] == []
     fired = [
@@ -467,4 +454,4 @@ def test_a_real_fault_pages_once_and_in_time(monkeypatch, hour, rule, subject, f
     ]
     [(*page, _, at)] = [alert for alert in fired if alert[0] == "page"]
     assert page == ["page", rule, subject]
-    assert at - begin <= RULES[rule].for_s + noticed_s
+    assert at - begin <= shop.rules[rule].for_s + noticed_s

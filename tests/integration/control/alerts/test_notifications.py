@@ -5,8 +5,7 @@ import json
 import os
 import smtplib
 import ssl
-from dataclasses import replace
-from types import SimpleNamespace
+from dataclasses import dataclass, replace
 
 import pytest
 import uvloop
@@ -75,6 +74,13 @@ def notify(tmp_path, monkeypatch):
 # Webhook
 
 
+@dataclass
+class Webhook:
+    url: str
+    seen: list
+    statuses: list
+
+
 @pytest.fixture
 async def hook():
     """A web server that keeps what it is sent and answers with the statuses given, then 200."""
@@ -93,7 +99,7 @@ async def hook():
     site = web.TCPSite(runner, "127.0.0.1", 0)
     await site.start()
     port = site._server.sockets[0].getsockname()[1]
-    yield SimpleNamespace(url=f"http://127.0.0.1:{port}/alerts", seen=seen, statuses=statuses)
+    yield Webhook(f"http://127.0.0.1:{port}/alerts", seen, statuses)
     await runner.cleanup()
 
 
@@ -165,6 +171,7 @@ class Box:
     """A mail server's handler that keeps what comes."""
 
     def __init__(self):
+        self.port = free_port()
         self.mails = []
 
     async def handle_RCPT(self, server, session, envelope, address, options):  # noqa: N802 - aiosmtpd's name
@@ -199,18 +206,17 @@ def mail(tmp_path, monkeypatch):
     def login(server, session, envelope, mechanism, data):
         return AuthResult(success=data in right)
 
-    port = free_port()
     server = Controller(
         box,
         hostname="127.0.0.1",
-        port=port,
+        port=box.port,
         tls_context=context,
         require_starttls=True,
         authenticator=login,
         auth_required=True,
     )
     server.start()
-    yield SimpleNamespace(port=port, mails=box.mails)
+    yield box
     server.stop()
 
 

@@ -1,11 +1,9 @@
 """Control's part in alerts: who gets them, and when; what silences, reloads, restarts and overrides change."""
 
 from functools import partial
-from types import SimpleNamespace
 
 import pytest
 
-from gslb.config.load import load
 from gslb.control.alerts.api import SilenceRequest
 from gslb.control.alerts.component import CATCH_UP_MAX_S, REMIND_S, AlertManager
 from gslb.control.alerts.models import AlertEvent
@@ -13,36 +11,33 @@ from gslb.control.alerts.rules import ALERTS_MAX
 from gslb.control.cluster.members import Members
 from gslb.control.problems.component import RULE_PROBLEMS_MAX, ProblemList
 from gslb.model.problems import Problem
-from gslb.store.directory import StateDirectory
+from gslb.runtime.component import Component
+from gslb.runtime.shared_memory import CLOCK_WRONG_MS
 from tests.support.alert_services import Alertmanager
+from tests.support.manual_clock import ManualClock
 from tests.support.members import hear
-from tests.support.node_clock import clock_fields
 from tests.support.proxy_harness import until
-from tests.support.sandbox import Sandbox
 
 LOST = Problem("region_down", "eu", "region eu is down")
 US = Problem("region_down", "us", "region us is down")
+RECEIVERS = {"ops": {"exec": ["/bin/true"]}}
 
 
-class Node:
-    """An edge's alerts by files that may change, with receivers that keep what they are given."""
+class Broken(Component):
+    def find_problems(self, snapshot):
+        raise ZeroDivisionError
+
+
+class Node(Component):
+    """An edge that finds the problems in `found`, with receivers that keep what they are given."""
 
     began = 1000.0  # the monotonic clock stands
 
-    def __init__(self, folder, receivers=None):
-        self.box, self.found, self.sent = Sandbox(folder), [LOST], []
-        receivers = receivers or {"ops": {"exec": ["/bin/true"]}}
-        self.box.file("gslb.yaml").add("alerts", {"receivers": receivers})
+    def __init__(self, new_node, receivers=RECEIVERS):
+        self.found, self.sent = [LOST], []
         self.out_of_service = set()
-        self.context = SimpleNamespace(
-            role="edge",
-            node="edge-1",
-            directory=StateDirectory(folder, "edge-1"),
-            config_directory=self.box.config,
-            **clock_fields(),
-        )
-        self.plans = SimpleNamespace(plan=None)
-        self.reload()
+        self._edge = new_node(alerts={"receivers": receivers})
+        self.context, self.plans = self._edge.context, self._edge.plans
         self.start()
 
     def start(self):
@@ -50,18 +45,15 @@ class Node:
         self.problems = ProblemList(
             self.context,
             self.plans,
-            SimpleNamespace(status=None),
-            [
-                SimpleNamespace(find_problems=lambda _: 1 / 0),  # it must not hide the next one
-                SimpleNamespace(find_problems=lambda _: self.found),
-            ],
+            self._edge.publisher,
+            [Broken(), self],  # the first must not hide the second
             self.members,
             lambda: self.out_of_service,
         )
         self.alerts = AlertManager(self.context, self.plans, self.problems, self.members)
 
-    def reload(self):
-        self.plans.config = load(self.box.config, environment={})
+    def find_problems(self, snapshot):
+        return self.found
 
     def hear(self, node, now, **payload):
         return hear(self.members, node, payload, self.began + now)
@@ -84,15 +76,13 @@ class Node:
 
 
 @pytest.fixture
-async def make(tmp_path, monkeypatch):
+async def make(new_node, monkeypatch):
     made = []
     for module in ("alerts", "problems"):
-        monkeypatch.setattr(
-            f"gslb.control.{module}.component.time", SimpleNamespace(monotonic=lambda: Node.began)
-        )
+        monkeypatch.setattr(f"gslb.control.{module}.component.time", ManualClock(Node.began))
 
     def node(*settings):
-        made.append(Node(tmp_path, *settings))
+        made.append(Node(new_node, *settings))
         return made[0]
 
     yield node
@@ -116,12 +106,12 @@ async def test_what_is_silenced_is_sent_when_the_silence_ends(make):
     assert node.tick(3.0) == []
 
 
-async def test_a_rule_that_a_reload_ends_while_it_is_silenced_is_not_sent(make):
+async def test_a_rule_that_a_reload_ends_while_it_is_silenced_is_not_sent(make, new_node):
     node = make()
     node.silence(60.0)
     assert node.tick(0.0) == []
-    node.box.file("gslb.yaml").add("alerts/rules", {"region_down": {"enabled": False}})
-    node.reload()
+    alerts = {"receivers": RECEIVERS, "rules": {"region_down": {"enabled": False}}}
+    node.plans.config = new_node("edge-2", alerts=alerts).context.config
     node.silence(0.0)
     assert node.tick(1.0) == []
 
@@ -218,21 +208,18 @@ async def test_an_alertmanager_is_reminded_before_it_forgets_but_not_of_what_is_
         await until(lambda: not manager.alerts())
         node.silence(0.0)
         node.found.remove(US)
-        clock = node.context.unix_s
-        node.context.unix_s = lambda at_ms=None: clock(at_ms) + REMIND_S
+        node.context.scoreboard.rows[0].header[CLOCK_WRONG_MS] = -int(REMIND_S * 1000)
         node.alerts.tick(node.began + REMIND_S)
         await until(lambda: manager.alerts().keys() == {("region_down", "eu")})
 
 
 async def test_reported_problem_text_is_refreshed_less_often_as_the_problem_ages(make, monkeypatch):
-    node, now = make(), 0.0
-    node.context.unix_s = lambda: 1000.0 + now
-    monkeypatch.setattr(
-        "gslb.control.problems.component.time", SimpleNamespace(monotonic=lambda: now)
-    )
+    node, clock = make(), ManualClock()
+    node.context.clock = clock
+    monkeypatch.setattr("gslb.control.problems.component.time", clock)
     told = set()
     for half_seconds in range(600):
-        now = half_seconds / 2
+        now = clock.now = half_seconds / 2
         node.found[:] = [Problem("error_rate", "eu web", f"{now} % fail")]
         node.problems.update(now)
         ((*_, text),) = node.problems.report()["problems"]

@@ -1,11 +1,11 @@
 """A new configuration that leaves a host without its certificate needs confirmation."""
 
-from types import SimpleNamespace
+from dataclasses import replace
 
 from cryptography import x509
 
 from gslb.control.certificates.changes import https_hosts, lost_certificates
-from gslb.model import KeyPair, Listener, ListenTls
+from gslb.model import KeyPair, Listener, ListenTls, Location, Plan, Region, Service
 from tests.support.certificates import Authority
 
 
@@ -16,11 +16,15 @@ def plan(
         KeyPair(str(certificate.certificate), str(certificate.key)) for certificate in issued
     )
     listener = Listener("127.0.0.1:8443", tls=ListenTls(pairs) if pairs else None)
-    return SimpleNamespace(
+    region = Region("eu", Location(0, 0), (), (), url)
+    return Plan(
+        "test",
+        1,
+        {"eu": region},
+        {name: Service(name, (region,), ()) for name in services},
+        {},
+        aliases=dict.fromkeys(aliases, "www.example.com"),
         listeners=(listener,),
-        services=dict.fromkeys(services),
-        aliases=dict.fromkeys(aliases),
-        regions={"eu": SimpleNamespace(url=url)},
     )
 
 
@@ -67,8 +71,8 @@ def test_only_a_listener_that_changes_to_auto_may_lose_its_files(tmp_path):
     authority = Authority(tmp_path)
     old = plan(authority.issue("www.example.com", "api.example.com"))
     new = plan(authority.issue("www.example.com"))
-    new.listeners += (Listener("127.0.0.1:443", tls=ListenTls(())),)
+    new = replace(new, listeners=(*new.listeners, Listener("127.0.0.1:443", tls=ListenTls(()))))
     assert found(old, new) == ["no-certificate/api.example.com"]
 
-    new.listeners = (Listener("127.0.0.1:8443", tls=ListenTls(())),)
+    new = replace(new, listeners=(Listener("127.0.0.1:8443", tls=ListenTls(())),))
     assert not found(old, new)

@@ -2,40 +2,38 @@
 
 import os
 import time
+from dataclasses import replace
 from functools import partial
-from types import SimpleNamespace
+
+import pytest
 
 from gslb.control.certificates.component import CertificateWatcher
 from gslb.http.tls.contexts import TlsTerminator
 from gslb.model import KeyPair, Listener, ListenTls
 from tests.support.certificates import Authority
 
-CONFIG = SimpleNamespace(
-    probe=SimpleNamespace(ca=None),
-    admin=SimpleNamespace(tls=None),
-    regions={},
-    services={},
-    balancers={},
-)  # without certificates
+
+@pytest.fixture
+def plans(new_node):
+    return new_node().plans
 
 
-def test_a_touched_file_is_no_new_certificate(tmp_path, caplog):
+def with_listener(plans, tls):
+    return replace(plans.plan, listeners=(Listener("127.0.0.1:8443", tls=tls),))
+
+
+def test_a_touched_file_is_no_new_certificate(plans, tmp_path, caplog):
     authority = Authority(tmp_path)
     issued = authority.issue("www.example.com")
     pair = KeyPair(str(issued.certificate), str(issued.key))
-    listener = Listener("127.0.0.1:8443", tls=ListenTls((pair,), client_ca=str(authority.file)))
+    plan = with_listener(plans, ListenTls((pair,), client_ca=str(authority.file)))
     sent = []
-    plans = SimpleNamespace(config=CONFIG)
     watcher = CertificateWatcher("edge-1", plans, [sent.append], ())
     caplog.set_level("INFO", "gslb.control")
 
     def reads() -> list[str]:
         caplog.clear()
-        watcher.configure(
-            SimpleNamespace(
-                listeners=(listener,), balancer=None, services={}, aliases={}, regions={}
-            )
-        )
+        watcher.configure(plan)
         return [
             record.getMessage() for record in caplog.records if "reloaded" in record.getMessage()
         ]
@@ -52,37 +50,29 @@ def test_a_touched_file_is_no_new_certificate(tmp_path, caplog):
     assert len(sent) == 2
 
 
-def test_two_certificates_of_one_name_are_one_series_with_the_earlier_expiry(tmp_path):
+def test_two_certificates_of_one_name_are_one_series_with_the_earlier_expiry(plans, tmp_path):
     authority = Authority(tmp_path)
     issued = [authority.issue("www.example.com", days=days) for days in (30, 90)]
     pairs = tuple(KeyPair(str(one.certificate), str(one.key)) for one in issued)
-    listeners = (Listener("127.0.0.1:8443", tls=ListenTls(pairs)),)
-    watcher = CertificateWatcher("edge-1", SimpleNamespace(config=CONFIG), [], ())
-    watcher.configure(
-        SimpleNamespace(listeners=listeners, balancer=None, services={}, aliases={}, regions={})
-    )
+    watcher = CertificateWatcher("edge-1", plans, [], ())
+    watcher.configure(with_listener(plans, ListenTls(pairs)))
     series = []
     watcher.gauge(lambda name, value, **labels: series.append((name, value)))
     expiries = [value for name, value in series if name == "gslb_tls_certificate_expiry_seconds"]
     assert expiries == [watcher.keys.pairs[pairs[0]].facts.expires]
 
 
-def test_a_renewed_certificate_without_a_name_in_use_is_refused_until_another_has_it(tmp_path):
+def test_a_renewed_certificate_without_a_name_in_use_is_refused_until_another_has_it(
+    plans, tmp_path
+):
     authority = Authority(tmp_path)
     both = authority.issue("www.example.com", "api.example.com")
     spare = authority.issue("other.example.com")
     pairs = tuple(
         KeyPair(str(certificate.certificate), str(certificate.key)) for certificate in (both, spare)
     )
-    listener = Listener("127.0.0.1:8443", tls=ListenTls(pairs))
-    plans = SimpleNamespace(config=CONFIG)
     watcher = CertificateWatcher("edge-1", plans, (), ())
-    services = {"www.example.com": None, "api.example.com": None}
-    watcher.configure(
-        SimpleNamespace(
-            listeners=(listener,), balancer=None, services=services, aliases={}, regions={}
-        )
-    )
+    watcher.configure(with_listener(plans, ListenTls(pairs)))
 
     def renew(old, *names):
         new = authority.issue(*names)
@@ -99,7 +89,9 @@ def test_a_renewed_certificate_without_a_name_in_use_is_refused_until_another_ha
     assert watcher.keys.pairs[pairs[0]].facts.names == ("www.example.com",)
 
 
-def test_a_certificate_that_expires_keeps_only_the_names_without_a_valid_one(tmp_path, monkeypatch):
+def test_a_certificate_that_expires_keeps_only_the_names_without_a_valid_one(
+    plans, tmp_path, monkeypatch
+):
     authority = Authority(tmp_path)
     issued = [
         authority.issue("www.example.com", "example.org", "example.net", days=1),
@@ -108,11 +100,8 @@ def test_a_certificate_that_expires_keeps_only_the_names_without_a_valid_one(tmp
     tls = ListenTls(tuple(KeyPair(str(one.certificate), str(one.key)) for one in issued))
     terminator = TlsTerminator()
     receivers = [partial(terminator.update, tls)]
-    watcher = CertificateWatcher("edge-1", SimpleNamespace(config=CONFIG), receivers, ())
-    listeners = (Listener("127.0.0.1:8443", tls=tls),)
-    watcher.configure(
-        SimpleNamespace(listeners=listeners, balancer=None, services={}, aliases={}, regions={})
-    )
+    watcher = CertificateWatcher("edge-1", plans, receivers, ())
+    watcher.configure(with_listener(plans, tls))
     files = [one.certificate.read_bytes() for one in issued]
     now = time.time()
 

@@ -1,24 +1,20 @@
 """The healthy fraction of a region node's servers."""
 
-from types import SimpleNamespace
-
 import pytest
 
-from gslb.config.compile.plan import compile_plan
 from gslb.control.health.capacity import CapacityMonitor
 from gslb.model import BreakerPhase, BreakerState, State, Status
-from tests.support.config_files import FILES, changed, loaded
+from tests.support.config_files import FILES, changed
 
 
-def made(config):
-    plan = compile_plan(config, generation=1, region="west", geo=None)
-    monitor = CapacityMonitor(SimpleNamespace(config=config))
-    monitor.configure(plan)
-    return plan, monitor
+def made(node):
+    monitor = CapacityMonitor(node.plans)
+    monitor.configure(node.plans.plan)
+    return node.plans.plan, monitor
 
 
-def test_open_breakers_move_no_clients_because_one_client_can_open_them(tmp_path):
-    plan, monitor = made(loaded(tmp_path))
+def test_open_breakers_move_no_clients_because_one_client_can_open_them(new_node):
+    plan, monitor = made(new_node("west/a", FILES))
     servers = "web/web-1", "web/web-2"
     breakers = dict.fromkeys(servers, BreakerState(BreakerPhase.OPEN, 1))
     assert monitor.measure(plan, Status(breakers=breakers), 1.0) == 1.0
@@ -36,7 +32,7 @@ def test_open_breakers_move_no_clients_because_one_client_can_open_them(tmp_path
     ],
 )
 def test_a_dead_service_with_a_check_moves_no_clients_of_other_services(
-    tmp_path, check, match, healthy
+    new_node, check, match, healthy
 ):
     old = "  api.example.com:\n    regions: [east]\n"
     cluster = changed(
@@ -44,9 +40,8 @@ def test_a_dead_service_with_a_check_moves_no_clients_of_other_services(
     )
     routes = f"    - {{match: {match}, pool: web}}\n    - {{match: {{}}, pool: api}}\n"
     old = FILES["west.yaml"].partition("  routes:\n")[2].partition("  pools:\n")[0]
-    plan, monitor = made(
-        loaded(tmp_path, {"gslb.yaml": cluster, "west.yaml": changed("west.yaml", old, routes)})
-    )
+    files = FILES | {"gslb.yaml": cluster, "west.yaml": changed("west.yaml", old, routes)}
+    plan, monitor = made(new_node("west/a", files))
     assert monitor.measure(plan, Status(), 1.0) == 1.0
     dead = Status(servers={"web/web-1": State.DOWN, "web/web-2": State.DOWN})
     assert monitor.measure(plan, dead, 2.0) == healthy

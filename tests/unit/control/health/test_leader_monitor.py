@@ -3,15 +3,12 @@
 import time
 from dataclasses import replace
 from ipaddress import ip_address
-from types import SimpleNamespace
 
 import dns.message
 import dns.rcode
 import pytest
 
 from gslb.common.json_documents import to_json
-from gslb.config.compile.plan import compile_plan
-from gslb.control.cluster.members import Members
 from gslb.control.health.leader_monitor import LeaderMonitor
 from gslb.control.health.problems.restrictions import unclear_leaders
 from gslb.control.health.region_monitor import RegionMonitor
@@ -25,11 +22,9 @@ from gslb.health.services.reports import write_report
 from gslb.model import RegionStatus, State, Status, World
 from gslb.steering.engine import steering_key
 from gslb.steering.geo.locate import Locator
-from gslb.store.directory import StateDirectory
-from tests.support.config_files import changed, loaded
+from tests.support.config_files import FILES, changed
 from tests.support.counters import local_counters
 from tests.support.members import hear
-from tests.support.node_clock import clock_fields
 from tests.support.overrides import override_request
 from tests.support.traffic_weights import traffic_weight_with
 
@@ -39,32 +34,15 @@ REGIONS = {"192.0.2.10": "west", "198.51.100.10": "east"}
 
 
 class Edge:
-    """The parts of an edge between checks and answers. A second one in the same folder is the same after a restart."""
+    """The components of a node between checks and answers."""
 
-    def __init__(self, folder, region=""):
-        """`region`: it is a node of this region instead."""
-        cluster = changed("gslb.yaml", "steering: [nearest]", LEADER)
-        config = loaded(folder, {"gslb.yaml": cluster})
-        self.plan = compile_plan(config, generation=1, region=None, geo=None)
-        self.directory = StateDirectory(folder / "state", "edge-1")
-        role, name = ("region", region) if region else ("edge", "edge-1")
-        context = SimpleNamespace(
-            role=role,
-            name=name,
-            region=region,
-            node=name,
-            directory=self.directory,
-            **clock_fields(),
-        )
-        plans = SimpleNamespace(config=config, plan=self.plan, own_addresses=())
-        members = Members(context.node, has_store=True)
-        regions = RegionMonitor(context, plans, None, members, lambda: None)
+    def __init__(self, node):
+        context, plans, members = node.context, node.plans, node.members
+        self.plan, self.publisher = plans.plan, node.publisher
+        regions = RegionMonitor(context, plans, self.publisher, members, lambda: None)
         self.checks = ServiceMonitor(context, plans, regions, members)
         self.leaders = LeaderMonitor(context, self.checks)
-        self.publisher = SimpleNamespace(status=Status())
-        control = OverrideControl(
-            context, plans, self.publisher, Members("edge-1", has_store=False), lambda: None, dict
-        )
+        control = OverrideControl(context, plans, self.publisher, members, lambda: None, dict)
         self.overrides = OverrideApi(
             context,
             plans,
@@ -117,17 +95,10 @@ class Edge:
 
 
 @pytest.fixture
-def start(tmp_path):
-    edges = []
-
-    def run(**options):
-        if edges:
-            edges.pop().directory.close()
-        edges.append(Edge(tmp_path, **options))
-        return edges[0]
-
-    yield run
-    edges.pop().directory.close()
+def start(new_node):
+    """Starts a node. A second call is a restart."""
+    files = FILES | {"gslb.yaml": changed("gslb.yaml", "steering: [nearest]", LEADER)}
+    return lambda name="edge-1": Edge(new_node(name, files))
 
 
 def test_the_first_answer_is_never_the_replica_and_a_failing_standby_is_normal(start):
@@ -244,7 +215,7 @@ def test_in_a_split_brain_only_force_down_moves_the_name_and_so_needs_no_break_g
 
 
 def test_a_region_node_takes_its_own_region_for_the_leader_unless_another_one_passes(start):
-    node = start(region="west")
+    node = start("west/a")
     assert node.rule_against("drain", "west").startswith(MAY_LEAD)
     assert node.sees(east=False).rule_against("down", "west").startswith(MAY_LEAD)
     assert node.rule_against("drain", "east") == ""
@@ -256,7 +227,7 @@ def test_a_region_node_takes_its_own_region_for_the_leader_unless_another_one_pa
 
 @pytest.mark.parametrize(("state", "rule"), [(State.UP, IS_LEADER), (State.DOWN, "")])
 def test_a_region_node_learns_from_other_observers_whether_its_own_region_leads(start, state, rule):
-    node = start(region="west").sees(east=False)
+    node = start("west/a").sees(east=False)
     report = write_report(
         [((DB, "west"), state, ""), ((DB, "east"), State.DOWN, "")], ("west", "east")
     )

@@ -1,8 +1,5 @@
 """Changed views of regions count at once: they don't wait for the next tick, or the next report."""
 
-from types import SimpleNamespace
-
-from gslb.control.cluster.members import Members
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.health.check import ProbeResult
 from gslb.health.probe_options import ProbeOptions
@@ -10,15 +7,16 @@ from gslb.health.targets import AddressSet
 from gslb.model import RegionAddresses, RegionStatus, State, Status
 from tests.support.members import hear
 
-DIRECTORY = SimpleNamespace(restore=lambda *_: None)
-CONTEXT = SimpleNamespace(role="edge", name="edge-1", region="", node="edge-1", directory=DIRECTORY)
+
+def monitor_of(node, view_changed=lambda: None):
+    return RegionMonitor(node.context, node.plans, node.publisher, node.members, view_changed)
 
 
-def test_a_changed_view_is_evaluated_at_once_and_only_a_changed_one():
+def test_a_changed_view_is_evaluated_at_once_and_only_a_changed_one(new_node):
     changes = []
-    members = Members("edge-1", has_store=True)
-    members.own_changed.connect(lambda: changes.append("sent"))
-    monitor = RegionMonitor(CONTEXT, None, None, members, lambda: changes.append("evaluated"))
+    node = new_node()
+    node.members.own_changed.connect(lambda: changes.append("sent"))
+    monitor = monitor_of(node, lambda: changes.append("evaluated"))
     monitor.health.configure(("eu", "us"), ProbeOptions(fall=3))
 
     def probe(ok):
@@ -36,20 +34,16 @@ def test_a_changed_view_is_evaluated_at_once_and_only_a_changed_one():
         [],
     ]
     for state in ("up", "up", "down"):
-        hear(members, "edge-2", {"regions": {"eu": state}}, 1.0)
+        hear(node.members, "edge-2", {"regions": {"eu": state}}, 1.0)
     assert changes == ["evaluated", "evaluated"]
 
 
-def test_an_address_that_is_left_out_is_named_with_the_reason():
+def test_an_address_that_is_left_out_is_named_with_the_reason(new_node):
     """Else the region would look simply "up"."""
     up = {name: RegionStatus(State.UP, "2 of 2 see it up") for name in ("eu", "us")}
-    monitor = RegionMonitor(
-        CONTEXT,
-        None,
-        SimpleNamespace(status=Status(regions=up)),
-        Members("edge-1", has_store=True),
-        lambda: None,
-    )
+    node = new_node()
+    node.publisher.status = Status(regions=up)
+    monitor = monitor_of(node)
     monitor.health.configure(("eu", "us"), ProbeOptions())
     addresses = AddressSet("eu", RegionAddresses(("192.0.2.1", "192.0.2.2")))
     monitor.addresses.configure({"eu": addresses}, {"eu": ProbeOptions(fall=1)})
@@ -67,8 +61,8 @@ def test_an_address_that_is_left_out_is_named_with_the_reason():
     assert monitor.evidence()["eu"]["probe"].message.endswith(excluded)
 
 
-def test_a_region_can_be_removed_during_a_mass_failure():
-    monitor = RegionMonitor(CONTEXT, None, None, Members("edge-1", has_store=True), lambda: None)
+def test_a_region_can_be_removed_during_a_mass_failure(new_node):
+    monitor = monitor_of(new_node())
     monitor.health.configure(("eu", "us"), ProbeOptions(fall=1))
     for now, ok in ((1.0, True), (2.0, False), (9.0, False)):
         for region in ("eu", "us"):

@@ -1,20 +1,17 @@
 """Where the checks of services go, and how often."""
 
 from dataclasses import replace
-from types import SimpleNamespace
 
 import pytest
 
 from gslb.common.json_documents import from_json, to_json
-from gslb.config.compile.plan import compile_plan
-from gslb.control.cluster.members import Members
 from gslb.control.health import service_monitor
 from gslb.control.health.models import SavedServices
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.health.service_monitor import ServiceMonitor
 from gslb.health.check import ProbeResult
 from gslb.model import RegionStatus, Service, State
-from tests.support.config_files import changed, loaded
+from tests.support.config_files import FILES, changed
 from tests.support.members import hear
 
 EAST = """\
@@ -29,22 +26,11 @@ UP = {"west": RegionStatus(State.UP), "east": RegionStatus(State.UP)}
 
 
 @pytest.fixture
-def monitor(tmp_path):
+def monitor(new_node):
     cluster = changed("gslb.yaml", "regions: [west, east]\n", f"regions: [west, east]\n    {CHECK}")
-    config = loaded(tmp_path, {"gslb.yaml": cluster, "east.yaml": EAST})
-    plans = SimpleNamespace(
-        config=config, plan=compile_plan(config, generation=1, region=None, geo=None)
-    )
-    context = SimpleNamespace(
-        role="edge",
-        name="edge-1",
-        region="",
-        node="edge-1",
-        directory=SimpleNamespace(restore=lambda *_: None),
-    )
-    plans.own_addresses = ()
-    members = Members(context.node, has_store=True)
-    regions = RegionMonitor(context, plans, None, members, lambda: None)
+    node = new_node(files=FILES | {"gslb.yaml": cluster, "east.yaml": EAST})
+    context, plans, members = node.context, node.plans, node.members
+    regions = RegionMonitor(context, plans, node.publisher, members, lambda: None)
     regions.configure(plans.plan)
     hurried = []
     members.own_changed.connect(lambda: hurried.append(1))

@@ -1,11 +1,10 @@
 """Which addresses of a target's name are used, and when they stop to count."""
 
-from types import SimpleNamespace
+from dataclasses import replace
 
 import pytest
 
 from gslb.common.resolver.names import ResolvedName
-from gslb.control.cluster.members import Members
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.health.check import ProbeResult
 from gslb.health.probe_options import ProbeOptions
@@ -13,30 +12,38 @@ from gslb.health.targets import AddressSet
 from gslb.model import Location, Region, RegionAddresses, RegionStatus, State
 
 HOST = "lb.example.net"
+CLUSTER_FILE = "{cluster: test, zones: {example.com: {nameservers: {ns1: [192.0.2.53]}}}}"
+REGION_FILE = """\
+region: NAME
+location: {latitude: 50, longitude: 8}
+targets: [lb.example.net]
+url: https://NAME.example.net
+check: {type: tcp}
+"""
 
 
 def region(name, url="https://fra.example.com", ipv4=(), names=(HOST,)):
     return Region(name, Location(50, 8), ipv4, (), url, names=names)
 
 
-def monitor(monkeypatch, *regions, problem="", **known):
+@pytest.fixture
+def monitor(new_node, monkeypatch):
+    """Builds the monitor of an edge that listens at 192.0.2.53:443. Other balancers serve the regions."""
     monkeypatch.setattr("time.time", lambda: 1000.0)
-    plan = SimpleNamespace(regions={one.name: one for one in regions})
-    config = SimpleNamespace(
-        regions={one.name: SimpleNamespace(check="another balancer's") for one in regions}
-    )
-    plans = SimpleNamespace(own_addresses=[("192.0.2.53", 443)], plan=plan, config=config)
-    directory = SimpleNamespace(restore=lambda *_: None)
-    context = SimpleNamespace(
-        role="edge", name="edge-1", region="", node="edge-1", directory=directory
-    )
-    members = Members(context.node, has_store=True)
-    made = RegionMonitor(context, plans, None, members, lambda: None)
-    made.names.known = {HOST: ResolvedName(at=999.0, ttl_s=30, problem=problem, **known)}
-    made.health.configure([one.name for one in regions], ProbeOptions())
-    sets = {one.name: AddressSet(one.name, made.names.addresses(one)) for one in regions}
-    made.addresses.configure(sets, dict.fromkeys(sets, ProbeOptions()))
-    return made
+
+    def build(*regions, problem="", **known):
+        files = {f"{one.name}.yaml": REGION_FILE.replace("NAME", one.name) for one in regions}
+        node = new_node(files={"gslb.yaml": CLUSTER_FILE, **files})
+        node.context.admin_listen = "192.0.2.53:443"
+        node.plans.plan = replace(node.plans.plan, regions={one.name: one for one in regions})
+        made = RegionMonitor(node.context, node.plans, node.publisher, node.members, lambda: None)
+        made.names.known = {HOST: ResolvedName(at=999.0, ttl_s=30, problem=problem, **known)}
+        made.health.configure([one.name for one in regions], ProbeOptions())
+        sets = {one.name: AddressSet(one.name, made.names.addresses(one)) for one in regions}
+        made.addresses.configure(sets, dict.fromkeys(sets, ProbeOptions()))
+        return made
+
+    return build
 
 
 @pytest.mark.parametrize(
@@ -48,9 +55,9 @@ def monitor(monkeypatch, *regions, problem="", **known):
         ("http://127.0.0.9:8080", ("127.0.0.9", "192.0.2.1", "192.0.2.53")),
     ],
 )
-def test_addresses_that_lead_nowhere_are_left_out(monkeypatch, url, usable):
+def test_addresses_that_lead_nowhere_are_left_out(monitor, url, usable):
     found = ("0.0.0.0", "127.0.0.9", "192.0.2.1", "192.0.2.53", "224.0.0.1")
-    made = monitor(monkeypatch, region("eu", url), ipv4=found)
+    made = monitor(region("eu", url), ipv4=found)
     assert made.names.addresses(region("eu", url)) == RegionAddresses(usable, (), 30)
 
 
@@ -63,21 +70,21 @@ def test_addresses_that_lead_nowhere_are_left_out(monkeypatch, url, usable):
         ("no answer", State.DOWN, State.DOWN, ("192.0.2.1",)),  # this node may be cut off
     ],
 )
-def test_last_known_addresses_count_while_the_region_is_up(monkeypatch, problem, eu, us, answered):
-    made = monitor(monkeypatch, region("eu"), region("us"), problem=problem, ipv4=("192.0.2.1",))
+def test_last_known_addresses_count_while_the_region_is_up(monitor, problem, eu, us, answered):
+    made = monitor(region("eu"), region("us"), problem=problem, ipv4=("192.0.2.1",))
     found = made.usable_addresses({"eu": RegionStatus(eu), "us": RegionStatus(us)})
     assert found["eu"].ipv4 == answered
 
 
-def test_last_known_addresses_end_after_a_day(monkeypatch):
-    made = monitor(monkeypatch, region("eu"), problem="no answer", ipv4=("192.0.2.1",))
+def test_last_known_addresses_end_after_a_day(monitor, monkeypatch):
+    made = monitor(region("eu"), problem="no answer", ipv4=("192.0.2.1",))
     for later_s, left in ((86_400, ("192.0.2.1",)), (86_401, ())):
         monkeypatch.setattr("time.time", lambda later_s=later_s: 999.0 + later_s)
         assert made.names.addresses(region("eu")).ipv4 == left
 
 
-def test_a_region_without_names_needs_no_addresses_in_the_status(monkeypatch):
-    made = monitor(monkeypatch, region("eu", ipv4=("192.0.2.1", "192.0.2.2"), names=()))
+def test_a_region_without_names_needs_no_addresses_in_the_status(monitor):
+    made = monitor(region("eu", ipv4=("192.0.2.1", "192.0.2.2"), names=()))
     up = {"eu": RegionStatus(State.UP)}
     assert made.usable_addresses(up) == {}
     for _ in range(3):
@@ -88,9 +95,9 @@ def test_a_region_without_names_needs_no_addresses_in_the_status(monkeypatch):
     assert made.usable_addresses(up)["eu"].ipv4 == ("192.0.2.2",)
 
 
-def test_the_number_of_addresses_of_a_region_is_bounded(monkeypatch):
+def test_the_number_of_addresses_of_a_region_is_bounded(monitor):
     many = tuple(f"192.0.2.{one}" for one in range(1, 17))
     one = region("eu", ipv4=("198.51.100.1",), names=(HOST, "other.example.net"))
-    made = monitor(monkeypatch, one, ipv4=many)
+    made = monitor(one, ipv4=many)
     made.names.known["other.example.net"] = ResolvedName(("192.0.2.99",), at=999.0)
     assert made.names.addresses(one).ipv4 == ("198.51.100.1", *many)

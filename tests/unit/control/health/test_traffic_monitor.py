@@ -1,7 +1,6 @@
 """What a region node says of its servers and services, from counters and failed requests."""
 
 import time
-from types import SimpleNamespace
 
 from gslb.balancer.algorithms.round_robin import RoundRobin
 from gslb.balancer.failed_requests import FailedRequest
@@ -26,6 +25,7 @@ from gslb.model import (
 )
 from gslb.runtime.messages import FailedRequests
 from gslb.steering.geo.locate import Locator
+from tests.support.manual_clock import ManualClock
 from tests.support.snapshots import snapshot
 
 IDS = ("web-1", "web-2", "web-3")
@@ -35,7 +35,7 @@ PLACES = {"141.20.0.0/16": Location(52.5, 13.4, "DE"), "81.2.0.0/16": Location(5
 class Node:
     """A region node with one pool, of which web-3 fails 30 % of its requests."""
 
-    def __init__(self):
+    def __init__(self, new_node):
         pool = Pool("web", tuple(Server(one, "127.0.0.1", 1) for one in IDS), RoundRobin())
         region = Region("eu-west", PLACES["81.2.0.0/16"], (), (), "http://a")
         services = {
@@ -43,19 +43,21 @@ class Node:
         }
         balancer = Balancer("eu-west", (Route("web"),), {"web": pool})
         plan = Plan("test", 1, {"eu-west": region}, services, {}, balancer=balancer)
-        plans = SimpleNamespace(plan=plan, locator=Locator(None, {}, PLACES))
-        self.publisher = SimpleNamespace(
-            on=lambda _, take: setattr(self, "take", take), status=Status()
-        )
+        self.clock = ManualClock()
+        node = new_node("eu-west/a", clock=self.clock)
+        node.plans.plan, node.plans.locator = plan, Locator(None, {}, PLACES)
+        self.publisher = node.publisher
         self.now, self.counts = time.monotonic(), [[0, 0, 0, 0, 0] for _ in IDS]
-        context = SimpleNamespace(unix_s=lambda: 1000 * len(self.monitor._samples))
         self.passive_health = PassiveHealth()
-        self.monitor = TrafficMonitor(context, plans, self.publisher, self.passive_health, None)
+        self.monitor = TrafficMonitor(
+            node.context, node.plans, self.publisher, self.passive_health, None
+        )
         self.monitor.configure(plan)
 
     def go_on(self, requests=(100, 100, 100), failed=(0, 0, 30)):
         """So much happens until the next comparison."""
         self.now += COMPARE_S
+        self.clock.now += 1000
         for server, count, errors in zip(self.counts, requests, failed, strict=True):
             for column, more in enumerate((count, errors, 0, 10_000 * count, 0)):
                 server[column] += more
@@ -73,14 +75,14 @@ class Node:
         return [one.component for one in self.monitor.find_problems(snapshot())]
 
 
-def test_a_server_that_fails_is_a_problem_after_half_a_minute_until_it_works_again():
-    node = Node()
+def test_a_server_that_fails_is_a_problem_after_half_a_minute_until_it_works_again(new_node):
+    node = Node(new_node)
     assert [node.go_on() for _ in range(4)] == [[], [], [], ["eu-west/web/web-3"]]
     assert node.go_on(failed=(0, 0, 0)) == []
 
 
-def test_a_server_without_requests_is_still_a_problem_while_its_breaker_is_open():
-    node = Node()
+def test_a_server_without_requests_is_still_a_problem_while_its_breaker_is_open(new_node):
+    node = Node(new_node)
     for _ in range(4):
         node.go_on()
     node.publisher.status = Status(breakers={"web/web-3": BreakerState(BreakerPhase.OPEN, 1)})
@@ -91,8 +93,8 @@ def test_a_server_without_requests_is_still_a_problem_while_its_breaker_is_open(
     assert node.go_on() == [], "another rule says why it is down"
 
 
-def test_one_client_whose_requests_fail_is_named():
-    node = Node()
+def test_one_client_whose_requests_fail_is_named(new_node):
+    node = Node(new_node)
     failed = FailedRequest("web", "web-3", "500", "www.example.com:80", "/buy", "192.0.2.1")
     node.monitor._receive_failures(1, FailedRequests(((failed, 4),)))
     assert node.monitor.common_source("web") == "for www.example.com/buy", "chance"
@@ -102,9 +104,9 @@ def test_one_client_whose_requests_fail_is_named():
     assert node.monitor.common_source("web") == "for www.example.com/buy from one client, 192.0.2.1"
 
 
-def test_a_fault_behind_all_servers_is_told_from_one_in_a_server():
+def test_a_fault_behind_all_servers_is_told_from_one_in_a_server(new_node):
     node, failed = (
-        Node(),
+        Node(new_node),
         FailedRequest("web", "", "500", "www.example.com:80", "/buy", "192.0.2.1"),
     )
     node.monitor._receive_failures(
@@ -116,8 +118,8 @@ def test_a_fault_behind_all_servers_is_told_from_one_in_a_server():
     assert node.monitor.shared_fault("web") == "", "web-3 is worse"
 
 
-def test_services_that_fail_are_reported_with_the_countries_of_their_clients():
-    node = Node()
+def test_services_that_fail_are_reported_with_the_countries_of_their_clients(new_node):
+    node = Node(new_node)
     clients = {"141.20.1.1": 60, "81.2.69.142": 30, "10.0.0.1": 5}
     failed = FailedRequest("web", "web-3", "500", "www.example.com:80", "/buy", "")
     kinds = [(failed._replace(client=one), count) for one, count in clients.items()]

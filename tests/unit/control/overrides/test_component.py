@@ -2,59 +2,41 @@
 
 import time
 from dataclasses import replace
-from types import SimpleNamespace
 
 import pytest
 
 from gslb.common.json_documents import to_json
-from gslb.config.compile.plan import compile_plan
-from gslb.config.load import load
-from gslb.control.cluster.members import Members
 from gslb.control.overrides.api import OverrideApi
 from gslb.control.overrides.component import OverrideControl
 from gslb.errors import ChangeRefused
-from gslb.health.overrides import OVERRIDES_MAX, SafetyRule
+from gslb.health.overrides import OVERRIDES_MAX
 from gslb.model import RegionStatus, State, Status
 from gslb.steering.policies.fence import Fence
-from gslb.store.directory import StateDirectory
 from tests.support.members import hear
-from tests.support.node_clock import clock_fields
 from tests.support.overrides import override_request
-from tests.support.sandbox import ROOT
 from tests.support.snapshots import snapshot
 
-PLAN = compile_plan(
-    load(ROOT / "regions", environment={}), generation=1, region="eu-west", geo=None
-)
-STATUS = Status(1, {name: RegionStatus(State.UP, "") for name in PLAN.regions})
+STATUS = Status(1, dict.fromkeys(("ap-south", "eu-west", "us-east"), RegionStatus(State.UP, "")))
 
 
 class Node:
     """One node's overrides, with or without what is on its disk."""
 
-    def __init__(self, folder, name="eu-west/a", rules=(), node_keys=()):
+    def __init__(self, new_node, name="eu-west/a", **settings):
         self.applied = 0
         self.name = name
-        self.directory = StateDirectory(folder, name.replace("/", "-"))
-        context = SimpleNamespace(
-            role="region" if "/" in name else "edge",
-            region="eu-west",
-            node=name,
-            directory=self.directory,
-            **clock_fields(),
-        )
-        config = SimpleNamespace(safety=rules, regions=PLAN.regions, node_keys=node_keys)
-        plans = SimpleNamespace(plan=PLAN, config=config)
-        publisher = SimpleNamespace(status=STATUS)
         self.failing = {}
         self.remote_servers = None
-        self.members = Members(name, has_store=True)
+        node = new_node(name, **settings)
+        context, publisher = node.context, node.publisher
+        publisher.status = STATUS
+        self.directory, self.plans, self.members = context.directory, node.plans, node.members
         self.overrides = OverrideControl(
-            context, plans, publisher, self.members, self._apply, lambda: self.failing
+            context, self.plans, publisher, self.members, self._apply, lambda: self.failing
         )
         self.api = OverrideApi(
             context,
-            plans,
+            self.plans,
             publisher,
             self.overrides,
             None,
@@ -77,8 +59,8 @@ class Node:
         return self.overrides.report().get("overrides", [])
 
 
-def test_an_override_applies_at_once_without_other_nodes(tmp_path):
-    node = Node(tmp_path)
+def test_an_override_applies_at_once_without_other_nodes(new_node):
+    node = Node(new_node)
     node.apply("us-east", "drain")
     assert node.applied == 1
     assert node.overrides.regions() == {"us-east": (State.DRAINING, "x, set by ada")}
@@ -86,16 +68,17 @@ def test_an_override_applies_at_once_without_other_nodes(tmp_path):
     assert (node.applied, node.overrides.regions()) == (2, {})
 
 
-def test_an_alias_stands_for_its_service(tmp_path):
-    node = Node(tmp_path)
+def test_an_alias_stands_for_its_service(new_node):
+    node = Node(new_node)
     node.apply("blog.example.com@us-east", "drain")
     assert [override["target"] for override in node.reported()] == ["www.example.com@us-east"]
     node.apply("x.apps.example.com@us-east", "auto")
     assert node.overrides.services() == {}
 
 
-def test_with_own_keys_a_region_node_accepts_overrides_for_its_region_only(tmp_path):
-    node = Node(tmp_path, node_keys={"eu-west": ("key",)})
+def test_with_own_keys_a_region_node_accepts_overrides_for_its_region_only(new_node):
+    node = Node(new_node)
+    node.plans.config = node.plans.config.model_copy(update={"node_keys": {"eu-west": ("key",)}})
     for target in ("us-east", "*", "eu-*", "www.example.com@us-east"):
         with pytest.raises(ChangeRefused, match="eu-west only: set this one at an edge") as refused:
             node.apply(target, "drain")
@@ -106,8 +89,8 @@ def test_with_own_keys_a_region_node_accepts_overrides_for_its_region_only(tmp_p
     assert len(node.reported()) == 3
 
 
-def test_a_server_of_another_region_can_be_named_if_the_override_reaches_it(tmp_path):
-    node = Node(tmp_path)
+def test_a_server_of_another_region_can_be_named_if_the_override_reaches_it(new_node):
+    node = Node(new_node)
     with pytest.raises(ChangeRefused, match="set this override on the hosts of us-east"):
         node.apply("us-east/web/web-1", "drain")
     node.remote_servers = ["us-east/web/web-1"]
@@ -118,31 +101,29 @@ def test_a_server_of_another_region_can_be_named_if_the_override_reaches_it(tmp_
     assert (len(node.reported()), node.overrides.servers()) == (2, {})
 
 
-def test_overrides_survive_a_restart(tmp_path):
-    node = Node(tmp_path)
+def test_overrides_survive_a_restart(new_node):
+    node = Node(new_node)
     node.apply("eu-west/web/web-1", "down")
     node.apply("us-east", "drain", duration=3600)
-    node.directory.close()
-    again = Node(tmp_path)
+    again = Node(new_node)
     assert again.overrides.servers() == {"web/web-1": (State.DOWN, "x, set by ada")}
     assert again.overrides.regions().keys() == {"us-east"}
 
 
-def test_a_pattern_that_would_take_for_ever_is_dropped_from_the_disk_and_the_rest_holds(tmp_path):
-    node = Node(tmp_path)
+def test_a_pattern_that_would_take_for_ever_is_dropped_from_the_disk_and_the_rest_holds(new_node):
+    node = Node(new_node)
     node.apply("us-east", "drain")
     (row,) = node.overrides.overrides.rows()
     rows = [{**row, "target": "*a" * 20 + "*b"}, row]
     node.directory.save("overrides", node.directory.load("overrides") | {"overrides": rows})
-    node.directory.close()
-    again = Node(tmp_path)
+    again = Node(new_node)
     assert [override["target"] for override in again.reported()] == ["us-east"]
     assert again.overrides.regions().keys() == {"us-east"}
 
 
-def test_overrides_propagate_and_the_newest_wins(tmp_path):
-    first = Node(tmp_path, "eu-west/a")
-    second = Node(tmp_path, "edge-1")
+def test_overrides_propagate_and_the_newest_wins(new_node):
+    first = Node(new_node, "eu-west/a")
+    second = Node(new_node, "edge-1")
     first.apply("us-east", "drain")
     second.receive_from(first)
     assert (second.applied, second.overrides.regions()) == (1, first.overrides.regions())
@@ -153,8 +134,8 @@ def test_overrides_propagate_and_the_newest_wins(tmp_path):
     assert first.applied == 2, "the same again is no news"
 
 
-def test_an_override_expires(tmp_path):
-    node = Node(tmp_path)
+def test_an_override_expires(new_node):
+    node = Node(new_node)
     node.apply("us-east", "drain", duration=0.05)
     deadline = time.monotonic() + 60
     while node.overrides.regions() and time.monotonic() < deadline:
@@ -173,16 +154,16 @@ def test_an_override_expires(tmp_path):
         ("none@us-east", "drain", 404),
     ],
 )
-def test_what_makes_no_sense_here_is_refused_and_changes_nothing(tmp_path, target, action, code):
-    node = Node(tmp_path)
+def test_what_makes_no_sense_here_is_refused_and_changes_nothing(new_node, target, action, code):
+    node = Node(new_node)
     with pytest.raises(ChangeRefused) as refused:
         node.apply(target, action)
     assert refused.value.status == code
     assert (node.applied, node.reported()) == (0, [])
 
 
-def test_only_break_glass_violates_a_rule_and_that_is_recorded(tmp_path):
-    node = Node(tmp_path, rules=(SafetyRule(keep_up=2),))
+def test_only_break_glass_violates_a_rule_and_that_is_recorded(new_node):
+    node = Node(new_node, safety=[{"keep_up": 2}])
     node.apply("us-east", "drain")
     with pytest.raises(ChangeRefused, match="must stay up"):
         node.apply("ap-south", "down")
@@ -190,9 +171,9 @@ def test_only_break_glass_violates_a_rule_and_that_is_recorded(tmp_path):
     assert node.reported()[0]["broke_glass"] is True
 
 
-def test_a_service_keeps_a_region_for_new_clients(tmp_path):
+def test_a_service_keeps_a_region_for_new_clients(new_node):
     """If all of its regions drained, all would get clients again, and the first drain would have no effect."""
-    node = Node(tmp_path)
+    node = Node(new_node)
     node.apply("us-east", "drain")
     for target, action in (
         ("eu-west", "drain"),
@@ -211,8 +192,8 @@ def test_a_service_keeps_a_region_for_new_clients(tmp_path):
     node.apply("us-east", "drain")  # as few regions as before
 
 
-def test_a_drain_says_how_long_resolvers_may_send_clients(tmp_path):
-    node = Node(tmp_path)
+def test_a_drain_says_how_long_resolvers_may_send_clients(new_node):
+    node = Node(new_node)
     ends_in_s = {
         override["target"]: override["dns_ends_in_s"]
         for override in node.apply("us-*", "drain")["overrides"]
@@ -225,8 +206,8 @@ def test_a_drain_says_how_long_resolvers_may_send_clients(tmp_path):
     assert ends_in_s["eu-west/web"] is None
 
 
-def test_changes_are_logged(tmp_path, caplog):
-    node = Node(tmp_path)
+def test_changes_are_logged(new_node, caplog):
+    node = Node(new_node)
     node.apply("us-east", "drain", reason="")
     node.apply("us-east", "auto")
     assert [
@@ -237,9 +218,10 @@ def test_changes_are_logged(tmp_path, caplog):
     ]
 
 
-def test_a_region_name_follows_the_services_behind_it_if_they_agree(tmp_path):
-    node = Node(tmp_path)
-    www = PLAN.services["www.example.com"]
+def test_a_region_name_follows_the_services_behind_it_if_they_agree(new_node):
+    node = Node(new_node)
+    plan = node.plans.plan
+    www = plan.services["www.example.com"]
     users = {
         "eu.example.com": ("www.example.com",),
         "all.example.com": ("www.example.com", "api.example.com"),
@@ -248,7 +230,7 @@ def test_a_region_name_follows_the_services_behind_it_if_they_agree(tmp_path):
         name: replace(www, name=name, home="eu-west", users=service_users)
         for name, service_users in users.items()
     }
-    node.overrides._plans.plan = replace(PLAN, services={**PLAN.services, **names})
+    node.plans.plan = replace(plan, services={**plan.services, **names})
     node.apply("www.example.com@eu-west", "down")
     assert node.overrides.services().keys() == {"www.example.com@eu-west", "eu.example.com@eu-west"}
     node.apply("api.example.com@eu-west", "down")
@@ -260,8 +242,8 @@ def test_a_region_name_follows_the_services_behind_it_if_they_agree(tmp_path):
 # Sessions
 
 
-def test_a_drain_says_until_when_sessions_stay(tmp_path):
-    node = Node(tmp_path)
+def test_a_drain_says_until_when_sessions_stay(new_node):
+    node = Node(new_node)
     (row,) = node.apply("eu-west", "drain", sessions_until=3600.0)["overrides"]
     assert 3590 < row["sessions_end_in_s"] <= 3600
     share, left_s = node.overrides.sessions()
@@ -287,17 +269,17 @@ def test_a_drain_says_until_when_sessions_stay(tmp_path):
     ],
 )
 def test_a_time_for_sessions_that_would_have_no_effect_is_refused(
-    tmp_path, target, action, options, reason
+    new_node, target, action, options, reason
 ):
     with pytest.raises(ChangeRefused, match=reason):
-        Node(tmp_path).apply(target, action, sessions_until=60.0, **options)
+        Node(new_node).apply(target, action, sessions_until=60.0, **options)
 
 
 @pytest.mark.parametrize(
     ("action", "rules"), [("up", ["override_stale"]), ("down", []), ("drain", [])]
 )
-def test_a_failing_region_is_reported_as_forced_up_only_if_it_is(tmp_path, action, rules):
-    node = Node(tmp_path)
+def test_a_failing_region_is_reported_as_forced_up_only_if_it_is(new_node, action, rules):
+    node = Node(new_node)
     node.apply("us-east", action)
     node.failing = {"us-east": "no connection"}
     assert [problem.rule for problem in node.overrides.find_problems(snapshot())] == rules
@@ -305,8 +287,8 @@ def test_a_failing_region_is_reported_as_forced_up_only_if_it_is(tmp_path, actio
 
 def with_steering(node, *chain):
     """The node with only www.example.com, steered by this chain."""
-    service = replace(PLAN.services["www.example.com"], chain=chain)
-    node.overrides._plans.plan = replace(PLAN, services={service.name: service})
+    service = replace(node.plans.plan.services["www.example.com"], chain=chain)
+    node.plans.plan = replace(node.plans.plan, services={service.name: service})
     return node
 
 
@@ -319,8 +301,8 @@ def with_steering(node, *chain):
         ("us-east", "weight:0"),
     ],
 )
-def test_the_last_region_of_a_fence_needs_break_glass(tmp_path, target, action):
-    node = with_steering(Node(tmp_path), Fence(countries={"DE": ("eu-west", "us-east")}))
+def test_the_last_region_of_a_fence_needs_break_glass(new_node, target, action):
+    node = with_steering(Node(new_node), Fence(countries={"DE": ("eu-west", "us-east")}))
     node.apply("eu-west", "drain")
     with pytest.raises(
         ChangeRefused,
@@ -330,9 +312,9 @@ def test_the_last_region_of_a_fence_needs_break_glass(tmp_path, target, action):
     assert node.apply(target, action, break_glass=True)["overrides"][-1]["broke_glass"]
 
 
-def test_the_last_region_of_a_fence_needs_break_glass_while_it_is_down_too(tmp_path):
+def test_the_last_region_of_a_fence_needs_break_glass_while_it_is_down_too(new_node):
     """The drain would end the page `service_down`, and the clients would stay."""
-    node = with_steering(Node(tmp_path), Fence(countries={"DE": ("eu-west", "us-east")}))
+    node = with_steering(Node(new_node), Fence(countries={"DE": ("eu-west", "us-east")}))
     down = dict.fromkeys(("eu-west", "us-east"), RegionStatus(State.DOWN))
     node.overrides._publisher.status = replace(STATUS, regions=STATUS.regions | down)
     node.apply("eu-west", "drain")  # us-east may come back
@@ -340,9 +322,9 @@ def test_the_last_region_of_a_fence_needs_break_glass_while_it_is_down_too(tmp_p
         node.apply("us-east", "drain")
 
 
-def test_a_drain_beyond_the_limit_of_overrides_is_refused_with_the_reason(tmp_path):
+def test_a_drain_beyond_the_limit_of_overrides_is_refused_with_the_reason(new_node):
     """The safety rules try the override on a copy, which is full, too."""
-    node = Node(tmp_path)
+    node = Node(new_node)
     now_ms = node.overrides._context.now_ms()
     for number in range(OVERRIDES_MAX):
         target = f"eu-west/web/web-{number}"
@@ -352,8 +334,8 @@ def test_a_drain_beyond_the_limit_of_overrides_is_refused_with_the_reason(tmp_pa
     assert refused.value.status == 409
 
 
-def test_a_node_that_was_away_for_hundreds_of_removals_catches_up(tmp_path):
-    here, away = Node(tmp_path), Node(tmp_path, "eu-west/b")
+def test_a_node_that_was_away_for_hundreds_of_removals_catches_up(new_node):
+    here, away = Node(new_node), Node(new_node, "eu-west/b")
 
     def change(target, action):
         now_ms = int(time.time() * 1000)
@@ -370,8 +352,8 @@ def test_a_node_that_was_away_for_hundreds_of_removals_catches_up(tmp_path):
     assert [one.target for one in away.overrides.describe().overrides] == ["eu-west/web/added"]
 
 
-def test_overrides_are_passed_on_at_once_but_old_removals_of_other_regions_only_by_edges(tmp_path):
-    origin, edge, region = (Node(tmp_path, name) for name in ("eu-west/a", "edge-1", "eu-west/b"))
+def test_overrides_are_passed_on_at_once_but_old_removals_of_other_regions_only_by_edges(new_node):
+    origin, edge, region = (Node(new_node, name) for name in ("eu-west/a", "edge-1", "eu-west/b"))
     origin.apply("us-east", "drain", "é" * 300)
     for number in range(300):
         origin.overrides.overrides.set(

@@ -5,7 +5,6 @@ Counted once across workers, for a limited time, up to a limit.
 
 import time
 from dataclasses import replace
-from types import SimpleNamespace
 
 import pytest
 
@@ -13,13 +12,12 @@ from gslb.balancer.proxy.reports import sessions
 from gslb.balancer.proxy.reports.sessions import REPORT_S, UsedSessionSender
 from gslb.cli import render
 from gslb.common.telemetry import SeriesTable
-from gslb.control.cluster.members import ALIVE_S, Members
+from gslb.control.cluster.members import ALIVE_S
 from gslb.control.overrides import drain_progress as module
 from gslb.control.overrides.drain_progress import SESSION_IDLE_S, DrainProgress
 from gslb.model import Sticky
 from gslb.runtime.messages import UsedSessions
 from gslb.runtime.old_worker_table import CONNECTIONS
-from gslb.runtime.shared_memory import Scoreboard
 from tests.support.members import hear
 from tests.support.proxy_harness import plan_of, pool_of
 
@@ -27,25 +25,24 @@ from tests.support.proxy_harness import plan_of, pool_of
 class Drain:
     """A region node that has been draining for `for_s`."""
 
-    def __init__(self, sticky=None, for_s=0.0, end_in_s=None):
+    def __init__(self, new_node, sticky=None, for_s=0.0, end_in_s=None):
         plan = plan_of(replace(pool_of([1]), sticky=sticky))
-        plans = SimpleNamespace(plan=replace(plan, counters=SeriesTable().assign(plan)))
-        self.scoreboard = Scoreboard(2)
-        context = SimpleNamespace(node="eu-west/1", region="eu-west", scoreboard=self.scoreboard)
-        self.members = Members(context.node, has_store=True)
-        self.progress = DrainProgress(context, plans, self, self.members)
+        node = new_node("eu-west/1")
+        node.plans.plan = replace(plan, counters=SeriesTable().assign(plan))
+        self.scoreboard, self.members = node.context.scoreboard, node.members
+        self._publisher = node.publisher
+        self.progress = DrainProgress(node.context, node.plans, node.publisher, node.members)
         self.progress.update("disks", time.monotonic() - for_s, end_in_s)
 
-    def on(self, kind, receive):
-        assert kind is UsedSessions
-        self.report = lambda slot, *ids: receive(slot, UsedSessions(frozenset(ids)))
+    def report(self, slot, *ids):
+        self._publisher._receive(slot, UsedSessions(frozenset(ids)))
 
     def __getitem__(self, name):
         return getattr(self.progress.describe().drain, name)
 
 
-def test_a_session_of_two_workers_counts_once_and_ends(monkeypatch):
-    drain = Drain(Sticky(), for_s=SESSION_IDLE_S)
+def test_a_session_of_two_workers_counts_once_and_ends(new_node, monkeypatch):
+    drain = Drain(new_node, Sticky(), for_s=SESSION_IDLE_S)
     assert drain["done"]
     drain.report(1, b"ann", b"bob")
     drain.report(2, b"bob")
@@ -59,22 +56,22 @@ def test_a_session_of_two_workers_counts_once_and_ends(monkeypatch):
     ("sticky", "end_in_s", "done"),
     [(None, None, True), (Sticky(), None, False), (Sticky(), 0.0, True)],
 )
-def test_a_drain_is_done_when_sessions_had_time_to_show_up(sticky, end_in_s, done):
-    assert Drain(sticky, end_in_s=end_in_s)["done"] is done
+def test_a_drain_is_done_when_sessions_had_time_to_show_up(new_node, sticky, end_in_s, done):
+    assert Drain(new_node, sticky, end_in_s=end_in_s)["done"] is done
 
 
-def test_what_old_workers_still_serve_counts():
+def test_what_old_workers_still_serve_counts(new_node):
     """After a restart in place, whoever switches the host off would cut it."""
-    drain = Drain()
+    drain = Drain(new_node)
     assert drain["done"]
     drain.scoreboard.old_workers.add(7, ends_at=1.0)
     drain.scoreboard.old_workers.row(7)[CONNECTIONS] = 2
     assert (drain["clients_left"], drain["requests_left"], drain["done"]) == (2, 2, False)
 
 
-def test_the_number_of_counted_sessions_is_limited(monkeypatch):
+def test_the_number_of_counted_sessions_is_limited(new_node, monkeypatch):
     monkeypatch.setattr(module, "SESSIONS_MAX", 3)
-    drain = Drain()
+    drain = Drain(new_node)
     drain.report(1, *(bytes([number]) for number in range(9)))
     assert drain["sessions_left"] == 3
     monkeypatch.setattr(sessions, "SESSIONS_MAX", 2)
@@ -92,8 +89,8 @@ def test_the_number_of_counted_sessions_is_limited(monkeypatch):
     assert sent[1:] == [{b"a"}]
 
 
-def test_a_region_has_drained_when_all_its_nodes_have():
-    drain = Drain()
+def test_a_region_has_drained_when_all_its_nodes_have(new_node):
+    drain = Drain(new_node)
     assert (drain["done"], drain.progress.report()) == (True, {"drained": True})
     now = time.monotonic()
 

@@ -2,33 +2,56 @@
 
 import shlex
 from dataclasses import replace
-from types import SimpleNamespace
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from gslb.cli.main import cli
+from gslb.config.load import load
 from gslb.config.schema.alerts import RulesSection
 from gslb.control.problems.commands import CommandBuilder
 from gslb.control.problems.merge import ClusterProblem
 from gslb.health.overrides import Overrides
+from tests.support.config_files import write
 
-POOL = SimpleNamespace(servers=[SimpleNamespace(name="a"), SimpleNamespace(name="[::1]:80")])
-CONFIG = SimpleNamespace(
-    regions=["eu", "us"],
-    edges=["edge-1"],
-    services=["db.example.com"],
-    balancers={"eu": SimpleNamespace(pools={"web": POOL})},
-)
+FILES = {
+    "gslb.yaml": """\
+cluster: test
+edges: {edge-1: {}}
+zones: {example.com: {nameservers: {ns1: [192.0.2.53]}}}
+services: {db.example.com: {regions: [eu, us]}}
+""",
+    "eu.yaml": """\
+region: eu
+location: {latitude: 50, longitude: 8}
+addresses: [192.0.2.10]
+url: http://192.0.2.10
+balancer:
+  listen: ["192.0.2.10:80"]
+  pools: {web: {servers: [{id: a, host: 10.0.0.1, port: 80}, {host: "::1", port: 80}]}}
+""",
+    "us.yaml": """\
+region: us
+location: {latitude: 39, longitude: -77}
+targets: [192.0.2.20]
+url: http://192.0.2.20
+check: {type: tcp}
+""",
+}
 
 
-def command(rule, component, *, on="edge-1", by="eu/a", stale=False):
+@pytest.fixture(scope="module")
+def config(tmp_path_factory):
+    return load(write(tmp_path_factory.mktemp("config"), FILES), environment={})
+
+
+def command(config, rule, component, *, on="edge-1", by="eu/a", stale=False):
     overrides = Overrides("edge-1")
     for target, action in (("u*", "drain"), ("eu", "weight:10"), ("eu/web/a", "up")):
         overrides.set(target, action, reason="", author="ada", now_ms=1)
     problem = replace(ClusterProblem(rule, component, "page", 0.0, ""), nodes=(by,), stale=stale)
-    return CommandBuilder(on, CONFIG, overrides.active(2)).command_for(problem)
+    return CommandBuilder(on, config, overrides.active(2)).command_for(problem)
 
 
 @pytest.mark.parametrize(
@@ -55,8 +78,8 @@ def command(rule, component, *, on="edge-1", by="eu/a", stale=False):
         ("override_stale", "eu forgotten", {}, "gslb override weight eu auto"),
     ],
 )
-def test_the_command_for_a_problem(rule, component, options, expected):
-    assert command(rule, component, **options) == expected
+def test_the_command_for_a_problem(config, rule, component, options, expected):
+    assert command(config, rule, component, **options) == expected
     if expected:
         _, name, *arguments = shlex.split(expected)
         parser = cli.get_command(None, name)
@@ -69,8 +92,8 @@ PARTS = st.sampled_from(["eu", "us", "web", "a", "u*", "*", "/", "@", " ", "--no
 
 
 @given(st.sampled_from(list(RulesSection.model_fields)), st.lists(PARTS, max_size=7).map("".join))
-def test_a_region_can_have_only_its_own_targets_changed(rule, component):
-    assert " ".join(shlex.split(command(rule, component))[1:]) in {
+def test_a_region_can_have_only_its_own_targets_changed(config, rule, component):
+    assert " ".join(shlex.split(command(config, rule, component))[1:]) in {
         "",
         "zone claims",
         "history --subject eu",

@@ -1,9 +1,7 @@
 """Requests for the map share one result if their services are steered alike."""
 
 from dataclasses import replace
-from types import SimpleNamespace
 
-from gslb.control.cluster.members import Members
 from gslb.control.status import client_map_api as client_map
 from gslb.control.status.client_map import ClientGroup
 from gslb.model import Leadership, Location, Plan, Region, RegionStatus, Service, State, Status
@@ -14,7 +12,7 @@ from gslb.steering.restrictions import group_key
 REGIONS = {name: Region(name, Location(0, 0), ("192.0.2.1",), (), "") for name in ("eu", "us")}
 
 
-async def test_services_that_are_steered_alike_share_one_result(monkeypatch):
+async def test_services_that_are_steered_alike_share_one_result(new_node, monkeypatch):
     computed_for = []
 
     def client_groups(*arguments) -> list[ClientGroup]:
@@ -33,23 +31,18 @@ async def test_services_that_are_steered_alike_share_one_result(monkeypatch):
         services={"s7@eu": RegionStatus(State.DOWN)},
         last_resort={"s9": ("us",), group_key("f2", ["eu"]): ("eu",)},
     )
-    plans = SimpleNamespace(plan=Plan("c", 1, REGIONS, services, {}))
-    clients = client_map.ClientMap(
-        None, plans, SimpleNamespace(status=status), Members("edge-1", has_store=False), dict
-    )
+    node = new_node()
+    node.plans.plan, node.publisher.status = Plan("c", 1, REGIONS, services, {}), status
+    clients = client_map.ClientMap(node.context, node.plans, node.publisher, node.members, dict)
     for name in services:
         await clients.find()
         await clients.find(name)
     assert computed_for == ["", "s0", "s7", "s9", "reversed", "overflows", "f0", "f2"]
 
 
-def test_a_region_node_shows_clients_at_the_leader_that_its_checks_find():
-    plan = Plan("c", 1, REGIONS, {}, {}, balancer=SimpleNamespace(region="eu"))
+def test_a_region_node_shows_clients_at_the_leader_that_its_checks_find(new_node):
+    node = new_node("eu-west/a")
     clients = client_map.ClientMap(
-        None,
-        SimpleNamespace(plan=plan),
-        SimpleNamespace(status=Status()),
-        Members("eu/a", has_store=False),
-        lambda: {"db": Leadership("us")},
+        node.context, node.plans, node.publisher, node.members, lambda: {"db": Leadership("us")}
     )
     assert clients.status.leaders["db"].region == "us"

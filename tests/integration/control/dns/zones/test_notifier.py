@@ -3,7 +3,6 @@
 import asyncio
 import dataclasses
 import socket
-from types import SimpleNamespace
 
 import dns.flags
 import dns.message
@@ -16,11 +15,16 @@ import pytest
 from gslb.control.dns.zones import notifier
 from gslb.control.dns.zones.notifier import Notifier
 from gslb.model import Plan, Secondary, Status, TsigKey, ZoneUpdates
-from gslb.runtime.shared_memory import READY, Scoreboard
-from tests.support.node_clock import clock_fields
+from gslb.runtime.shared_memory import READY
+from tests.support.manual_clock import ManualClock
 from tests.support.zones import make_zone
 
 KEYRING = {dns.name.from_text("k"): dns.tsig.Key("k", b"x" * 32, "hmac-sha256")}
+
+
+def make_ready(node):
+    for row in node.context.scoreboard.rows:
+        row.header[READY] = 1
 
 
 @pytest.mark.parametrize("key", [TsigKey("k", "hmac-sha256", b"x" * 32), None])
@@ -33,10 +37,10 @@ KEYRING = {dns.name.from_text("k"): dns.tsig.Key("k", b"x" * 32, "hmac-sha256")}
     ],
 )
 async def test_notify_is_retried_until_the_secondary_answers(
-    monkeypatch, caplog, key, listen, source
+    new_node, monkeypatch, caplog, key, listen, source
 ):
-    clock = SimpleNamespace(now=0.0)  # so a notice is repeated only if the test has not answered it
-    monkeypatch.setattr(notifier, "time", SimpleNamespace(monotonic=lambda: clock.now))
+    clock = ManualClock()  # so a notice is repeated only if the test has not answered it
+    monkeypatch.setattr(notifier, "time", clock)
     monkeypatch.setattr(notifier, "POLL_S", 0.01)
     monkeypatch.setattr(notifier, "ANSWER_MAX_S", 60.0)
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
@@ -44,9 +48,9 @@ async def test_notify_is_retried_until_the_secondary_answers(
         sock.settimeout(60)
         zone = make_zone("example.com", {"ns1.example.com": ("127.0.0.1",)})
         zone = dataclasses.replace(zone, secondaries=(Secondary(key, (sock.getsockname(),)),))
-        publisher, scoreboard = SimpleNamespace(status=Status(), slots=[]), Scoreboard(1)
-        context = SimpleNamespace(scoreboard=scoreboard, dns_listen=listen, **clock_fields())
-        ours = Notifier(context, publisher)
+        node = new_node()
+        node.context.dns_listen = listen
+        ours = Notifier(node.context, node.publisher)
         ours.configure(Plan("test", 1, {}, {}, {zone.origin: zone}))
         task = asyncio.create_task(ours.run())
 
@@ -65,12 +69,12 @@ async def test_notify_is_retried_until_the_secondary_answers(
 
         await asyncio.sleep(0.05)
         assert not ours._pending, "the workers don't serve it yet"
-        scoreboard.rows[0].header[READY] = 1
+        make_ready(node)
         for rcode in (None, None, dns.rcode.NOERROR):
             await receive(rcode)
         while ours._pending:
             await asyncio.sleep(0.01)
-        publisher.status = Status(updates={"example.com": ZoneUpdates(serial=9)})
+        node.publisher.status = Status(updates={"example.com": ZoneUpdates(serial=9)})
         await receive(dns.rcode.REFUSED)
         while ours._pending:
             await asyncio.sleep(0.01)
@@ -80,11 +84,11 @@ async def test_notify_is_retried_until_the_secondary_answers(
     assert f"accept NOTIFY messages from {source}" in line.remedy
 
 
-async def test_polling_begins_with_the_first_secondary(monkeypatch):
+async def test_polling_begins_with_the_first_secondary(new_node, monkeypatch):
     monkeypatch.setattr(notifier, "POLL_S", 0)
-    scoreboard = Scoreboard(1)
-    scoreboard.rows[0].header[READY] = 1
-    ours = Notifier(SimpleNamespace(scoreboard=scoreboard), SimpleNamespace(status=Status()))
+    node = new_node()
+    make_ready(node)
+    ours = Notifier(node.context, node.publisher)
     task = asyncio.create_task(ours.run())
     zone = make_zone("example.com", {"ns1.example.com": ("127.0.0.1",)})
     for secondaries in ((), (Secondary(None, ()),)):

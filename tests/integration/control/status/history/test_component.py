@@ -1,9 +1,5 @@
 """The history on a real disk: restarts, limits, and a file that can't be used."""
 
-import time
-from collections import deque
-from types import SimpleNamespace
-
 import pytest
 
 from gslb.common.events import Event
@@ -15,9 +11,8 @@ from gslb.control.status.history.timeline import FailureRate, Moment
 
 
 @pytest.fixture
-def context(tmp_path):
-    directory = SimpleNamespace(path=tmp_path)
-    return SimpleNamespace(node="edge-1", directory=directory, unix_s=time.time, events=deque())
+def context(new_node):
+    return new_node().context
 
 
 @pytest.fixture
@@ -80,10 +75,10 @@ async def test_traffic_waits_for_a_full_batch_unless_requests_fail(history):
 
 
 async def test_newest_rows_wait_in_memory_while_the_file_is_unusable(
-    context, history, tmp_path, monkeypatch, caplog
+    context, history, monkeypatch, caplog
 ):
     monkeypatch.setattr(component, "UNSAVED_MAX", 2)
-    (tmp_path / database.FILE).mkdir()  # not even root can write this
+    (context.directory.path / database.FILE).mkdir()  # not even root can write this
     drain(context, "a", "b", "c")
     history.add_moment(Moment(1.0, 1.0, None, None, {}))
     await history._save()
@@ -92,14 +87,14 @@ async def test_newest_rows_wait_in_memory_while_the_file_is_unusable(
     assert history.storage_error
     assert caplog.messages == ["the history can't be written; the node continues without it"]
 
-    (tmp_path / database.FILE).rmdir()
+    (context.directory.path / database.FILE).rmdir()
     await history._save()
     assert history.storage_error is None
     assert await subjects(history) == ["c", "b"]
 
 
-async def test_damaged_file_is_replaced(history, tmp_path):
-    (tmp_path / database.FILE).write_bytes(b"not a database" * 900)
+async def test_damaged_file_is_replaced(context, history):
+    (context.directory.path / database.FILE).write_bytes(b"not a database" * 900)
     await history._save()
     assert "corrupt" in history.storage_error
     await history._save()

@@ -1,7 +1,6 @@
 """The sessions that control keeps for new workers, and saves for its successor."""
 
-import time
-from types import SimpleNamespace
+from dataclasses import replace
 
 import pytest
 
@@ -10,29 +9,28 @@ from gslb.control.balancing.sessions import component as module
 from gslb.control.balancing.sessions.component import SessionSync
 from gslb.model import Balancer, Pool, Sticky
 from gslb.runtime.messages import Sessions
-from gslb.runtime.publisher import Publisher
-from gslb.store.directory import StateDirectory
+from tests.support.manual_clock import ManualClock
 
 ENTRIES = tuple((bytes([number]) * 16, f"web-{number}") for number in range(4))
 
 
 @pytest.fixture
-def control(tmp_path):
-    """Starts the part of a new control process, with the same state directory."""
-    directory = StateDirectory(tmp_path, "eu-west")
+def clock():
+    return ManualClock(1_800_000_000)
+
+
+@pytest.fixture
+def control(new_node, clock):
+    """Starts the component in a new control process, with the same state directory."""
 
     def start(*, records=False, **sticky) -> SessionSync:
-        pools = {
-            "web": Pool("web", (), RoundRobin(), sticky=Sticky(**{"by": "learned:SID"} | sticky))
-        }
-        plans = SimpleNamespace(
-            plan=SimpleNamespace(balancer=Balancer("eu-west", (), pools), session_records=records)
-        )
-        context = SimpleNamespace(region="eu-west", directory=directory, unix_s=time.time)
-        return SessionSync(context, plans, Publisher())
+        node = new_node("eu-west/a", clock=clock)
+        pool = Pool("web", (), RoundRobin(), sticky=Sticky(**{"by": "learned:SID"} | sticky))
+        balancer = Balancer("eu-west", (), {"web": pool})
+        node.plans.plan = replace(node.plans.plan, balancer=balancer, session_records=records)
+        return SessionSync(node.context, node.plans, node.publisher)
 
-    yield start
-    directory.close()
+    return start
 
 
 async def test_a_new_worker_gets_all_sessions_also_after_a_restart(control):
@@ -46,7 +44,9 @@ async def test_a_new_worker_gets_all_sessions_also_after_a_restart(control):
     assert control()._publisher.greeting() == []  # after a crash they would be out of date
 
 
-async def test_expired_sessions_and_those_beyond_the_limit_are_not_restored(control, monkeypatch):
+async def test_expired_sessions_and_those_beyond_the_limit_are_not_restored(
+    control, clock, monkeypatch
+):
     monkeypatch.setattr(module, "HANDOVER_SESSIONS_MAX", 2)
     last = [Sessions("web", ENTRIES[2:])]
     for later_s, records, restored in (
@@ -58,10 +58,8 @@ async def test_expired_sessions_and_those_beyond_the_limit_are_not_restored(cont
         part = control(ttl_s=100.0)
         part._receive_sessions(1, Sessions("web", ENTRIES))
         await part.stop()
-        later = time.time() + later_s
-        with monkeypatch.context() as patched:
-            patched.setattr(time, "time", lambda later=later: later)
-            assert control(ttl_s=100.0, records=records)._publisher.greeting() == restored
+        clock.now += later_s
+        assert control(ttl_s=100.0, records=records)._publisher.greeting() == restored
 
 
 async def test_sessions_by_our_cookie_need_no_table(control):
@@ -70,13 +68,12 @@ async def test_sessions_by_our_cookie_need_no_table(control):
     assert part._publisher.greeting() == []
 
 
-async def test_a_session_is_as_old_after_a_restart_as_before(control, monkeypatch):
+async def test_a_session_is_as_old_after_a_restart_as_before(control, clock):
     """A record of another region that is newer counts more."""
-    began = time.time()
-    monkeypatch.setattr(time, "time", lambda: began)
+    began = clock.now
     first = control(records=True)
     first._receive_sessions(1, Sessions("web", ENTRIES))
-    monkeypatch.setattr(time, "time", lambda: began + 50)
+    clock.now += 50
     await first.stop()
-    rows = control(records=True)._tables["web"].newest(int(began) + 50, 10)
-    assert {at for *_, at in rows} == {int(began)}
+    rows = control(records=True)._tables["web"].newest(began + 50, 10)
+    assert {at for *_, at in rows} == {began}

@@ -1,18 +1,15 @@
 """Which reports of other nodes are compared."""
 
-from types import SimpleNamespace
-
-from gslb.control.cluster.members import Members
 from gslb.control.cluster.nodes.component import NodeMonitor
+from gslb.control.cluster.nodes.host_resources import HostMonitor
 from tests.support.members import hear
 
 
-def test_a_lost_node_still_has_a_vote_and_a_stopped_one_has_none():
-    members = Members("a", has_store=True)
-    plans = SimpleNamespace(
-        plan=SimpleNamespace(regions={}), config=SimpleNamespace(reload=SimpleNamespace(canary=0.0))
-    )
-    monitor = NodeMonitor(SimpleNamespace(node="a"), plans, None, members, members)
+def test_a_lost_node_still_has_a_vote_and_a_stopped_one_has_none(new_node):
+    edge = new_node(reload={"canary": "0s"})
+    members = edge.members
+    host = HostMonitor(edge.context, edge.plans)
+    monitor = NodeMonitor(edge.context, edge.plans, host, members, members)
 
     def receive(now, **keys):
         for node, key in keys.items():

@@ -2,34 +2,38 @@
 
 import os
 import resource
-from types import SimpleNamespace
+from dataclasses import replace
+
+import pytest
 
 from gslb.control.cluster.nodes import host_resources
 from gslb.health.resources import Supply
+from gslb.model import RequestLogRule
 from gslb.runtime import host_limits
 from gslb.runtime.shared_memory import PID
+from tests.support.snapshots import snapshot
 
 MIB = 1 << 20
 
 
-def measured(tmp_path, pid):
-    row = SimpleNamespace(header={PID: pid}, title="worker 1")
-    context = SimpleNamespace(
-        scoreboard=SimpleNamespace(rows=[row]), directory=SimpleNamespace(path=tmp_path)
-    )
-    plan = SimpleNamespace(
-        access_log=SimpleNamespace(file=str(tmp_path / "access.log")), query_log=None
-    )
-    found = host_resources.measure(context, plan)
+@pytest.fixture
+def node(new_node):
+    return new_node("eu-west/a")
+
+
+def measured(node, pid):
+    node.context.scoreboard.workers[0].header[PID] = pid
+    access_log = RequestLogRule(str(node.context.directory.path.with_name("access.log")))
+    found = host_resources.measure(node.context, replace(node.plans.plan, access_log=access_log))
     # some disks have none
     return [(one.kind, one.where, one.left, one.total) for one in found if one.kind != "inodes"]
 
 
-def test_descriptors_disk_and_memory_of_this_host(tmp_path):
-    found = measured(tmp_path, os.getpid())
+def test_descriptors_disk_and_memory_of_this_host(node):
+    found = measured(node, os.getpid())
     assert [one[:2] for one in found[:3]] == [
         ("descriptors", "worker 1"),
-        ("disk", str(tmp_path)),
+        ("disk", str(node.context.directory.path)),
         ("memory", "the host"),
     ]
     limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -37,11 +41,11 @@ def test_descriptors_disk_and_memory_of_this_host(tmp_path):
     assert all(0 < left <= total for _, _, left, total in found)
 
 
-def test_a_process_that_ended_is_left_out(tmp_path):
-    assert measured(tmp_path, 0)[0][0] == "disk"
+def test_a_process_that_ended_is_left_out(node):
+    assert measured(node, 0)[0][0] == "disk"
 
 
-def test_the_limit_of_a_container_counts_and_its_file_cache_does_not(tmp_path, monkeypatch):
+def test_the_limit_of_a_container_counts_and_its_file_cache_does_not(node, tmp_path, monkeypatch):
     group = tmp_path / "cgroup/system.slice/gslb.service"
     files = {
         tmp_path / "meminfo": "MemTotal: 4096 kB\nMemAvailable: 1024 kB\n",
@@ -56,19 +60,20 @@ def test_the_limit_of_a_container_counts_and_its_file_cache_does_not(tmp_path, m
     monkeypatch.setattr(host_resources, "PROC", tmp_path)
     monkeypatch.setattr(host_limits, "PROC", tmp_path)
     monkeypatch.setattr(host_limits, "CGROUPS", tmp_path / "cgroup")
-    host, container = measured(tmp_path, 0)[1:]
+    host, container = measured(node, 0)[1:]
     assert host == ("memory", "the host", MIB, 4 * MIB)
     assert container == ("memory", "its control group", 40 * MIB, 100 * MIB)
     (group / "memory.max").write_text("max\n")
-    assert len(measured(tmp_path, 0)) == 2
+    assert len(measured(node, 0)) == 2
 
 
-def test_a_shortage_is_logged_when_it_begins(caplog):
-    monitor = host_resources.HostMonitor(SimpleNamespace(node="edge-1"), plans=None)
+def test_a_shortage_is_logged_when_it_begins(new_node, caplog):
+    edge = new_node()
+    monitor = host_resources.HostMonitor(edge.context, edge.plans)
     for left_mib in (200, 20, 10, 200, 30):
         monitor.update([Supply("memory", "the host", left_mib * MIB, 500 * MIB)])
     assert caplog.messages == [
         f"edge-1: {percent} % of the memory of the host is left; add memory, or use fewer workers"
         for percent in (4, 6)
     ]
-    assert [problem.rule for problem in monitor.find_problems(None)] == ["resource_shortage"]
+    assert [problem.rule for problem in monitor.find_problems(snapshot())] == ["resource_shortage"]

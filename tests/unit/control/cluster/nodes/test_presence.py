@@ -1,15 +1,11 @@
 """What a node knows of those that should run."""
 
-from types import SimpleNamespace
-
 import pytest
 
-from gslb.config.load import load
-from gslb.control.cluster.members import ALIVE_S, FORGET_S, Members
+from gslb.control.cluster.members import ALIVE_S, FORGET_S
 from gslb.control.cluster.nodes import presence as node_presence
 from gslb.control.cluster.nodes.presence import NodePresence
 from tests.support.members import hear
-from tests.support.sandbox import Sandbox
 from tests.support.snapshots import snapshot
 
 REGIONS = "ap-south", "eu-west", "us-east"
@@ -18,14 +14,11 @@ REGIONS = "ap-south", "eu-west", "us-east"
 class Edge:
     """edge-1, which has reports of edge-2 and a node of each region at 0 s."""
 
-    def __init__(self, folder, monkeypatch):
-        box = Sandbox(folder)
-        box.add_edge("edge-2")
+    def __init__(self, node, monkeypatch):
         self.now = 0.0
-        self.members = Members("edge-1", has_store=True)
+        self.members = node.members
         self.members.connected_at = 0.0
-        plans = SimpleNamespace(config=load(box.config, environment={}))
-        self.presence = NodePresence(plans, self.members)
+        self.presence = NodePresence(node.plans, self.members)
         monkeypatch.setattr(node_presence.time, "monotonic", lambda: self.now)
         self.receive("edge-2")
         for region in REGIONS:
@@ -45,8 +38,8 @@ class Edge:
 
 
 @pytest.fixture
-def edge(tmp_path, monkeypatch):
-    return Edge(tmp_path, monkeypatch)
+def edge(new_node, monkeypatch):
+    return Edge(new_node(), monkeypatch)
 
 
 def test_a_node_that_says_that_it_stops_is_missing_at_once_until_it_starts(edge):

@@ -1,23 +1,21 @@
 """A worker that does not serve, or serves by an older state, is reported after a moment."""
 
-from types import SimpleNamespace
-
 import pytest
 
 from gslb.control.cluster.nodes.worker_monitor import REPORTED_AFTER_S, WorkerMonitor
-from gslb.runtime.shared_memory import PLAN_GENERATION, READY, STATUS_NUMBER, Scoreboard
+from gslb.runtime.shared_memory import PLAN_GENERATION, READY, STATUS_NUMBER
 
 LATE = REPORTED_AFTER_S + 1
 
 
 @pytest.fixture
-def node():
+def node(new_node):
     """The headers of control and two workers, all up to date, and the monitor."""
-    scoreboard = Scoreboard(3, counter_cells=4)
-    headers = [row.header for row in scoreboard.rows]
+    context = new_node("eu-west/a").context
+    headers = [row.header for row in context.scoreboard.rows]
     for header in headers:
         header[READY], header[PLAN_GENERATION], header[STATUS_NUMBER] = 1, 5, 40
-    return WorkerMonitor(SimpleNamespace(node="edge-1", scoreboard=scoreboard)), headers
+    return WorkerMonitor(context), headers
 
 
 @pytest.mark.parametrize(

@@ -1,12 +1,8 @@
 """Reports between this node and its parts: what one part or one other node does wrong stops no other."""
 
-from types import SimpleNamespace
-
 from gslb.control.cluster.sync.component import LOGGED_NODES_MAX, ReportSync
-from gslb.model.regions import UNKNOWN_HOST
 from gslb.runtime.component import Component
-from gslb.runtime.shared_memory import CLOCK_WRONG_MS, Scoreboard
-from tests.support.node_clock import clock_fields
+from gslb.runtime.shared_memory import CLOCK_WRONG_MS
 
 
 class Careless(Component):
@@ -19,42 +15,25 @@ class Good(Component):
         return {"good": 1}
 
 
-def start(parts=()):
-    config = SimpleNamespace(
-        cluster="c",
-        regions={},
-        edges={},
-        zones={},
-        secrets=SimpleNamespace(cluster=()),
-        state=SimpleNamespace(redis=[], require_signatures=False),
-    )
-    directory = SimpleNamespace(raise_incarnation=lambda *_: 1)
-    context = SimpleNamespace(
-        role="edge",
-        name="edge-1",
-        node="edge-1",
-        directory=directory,
-        scoreboard=Scoreboard(1),
-        **clock_fields(),
-    )
-    plans = SimpleNamespace(config=config, plan=SimpleNamespace(own_host=UNKNOWN_HOST))
-    return context, ReportSync(context, plans, parts)
+def start(node, parts=()):
+    return ReportSync(node.context, node.plans, parts)
 
 
-def test_a_failing_component_stops_no_other():
-    _, sync = start([Careless(), Good()])
+def test_a_failing_component_stops_no_other(new_node):
+    sync = start(new_node(), [Careless(), Good()])
     assert sync._report() == {"good": 1}
 
 
-def test_invalid_values_do_not_flood_the_log(caplog):
-    _, sync = start()
+def test_invalid_values_do_not_flood_the_log(new_node, caplog):
+    sync = start(new_node())
     for number in range(100):
         sync.sync.inbox.invalid.send(f"edge-{number // 2}", "traffic", 1)
     assert len(caplog.records) == LOGGED_NODES_MAX
 
 
-def test_a_clock_that_most_others_call_wrong_stays_wrong_when_they_are_lost(monkeypatch):
-    context, sync = start()
+def test_a_clock_that_most_others_call_wrong_stays_wrong_when_they_are_lost(new_node, monkeypatch):
+    node = new_node()
+    context, sync = node.context, start(node)
     seen = {"has_peers": False, "ahead": (0.0, 0.0)}
     monkeypatch.setattr(sync.sync.replays, "recent_senders", lambda _now: seen["has_peers"])
     monkeypatch.setattr(sync.sync.replays, "clock_ahead_s", lambda _now, _clock_s: seen["ahead"])

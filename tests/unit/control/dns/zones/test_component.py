@@ -6,9 +6,9 @@ What it accepts from the reports of other edges, and that it waits for them.
 import asyncio
 import dataclasses
 import itertools
+import socket
 import sys
 import time
-from types import SimpleNamespace
 
 import dns.name
 import dns.tsig
@@ -17,9 +17,11 @@ import pytest
 
 from gslb.common.resolver.names import ResolvedName
 from gslb.control.cluster.members import ALIVE_S, Members
+from gslb.control.dns.dnssec.keys import DnssecKeys
 from gslb.control.dns.dnssec.signing import ZoneSigning
 from gslb.control.dns.zones import component as update_control
 from gslb.control.dns.zones.component import UpdateControl
+from gslb.control.health.target_names import TargetNames
 from gslb.edge.dns.responder import Responder
 from gslb.edge.dns.updates.message import parse_update
 from gslb.edge.dns.updates.records import RECORDS_MAX, Change, DynamicRecords
@@ -35,11 +37,11 @@ from gslb.model import (
 )
 from gslb.node.worker.update_relay import UpdateRelay
 from gslb.runtime.messages import DnsUpdate, DnsUpdateAnswer, LostUpdates
+from gslb.runtime.publisher import Publisher
 from gslb.steering.geo.locate import Locator
-from gslb.store.directory import StateDirectory
 from tests.support.counters import local_counters
+from tests.support.manual_clock import ManualClock
 from tests.support.members import hear
-from tests.support.node_clock import clock_fields
 from tests.support.zones import make_zone
 
 OWNER = encode_name("_acme-challenge.example.com.")
@@ -48,29 +50,21 @@ OWNER = encode_name("_acme-challenge.example.com.")
 @pytest.fixture(autouse=True)
 def _work_takes_no_time(monkeypatch):
     """Nothing waits for its turn because the machine is slow; see `slow_disk`."""
-    monkeypatch.setattr(
-        "gslb.control.dns.zones.update_queue.time",
-        SimpleNamespace(monotonic=lambda: 0.0, thread_time=lambda: 0.0),
-    )
+    monkeypatch.setattr("gslb.control.dns.zones.update_queue.time", ManualClock())
 
 
 def now_ms():
     return int(time.time() * 1000)
 
 
-def control(folder, publisher=None, redis=(), node="edge-1"):
-    context = SimpleNamespace(
-        node=node,
-        role="edge",
-        directory=StateDirectory(folder, node),
-        scoreboard=SimpleNamespace(rows=[]),
-        **clock_fields(),
-    )
-    edges = dict.fromkeys(("edge-1", "edge-2") if redis else ())
-    config = SimpleNamespace(state=SimpleNamespace(redis=redis), edges=edges)
-    plans = SimpleNamespace(config=config)
-    signing = ZoneSigning(context, plans, publisher, None, None, dict, lambda: None)
+def control(new_node, redis=(), node="edge-1"):
+    """The component of a single edge or, with Redis, of one of two."""
+    edge = new_node(node, state={"redis": redis}) if redis else new_node(node, edges={})
+    context, plans, publisher = edge.context, edge.plans, RecordingPublisher()
     members = Members(node, has_store=bool(redis))
+    keys = DnssecKeys(context, plans, members)
+    names = TargetNames(context, plans, lambda _: None)
+    signing = ZoneSigning(context, plans, publisher, keys, names, dict, lambda: None)
     return UpdateControl(context, plans, publisher, lambda: None, members, signing, lambda: "")
 
 
@@ -82,9 +76,9 @@ def receive(component, report, node="edge-2", *, age_s=0.0, signed=True):
     ("node", "signed", "is_accepted"),
     [("edge-2", True, True), ("edge-2", False, False), ("eu/a", True, False)],
 )
-def test_only_signed_reports_of_edges_set_records(tmp_path, node, signed, is_accepted):
+def test_only_signed_reports_of_edges_set_records(new_node, node, signed, is_accepted):
     other = DynamicRecords("edge-2")
-    component = control(tmp_path)
+    component = control(new_node)
     component.configure(plan_with_key("_acme-challenge.example.com"))
     other.change(
         "example.com",
@@ -105,11 +99,11 @@ def plan_with_key(name):
     return Plan("test", 1, {}, {}, {zone.origin: zone})
 
 
-def test_a_record_of_another_edge_is_served_before_its_key_is_configured_here(tmp_path):
+def test_a_record_of_another_edge_is_served_before_its_key_is_configured_here(new_node):
     other = DynamicRecords("edge-2")
     change = [Change(OWNER, 16, b"\3one", 60)]
     other.change("example.com", change, lifetime_ms=60_000, signed_s=1, now_ms=now_ms())
-    component = control(tmp_path)
+    component = control(new_node)
     component.configure(plan_with_key("other.example.com"))
     receive(component, {"updates": other.rows()})
     assert OWNER in component.zones()["example.com"].names
@@ -119,29 +113,28 @@ KEY = UpdateKey("k", "hmac-sha256", b"x" * 32, ("x.example.com",), frozenset({16
 NOW_S = 1_800_000_000
 
 
-class Publisher:
-    """No worker; what it is sent as an answer."""
+class RecordingPublisher(Publisher):
+    """Records the answers to updates."""
 
     def __init__(self):
-        self.slots = []
-        self.number = 1
+        super().__init__()
         self.results = []
         self.reasons = []
 
-    def send_to(self, _, answer):
+    def send_to(self, slot, answer):
         self.results.append(answer.result)
         self.reasons.append(answer.reason)
+        return super().send_to(slot, answer)
 
 
-def serving(folder):
+def serving(new_node, node="edge-1"):
     """A control whose zone takes updates, and its answers."""
-    publisher = Publisher()
-    component = control(folder, publisher)
+    component = control(new_node, node=node)
     zone = dataclasses.replace(
         make_zone("example.com", {"ns1.example.com": ("127.0.0.1",)}), updates=(KEY,)
     )
     component.configure(Plan("test", 1, {}, {}, {zone.origin: zone}))
-    return component, publisher.results
+    return component, component._publisher.results
 
 
 def update(value, name="x", source="192.0.2.9", key="k"):
@@ -152,17 +145,17 @@ def update(value, name="x", source="192.0.2.9", key="k"):
     return DnsUpdate(parse_update(wire), source, "example.com", key, value.encode(), NOW_S)
 
 
-async def test_an_edge_that_is_alive_but_does_not_serve_it_makes_it_servfail(tmp_path, monkeypatch):
+async def test_an_edge_that_is_alive_but_does_not_serve_it_makes_it_servfail(new_node, monkeypatch):
     monkeypatch.setattr(update_control, "PATIENCE_S", 0.05)
-    component, sent = serving(tmp_path)
+    component, sent = serving(new_node)
     for value in ("alone", "with another", "when it is dead"):
         await component._process_update(1, update(value))
         receive(component, {}, age_s=ALIVE_S + 1 if value == "with another" else 0)
     assert sent == [0, 2, 0]
 
 
-async def test_a_refusal_has_a_reason(tmp_path):
-    component, sent = serving(tmp_path)
+async def test_a_refusal_has_a_reason(new_node):
+    component, sent = serving(new_node)
     await component._process_update(1, update("a", "other"))
     assert sent == [5]
     assert component._publisher.reasons[0].startswith("the key k may not set TXT")
@@ -186,14 +179,14 @@ def test_a_worker_writes_a_line_for_what_control_refuses(caplog):
     assert line.reason == "the key k may not set it"
 
 
-async def test_a_key_that_a_reload_has_removed_is_refused(tmp_path):
-    component, sent = serving(tmp_path)
+async def test_a_key_that_a_reload_has_removed_is_refused(new_node):
+    component, sent = serving(new_node)
     await component._process_update(1, update("a", key="old"))
     assert sent == [5]
 
 
-async def test_an_update_with_which_control_died_is_refused_whichever_worker_sends_it(tmp_path):
-    component, sent = serving(tmp_path)
+async def test_an_update_with_which_control_died_is_refused_whichever_worker_sends_it(new_node):
+    component, sent = serving(new_node)
     await component._process_update(1, update("good"))
     component._receive_lost_updates(1, LostUpdates({b"good": "192.0.2.9", b"deadly": "192.0.2.9"}))
     await component._process_update(2, update("deadly"))
@@ -202,15 +195,15 @@ async def test_an_update_with_which_control_died_is_refused_whichever_worker_sen
     assert len(component.zones()["example.com"].names[encode_name("x.example.com.")][16][1]) == 1
 
 
-async def test_at_the_limit_updates_are_refused_at_once(tmp_path, monkeypatch):
+async def test_at_the_limit_updates_are_refused_at_once(new_node, monkeypatch):
     monkeypatch.setattr(update_control, "TASKS_MAX", 0)
-    component, sent = serving(tmp_path)
+    component, sent = serving(new_node)
     component._receive_update(1, update("a"))
     assert sent == [2]
 
 
-async def test_an_unexpected_error_is_answered_too(tmp_path, monkeypatch, caplog):
-    component, sent = serving(tmp_path)
+async def test_an_unexpected_error_is_answered_too(new_node, monkeypatch, caplog):
+    component, sent = serving(new_node)
     monkeypatch.setattr(component._records, "change", None)
     await component._process_update(1, update("a"))
     monkeypatch.undo()
@@ -224,7 +217,7 @@ async def test_an_unexpected_error_is_answered_too(tmp_path, monkeypatch, caplog
 
 def slow_disk(component, monkeypatch, save_s):
     """Only saving takes time for the queue. Returns how many records each saved version has."""
-    clock = SimpleNamespace(now=0.0)
+    clock = ManualClock()
     saved = []
     save = component._save
 
@@ -234,15 +227,12 @@ def slow_disk(component, monkeypatch, save_s):
         return save()
 
     monkeypatch.setattr(component, "_save", slow_save)
-    monkeypatch.setattr(
-        "gslb.control.dns.zones.update_queue.time",
-        SimpleNamespace(monotonic=lambda: clock.now, thread_time=lambda: 0.0),
-    )
+    monkeypatch.setattr("gslb.control.dns.zones.update_queue.time", clock)
     return saved
 
 
-async def test_a_burst_of_updates_is_saved_once(tmp_path, monkeypatch):
-    component, sent = serving(tmp_path)
+async def test_a_burst_of_updates_is_saved_once(new_node, monkeypatch):
+    component, sent = serving(new_node)
     saved = slow_disk(component, monkeypatch, 0.0)
     await asyncio.gather(
         *(component._process_update(1, update(str(number))) for number in range(100))
@@ -250,12 +240,11 @@ async def test_a_burst_of_updates_is_saved_once(tmp_path, monkeypatch):
     assert (sent, saved) == ([0] * 100, [100])
 
 
-async def test_a_busy_host_does_not_make_batches_smaller(tmp_path, monkeypatch):
-    component, sent = serving(tmp_path)
+async def test_a_busy_host_does_not_make_batches_smaller(new_node, monkeypatch):
+    component, sent = serving(new_node)
     saved = slow_disk(component, monkeypatch, 0.0)
     wall_clock = itertools.count(0.0, 0.02)  # other processes run between any two readings
-    clocks = SimpleNamespace(monotonic=lambda: next(wall_clock), thread_time=lambda: 0.0)
-    monkeypatch.setattr("gslb.control.dns.zones.update_queue.time", clocks)
+    monkeypatch.setattr(ManualClock, "monotonic", lambda _: next(wall_clock))
     await asyncio.gather(
         *(component._process_update(1, update(str(number))) for number in range(20))
     )
@@ -277,10 +266,10 @@ def fill(component, count):
     component._rebuild_zones()
 
 
-def test_the_work_for_an_update_does_not_depend_on_the_other_records(tmp_path):
+def test_the_work_for_an_update_does_not_depend_on_the_other_records(new_node):
     def count_calls(records):
         """Counts the function calls for the last ten updates of a batch."""
-        component, _ = serving(tmp_path / str(records))
+        component, _ = serving(new_node, f"edge-{records}")
         fill(component, records)
         updates = [update(str(number)) for number in range(11)]
         calls = itertools.count()
@@ -299,8 +288,8 @@ def test_the_work_for_an_update_does_not_depend_on_the_other_records(tmp_path):
     assert count_calls(2000) < 2 * count_calls(1)
 
 
-async def test_at_the_limit_of_records_the_refusal_names_the_limit_and_the_remedy(tmp_path):
-    component, sent = serving(tmp_path)
+async def test_at_the_limit_of_records_the_refusal_names_the_limit_and_the_remedy(new_node):
+    component, sent = serving(new_node)
     fill(component, RECORDS_MAX - 1)
     await component._process_update(1, update("the last one"))
     await component._process_update(1, update("one too many"))
@@ -309,11 +298,11 @@ async def test_at_the_limit_of_records_the_refusal_names_the_limit_and_the_remed
     assert "`lifetime`" in component._publisher.reasons[1]
 
 
-async def test_updates_wait_for_the_report_of_another_edge_without_polling(tmp_path, monkeypatch):
+async def test_updates_wait_for_the_report_of_another_edge_without_polling(new_node, monkeypatch):
     monkeypatch.setattr(update_control, "POLL_S", 0.0)
     monkeypatch.setattr(update_control, "RECHECK_S", 600.0)
     monkeypatch.setattr(update_control, "PATIENCE_S", 600.0)
-    component, sent = serving(tmp_path)
+    component, sent = serving(new_node)
     receive(component, {}, age_s=-600)
     checks = []
     behind = component._lagging_edges
@@ -336,22 +325,25 @@ async def test_updates_wait_for_the_report_of_another_edge_without_polling(tmp_p
 
 @pytest.mark.parametrize(("refusals", "tries"), [(3, 4), (1000, update_control.RESENDS_MAX + 1)])
 async def test_an_answer_is_sent_again_to_a_worker_that_is_behind(
-    tmp_path, monkeypatch, refusals, tries
+    new_node, monkeypatch, refusals, tries
 ):
-    component, _ = serving(tmp_path)
+    component, _ = serving(new_node)
     answers = []
-    component._publisher.slots = [1]
+    ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+    component._publisher.join(1, ours)
     component._publisher.send_to = lambda _, answer: (
         answers.append(answer) or len(answers) > refusals
     )
     monkeypatch.setattr(update_control, "RESEND_S", 0.0)
     await component._process_update(1, update("a", "other"))
     await asyncio.gather(*component._tasks)
+    component._publisher.close()
+    theirs.close()
     assert len(answers) == tries
 
 
-async def test_an_update_sees_those_before_it_in_its_batch(tmp_path, monkeypatch):
-    component, sent = serving(tmp_path)
+async def test_an_update_sees_those_before_it_in_its_batch(new_node, monkeypatch):
+    component, sent = serving(new_node)
     slow_disk(component, monkeypatch, 0.0)
     message = dns.update.UpdateMessage("example.com")
     message.absent("x")
@@ -362,8 +354,8 @@ async def test_an_update_sees_those_before_it_in_its_batch(tmp_path, monkeypatch
     assert sorted(sent) == [0, YXDOMAIN]
 
 
-async def test_a_batch_that_cannot_be_saved_changes_nothing(tmp_path, monkeypatch):
-    component, sent = serving(tmp_path)
+async def test_a_batch_that_cannot_be_saved_changes_nothing(new_node, monkeypatch):
+    component, sent = serving(new_node)
     monkeypatch.setattr(component, "_save", lambda: False)
     await asyncio.gather(
         component._process_update(1, update("a")), component._process_update(1, update("b"))
@@ -371,9 +363,9 @@ async def test_a_batch_that_cannot_be_saved_changes_nothing(tmp_path, monkeypatc
     assert (sent, component.zones()) == ([2, 2], {})
 
 
-async def test_other_work_has_its_turn_in_a_flood_and_so_has_another_key(tmp_path, monkeypatch):
+async def test_other_work_has_its_turn_in_a_flood_and_so_has_another_key(new_node, monkeypatch):
     monkeypatch.setattr("gslb.control.dns.zones.update_queue.TURN_S", 0.0)
-    component, sent = serving(tmp_path)
+    component, sent = serving(new_node)
     saved = slow_disk(component, monkeypatch, 0.0)
     updates = [*(update(str(number)) for number in range(10)), update("last", key="another")]
     flood = asyncio.gather(*(component._process_update(1, wire) for wire in updates))
@@ -386,11 +378,11 @@ async def test_other_work_has_its_turn_in_a_flood_and_so_has_another_key(tmp_pat
 
 
 async def test_control_pauses_after_a_batch_and_refuses_what_has_waited_too_long(
-    tmp_path, monkeypatch
+    new_node, monkeypatch
 ):
     monkeypatch.setattr("gslb.control.dns.zones.update_queue.TURN_S", 0.0)
     monkeypatch.setattr("gslb.control.dns.zones.update_queue.WAIT_MAX_S", 0.025)
-    component, sent = serving(tmp_path)
+    component, sent = serving(new_node)
     saved = slow_disk(component, monkeypatch, 0.01)
     loop = asyncio.get_running_loop()
     pauses_s = []
@@ -406,8 +398,8 @@ async def test_control_pauses_after_a_batch_and_refuses_what_has_waited_too_long
     assert "too many updates" in component._publisher.reasons[-1], "the worker logs this"
 
 
-async def test_a_flood_at_another_edge_is_merged_within_the_share_of_updates(tmp_path, monkeypatch):
-    component, _ = serving(tmp_path)
+async def test_a_flood_at_another_edge_is_merged_within_the_share_of_updates(new_node, monkeypatch):
+    component, _ = serving(new_node)
     saved = slow_disk(component, monkeypatch, 0.01)
     other = DynamicRecords("edge-2")
     timers = []
@@ -429,11 +421,9 @@ async def test_a_flood_at_another_edge_is_merged_within_the_share_of_updates(tmp
 # Serials
 
 
-async def test_serials_come_from_the_disk_or_from_other_edges(tmp_path):
+async def test_serials_come_from_the_disk_or_from_other_edges(new_node):
     plan = plan_with_key("x.example.com")
-    first, other = (
-        control(tmp_path / name, redis=["redis://127.0.0.1"]) for name in ("first", "other")
-    )
+    first, other = (control(new_node, ["redis://127.0.0.1"], name) for name in ("edge-1", "edge-2"))
     first.configure(plan)
     assert not first.has_serials()
     serial = first.zones()["example.com"].serial
@@ -442,20 +432,19 @@ async def test_serials_come_from_the_disk_or_from_other_edges(tmp_path):
     receive(first, first.report(), signed=False)
     assert first.zones() is same, "nothing has changed"
 
-    first._context.directory.close()
-    again = control(tmp_path / "first", redis=["redis://127.0.0.1"])
+    again = control(new_node, redis=["redis://127.0.0.1"])
     again._context.directory.restore("dns-updates", again._restore)
     again.configure(plan)
     assert again.has_serials() and again.zones()["example.com"].serial == serial
 
     other.configure(plan)
-    receive(other, first.report(), signed=False)
+    receive(other, first.report(), "edge-1", signed=False)
     assert other.has_serials() and other.zones()["example.com"].serial == serial
 
 
-def with_alias(folder, address, node="edge-1", redis=("redis://127.0.0.1",)):
+def with_alias(new_node, address, node="edge-1", redis=("redis://127.0.0.1",)):
     """An edge whose zone has secondaries, and an ALIAS target with this address."""
-    component = control(folder, redis=redis, node=node)
+    component = control(new_node, redis=redis, node=node)
     zone = make_zone(
         "example.com",
         {"ns.example.net": ()},
@@ -482,9 +471,9 @@ def resolve_to(component, address, now):
 
 
 @pytest.mark.parametrize("signed", [True, False])
-def test_only_signed_reports_of_edges_give_secondaries_addresses(tmp_path, signed):
-    first = with_alias(tmp_path / "1", "192.0.2.1")
-    second = with_alias(tmp_path / "2", "192.0.2.2", "edge-2")
+def test_only_signed_reports_of_edges_give_secondaries_addresses(new_node, signed):
+    first = with_alias(new_node, "192.0.2.1")
+    second = with_alias(new_node, "192.0.2.2", "edge-2")
     receive(second, first.report(), "edge-1", signed=signed)
     receive(first, second.report(), signed=signed)
     first_zone, second_zone = (edge.zones()["example.com"] for edge in (first, second))
@@ -494,9 +483,9 @@ def test_only_signed_reports_of_edges_give_secondaries_addresses(tmp_path, signe
     )
 
 
-def test_all_follow_the_longest_running_edge_unless_it_is_isolated_or_silent(tmp_path):
-    old = with_alias(tmp_path / "1", "192.0.2.1", "edge-2")
-    new = with_alias(tmp_path / "2", "192.0.2.2")
+def test_all_follow_the_longest_running_edge_unless_it_is_isolated_or_silent(new_node):
+    old = with_alias(new_node, "192.0.2.1", "edge-2")
+    new = with_alias(new_node, "192.0.2.2")
 
     def follows():
         return new.zones()["example.com"].view == old.zones()["example.com"].view
@@ -509,8 +498,8 @@ def test_all_follow_the_longest_running_edge_unless_it_is_isolated_or_silent(tmp
     assert not follows()
 
 
-def test_a_new_address_of_an_alias_target_raises_the_serial_also_without_redis(tmp_path):
-    component = with_alias(tmp_path, "192.0.2.1", redis=())
+def test_a_new_address_of_an_alias_target_raises_the_serial_also_without_redis(new_node):
+    component = with_alias(new_node, "192.0.2.1", redis=())
     before = component.zones()["example.com"].serial
     resolve_to(component, "192.0.2.2", 100.0)
     assert component.zones()["example.com"].serial > before > 0
