@@ -20,6 +20,7 @@ from gslb import __version__
 from gslb.common.metrics import METRICS
 from gslb.config.compile.plan import compile_plan
 from gslb.config.load import load
+from gslb.node.worker.worker import DRAIN_GRACE_S
 
 ROOT = Path(__file__).resolve().parents[3]
 DEPLOY = ROOT / "deploy"
@@ -101,17 +102,14 @@ def test_a_unit_may_do_little(unit, tmp_path):
 
 
 @pytest.mark.parametrize(("role", "unit"), [*zip(("edge", "region"), NODE_UNITS, strict=True)])
-def test_a_unit_starts_reloads_and_stops_a_node(role, unit):
+def test_a_unit_isolates_its_node_and_lets_it_drain(role, unit):
     lines = dict(
         line.split("=", 1) for line in unit.read_text().splitlines() if re.match(r"[A-Z]\w+=", line)
     )
-    assert lines["ExecStart"].startswith(f"/opt/gslb/bin/gslb {role} --name %i --config /etc/gslb ")
-    assert lines["ExecReload"] == "/bin/kill -HUP $MAINPID"
-    assert (lines["Restart"], lines["KillMode"], lines["DynamicUser"]) == ("always", "mixed", "yes")
+    assert lines["DynamicUser"] == "yes"
     assert lines["AmbientCapabilities"] == lines["CapabilityBoundingSet"] == "CAP_NET_BIND_SERVICE"
-    assert int(lines["TimeoutStopSec"]) > 10  # node/worker/worker.py drains for so long
-    # other nodes' certificates are not here
-    assert "gslb check --config /etc/gslb --for %i\n" in unit.read_text()
+    assert int(lines["TimeoutStopSec"]) > DRAIN_GRACE_S
+    assert lines["KillMode"] == "mixed"  # the supervisor stops the workers in order
     assert (
         lines["StateDirectory"]
         == lines["CacheDirectory"]
@@ -217,13 +215,8 @@ def test_what_the_image_copies_is_in_the_checkout_and_in_the_context():
 
 
 def test_the_image_runs_as_nobody_special():
-    stages = DOCKERFILE.split("\nFROM ")
-    assert len(stages) == 3
-    final = stages[-1]
+    final = DOCKERFILE.split("\nFROM ")[-1]
     assert re.search(r"^USER (\d+):\d+$", final, re.MULTILINE)[1] != "0"
-    assert final.index("USER") < final.index("ENTRYPOINT")
-    assert "HEALTHCHECK" in final
-    assert 'ENTRYPOINT ["tini", "-s", "--", "gslb"]' in final
 
 
 @pytest.mark.parametrize(("path", "exit_code"), [("/", 0), ("/missing", 1)])

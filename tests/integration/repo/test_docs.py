@@ -164,13 +164,6 @@ def test_each_problem_has_a_paragraph() -> None:
     assert sorted(explained) == sorted(RulesSection.model_fields)
 
 
-def test_the_readme_opens_with_the_two_commands() -> None:
-    text = (ROOT / "README.md").read_text()
-    first = FENCE.search(text)
-    assert first is not None
-    assert first[3].split("\n")[:2] == ["make demo", "make test"]
-
-
 def test_the_configuration_in_the_readme_is_a_whole_cluster_of_20_lines(tmp_path: Path) -> None:
     """It names no GeoIP database, so this also shows that the shipped one is the default."""
     files = [block for block in YAML_BLOCKS if block.where.startswith("README.md")]

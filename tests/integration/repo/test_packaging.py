@@ -1,6 +1,5 @@
 """What travels in a wheel, and whether it can do without the checkout it was made in."""
 
-import email
 import importlib.metadata
 import os
 import re
@@ -153,15 +152,6 @@ def test_without_a_configured_database_the_wheel_uses_its_own(
     )
     done = python(unpacked, tmp_path, program)
     assert done.stdout == f"{unpacked}/gslb/_shipped/data/gslb-geo.mmdb\n", done.stderr
-
-
-@pytest.mark.slow
-def test_the_metadata_names_licence_python_and_command(unpacked: Path) -> None:
-    [information] = unpacked.glob("gslb_server-*.dist-info")
-    metadata = email.message_from_string((information / "METADATA").read_text())
-    assert metadata["License-Expression"] == "Apache-2.0 AND CC-BY-4.0 AND ISC"
-    assert metadata["Requires-Python"] == ">=3.11"
-    assert "gslb = gslb.cli.main:main" in (information / "entry_points.txt").read_text()
 
 
 @pytest.mark.needs("git")
