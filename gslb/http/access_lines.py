@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from itertools import chain, groupby
+from types import NoneType
 from typing import Any, NamedTuple
 
 from gslb.common.request_logs import line_format as kinds
@@ -59,7 +60,7 @@ class Details(NamedTuple):
 # One request and its response. It is a plain tuple, because one is created for each request.
 AccessRecord = tuple[
     float,  # when it ended, as Unix time
-    int | bytes | Details,  # the request's number (b"" if it has none), or its details
+    int | Details | None,  # the request's number, its details, or None for a plain redirect
     bytes,  # the client's address
     bytes,  # the method
     str,  # the Host field
@@ -84,8 +85,7 @@ class AccessLines:
 
     Args:
         template: "json", "json_extended", or a template with FIELDS and variables.
-        id_prefix: Precedes a request's number to form its ID. None if requests have no IDs and go
-            to no server.
+        id_prefix: Precedes a request's number to form its ID.
 
     Attributes:
         has_variables: Whether the lines have variables that are not among FIELDS.
@@ -94,7 +94,7 @@ class AccessLines:
         ValueError: If the template is invalid, with a message for its author.
     """
 
-    def __init__(self, template: str, id_prefix: bytes | None = None) -> None:
+    def __init__(self, template: str, id_prefix: bytes = b"") -> None:
         if template == kinds.JSON:
             template = json_template(FIELDS)
         elif template == JSON_EXTENDED:
@@ -110,13 +110,17 @@ class AccessLines:
         self.has_variables = bool(variables)
         self._variables_bytes_max = CLIENT_BYTES_MAX - (VALUE_BYTES_MAX if "target" in used else 0)
 
-        usual = {**FIELDS, "reason": "", "tries": "0", "retry_seconds": "0", "region_retry": ""}
-        usual |= dict.fromkeys(variables, "")
-        if id_prefix is not None:
-            usual |= {"request_id": id_prefix.decode("ascii") + kinds.HEXADECIMAL, "tries": "1"}
-        self._usual_format = LineFormat(template, usual)
+        plain = {**FIELDS, "reason": "", "retry_seconds": "0", "region_retry": ""}
+        plain |= dict.fromkeys(variables, "")
+        served = plain | {"request_id": id_prefix.decode("ascii") + kinds.HEXADECIMAL, "tries": "1"}
+        redirected = plain | {"request_id": kinds.EMPTY, "tries": "0"}
+        # The format of a record without `Details` depends on what it has in their place.
+        self._plain_formats: dict[type, LineFormat] = {
+            int: LineFormat(template, served),
+            NoneType: LineFormat(template, redirected),
+        }
         self._detailed_format = LineFormat(template, FIELDS | dict.fromkeys(variables, kinds.TEXT))
-        self.width = self._usual_format.width
+        self.width = self._plain_formats[int].width
 
     def with_variables(self, details: Details, request: RequestVariables) -> Details:
         """Add the escaped values of the template's variables."""
@@ -138,12 +142,13 @@ class AccessLines:
         for column in (_HOST, _POOL, _SERVER):
             values[column :: self.width] = map(str.encode, values[column :: self.width])
         values[:: self.width] = _format_times(values[:: self.width])
-        if Details in map(type, values[_DETAILS :: self.width]):
+        kind, *other_kinds = set(map(type, values[_DETAILS :: self.width]))
+        if other_kinds or kind is Details:
             return self._format_mixed(values)
-        return self._usual_format(values)
+        return self._plain_formats[kind](values)
 
     def _format_mixed(self, values: Sequence[Any]) -> bytes:
-        """Format a batch in which some records have `Details`, keeping their order."""
+        """Format a batch with `Details` or with several kinds of records, keeping their order."""
         texts: list[bytes] = []
         records = zip(*[iter(values)] * self.width, strict=True)
         for kind, group in groupby(records, lambda record: type(record[_DETAILS])):
@@ -151,7 +156,7 @@ class AccessLines:
                 expanded = [value for record in group for value in self._expand(*record)]
                 texts.append(self._detailed_format(expanded))
             else:
-                texts.append(self._usual_format([*chain.from_iterable(group)]))
+                texts.append(self._plain_formats[kind]([*chain.from_iterable(group)]))
         return b"".join(texts)
 
     def _expand(self, time: bytes, details: Details, *others: Any) -> tuple[Any, ...]:

@@ -28,6 +28,7 @@ INTEGER = "%d"
 HEXADECIMAL = "%x"
 SECONDS = "%.6f"
 TIME = "%b"
+EMPTY = "%.0a"  # takes any value, and writes nothing
 
 needs_escaping = re.compile(rb'["\\\x00-\x1f\x7f-\xff]').search  # whether a value must be escaped
 

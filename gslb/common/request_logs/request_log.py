@@ -19,7 +19,7 @@ from pathlib import Path
 from queue import SimpleQueue
 from typing import Any, Generic, NamedTuple, Protocol, TypeVar
 
-from gslb.common.tasks import keep_thread
+from gslb.common.tasks import Contained, keep_thread
 from gslb.common.telemetry import Cells, Counters
 from gslb.model import RequestLogRule
 
@@ -51,6 +51,7 @@ FILE_MODE = 0o640
 
 # A write of up to this size to a pipe is never interleaved with those of other processes.
 PIPE_BYTES = select.PIPE_BUF
+IOV_MAX = 1024  # the most texts that `writev` takes
 _STDOUT = 1
 
 log = logging.getLogger("gslb.worker")
@@ -68,6 +69,7 @@ class Formatter(Protocol):
 
 
 Lines = TypeVar("Lines", bound=Formatter)
+Record = TypeVar("Record", bound=tuple[object, ...])  # what the formatter expects
 
 
 class _Batch(NamedTuple):
@@ -78,7 +80,7 @@ class _Batch(NamedTuple):
     lines: int
 
 
-class RequestLog(Generic[Lines]):
+class RequestLog(Generic[Lines, Record]):
     """Collects the records of one log in one worker, and writes them in the background.
 
     Callers pass each record to ``add``. A timer formats the records in batches, and hands the lines
@@ -105,7 +107,7 @@ class RequestLog(Generic[Lines]):
 
         # The values of all records share one list, because a list for each would cost more.
         self._record_values: list[Any] = []
-        self.add = self._record_values.extend
+        self.add: Callable[[Record], None] = self._record_values.extend
 
         # These lines are formatted, but haven't been passed to the thread yet.
         self._texts: list[bytes] = []
@@ -134,21 +136,31 @@ class RequestLog(Generic[Lines]):
 
     def _format_batch(self) -> None:
         """Format one batch of records, or drop it if the thread is too far behind."""
-        size = BATCH_RECORDS * self.lines.width
-        values = self._record_values[:size]
-        del self._record_values[:size]
-        records = len(values) // self.lines.width
-
+        records = min(BATCH_RECORDS, len(self._record_values) // self.lines.width)
         if self._queued - self._done > PENDING_BYTES_MAX:
             self._dropped_early += records
-        elif records:
-            text = self.lines(values)
-            self._texts.append(text)
-            self._text_bytes += len(text)
-            self._text_lines += records
-            # Handing over at this size also keeps a write within 1024 texts (IOV_MAX).
-            if self._text_bytes >= WRITE_BYTES:
-                self._hand_over()
+        elif records and not self._format(0, records):
+            # A faulty record must not take the others with it.
+            for index in range(records):
+                if not self._format(index, 1):
+                    self._dropped_early += 1
+        del self._record_values[: BATCH_RECORDS * self.lines.width]
+
+    def _format(self, first: int, records: int) -> bool:
+        """Format consecutive records. If one is faulty, report the error and return False."""
+        width = self.lines.width
+        text = None
+        with Contained(f"formatting the {self.name} log"):
+            text = self.lines(self._record_values[first * width : (first + records) * width])
+        if text is None:
+            return False
+
+        self._texts.append(text)
+        self._text_bytes += len(text)
+        self._text_lines += records
+        if self._text_bytes >= WRITE_BYTES:
+            self._hand_over()
+        return True
 
     def _hand_over(self) -> None:
         """Pass the formatted lines to the writer thread."""
@@ -283,7 +295,7 @@ class _LogFile:
             # Write to a regular file without joining the texts, which would cost more than the
             # write.
             if self._is_regular:
-                written_bytes = os.writev(descriptor, texts)
+                written_bytes = os.writev(descriptor, texts[:IOV_MAX])
 
             # Write anything else, or what is left, in whole lines of up to PIPE_BYTES, so that the
             # lines of several workers aren't interleaved.
@@ -344,12 +356,12 @@ class _LogFile:
 
 
 def renewed(
-    log: RequestLog[Lines] | None,
+    log: RequestLog[Lines, Record] | None,
     name: str,
     rule: RequestLogRule | None,
     counters: Counters,
     compile_lines: Callable[[str], Lines],
-) -> RequestLog[Lines] | None:
+) -> RequestLog[Lines, Record] | None:
     """Return the log for a new Plan: the old one, unless its settings have changed.
 
     ``compile_lines`` creates the formatter for a format.

@@ -33,13 +33,21 @@ FIELDS = {
     "bytes": INTEGER,
 }
 
+# One query and its answer. It is a plain tuple, because one is created for each logged query.
+QueryRecord = tuple[
+    float,  # the Unix time
+    str,  # the client's address
+    str,  # the transport
+    bytes,  # the query
+    bytes | None,  # the answer
+]
+
 
 class QueryLines:
     """Turns the records of the query log into lines of text.
 
-    To save time, the server only stores five raw values for each logged query: the Unix time, the
-    client's address, the transport, the query, and the answer or None. The log later calls this
-    object with a batch of them, and only then are the messages parsed.
+    To save time, the server only stores a `QueryRecord` for each logged query. The log later calls
+    this object with a batch of them, and only then are the messages parsed.
 
     Attributes:
         regions: The name of the region of each address, for the field `region`. The owner of the

@@ -38,7 +38,7 @@ from gslb.edge.dns import speedups
 from gslb.edge.dns.connection_set import ConnectionSet
 from gslb.edge.dns.edns import IDLE_TIMEOUT_S
 from gslb.edge.dns.floods.guard import FloodGuard
-from gslb.edge.dns.query_lines import QueryLines
+from gslb.edge.dns.query_lines import QueryLines, QueryRecord
 from gslb.edge.dns.responder import Responder
 from gslb.edge.dns.steered_answers import CacheMissLimitError
 from gslb.edge.dns.wire import is_update
@@ -137,7 +137,7 @@ class SendAnswer(Protocol):
 Relay = Callable[[bytes, str, SendAnswer], None]
 
 
-def logged(respond: Respond, query_log: RequestLog[QueryLines] | None) -> Respond:
+def logged(respond: Respond, query_log: RequestLog[QueryLines, QueryRecord] | None) -> Respond:
     """Wrap `respond`, so that it also writes a sample of the packets to the query log, if any."""
     if query_log is None:
         return respond
@@ -207,7 +207,7 @@ class UdpServer:
         self._loop = loop
         loop.add_reader(self._sock.fileno(), self._drain)
 
-    def log_to(self, query_log: RequestLog[QueryLines] | None) -> None:
+    def log_to(self, query_log: RequestLog[QueryLines, QueryRecord] | None) -> None:
         """Start, change or stop the query log."""
         self.respond = logged(self._responder.respond, query_log)
         self._has_query_log = query_log is not None
@@ -568,7 +568,7 @@ class TcpServer:
         self._sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
         self._opening = keep_running("DNS over TCP", self._open)
 
-    def log_to(self, query_log: RequestLog[QueryLines] | None) -> None:
+    def log_to(self, query_log: RequestLog[QueryLines, QueryRecord] | None) -> None:
         """Start, change or stop the query log."""
         self.respond = logged(self.responder.respond, query_log)
 

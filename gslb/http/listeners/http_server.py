@@ -21,7 +21,7 @@ from typing import cast
 from gslb.common.limit_log import LimitLog
 from gslb.common.request_logs.request_log import RequestLog
 from gslb.errors import HttpError
-from gslb.http.access_lines import AccessLines
+from gslb.http.access_lines import AccessLines, AccessRecord
 from gslb.http.client_address import NOBODY, parse_address
 from gslb.http.listeners.client_connections import ClientConnections
 from gslb.http.listeners.client_socket import LINGER_S, LINGER_TOTAL_S, ClientSocket, peer_address
@@ -93,7 +93,7 @@ class HttpServer:
         self.connections: set[HttpConnection] = set()  # the connections of this server
         self.clients = clients if clients is not None else ClientConnections()
         self.limit_log = limit_log or LimitLog(clock=clock)
-        self.access_log: RequestLog[AccessLines] | None = None
+        self.access_log: RequestLog[AccessLines, AccessRecord] | None = None
         # While the server is draining, connections close after their next response.
         self.draining = False
 

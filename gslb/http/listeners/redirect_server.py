@@ -239,7 +239,7 @@ class RedirectConnection(HttpConnection, ABC):
         log.add(
             (
                 runtime.wall_clock(),
-                details or b"",
+                details,
                 self._logged[1],
                 method,
                 host.decode("ascii").lower(),

@@ -15,7 +15,7 @@ from gslb.common.tasks import keep_running
 from gslb.common.telemetry import Counters
 from gslb.edge.dns.floods.guard import REPORT_INTERVAL_S, FloodGuard
 from gslb.edge.dns.floods.rate_limit import ResponseRateLimiter
-from gslb.edge.dns.query_lines import QueryLines
+from gslb.edge.dns.query_lines import QueryLines, QueryRecord
 from gslb.edge.dns.responder import Responder
 from gslb.edge.dns.server import TcpConnections, TcpServer, UdpServer
 from gslb.model import Plan, World
@@ -57,7 +57,7 @@ class DnsPlane(DataPlane):
         self._transfers = ZoneTransfers(context.unix_s)
         self._limit_log = LimitLog(at_edge=True)
         self._connections: TcpConnections  # initialized in `_open`
-        self._query_log: RequestLog[QueryLines] | None = None
+        self._query_log: RequestLog[QueryLines, QueryRecord] | None = None
         self._workers = max(context.workers, 1)
         self._limiter = ResponseRateLimiter()
         self._guard: FloodGuard  # initialized in `_open`

@@ -16,7 +16,7 @@ from gslb.balancer.routing.rewrite import own_response_edits
 from gslb.common.keepalive import enable_keepalive
 from gslb.common.request_logs.request_log import RequestLog
 from gslb.errors import TlsError
-from gslb.http.access_lines import AccessLines
+from gslb.http.access_lines import AccessLines, AccessRecord
 from gslb.http.listeners.acceptor import ProtocolServer
 from gslb.http.listeners.handshakes import Handshakes, Serve, with_h2c
 from gslb.http.listeners.https_redirect import HttpsRedirect, hop_secrets, hosts_of
@@ -173,7 +173,7 @@ class Listeners:
                 edits = own_response_edits(balancer.response_fields)
                 redirect.edit_response = edits.apply_to_message if edits is not None else None
 
-    def log_to(self, log: RequestLog[AccessLines] | None) -> None:
+    def log_to(self, log: RequestLog[AccessLines, AccessRecord] | None) -> None:
         """Set the access log of the redirects to HTTPS."""
         for redirect in self._redirects.values():
             redirect.access_log = log

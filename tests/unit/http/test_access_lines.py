@@ -1,5 +1,6 @@
 """The lines of the access log: JSON and templates; nothing that a client sends breaks or forges a line."""
 
+import itertools
 import json
 
 import pytest
@@ -78,6 +79,14 @@ def test_a_record_with_details_has_the_same_form():
         1.5,
     )
     assert json.loads(usual) == json.loads(again)
+
+
+def test_every_kind_of_record_can_be_in_a_batch_with_any_other():
+    lines = AccessLines("{request_id} {tries}", b"id-")
+    expected = {255: b"id-ff 1\n", None: b" 0\n", Details(b"other", tries=2): b"other 2\n"}
+    for kinds in itertools.product(expected, repeat=2):
+        records = [(AT, kind, *RECORD[2:]) for kind in kinds]
+        assert formatted(lines, *records) == [expected[kind] for kind in kinds]
 
 
 @pytest.mark.parametrize(

@@ -1,6 +1,7 @@
 """What a listener with `redirect_to_https` does with the requests of our own nodes, and with forged ones."""
 
 import asyncio
+import json
 import time
 from dataclasses import replace
 
@@ -8,8 +9,8 @@ import pytest
 
 from gslb.http import region_hop
 from gslb.http.listeners.https_redirect import HttpsRedirect, hop_secrets
-from gslb.model import KeyPair, Listener, ListenTls
-from tests.support.proxy_harness import plan_of, pool_of, read_head
+from gslb.model import KeyPair, Listener, ListenTls, RequestLogRule
+from tests.support.proxy_harness import plan_of, pool_of, read_head, until
 from tests.support.steady_loop import now_s
 
 SECRET = b"shared"
@@ -27,10 +28,11 @@ async def listen(start):
     """Starts a region with one server, and returns the port of its redirect."""
     stops = []
 
-    async def make(server, listeners=()):
-        plan = replace(plan_of(pool_of([server])), session_secret=SECRET)
+    async def make(server, listeners=(), access_log=None):
+        plan = replace(plan_of(pool_of([server])), session_secret=SECRET, access_log=access_log)
         running = await start(plan)
         redirect = HttpsRedirect(lambda _: None, running.proxy.protocol, clock=now_s)
+        redirect.access_log = running.proxy.runtime.access_log
         redirect.swap("https", ["www.example.com"], hop_secrets(replace(plan, **dict(listeners))))
         listener = await asyncio.get_running_loop().create_server(redirect.protocol, "127.0.0.1", 0)
         stops.extend((listener.close, redirect.close))
@@ -93,3 +95,16 @@ async def test_a_forwarded_websocket_is_served(listen, backend):
     request = PAGE.replace(b"\r\n\r\n", b"\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
     answer = await exchange(await listen(await backend(upgrades)), forwarded(b"https", request))
     assert answer.startswith(b"HTTP/1.1 101 ") and answer.endswith(b"hello")
+
+
+async def test_redirects_and_served_requests_share_the_access_log(listen, backend, tmp_path):
+    file = tmp_path / "access.log"
+    port = await listen(await backend(), access_log=RequestLogRule(str(file)))
+    page = PAGE.replace(b"\r\n\r\n", b"\r\nConnection: close\r\n\r\n")
+    for request in (forwarded(b"https"), page, forwarded(b"https"), page):
+        await exchange(port, request)
+
+    await until(lambda: file.exists() and file.read_text().count("\n") == 4)
+    lines = [json.loads(line) for line in file.read_text().splitlines()]
+    logged = [(line["status"], line["tries"], bool(line["request_id"])) for line in lines]
+    assert logged == [(200, 1, True), (301, 0, False)] * 2

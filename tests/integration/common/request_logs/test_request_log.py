@@ -8,13 +8,16 @@ import os
 import subprocess
 import sys
 from contextlib import suppress
+from dataclasses import replace
 
 import pytest
 
 from gslb.common.request_logs import request_log
 from gslb.common.request_logs.request_log import RequestLog
+from gslb.common.tasks import BackgroundTasks, current_tasks
 from gslb.model import RequestLogRule
-from tests.support.proxy_harness import until
+from tests.support.counters import local_counters
+from tests.support.proxy_harness import plan_of, pool_of, until
 from tests.support.sandbox import ROOT
 
 
@@ -121,6 +124,24 @@ async def test_records_that_wait_are_limited(opened, tmp_path):
         log.add((b"x",))
     await until(lambda: log._written == waiting_max)
     assert log._dropped_early == waiting_max
+
+
+async def test_a_faulty_record_costs_only_its_own_line(opened, tmp_path, caplog):
+    file = tmp_path / "access.log"
+    current_tasks.set(BackgroundTasks())  # without the failures of other tests
+    log = opened(file)
+    plan = replace(plan_of(pool_of([])), access_log=log.rule)
+    log.bind_metrics(counters := local_counters(plan))
+    for number in range(1000):
+        log.add((b"%d" % number,))
+        log.add(("not bytes",))
+    await until(
+        lambda: counters.read("gslb_log_lines_total", log="access", result="written") == 1000
+    )
+
+    assert file.read_bytes().split() == [b"%d" % number for number in range(1000)]
+    assert counters.read("gslb_log_lines_total", log="access", result="dropped") == 1000
+    assert caplog.messages == ["formatting the access log failed"]
 
 
 async def test_a_full_disk_is_reported_and_recovered_from(opened, tmp_path, caplog):
