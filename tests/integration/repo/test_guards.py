@@ -177,7 +177,7 @@ GUARDS = [
     Guard(
         10,
         "gslb/common/request_logs/request_log.py",
-        "if self._queued - self._done > PENDING_BYTES_MAX:",
+        "if self.writer.pending_bytes > PENDING_BYTES_MAX:",
         "if False:",
         "tests/integration/common/request_logs/test_request_log.py -k nobody_reads",
     ),

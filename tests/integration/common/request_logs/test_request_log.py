@@ -44,8 +44,7 @@ async def opened():
         log.close(wait=True)
 
 
-async def test_lines_of_two_workers_stay_whole_over_a_rotation(opened, tmp_path, monkeypatch):
-    monkeypatch.setattr(request_log, "MOVED_S", 0.0)
+async def test_lines_of_two_workers_stay_whole_over_a_rotation(opened, tmp_path):
     file = tmp_path / "access.log"
     old = tmp_path / "access.log.1"
     logs = [opened(file), opened(file)]
@@ -57,7 +56,7 @@ async def test_lines_of_two_workers_stay_whole_over_a_rotation(opened, tmp_path,
         if number == 1000:
             await until(file.exists)
             file.rename(old)  # as logrotate does; nobody gets a signal
-    await until(lambda: sum(log._written for log in logs) == 4000)
+    await until(lambda: sum(log.writer.written for log in logs) == 4000)
     all_lines = (old.read_bytes() + file.read_bytes()).splitlines()
     assert len(file.read_bytes()) > 0
     for letter in (b"a", b"b"):
@@ -68,10 +67,31 @@ async def test_lines_of_two_workers_stay_whole_over_a_rotation(opened, tmp_path,
     assert oct(file.stat().st_mode & 0o777) == "0o640"
 
 
+async def test_no_line_is_written_to_a_file_that_was_moved_away(opened, tmp_path):
+    """A script may compress the old file directly after its SIGUSR1."""
+    file = tmp_path / "access.log"
+    log = opened(file)
+    log.add((b"before",))
+    await until(lambda: log.writer.written == 1)
+    old = file.rename(tmp_path / "access.log.1")
+    log.add((b"after",))
+    log.close()
+    await until(lambda: log.writer.written == 2)
+    assert (old.read_bytes(), file.read_bytes()) == (b"before\n", b"after\n")
+
+
+async def test_a_file_that_was_moved_away_is_reopened_without_a_new_line(opened, tmp_path):
+    file = tmp_path / "access.log"
+    log = opened(file)
+    log.add((b"before",))
+    await until(lambda: log.writer.written == 1)
+    file.rename(tmp_path / "access.log.1")
+    await until(file.exists)
+
+
 @pytest.mark.needs("logrotate")
 @pytest.mark.parametrize("node", ["gslb-edge-edge-1", "gslb-region-eu-west"])
-async def test_the_shipped_logrotate_file_loses_no_line(opened, tmp_path, monkeypatch, node):
-    monkeypatch.setattr(request_log, "MOVED_S", 0.0)
+async def test_the_shipped_logrotate_file_loses_no_line(opened, tmp_path, node):
     folder = tmp_path / "private" / node  # as systemd arranges it for a DynamicUser
     folder.mkdir(mode=0o750, parents=True)
     (tmp_path / node).symlink_to(folder)
@@ -85,7 +105,7 @@ async def test_the_shipped_logrotate_file_loses_no_line(opened, tmp_path, monkey
     for count, line in enumerate((b"first", b"second", b"third"), 1):
         subprocess.run(["logrotate", "--force", "--state", tmp_path / "state", rules], check=True)
         log.add((line,))
-        await until(lambda count=count: log._written == count)
+        await until(lambda count=count: log.writer.written == count)
     assert gzip.decompress((folder / "access.log.2.gz").read_bytes()) == b"first\n"
     assert (folder / "access.log.1").read_bytes() == b"second\n"
     assert (folder / "access.log").read_bytes() == b"third\n"
@@ -102,18 +122,18 @@ async def test_a_pipe_that_nobody_reads_costs_lines_and_no_time(opened, tmp_path
             log.add((b"x" * 100,))
         log._format_batch()
         await asyncio.sleep(0)
-    assert log._dropped_early > 0
-    assert log._queued - log._done < 1_000_000
+    assert log.writer.dropped > 0
+    assert log.writer.pending_bytes < 1_000_000
     written = b""
     # the reader comes back: all that is left is whole
-    while not written.endswith(b"x\n") or log._queued != log._done:
+    while not written.endswith(b"x\n") or log.writer.pending_bytes:
         with suppress(BlockingIOError):
             written += os.read(reader, 65_536)
         await asyncio.sleep(0)
     with suppress(BlockingIOError):
         written += os.read(reader, 1 << 20)
     assert set(written.splitlines()) == {b"x" * 100}
-    assert written.count(b"\n") + log._dropped_early == 25_600
+    assert written.count(b"\n") + log.writer.dropped == 25_600
     os.close(reader)
 
 
@@ -122,8 +142,8 @@ async def test_records_that_wait_are_limited(opened, tmp_path):
     waiting_max = request_log.WAITING_MAX
     for _ in range(2 * waiting_max):
         log.add((b"x",))
-    await until(lambda: log._written == waiting_max)
-    assert log._dropped_early == waiting_max
+    await until(lambda: log.writer.written == waiting_max)
+    assert log.writer.dropped == waiting_max
 
 
 async def test_a_faulty_record_costs_only_its_own_line(opened, tmp_path, caplog):
@@ -150,7 +170,7 @@ async def test_a_full_disk_is_reported_and_recovered_from(opened, tmp_path, capl
     file.symlink_to("/dev/full")
     log = opened(file)
     log.add((b"lost",))
-    await until(lambda: log._dropped == 1)
+    await until(lambda: log.writer.dropped == 1)
     await until(lambda: "No space left" in caplog.text)
     file.unlink()
     log.add((b"kept",))
@@ -162,10 +182,10 @@ async def test_a_line_that_was_cut_by_a_full_disk_is_ended(tmp_path):
     """The next line starts on a line of its own."""
     file = tmp_path / "access.log"
     code = (
-        "import resource, signal, sys; from gslb.common.request_logs.request_log import _LogFile\n"
+        "import resource, signal, sys; from gslb.common.log_writer import LogFile\n"
         "signal.signal(signal.SIGXFSZ, signal.SIG_IGN)\n"
         "resource.setrlimit(resource.RLIMIT_FSIZE, (10, resource.RLIM_INFINITY))\n"
-        "log = _LogFile(sys.argv[1]); print(log.append([b'first\\nsecond\\n', b'third\\n']), log.problem)\n"
+        "log = LogFile(sys.argv[1]); print(log.append([b'first\\nsecond\\n', b'third\\n']), log.problem)\n"
         "resource.setrlimit(resource.RLIMIT_FSIZE, (resource.RLIM_INFINITY,) * 2)\n"
         "print(log.append([b'fourth\\n']), log.problem)"
     )
@@ -178,16 +198,16 @@ async def test_a_line_that_was_cut_by_a_full_disk_is_ended(tmp_path):
 
 async def test_an_unexpected_error_costs_its_lines_and_not_the_log(opened, tmp_path):
     log = opened(tmp_path / "access.log")
-    append = log._file.append
+    append = log.writer.file.append
 
     def broken(texts):
-        log._file.append = append
+        log.writer.file.append = append
         raise ValueError("a bug")
 
-    log._file.append = broken
+    log.writer.file.append = broken
     log.add((b"lost",))
-    await until(lambda: log._dropped == 1)
+    await until(lambda: log.writer.dropped == 1)
     log.add((b"written",))
-    await until(lambda: log._written == 1)
-    assert log._queued == log._done
+    await until(lambda: log.writer.written == 1)
+    await until(lambda: not log.writer.pending_bytes)
     assert (tmp_path / "access.log").read_bytes() == b"written\n"
