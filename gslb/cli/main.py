@@ -18,7 +18,7 @@ import click
 
 from gslb import __version__
 from gslb.cli.options import config_option, state_option, together
-from gslb.cli.process import normalize_process
+from gslb.cli.process import normalize_process, prepare_node_process
 from gslb.common import linux
 from gslb.common.host_errors import describe_os_error, describe_shortage
 from gslb.errors import ConfigError, GslbError
@@ -70,6 +70,8 @@ COMMANDS_BY_TASK = {
 MODULES = {name: module for commands in COMMANDS_BY_TASK.values() for name, module, _ in commands}
 # Commands that start nodes. `drill` does so only without --live, and checks the system itself.
 START_NODES = {"demo", "edge", "region"}
+# Commands whose own process is a node, or a watcher.
+RUN_AS_NODE = {"edge", "region", "watcher"}
 
 
 class Commands(click.Group):
@@ -206,6 +208,8 @@ def main() -> None:
     gc.set_threshold(GC_THRESHOLD, 20, 50)
     try:
         normalize_process()
+        if RUN_AS_NODE.intersection(sys.argv[1:2]):
+            prepare_node_process()
         cli(prog_name="gslb")
     except OSError as error:
         if isinstance(error, FileNotFoundError) and not _has_working_directory():

@@ -20,6 +20,13 @@ def normalize_process() -> None:
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
 
 
+def prepare_node_process() -> None:
+    """Set up a process that becomes a node. Call this before the slow import of its code."""
+    from gslb.common import standard_error  # noqa: PLC0415 - other commands don't need asyncio
+
+    standard_error.install()
+
+
 def _normalize_streams() -> None:
     # The next file or socket would get the descriptor of a closed stream, and with it our output.
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
@@ -32,8 +39,8 @@ def _normalize_streams() -> None:
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="backslashreplace")
 
-    # A buffer would keep the log lines that can't be written, as on a full disk. Each forked process
-    # would then repeat them, and the exit code would be 120.
+    # A buffer would keep the lines that can't be written, as on a full disk, and the exit code would
+    # then be 120.
     unbuffered = io.FileIO(sys.stderr.fileno(), "w", closefd=False)
     sys.stderr = io.TextIOWrapper(
         unbuffered, sys.stderr.encoding, "backslashreplace", write_through=True

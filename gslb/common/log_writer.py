@@ -66,11 +66,13 @@ class LogWriter:
     Args:
         name: The name of the thread.
         file: Where the lines are written.
-        after_write: Called in the thread after each write that has succeeded.
+        after_write: Called in the thread after each write.
 
     Attributes:
+        metric: Where lines are counted from now on. The user sets it.
         problem: Why the last write failed, or "".
         written: The number of lines that were written.
+        dropped: The number of lines that the user has dropped, or whose write has failed.
 
     Raises:
         RuntimeError: If the host has no room for another thread.
@@ -83,15 +85,11 @@ class LogWriter:
         self._after_write = after_write
         self._batches: SimpleQueue[Batch | None] = SimpleQueue()
 
-        # The user changes these.
-        self._queued_bytes = 0
-        self._dropped_early = 0
-        self._published = 0, 0  # written and dropped lines that are counted in the metric
-
-        # The thread changes these.
+        self.metric: LineCells | None = None
         self.problem = ""
         self.written = 0
-        self._failed = 0
+        self.dropped = 0
+        self._queued_bytes = 0
         self._done_bytes = 0
         self._writing_since = math.inf
 
@@ -108,30 +106,16 @@ class LogWriter:
         """The size of the lines that wait to be written."""
         return self._queued_bytes - self._done_bytes
 
-    @property
-    def dropped(self) -> int:
-        """The number of lines that the user has dropped, or whose write has failed."""
-        return self._dropped_early + self._failed
-
     def put(self, batch: Batch) -> None:
         """Pass lines to the thread."""
         self._queued_bytes += batch.size_bytes
         self._batches.put(batch)
 
     def drop(self, lines: int) -> None:
-        """Count lines that the user has dropped."""
-        self._dropped_early += lines
-
-    def publish_counts(self, metric: LineCells | None) -> None:
-        """Add the lines that were written or dropped since the last call to the metric, if any."""
-        written, dropped = self.written, self.dropped
-        if metric is None or (written, dropped) == self._published:
-            return
-
-        published_written, published_dropped = self._published
-        metric.cells[metric.written] += written - published_written
-        metric.cells[metric.dropped] += dropped - published_dropped
-        self._published = written, dropped
+        """Count lines as dropped. Both threads call this: the GIL is not released within `+=`."""
+        self.dropped += lines
+        if (metric := self.metric) is not None:
+            metric.cells[metric.dropped] += lines
 
     def wait_until_written(self) -> None:
         """Block for up to `CLOSE_S`, but not for a write that has already taken this long."""
@@ -189,10 +173,11 @@ class LogWriter:
             lost = self.file.append(batch.texts)
         finally:
             self.problem = self.file.problem
-            self._failed += lost
+            self.drop(lost)
             self.written += batch.lines - lost
-        if not lost:
-            self._after_write()
+            if (metric := self.metric) is not None:
+                metric.cells[metric.written] += batch.lines - lost
+        self._after_write()
 
 
 class LogFile:

@@ -7,7 +7,7 @@ members of the JSON object::
 
 Modules use the loggers of the standard library. The process has one handler, which passes each
 record to the `NodeLog` of the current node, so nodes that share a process don't share a log.
-Nothing on a worker's hot path logs.
+Nothing on a worker's hot path logs. In a node, standard error never blocks: see standard_error.py.
 """
 
 from __future__ import annotations

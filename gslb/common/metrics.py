@@ -93,9 +93,9 @@ def _per_tcp_pool(plan: Plan) -> Iterable[Labels]:
 
 
 def _per_log(plan: Plan) -> Iterable[Labels]:
-    """One series for each request log that is enabled."""
+    """One series for the node's own log, and one for each request log that is enabled."""
     logs = {"access": plan.access_log, "query": plan.query_log}
-    return ((name,) for name, rule in logs.items() if rule is not None)
+    return [("node",), *((name,) for name, rule in logs.items() if rule is not None)]
 
 
 def _per_service_region(plan: Plan) -> Iterable[Labels]:
@@ -517,7 +517,7 @@ _ALL = (
     Metric(
         "gslb_log_lines_total",
         "counter",
-        "Lines of the access log and of the query log.",
+        "Lines of the node's own log (`node`), the access log and the query log.",
         ("log", "result"),
         ("written", "dropped"),
         _per_log,

@@ -15,8 +15,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from gslb import __version__
-from gslb.common import logs
+from gslb.common import logs, standard_error
 from gslb.common.events import emit
+from gslb.common.log_writer import LineCells
 from gslb.common.text import counted
 from gslb.config.compile.plan import compile_plan
 from gslb.config.files.zone_cache import ZoneCache
@@ -40,7 +41,15 @@ from gslb.runtime.context import (
 from gslb.runtime.dns_sockets import open_udp_pairs
 from gslb.runtime.handover import Inherited, unpack
 from gslb.runtime.host_limits import affordable_workers
-from gslb.runtime.shared_memory import DNS, HTTP, HUPS, PROBER, Scoreboard
+from gslb.runtime.shared_memory import (
+    DNS,
+    HTTP,
+    HUPS,
+    PROBER,
+    SUPERVISOR_LOG_DROPPED,
+    SUPERVISOR_LOG_WRITTEN,
+    Scoreboard,
+)
 from gslb.runtime.sockets import (
     expand_wildcards,
     open_admin_socket,
@@ -113,6 +122,8 @@ def _run(options: NodeOptions, inherited: Inherited) -> int:
         _compile(context)
         return 0  # everything before the first fork has succeeded
     inherited.drop()
+    header = context.scoreboard.rows[0].header
+    standard_error.count_in(LineCells(header, SUPERVISOR_LOG_WRITTEN, SUPERVISOR_LOG_DROPPED))
     _emit_started(context)
     if context.workers == 0:
         from gslb.node.supervisor.single_process import run_embedded  # noqa: PLC0415 - a supervisor must not load it

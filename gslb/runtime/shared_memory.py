@@ -19,7 +19,7 @@ from gslb.common import linux
 from gslb.common.telemetry import MAX_SERIES
 from gslb.runtime.old_worker_table import OldWorkerTable
 
-HEADER_CELLS = 16
+HEADER_CELLS = 24
 # The indexes of the cells in a row's header. `Row` describes who writes them.
 (
     BEATS,
@@ -36,7 +36,11 @@ HEADER_CELLS = 16
     HUPS_ANSWERED,
     CPU_MS,
     CLOCK_WRONG_MS,
-) = range(14)
+    LOG_WRITTEN,
+    LOG_DROPPED,
+    SUPERVISOR_LOG_WRITTEN,
+    SUPERVISOR_LOG_DROPPED,
+) = range(18)
 _CELL_BYTES = 8
 # The values of Row.serves.
 DNS = "DNS"
@@ -53,7 +57,8 @@ class Row:
     SUPERVISOR_BEATS (its own heartbeat; 0 without a supervisor), REFUSED (failed restarts in place)
     and HUPS (requests to reload). Control writes HUPS_ANSWERED (the last request with an outcome,
     for its successor) and CLOCK_WRONG_MS (how far the node's clock is ahead of Unix time: see
-    clock.py).
+    clock.py). Each process counts the lines of its standard error in LOG_WRITTEN and LOG_DROPPED.
+    The supervisor, or the only process of a node, has SUPERVISOR_LOG_* in control's row for that.
 
     Attributes:
         header: 64-bit integers, indexed by the constants above.

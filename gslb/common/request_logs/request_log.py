@@ -11,7 +11,7 @@ import logging
 from collections.abc import Callable
 from typing import Any, Generic, Protocol, TypeVar
 
-from gslb.common.log_writer import CLOSE_S, WRITE_BYTES, Batch, LineCells, LogFile, LogWriter
+from gslb.common.log_writer import WRITE_BYTES, Batch, LineCells, LogFile, LogWriter
 from gslb.common.tasks import Contained
 from gslb.common.telemetry import Counters
 from gslb.model import RequestLogRule
@@ -70,7 +70,6 @@ class RequestLog(Generic[Lines, Record]):
         self.name = name
         self.rule = rule
         self.lines = lines
-        self._metric: LineCells | None = None
 
         # The values of all records share one list, because a list for each would cost more.
         self._record_values: list[Any] = []
@@ -146,7 +145,6 @@ class RequestLog(Generic[Lines, Record]):
         self._format_batch()
         if self._loop.time() >= self._write_at:
             self._hand_over()
-        self.writer.publish_counts(self._metric)
 
         # Log only when writing begins to fail, fails for another reason, or recovers.
         if self.writer.problem != self._logged_problem:
@@ -166,12 +164,12 @@ class RequestLog(Generic[Lines, Record]):
             counters.index("gslb_log_lines_total", log=self.name, result=result)
             for result in ("written", "dropped")
         )
-        self._metric = LineCells(counters.cells, written, dropped)
+        self.writer.metric = LineCells(counters.cells, written, dropped)
 
     def close(self, *, wait: bool = False) -> None:
         """Write the remaining lines, and stop the thread.
 
-        With ``wait``, block for up to `CLOSE_S`. This is for a process that is about to exit.
+        With ``wait``, block for up to a second. This is for a process that is about to exit.
         """
         self._timer.cancel()
         while self._record_values:
@@ -180,14 +178,6 @@ class RequestLog(Generic[Lines, Record]):
         self.writer.close()
         if wait:
             self.writer.wait_until_written()
-        self._count_rest(CLOSE_S)
-
-    def _count_rest(self, within_s: float) -> None:
-        """Count the lines that the thread is still writing."""
-        ended = not self.writer.thread.is_alive()
-        self.writer.publish_counts(self._metric)
-        if not ended and within_s > 0:
-            self._loop.call_later(FLUSH_S, self._count_rest, within_s - FLUSH_S)
 
 
 def renewed(

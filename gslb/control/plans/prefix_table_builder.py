@@ -21,6 +21,7 @@ import signal
 import sys
 from pathlib import Path
 
+from gslb.common import standard_error
 from gslb.common.events import emit
 from gslb.common.linux import end_with_parent
 from gslb.common.subprocesses import kill_process
@@ -124,6 +125,7 @@ def main() -> int:
 
     # `systemctl kill -s HUP` sends the signal to all processes of a node, including this one.
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
+    standard_error.install()
     end_with_parent()
     os.nice(NICENESS)
     with contextlib.suppress(OSError):  # some sandboxes forbid it

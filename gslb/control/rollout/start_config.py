@@ -14,6 +14,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
+from gslb.common import standard_error
 from gslb.common.json_documents import to_json
 from gslb.config.files import credentials
 from gslb.config.files.bundle import manifest_of
@@ -241,6 +242,7 @@ def _needs_confirmation(old: Config, new: Config, node: NodeOptions, state: Stat
 
         refused = int(needs_reload(old, new, node, state))
     finally:
+        standard_error.wait_until_written()
         os._exit(refused)
 
 

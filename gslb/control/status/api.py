@@ -20,7 +20,7 @@ from gslb.admin.responses import Readiness, Startup
 from gslb.common.json_documents import JsonObject, json_fields
 from gslb.common.metrics import Labels
 from gslb.common.tasks import Contained
-from gslb.common.telemetry import Collector, Gauges
+from gslb.common.telemetry import Collector, Counters, Gauges
 from gslb.control.cluster.nodes.models import NodeStatus, ProcessStatus, ServiceStateSummary
 from gslb.control.cluster.nodes.worker_monitor import WorkerMonitor
 from gslb.control.health.region_monitor import RegionMonitor
@@ -38,11 +38,15 @@ from gslb.runtime.shared_memory import (
     CPU_MS,
     EXITED,
     HUNG,
+    LOG_DROPPED,
+    LOG_WRITTEN,
     PID,
     PLAN_GENERATION,
     PROBER,
     READY,
     REFUSED,
+    SUPERVISOR_LOG_DROPPED,
+    SUPERVISOR_LOG_WRITTEN,
     Row,
     behind,
 )
@@ -219,10 +223,22 @@ class AdminView(Component):
             with Contained(f"the metrics of {type(component).__name__}"):
                 component.gauge(put)
         self._gauge_processes()
+        self._sum_log_lines()
         self._publisher.keep(TOTALS, self._gauges.totals())
         # Save the totals before they are exposed: they must not decrease if this process dies now.
         self._publisher.settle()
         return self._collector.render()
+
+    def _sum_log_lines(self) -> None:
+        """Set the series of the node's own log, which processes without a Plan count, too."""
+        rows = self._context.scoreboard.rows
+        counters = Counters(rows[0].cells, self._plans.series.slots)
+        for result, cells in (
+            ("written", (LOG_WRITTEN, SUPERVISOR_LOG_WRITTEN)),
+            ("dropped", (LOG_DROPPED, SUPERVISOR_LOG_DROPPED)),
+        ):
+            index = counters.index("gslb_log_lines_total", log="node", result=result)
+            counters.cells[index] = sum(row.header[cell] for row in rows for cell in cells)
 
     def _gauge_processes(self) -> None:
         """Set the metrics of each process, and the number of restarts by role."""

@@ -3,7 +3,7 @@
 First a child does a dry run: it starts the new program with the new configuration, up to the point
 where it would serve. Only if that succeeds does anything change: control exits, the supervisor
 calls `exec`, and the old workers serve until the new ones are ready (old_workers.py). The
-supervisor polls; it waits for nothing but the exit of control.
+supervisor polls; it waits for nothing but the exit of control, and briefly for its last log lines.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import signal
 import subprocess
 import sys
 
-from gslb.common import linux
+from gslb.common import linux, standard_error
 from gslb.common.events import RESTART_REFUSED, emit
 from gslb.runtime import handover
 from gslb.runtime.context import NodeContext
@@ -97,6 +97,7 @@ class InPlaceRestart:
 
     def execute(self, old_workers: list[int]) -> None:
         """Replace this process with the new program. This returns only if `exec` fails."""
+        standard_error.wait_until_written()
         for descriptor in handover.descriptors(self._context):
             os.set_inheritable(descriptor, True)
         try:

@@ -26,8 +26,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from gslb.admin.unix_socket import user_name
+from gslb.common import standard_error
 from gslb.common.events import STOPPING, emit
 from gslb.common.linux import end_with_parent
+from gslb.common.log_writer import LineCells
 from gslb.common.tasks import log_failure
 from gslb.node.supervisor.address_watcher import AddressWatcher
 from gslb.node.supervisor.old_workers import OldWorkers
@@ -42,6 +44,8 @@ from gslb.runtime.shared_memory import (
     HTTP,
     HUNG,
     HUPS,
+    LOG_DROPPED,
+    LOG_WRITTEN,
     PROBER,
     READY,
     REFUSED,
@@ -224,7 +228,9 @@ class Supervisor:
             for other in self.children:
                 if other.channel is not None and other is not child:
                     other.channel.close()
-            os._exit(self._run_child(child, child_end, parent_pid))
+            exit_code = self._run_child(child, child_end, parent_pid)
+            standard_error.wait_until_written()
+            os._exit(exit_code)
 
         child_end.close()
         child.channel = supervisor_end
@@ -259,6 +265,7 @@ class Supervisor:
         signal.pthread_sigmask(signal.SIG_UNBLOCK, _SIGNALS)
 
         child.row.enter()
+        standard_error.count_in(LineCells(child.row.header, LOG_WRITTEN, LOG_DROPPED))
         self.context.sockets.close_others(child.slot - 1 if child.slot else None)
 
         try:

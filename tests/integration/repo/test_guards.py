@@ -183,6 +183,13 @@ GUARDS = [
     ),
     Guard(
         10,
+        "gslb/common/standard_error.py",
+        "if writer.pending_bytes > PENDING_BYTES_MAX and not is_report:",
+        "if False:",
+        "tests/integration/common/test_standard_error.py -k counted_and_reported",
+    ),
+    Guard(
+        10,
         "gslb/health/probing/runner.py",
         "if watch is None or watch.group is not group:",
         "if watch is None:",
@@ -374,6 +381,20 @@ GUARDS = [
         "return self._router.choose(exchange, host) is self._router.choose(exchange)",
         "return True",
         OTHER_HOSTS_TESTS,
+    ),
+    Guard(
+        26,
+        "gslb/cli/process.py",
+        "standard_error.install()",
+        "pass",
+        "tests/e2e/test_blocked_log.py -k wrong_configuration",
+    ),
+    Guard(
+        26,
+        "gslb/common/log_writer.py",
+        "while self.pending_bytes and time.monotonic() < deadline:",
+        "while self.pending_bytes:",
+        "tests/integration/common/test_standard_error.py -k exits_although",
     ),
 ]
 

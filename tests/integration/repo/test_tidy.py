@@ -187,7 +187,6 @@ def test_a_timer_that_repeats_itself_starts_again_before_its_work() -> None:
     assert late == {
         "gslb/balancer/proxy/region_retry.py: _expire",  # it either waits again, or ends
         "gslb/balancer/proxy/reports/sessions.py: _test",  # all of its work comes after this
-        "gslb/common/request_logs/request_log.py: _count_rest",  # it ends after a second anyway
     }
 
 

@@ -14,6 +14,7 @@ import signal
 import sys
 from typing import TypeVar, cast
 
+from gslb.common import standard_error
 from gslb.common.linux import end_with_parent
 from gslb.common.subprocesses import kill_process
 from gslb.control.dns.dnssec.jobs import OpenZones, SigningJob
@@ -100,6 +101,7 @@ def main() -> None:
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     signal.signal(signal.SIGPIPE, signal.SIG_DFL)
+    standard_error.install()
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # a core dump would contain the keys
     end_with_parent()
     os.nice(int(sys.argv[1]))
