@@ -159,7 +159,8 @@ start_options = together(
 def edge(**options: Any) -> int:
     """Run an edge node: an authoritative DNS server and an HTTP front door.
 
-    Signals: HUP reloads the configuration, USR2 restarts in place, TERM drains and stops.
+    Signals: HUP reloads the configuration, USR1 reopens the logs, USR2 restarts in place, TERM or
+    QUIT drains and stops.
     """
     from gslb.node.start import run_node  # noqa: PLC0415 - other commands don't need it
 
@@ -172,7 +173,8 @@ def edge(**options: Any) -> int:
 def region(**options: Any) -> int:
     """Run a region node: a load balancer for the region's servers.
 
-    Signals: HUP reloads the configuration, USR2 restarts in place, TERM drains and stops.
+    Signals: HUP reloads the configuration, USR1 reopens the logs, USR2 restarts in place, TERM or
+    QUIT drains and stops.
     """
     from gslb.node.start import run_node  # noqa: PLC0415 - other commands don't need it
 

@@ -8,6 +8,8 @@ import signal
 import stat
 import sys
 
+from gslb.common import node_signals
+
 
 def normalize_process() -> None:
     """Set up the standard streams, the umask and SIGCHLD. Call this before opening any file."""
@@ -22,6 +24,8 @@ def normalize_process() -> None:
 
 def prepare_node_process() -> None:
     """Set up a process that becomes a node. Call this before the slow import of its code."""
+    node_signals.defer()
+
     from gslb.common import standard_error  # noqa: PLC0415 - other commands don't need asyncio
 
     standard_error.install()

@@ -90,8 +90,6 @@ def run_node(
     gc.disable()  # startup creates no garbage, and collections would take a tenth of its time
     for url in redis:
         parse_redis_url(url)  # these bypass the schema
-    # These signals stay blocked until the node can handle them.
-    signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGHUP, signal.SIGUSR2})
     inherited = unpack(os.environ)
     environment = dict(os.environ)
     options = NodeOptions(

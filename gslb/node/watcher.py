@@ -15,7 +15,7 @@ from typing import Any
 from aiohttp import web
 
 from gslb.admin.server import AdminServer
-from gslb.common import logs
+from gslb.common import logs, node_signals
 from gslb.common.tasks import keep_running
 from gslb.config.files.texts import volume_version
 from gslb.config.load import load
@@ -146,7 +146,7 @@ class _WatcherConfig:
 
 
 def run_watcher(directory: Path, region: str, node_id: str, readiness_port: int | None) -> int:
-    """Run until SIGTERM or SIGINT, and return the exit code. Raises GslbError if it can't start."""
+    """Run until a signal stops it, and return the exit code. Raises GslbError if it can't start."""
     config = _WatcherConfig(directory, region)
     node_log = logs.NodeLog()
     node_log.configure(config.first.log.format, config.first.log.level, f"{region}/{node_id}")
@@ -184,7 +184,7 @@ async def _run(
     loop = asyncio.get_running_loop()
     loop.add_signal_handler(signal.SIGTERM, stopped.set)
     loop.add_signal_handler(signal.SIGINT, stopped.set)
-    loop.add_signal_handler(signal.SIGHUP, config.request_reload)
+    node_signals.handle_deferred(loop, stopped.set, config.request_reload)
 
     async with contextlib.AsyncExitStack() as stack:
         publisher = ClaimPublisher(config.first, region, node_id)

@@ -21,7 +21,7 @@ import signal
 import sys
 from pathlib import Path
 
-from gslb.common import standard_error
+from gslb.common import node_signals, standard_error
 from gslb.common.events import emit
 from gslb.common.linux import end_with_parent
 from gslb.common.subprocesses import kill_process
@@ -121,10 +121,10 @@ async def _kill_if_memory_is_short(process: asyncio.subprocess.Process) -> None:
 
 def main() -> int:
     """Run the builder process, and return its exit code."""
+    node_signals.ignore_in_child()
+
     from gslb.steering.geo.build_tables import build_tables  # noqa: PLC0415 - control does not need it
 
-    # `systemctl kill -s HUP` sends the signal to all processes of a node, including this one.
-    signal.signal(signal.SIGHUP, signal.SIG_IGN)
     standard_error.install()
     end_with_parent()
     os.nice(NICENESS)

@@ -15,6 +15,7 @@ from collections.abc import Callable
 
 import uvloop
 
+from gslb.common import node_signals
 from gslb.common.events import STOPPING, emit
 from gslb.common.tasks import watch
 from gslb.node.control import Control
@@ -64,7 +65,7 @@ async def _serve(
 
 
 def run_embedded(context: NodeContext) -> int:
-    """Run until INT or TERM; HUP reloads. Return the exit code."""
+    """Run until a signal stops the node, and return the exit code."""
 
     async def main() -> None:
         stop = asyncio.Event()
@@ -75,8 +76,7 @@ def run_embedded(context: NodeContext) -> int:
 
         def ready(control: Control) -> None:
             gc.enable()
-            loop.add_signal_handler(signal.SIGHUP, control.on_sighup)
-            signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGHUP, signal.SIGUSR2})
+            node_signals.handle_deferred(loop, stop.set, control.on_sighup)
 
         await serve(context, stop, ready)
 

@@ -5,9 +5,9 @@ count (runtime/stall_timer.py). The next worker serves what waits in the same so
 last one died soon after its start: then the queue may contain the cause, and is discarded. Only a
 worker that never began to serve is restarted with a delay.
 
-TERM and INT drain and stop the node, HUP reloads it, and USR2 restarts it in place. The supervisor
-serves no traffic and has no event loop, only a loop around `sigtimedwait`, so there are no signal
-handlers that could race. Its children die with it (PR_SET_PDEATHSIG), so a node never runs in part.
+The supervisor handles the operator's signals (common/node_signals.py). It serves no traffic and has
+no event loop, only a loop around `sigtimedwait`, so there are no signal handlers that could race.
+Its children die with it (PR_SET_PDEATHSIG), so a node never runs in part.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from gslb.admin.unix_socket import user_name
-from gslb.common import standard_error
+from gslb.common import node_signals, standard_error
 from gslb.common.events import STOPPING, emit
 from gslb.common.linux import end_with_parent
 from gslb.common.log_writer import LineCells
@@ -82,7 +82,7 @@ EARLY_DEATH_S = 10.0
 STOP_GRACE_S = 15.0
 # How long a restart in place waits for control and the prober to exit.
 CONTROL_END_S = 5.0
-_SIGNALS = {signal.SIGCHLD, signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGUSR2}
+_SIGNALS = {signal.SIGCHLD, *node_signals.STOP, *node_signals.DEFERRED}
 # The option of prctl(2) that sets the name of a process.
 _PR_SET_NAME = 15
 # The `si_code` of a signal that another process has sent.
@@ -172,7 +172,7 @@ class Supervisor:
             info = signal.sigtimedwait(_SIGNALS, WATCH_INTERVAL_S)
             now = time.monotonic()
 
-            if info is not None and info.si_signo in {signal.SIGTERM, signal.SIGINT}:
+            if info is not None and info.si_signo in node_signals.STOP:
                 return self._stop(info)
             if info is not None and info.si_signo == signal.SIGHUP:
                 # Count the signal, so that a control process that is only starting now sees it.
@@ -181,6 +181,8 @@ class Supervisor:
                     os.kill(self._control.pid, signal.SIGHUP)
             if info is not None and info.si_signo == signal.SIGUSR2:
                 self.restart.start(now)
+            if info is not None and info.si_signo == signal.SIGUSR1:
+                node_signals.acknowledge_usr1()
 
             self._reap(now)
             self._advance_restart(now)
@@ -256,12 +258,8 @@ class Supervisor:
         if os.getppid() != parent_pid:
             return 1
 
-        # Ctrl-C reaches all processes. Children ignore it, because the supervisor stops them.
-        signal.signal(signal.SIGINT, signal.SIG_IGN)
+        node_signals.ignore_in_child()
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
-        signal.signal(signal.SIGHUP, signal.SIG_IGN)
-        signal.signal(signal.SIGUSR2, signal.SIG_IGN)
-
         signal.pthread_sigmask(signal.SIG_UNBLOCK, _SIGNALS)
 
         child.row.enter()

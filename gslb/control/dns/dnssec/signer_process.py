@@ -14,7 +14,7 @@ import signal
 import sys
 from typing import TypeVar, cast
 
-from gslb.common import standard_error
+from gslb.common import node_signals, standard_error
 from gslb.common.linux import end_with_parent
 from gslb.common.subprocesses import kill_process
 from gslb.control.dns.dnssec.jobs import OpenZones, SigningJob
@@ -97,9 +97,7 @@ class SignerProcess:
 
 def main() -> None:
     """Run jobs until control closes standard input."""
-    # Ctrl-C and `systemctl kill -s HUP` reach all processes of a node, including this one.
-    signal.signal(signal.SIGHUP, signal.SIG_IGN)
-    signal.signal(signal.SIGINT, signal.SIG_IGN)
+    node_signals.ignore_in_child()
     signal.signal(signal.SIGPIPE, signal.SIG_DFL)
     standard_error.install()
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # a core dump would contain the keys
