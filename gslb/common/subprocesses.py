@@ -1,4 +1,4 @@
-"""Ends commands that were started with asyncio."""
+"""Starts the helper processes of a node, and ends commands that were started with asyncio."""
 
 from __future__ import annotations
 
@@ -6,6 +6,27 @@ import asyncio
 import contextlib
 import os
 import signal
+import sys
+
+# The event loop resets the signals of a child. They are ignored again before the slow imports.
+_RUN_HELPER = (
+    "from gslb.common import node_signals; node_signals.ignore_in_child(); "
+    "from gslb.common import standard_error; standard_error.install(); "
+    "import runpy; runpy.run_module({module!r}, run_name='__main__')"
+)
+
+
+async def start_helper(module: str, *arguments: str) -> asyncio.subprocess.Process:
+    """Run a module of gslb as a process of this node, with pipes for its input and output."""
+    return await asyncio.create_subprocess_exec(
+        sys.executable,
+        "-P",  # import nothing from the current folder, in which others may write
+        "-c",
+        _RUN_HELPER.format(module=module),
+        *arguments,
+        stdin=asyncio.subprocess.PIPE,
+        stdout=asyncio.subprocess.PIPE,
+    )
 
 
 async def kill_process(process: asyncio.subprocess.Process) -> None:

@@ -21,10 +21,9 @@ import signal
 import sys
 from pathlib import Path
 
-from gslb.common import node_signals, standard_error
 from gslb.common.events import emit
 from gslb.common.linux import end_with_parent
-from gslb.common.subprocesses import kill_process
+from gslb.common.subprocesses import kill_process, start_helper
 from gslb.common.tasks import run_once
 from gslb.errors import GslbError, NodeError
 from gslb.health.resources import can_spare
@@ -79,15 +78,7 @@ def _estimate_bytes(plan: Plan) -> int:
 async def _run_builder(plan: Plan) -> bytes | None:
     """Return the image, or None if control or the kernel has killed the builder to free memory."""
     # Not in a session of its own, where the kernel's autogroups would cancel its niceness.
-    process = await asyncio.create_subprocess_exec(
-        # -P: import nothing from the current folder, in which others may write
-        sys.executable,
-        "-P",
-        "-m",
-        __name__,
-        stdin=asyncio.subprocess.PIPE,
-        stdout=asyncio.subprocess.PIPE,
-    )
+    process = await start_helper(__name__)
     request = pickle.dumps(
         (plan.geo, dict(plan.services), dict(plan.corrections), plan.asn), pickle.HIGHEST_PROTOCOL
     )
@@ -121,11 +112,8 @@ async def _kill_if_memory_is_short(process: asyncio.subprocess.Process) -> None:
 
 def main() -> int:
     """Run the builder process, and return its exit code."""
-    node_signals.ignore_in_child()
-
     from gslb.steering.geo.build_tables import build_tables  # noqa: PLC0415 - control does not need it
 
-    standard_error.install()
     end_with_parent()
     os.nice(NICENESS)
     with contextlib.suppress(OSError):  # some sandboxes forbid it

@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from gslb.common.subprocesses import kill_process, kill_process_group
+from gslb.common.subprocesses import kill_process, kill_process_group, start_helper
 from gslb.control.hooks import _run_command
 from gslb.model import Hook
 
@@ -43,3 +43,17 @@ async def test_a_hook_that_does_not_read_its_input_logs_no_error(errors, tmp_pat
     assert await _run_command(hook, MORE_THAN_A_PIPE_HOLDS, tmp_path) == b"done\n"
     await asyncio.sleep(0)  # the callbacks of its pipes
     assert errors() == []
+
+
+async def test_a_helper_ignores_the_operators_signals_and_queues_its_errors(tmp_path, monkeypatch):
+    """This holds from the first line of its module, whose imports may take a second."""
+    (tmp_path / "helper.py").write_text(
+        "import os, signal, sys\n"
+        "for name in sys.argv[1:]:\n"
+        "    os.kill(os.getpid(), signal.Signals[name])\n"
+        "print(type(sys.stderr.buffer).__module__)\n"
+    )
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=":")
+    process = await start_helper("helper", "SIGHUP", "SIGINT", "SIGQUIT", "SIGUSR1", "SIGUSR2")
+    output, _ = await process.communicate()
+    assert (process.returncode, output) == (0, b"gslb.common.standard_error\n")

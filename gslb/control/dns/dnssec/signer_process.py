@@ -14,9 +14,8 @@ import signal
 import sys
 from typing import TypeVar, cast
 
-from gslb.common import node_signals, standard_error
 from gslb.common.linux import end_with_parent
-from gslb.common.subprocesses import kill_process
+from gslb.common.subprocesses import kill_process, start_helper
 from gslb.control.dns.dnssec.jobs import OpenZones, SigningJob
 from gslb.errors import SigningError
 
@@ -75,15 +74,7 @@ class SignerProcess:
     async def _exchange(self, job: SigningJob[object]) -> object:
         if self._process is None or self._process.returncode is not None:
             await self._kill()
-            self._process = await asyncio.create_subprocess_exec(
-                sys.executable,
-                "-P",  # import nothing from the current folder, in which others may write
-                "-m",
-                __name__,
-                str(self._niceness),
-                stdin=asyncio.subprocess.PIPE,
-                stdout=asyncio.subprocess.PIPE,
-            )
+            self._process = await start_helper(__name__, str(self._niceness))
         requests = self._process.stdin
         results = self._process.stdout
         assert requests is not None
@@ -97,9 +88,7 @@ class SignerProcess:
 
 def main() -> None:
     """Run jobs until control closes standard input."""
-    node_signals.ignore_in_child()
     signal.signal(signal.SIGPIPE, signal.SIG_DFL)
-    standard_error.install()
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # a core dump would contain the keys
     end_with_parent()
     os.nice(int(sys.argv[1]))
