@@ -137,7 +137,5 @@ def test_a_certificate_must_fit(small, tmp_path):
             20,
             "DNS leaves out the other",
         )
-        assert re.search(
-            f"address {theirs} of region us-east is down .*certificate",
-            cluster.log_tail("edge-1", 99),
-        )
+        line = f"address {theirs} of region us-east is down .*certificate"
+        until(lambda: re.search(line, cluster.log_tail("edge-1", 99)), 5, "the reason in the log")
