@@ -76,8 +76,8 @@ class Connector:
         self._runtime = runtime
         self._tasks: set[asyncio.Task[None]] = set()
         self._secrets = TlsSecrets()
-        self._contexts: dict[ServerTls, ssl.SSLContext] = {}
-        self._http2_contexts: dict[ServerTls, ssl.SSLContext] = {}
+        # These are the contexts of the current Plan, by their protocol in ALPN.
+        self._contexts: dict[str, dict[ServerTls, ssl.SSLContext]] = {HTTP: {}, HTTP2: {}}
         self._is_closed = False
         self._close_idle = close_idle
         self.dead_peers = DeadPeerDetector()
@@ -86,29 +86,36 @@ class Connector:
 
     def configure(self, balancer: Balancer) -> None:
         """Apply the TLS settings of a new Plan. Unchanged contexts keep their TLS sessions."""
-        self._contexts = self._updated_contexts(self._contexts, balancer.server_tls, HTTP)
-        self._http2_contexts = self._updated_contexts(
-            self._http2_contexts, balancer.http2_tls, HTTP2
-        )
-
-    def _updated_contexts(
-        self, current: dict[ServerTls, ssl.SSLContext], wanted: set[ServerTls], alpn: str
-    ) -> dict[ServerTls, ssl.SSLContext]:
-        """Return a TLS context for each of the `wanted` settings, reusing the `current` ones."""
-        created = client_contexts(wanted - current.keys(), {}, self._secrets, log.error, alpn)
-        return {tls: created.get(tls) or current[tls] for tls in wanted}
+        for alpn, wanted in ((HTTP, balancer.server_tls), (HTTP2, balancer.http2_tls)):
+            current = self._contexts[alpn]
+            created = client_contexts(wanted - current.keys(), {}, self._secrets, log.error, alpn)
+            self._contexts[alpn] = {tls: created.get(tls) or current[tls] for tls in wanted}
 
     def certify(self, keys: TlsSecrets) -> None:
         """Use these certificates and authorities for new connections."""
         self._secrets = keys
-        self._contexts = client_contexts(self._contexts, self._contexts, keys, log.error)
-        self._http2_contexts = client_contexts(
-            self._http2_contexts, self._http2_contexts, keys, log.error, HTTP2
-        )
+        for alpn, current in self._contexts.items():
+            self._contexts[alpn] = client_contexts(current, current, keys, log.error, alpn)
 
-    def context(self, tls: ServerTls) -> ssl.SSLContext | None:
-        """Return the TLS context for these settings."""
-        return self._contexts.get(tls)
+    def retire(self, connections: ServerConnections) -> None:
+        """Retire connections that a new Plan doesn't use. Call this before `configure`.
+
+        Requests that are under way may still have to connect with the old settings, whose files
+        may be gone. So these connections keep their contexts, for as long as anybody has them.
+        """
+        connections.retire()
+        connections.last_contexts = {
+            alpn: contexts[connections.tls]
+            for alpn, contexts in self._contexts.items()
+            if connections.tls in contexts
+        }
+
+    def context(self, connections: ServerConnections, alpn: str = HTTP) -> ssl.SSLContext | None:
+        """Return the TLS context for a server; None only if the server has no TLS."""
+        if connections.tls is None:
+            return None
+        current = self._contexts[alpn].get(connections.tls)
+        return current or (connections.parent or connections).last_contexts[alpn]
 
     # Connections
 
@@ -259,7 +266,7 @@ class Connector:
 
             stream = Http2Upstream(connections)
             stream.keep_until = keep_until
-            connect = partial(self._open, dial, self._http2_contexts)
+            connect = partial(self._open, dial, HTTP2)
             return stream, partial(open_stream, stream, runtime, connect)
 
         upstream = ReportingUpstream(connections) if connections.reports else Upstream(connections)
@@ -271,14 +278,12 @@ class Connector:
             addresses = request.addresses() if request is not None else ConnectionAddresses()
             header = encode(connections.proxy_protocol, addresses)
 
-        return upstream, partial(
-            self._open, dial, self._contexts, upstream, header, dial.is_surplus
-        )
+        return upstream, partial(self._open, dial, HTTP, upstream, header, dial.is_surplus)
 
     async def _open(
         self,
         dial: _Dial,
-        contexts: dict[ServerTls, ssl.SSLContext],
+        alpn: str,
         protocol: asyncio.Protocol,
         header: bytes = b"",
         is_surplus: Callable[[], bool] = lambda: False,
@@ -288,11 +293,7 @@ class Connector:
         connections = dial.connections
 
         handshake = None
-        if connections.tls is not None:
-            context = contexts.get(connections.tls)
-            # Never fall back to plaintext if the context is missing.
-            if context is None:
-                raise ssl.SSLError("a reload has changed the TLS settings of this server")
+        if (context := self.context(connections, alpn)) is not None:
             handshake = _ServerHandshake(
                 context,
                 self._runtime.limit_log,

@@ -272,7 +272,6 @@ class Proxy:
         ]
         self._mirrors.configure(counters)
         self.lookups.configure(counters)
-        self.connector.configure(balancer)
         self.meter.configure(plan)
         self._region_retries.configure(plan, counters)
 
@@ -300,8 +299,9 @@ class Proxy:
         # Close the connections that no pool uses any more.
         for address, connections in self._server_connections.items():
             if address not in in_use:
-                connections.retire()
+                self.connector.retire(connections)
         self._server_connections = in_use
+        self.connector.configure(balancer)
 
         # Connect the circuit breakers of the pools to the reporter.
         for pool in self.pools.values():

@@ -10,8 +10,9 @@ from __future__ import annotations
 import asyncio
 import math
 import re
+import ssl
 from collections import OrderedDict, deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Protocol, cast
@@ -232,6 +233,7 @@ class ServerConnections:
         shared: The HTTP/2 connections that take new requests. `http2/connection.py` manages them.
         open: The number of connections: idle, busy and connecting.
         waiting: The requests that wait for a new connection, with their `attempt`.
+        last_contexts: The TLS contexts that they had when they were retired, by ALPN protocol.
         alternative: The connections to the same server by another protocol. See `choose`.
         http2_missing_until: When to try HTTP/2 again, if it is optional and the server lacks it.
         streams_max: The server's limit of concurrent streams per connection; 0 if unknown.
@@ -252,6 +254,7 @@ class ServerConnections:
         "http2_missing_until",
         "idle",
         "idle_max",
+        "last_contexts",
         "open",
         "parent",
         "port",
@@ -306,6 +309,7 @@ class ServerConnections:
         self.waiting: OrderedDict[ConnectionWaiter, int] = OrderedDict()
         self._handovers = 0  # the calls of `_serve_waiting` that are in the run queue
         self.retired = False
+        self.last_contexts: Mapping[str, ssl.SSLContext] = {}
 
         # Protocol selection: the other pool for this server, and its support for HTTP/2.
         self.alternative: ServerConnections | None = None

@@ -22,7 +22,7 @@ from gslb.errors import HttpError
 from gslb.http.chunked import ChunkedBody
 from gslb.http.request_head import CHUNKED
 from gslb.http.response_head import parse_response
-from gslb.model import HeadEdits, Server, ServerTls
+from gslb.model import HeadEdits, Server
 
 IN_FLIGHT_MAX = 64  # copies of one worker
 REQUEST_BYTES_MAX = 65_536  # of a copy, including its head
@@ -39,11 +39,13 @@ class Mirrors:
 
     Args:
         loop: The worker's event loop.
-        context: Returns the TLS context for a server's TLS settings.
+        context: Returns the TLS context for a server, if that has TLS.
     """
 
     def __init__(
-        self, loop: asyncio.AbstractEventLoop, context: Callable[[ServerTls], ssl.SSLContext | None]
+        self,
+        loop: asyncio.AbstractEventLoop,
+        context: Callable[[ServerConnections], ssl.SSLContext | None],
     ) -> None:
         self._loop = loop
         self._context = context
@@ -87,11 +89,10 @@ class Mirrors:
         """Send one copy on a new connection, and read and discard the response."""
         if connections.host_field:
             request = with_host(request, connections.host_field)
-        tls = connections.tls
         transport = None
         first_data = b""
-        context = self._context(tls) if tls is not None else None
-        name = None if tls is None else server_name_for(connections, request)
+        context = self._context(connections)
+        name = None if context is None else server_name_for(connections, request)
         try:
             async with asyncio.timeout(TIMEOUT_S):
                 reader, writer = await open_connection(

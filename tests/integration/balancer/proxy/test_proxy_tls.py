@@ -14,11 +14,13 @@ from gslb.http.listeners.https_redirect import HttpsRedirect
 from gslb.http.tls.contexts import TlsTerminator
 from gslb.http.tls.loader import read_authorities, read_pair
 from gslb.http.tls.material import TlsSecrets
-from gslb.model import CompressionRule, KeyPair, ListenTls, Route, ServerTls
+from gslb.model import CompressionRule, KeyPair, ListenTls, Route, ServerTls, Status, World
 from tests.support.certificates import Authority
+from tests.support.http2_server import serving
 from tests.support.proxy_harness import (
     FAST,
     OK,
+    answer_ok,
     fields_of,
     one_response,
     open_listener,
@@ -408,3 +410,35 @@ async def test_data_of_a_paused_connection_is_not_lost_when_the_server_closes(
     status, _, body = await one_response(reader)
     assert (status, len(body)) == (200, sent)
     writer.close()
+
+
+@pytest.mark.parametrize("new_name", ["web", "renamed"])
+@pytest.mark.parametrize("sni_from_host", [False, True])
+@pytest.mark.parametrize("is_http2", [False, True])
+async def test_a_request_under_way_survives_a_reload_of_the_tls_settings(
+    start, backend, authority, issued, new_name, sni_from_host, is_http2
+):
+    def plan(name, **tls):
+        pool = replace(pool_of([server], name), http2=is_http2)
+        return plan_of(secured(pool, ca=str(authority.file), sni_from_host=sni_from_host, **tls))
+
+    async def answer(call):
+        call.head(200)
+        await call.send(b"ok")
+
+    context = server_context(issued)
+    context.set_alpn_protocols(["h2" if is_http2 else "http/1.1"])
+    server = await backend(serving(answer) if is_http2 else answer_ok, tls=context)
+    running = await start(plan("web", server_name="127.0.0.1"))
+    running.proxy.certify(keys_of(authority))
+
+    # Two reloads come between the request's choice of a server and its handshake.
+    connect = running.proxy.connector.connect
+
+    def connect_and_reload(*args):
+        connect(*args)
+        for server_name in ("a.example.com", "b.example.com"):
+            running.proxy.swap(World(plan(new_name, server_name=server_name), Status()))
+
+    running.proxy.connector.connect = connect_and_reload
+    assert (await ask(running))[0] == 200
