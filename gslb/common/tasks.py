@@ -154,10 +154,15 @@ class Contained:
     Example:
         with Contained("the overrides of eu-west/a"):
             on_change(member)
+
+    Args:
+        name: What has failed, for the log.
+        on_failure: Called after an exception was recorded, to end what it has interrupted.
     """
 
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, on_failure: Callable[[], None] | None = None) -> None:
         self._name = name
+        self._on_failure = on_failure
 
     def __enter__(self) -> None:
         pass
@@ -168,6 +173,8 @@ class Contained:
         if not isinstance(error, Exception):
             return False
         record_failure(self._name, error)
+        if self._on_failure is not None:
+            self._on_failure()
         return True
 
 

@@ -32,6 +32,7 @@ ERRORS = {
     "request_timeout": (408, "the request did not arrive in time"),
     "body_too_large": (413, "the request's body is larger than is allowed here"),
     "bad_rewrite": (500, "the route's rewrite made the request target invalid"),
+    "internal_error": (500, "an unexpected error has occurred; the node's log has the details"),
     "rate_limited": (429, "too many requests; try again after the time in Retry-After"),
     "connect_failed": (502, "the server could not be reached"),
     "upstream_closed": (502, "the server closed the connection without an answer"),

@@ -39,6 +39,11 @@ Each object changes only its own state, in methods that are named after events
 
 The `RequestHandler` only connects them. A connection keeps it for all its requests.
 
+An unexpected exception is logged and ends its request at once: with the error `internal_error`, or
+by aborting a response that has begun. For this, each callback through which the event loop enters
+a request's code uses `with request.contained()`, or that of the client's connection. So does each
+loop over several requests, as in the sweep and the queue. Code further inside needs no precautions.
+
 Imports follow the request, and import-linter checks this. Events travel the other way, so a module
 that reports them declares its callbacks as a `typing.Protocol`.
 

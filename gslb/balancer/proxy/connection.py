@@ -19,6 +19,7 @@ from gslb.balancer.proxy.bodies.uploads import remove_chunking
 from gslb.balancer.proxy.client_side import CLIENT_LEFT, ClientSide
 from gslb.balancer.proxy.handler import RequestHandler, SharedComponents
 from gslb.balancer.proxy.phases import COLLECTING, STREAMING
+from gslb.common.tasks import Contained
 from gslb.errors import HttpError
 from gslb.http.chunked import ChunkedBody
 from gslb.http.forwarding import is_plain, plain_suffix
@@ -109,19 +110,27 @@ class Connection(ClientSide):
         runtime.received += len(data)
 
         # A new request can begin only in the phase IDLE, which is 0.
-        if self.phase:
-            self._receive_slow_path(data)
-        elif runtime.is_congested:
-            self._defer(data)
-        else:
-            self._read_head(data)
+        try:
+            if self.phase:
+                self._receive_slow_path(data)
+            elif runtime.is_congested:
+                self._defer(data)
+            else:
+                self._read_head(data)
+        except Exception:
+            with self.contained():
+                raise
 
     def plain_received(self, data: bytes, head: PlainHead, end: int) -> None:
         if self.phase or self.runtime.is_congested:
             self.data_received(data)
         else:
             self.runtime.received += len(data)
-            self._accept_plain(data, head, end)
+            try:
+                self._accept_plain(data, head, end)
+            except Exception:
+                with self.contained():
+                    raise
 
     def _read_head(self, data: bytes) -> None:
         match = PLAIN_REQUEST(data, 0, PLAIN_HEAD_BYTES_MAX)
@@ -203,12 +212,12 @@ class Connection(ClientSide):
         if self.socket.paused:
             self.socket.resume(PIPELINED)
 
-        if runtime.now - self._deferred_at > OVERLOADED_S:
-            runtime.limit_log.reached(BuiltinLimit.WORKER_CPU)
-            self._shed("overloaded", data)
-            return
-
-        self._read_head(data)
+        with self.contained():
+            if runtime.now - self._deferred_at > OVERLOADED_S:
+                runtime.limit_log.reached(BuiltinLimit.WORKER_CPU)
+                self._shed("overloaded", data)
+            else:
+                self._read_head(data)
 
     def queue_transfer(self) -> None:
         """Let other work run before more of the current bodies, or of the tunnel, is read."""
@@ -352,9 +361,13 @@ class Connection(ClientSide):
         """
         if self.request.body_left:
             self._buffer = rest
-            self.socket.end_turn(self._process_buffered)
+            self.socket.end_turn(self._continue_body)
         else:
             self._buffer_rest(rest)
+
+    def _continue_body(self) -> None:
+        with self.contained():
+            self._process_buffered()
 
     def _next_request(self) -> None:
         self._has_pipelined = self._uses_pipelining()
@@ -371,20 +384,23 @@ class Connection(ClientSide):
         """Stop reading the server's response, because the client reads slowly."""
         self.write_paused = True
 
-        # The client now sets the pace, so the request's duration says nothing about the server.
-        self.request.client_set_pace()
+        # This may be called while a head is being written, which no error response may follow.
+        with Contained("a request", self.abort):
+            # The client now sets the pace, so the request's duration says nothing about the server.
+            self.request.client_set_pace()
 
-        if self.request.upstream is not None:
-            self.request.upstream.pause(SLOW_SINK)
+            if self.request.upstream is not None:
+                self.request.upstream.pause(SLOW_SINK)
 
     def resume_writing(self) -> None:
         self.write_paused = False
-        if self.phase == BUSY:
-            self.request.body_moved()
-            if self.request.upstream is not None:
-                self.request.upstream.resume(SLOW_SINK)
-        elif self.phase == FLUSHING:
-            self.response_done()
+        with self.contained():
+            if self.phase == BUSY:
+                self.request.body_moved()
+                if self.request.upstream is not None:
+                    self.request.upstream.resume(SLOW_SINK)
+            elif self.phase == FLUSHING:
+                self.response_done()
 
     def eof_received(self) -> bool:
         """Handle the client's half-close, and return whether the connection stays open.
@@ -436,6 +452,12 @@ class Connection(ClientSide):
         self.request.cancel()
         self.handler.close()
         del self.handler, self.request
+
+    def _crashed(self) -> None:
+        if self.phase in (BUSY, TUNNEL):
+            self.request.crashed()
+        else:
+            super()._crashed()
 
     # Timeouts, draining and closing
 

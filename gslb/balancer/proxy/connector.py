@@ -33,6 +33,7 @@ from gslb.common.limit_log import LimitLog
 from gslb.common.logs import is_repeat
 from gslb.common.nat import local_address
 from gslb.common.server_streams import connect_unix
+from gslb.common.tasks import Contained
 from gslb.errors import HttpError
 from gslb.http.listeners.tls_handshake import TlsHandshake
 from gslb.http.proxy_protocol import ConnectionAddresses, encode
@@ -150,26 +151,39 @@ class Connector:
 
     async def _connect(self, dial: _Dial, opened: Callable[[], None]) -> None:
         """Carry out one connection attempt, and report its result to the request."""
-        runtime = self._runtime
-        connections = dial.connections
-        request = dial.request
-
         # The request may have moved on while the attempt was waiting in the run queue.
         if dial.is_abandoned:
             dial.cancel()
             return
 
-        upstream, open_connection = self._create_upstream(dial)
-        failure = None
+        try:
+            result = await self._establish(dial, opened)
+        except Exception:
+            with dial.contained():
+                raise
+            return
+
+        if dial.request is not None and dial.is_wanted:
+            with dial.contained():
+                if isinstance(result, HttpError):
+                    dial.request.connect_failed(result)
+                else:
+                    dial.request.connected(result)
+
+    async def _establish(self, dial: _Dial, opened: Callable[[], None]) -> Upstream | HttpError:
+        """Return the open connection, or why there is none. An exception leaves nothing open."""
+        runtime = self._runtime
+        connections = dial.connections
+        try:
+            upstream, open_connection = self._create_upstream(dial)
+        except Exception:
+            dial.cancel()
+            raise
+
         try:
             await dial.wait_for(open_connection())
             refuse_admin(connections.host, upstream.transport, runtime.balancer.admins)
-        except OSError as error:
-            failure = self._to_http_error(error, dial)
-        except asyncio.CancelledError:
-            _discard_failed(upstream)
-            raise
-        else:
+
             # Adapt the threshold to this server, which may be far away. A new stream on an open
             # HTTP/2 connection takes no time, so it must not lower the estimate.
             timing = dial.timing
@@ -178,24 +192,23 @@ class Connector:
             )
             timing.slow_connect_s = max(threshold_min_s, 2 * dial.silent_s())
             dial.succeeded()
+        except OSError as error:
+            _discard_failed(upstream)
+            return self._to_http_error(error, dial)
+        except BaseException:
+            _discard_failed(upstream)
+            raise
         finally:
             dial.leave_waiting()
 
-        if failure is not None:
-            _discard_failed(upstream)
-        elif upstream.phase == DISCONNECTED:
+        if upstream.phase == DISCONNECTED:
             # The server has accepted the connection, and closed it right away.
-            failure = _unreachable("connect_failed", "server")
-        elif not dial.is_wanted:
+            return _unreachable("connect_failed", "server")
+        if not dial.is_wanted:
             # No request is waiting for this connection, so keep it for the next one.
             connections.add_idle(upstream, runtime.now)
             opened()
-
-        if request is not None and dial.is_wanted:
-            if failure is not None:
-                request.connect_failed(failure)
-            else:
-                request.connected(upstream)
+        return upstream
 
     def _to_http_error(self, error: OSError, dial: _Dial) -> HttpError:
         """Convert a failed connect to an HTTP error, and log what an operator should know."""
@@ -327,7 +340,7 @@ class Connector:
 
         try:
             error = await handshake.outcome
-        except asyncio.CancelledError:
+        except BaseException:
             transport.abort()
             raise
         if error is not None:
@@ -445,6 +458,12 @@ class _Dial:
         """Whether the attempt was made for a request that no longer waits for it."""
         return self.request is not None and not self.is_wanted
 
+    def contained(self) -> Contained:
+        """Return a context in which an exception ends the request, unless that has moved on."""
+        if self.request is not None and self.is_wanted:
+            return self.request.contained()
+        return Contained("a connection to a server")
+
     def is_surplus(self) -> bool:
         """Whether its request has moved on, and the next one would find an idle connection."""
         return self.is_abandoned and bool(self.connections.idle)
@@ -515,8 +534,15 @@ class _Dial:
 
     def _schedule_check(self, delay_s: float) -> None:
         self._timer = self._runtime.loop.call_later(
-            delay_s, self._check_timeouts, self._runtime.clock() + delay_s
+            delay_s, self._on_timer, self._runtime.clock() + delay_s
         )
+
+    def _on_timer(self, due: float) -> None:
+        with self.contained():
+            self._check_timeouts(due)
+            return
+        # After an exception, no further check would ever end the attempt.
+        self._timeout.reschedule(self._runtime.loop.time())
 
     def _check_timeouts(self, due: float) -> None:
         """End the attempt, or notify the request that it is slow, if the time has come.
@@ -620,8 +646,13 @@ class _ServerHandshake(TlsHandshake):
     def _run_unless_surplus(self, step: Task) -> None:
         if self._is_surplus():
             self.outcome.cancel()
-        else:
+            return
+        try:
             step()
+        except Exception as error:
+            if self.outcome.done():
+                raise
+            self.outcome.set_exception(error)
 
     def _succeeded(self, encrypted: asyncio.Transport) -> None:
         if self.outcome.cancelled():

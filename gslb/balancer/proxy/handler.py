@@ -47,6 +47,7 @@ from gslb.http.forwarding import (
     request_head,
     switch_head,
 )
+from gslb.http.listeners.http_server import CLOSED, internal_error
 from gslb.http.own_responses import ERRORS, HEALTH_AGENT, WELL_KNOWN
 from gslb.http.probe_token import has_token
 from gslb.http.region_hop import MISDIRECTED, is_check
@@ -190,11 +191,10 @@ class RequestHandler:
     def response_done(self, status_line: bytes, seconds: float, server: Server | None) -> None:
         """Finish a request whose response is complete, after `seconds`."""
         exchange = self.exchange
-        request = self.request
         if exchange.log_target:
             log_response(exchange, status_line, seconds, server)
 
-        if exchange.concurrency or exchange.unfinished or request.retries:
+        if exchange.concurrency or exchange.unfinished or self.request.retries:
             self._release()
 
         self.exchange = NO_EXCHANGE
@@ -472,9 +472,10 @@ class RequestHandler:
         self._meter.retried(exchange, copy.server.id, has_failed=has_failed)
         request.release_server("refused_status" if has_failed else "")
         exchange.region_retry_won(copy.server.id)
+        upstream = copy.upstream
         request.take_over(copy)
         request.body_moved()
-        copy.upstream.release(request)
+        upstream.release(request)
         return True
 
     # Failures and region failover
@@ -657,9 +658,22 @@ class RequestHandler:
             self._connection.abort()
             return
 
-        self._runtime.count_refused(error.status)
+        if error.status >= 500 and self.request.pool is not None:
+            self.request.count_unserved(error.reason)
+        else:
+            self._runtime.count_refused(error.status)
         self._connection.request_was_invalid()
         self._send_error(error.status, error.reason, str(error))
+
+    def crashed(self) -> None:
+        """End the request after an unexpected exception, and its connection or stream with it."""
+        if self._connection.phase == CLOSED:
+            return  # `close` releases everything, or has done so
+        if self.request.is_answered:
+            self.request.cancel(logged_as="internal_error")
+            self._connection.abort()
+        else:
+            self.refuse(internal_error())
 
     def _send_error(
         self,
@@ -767,11 +781,11 @@ class RequestHandler:
 
     def close(self) -> None:
         """Log an incomplete response after the connection has closed, and free the RequestHandler."""
+        if self.request.private is not None:
+            self.request.private.close()
         self._meter.closed(self.exchange)
         if self.exchange.log_target:
             log_closed(self.exchange)
-        if self.request.private is not None:
-            self.request.private.close()
 
         # Break the reference cycles, so that nothing waits for the garbage collector.
         self.exchange = NO_EXCHANGE

@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import math
 import time
+from collections import defaultdict
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import cast
@@ -157,7 +158,7 @@ class Proxy:
         self.connector = Connector(runtime, self._close_idle)
         self.failover = RegionFailover(runtime)
         self._tunnel_drain = TunnelDrain()
-        self._mirrors = Mirrors(runtime.loop, self.connector.context)
+        self._mirrors = Mirrors(self.connector.context)
         self.used_sessions = UsedSessionSender(control.send_used_sessions)
         self.sticky = StickySessions(runtime, self.sessions, self.lookups, self.used_sessions)
         self.meter = RequestMeter(clock, self.sticky.session_of, len(others) + 1)
@@ -510,7 +511,8 @@ class Proxy:
         if any(pool.servers_to_close for pool in self.pools.values()):
             for connection in tuple(self.connections):
                 if connection.phase in (BUSY, TUNNEL):
-                    connection.request.close_if_server_down()
+                    with connection.contained():
+                        connection.request.close_if_server_down()
 
     def _sweep_server_connections(self, now: float) -> None:
         """Close expired idle connections, or all idle ones if clients need their descriptors."""
@@ -527,7 +529,7 @@ class Proxy:
         # Idle connections of another balancer that are about to close don't count as active,
         # because no client waits for their end.
         closing_idle = 0
-        expirations: list[Callable[[], None]] = []
+        expirations = defaultdict[Connection, list[Callable[[], None]]](list)
         paused: list[Connection] = []
         tunnel_s = self.runtime.timeouts.tunnel_s
 
@@ -541,13 +543,13 @@ class Proxy:
                 request = connection.request
                 deadline = request.deadline
                 if self.meter.count_if_slow(connection.handler.exchange):
-                    expirations.append(connection.handler.hedge)
+                    expirations[connection].append(connection.handler.hedge)
                 if request.server is not None and request.pool is not None:
                     requests += 1
                     request.pool.active += 1
                     total_s = request.deadlines.timeouts.total_s
                     if total_s and request.started - request.collected_s + total_s < now:
-                        expirations.append(request.expire_total)
+                        expirations[connection].append(request.expire_total)
                         continue
                 if connection.socket.paused:
                     paused.append(connection)
@@ -558,10 +560,12 @@ class Proxy:
             elif connection.phase == IDLE and connection.writer.closing and connection.peer.trusted:
                 closing_idle += 1
             if deadline < now:
-                expirations.append(connection.expire)
+                expirations[connection].append(connection.expire)
 
-        for expire in expirations:
-            expire()
+        for connection, steps in expirations.items():
+            with connection.contained():
+                for step in steps:
+                    step()
 
         counts = self.active - closing_idle, requests, tunnels
         for index, value in zip(self._active_cells, counts, strict=True):

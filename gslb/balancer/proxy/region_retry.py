@@ -28,6 +28,7 @@ from gslb.balancer.proxy.upstream_request import UpstreamRequest
 from gslb.balancer.region_retry_budget import RegionRetryBudget
 from gslb.balancer.routing.pool_services import PoolServices
 from gslb.common.metrics import REGION_RETRIES
+from gslb.common.tasks import Contained
 from gslb.common.telemetry import Counters
 from gslb.health.passive_checks import RequestSample, Served
 from gslb.http.paths import path_prefix
@@ -106,12 +107,11 @@ class RegionRetries:
         if forward is None:
             return
 
-        def end(copy: UpstreamRequest | None) -> bool:
+        def end(copy: UpstreamRequest | None) -> None:
             has_won = on_end(exchange, copy)
             budget.settle(sources, self._runtime.clock(), has_won=has_won)
             result = "won" if has_won else "lost"
             self._cells[self._result_cells[f"{exchange.region_retry}_{result}"]] += 1
-            return has_won
 
         budget.withdraw(sources, now)
         exchange.region_retry_began("hedge" if is_hedge else "retry")
@@ -148,11 +148,12 @@ class RegionRetry:
         self,
         exchange: HttpExchange,
         connector: Connector,
-        end: Callable[[UpstreamRequest | None], bool],
+        end: Callable[[UpstreamRequest | None], None],
     ) -> None:
         connection = exchange.connection
         self._runtime = exchange.request.runtime
         self._end = end
+        self._request = exchange.request
         self._cookies = exchange.header(b"cookie")
         self._timeout_s = exchange.route.deadlines.timeouts.slow_s
         self._timer = self._runtime.loop.call_later(self._timeout_s, self._expire)
@@ -180,6 +181,9 @@ class RegionRetry:
     def fail(self, reason: str) -> None:
         self._runtime.loop.call_soon(self._finish, False)
 
+    def crashed(self) -> None:
+        self.fail("internal_error")
+
     def _expire(self) -> None:
         """Give up, unless connecting has taken a part of the time. A slow region has no room."""
         assert self._copy is not None
@@ -194,8 +198,12 @@ class RegionRetry:
         if copy is None:
             return
         self._timer.cancel()
-        if not self._end(copy if is_good else None):
-            copy.cancel()
+
+        # The client's connection may have gone on to another request.
+        is_current = self._request.number == copy.number
+        with self._request.contained() if is_current else Contained("a request"):
+            self._end(copy if is_good else None)
+        copy.cancel()  # unless its try was taken over
 
     # The rest of RequestOwner. A copy has no session, goes to no third place, and ends at its head.
 

@@ -19,6 +19,7 @@ from typing import NamedTuple, Protocol
 from gslb.balancer.pool import PoolState
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.selection.inflight import InflightCounters
+from gslb.common.tasks import Contained
 from gslb.common.telemetry import MICROSECONDS, Cells, Counters
 from gslb.model import Server
 
@@ -34,6 +35,7 @@ class QueuedRequest(Protocol):
     attempt: int
     key: bytes | None
 
+    def contained(self) -> Contained: ...
     def leave_queue(self, server: Server) -> None: ...
 
 
@@ -164,13 +166,14 @@ class RequestQueue:
             if in_order and oldest and oldest + ORDER_US < self._waiting[0].queued_us:
                 self._begin_handover()
                 break
-            server = self.pick_server(request.key, self._runtime.clock())
-            if server is None:
-                has_room = False
-            else:
-                self._waiting.popleft()
-                self.count("served")
-                request.leave_queue(server)
+            with request.contained():
+                server = self.pick_server(request.key, self._runtime.clock())
+                if server is None:
+                    has_room = False
+                else:
+                    self._waiting.popleft()
+                    self.count("served")
+                    request.leave_queue(server)
         self._publish()
         if has_room:
             self._wake_oldest_worker()

@@ -245,10 +245,11 @@ class StickySessions:
         attempt = request.attempt
 
         def resume() -> None:
-            self.pick(exchange)
-            stays = exchange.server is not None or on_no_server()
-            if stays and exchange.server is not None:
-                request.try_next(exchange.pool, exchange.server)
+            with request.contained():
+                self.pick(exchange)
+                stays = exchange.server is not None or on_no_server()
+                if stays and exchange.server is not None:
+                    request.try_next(exchange.pool, exchange.server)
 
         assert exchange.lookup is not None
         self._lookups.wait(exchange.lookup, lambda: request.attempt == attempt, resume)

@@ -30,6 +30,7 @@ from gslb.balancer.proxy.response_writer import ResponseWriter
 from gslb.balancer.proxy.runtime import Deadlines, Runtime
 from gslb.balancer.routing.rewrite import with_host
 from gslb.balancer.selection.load_report import FIELD
+from gslb.common.tasks import Contained
 from gslb.errors import HttpError
 from gslb.http.chunked import ChunkedBody
 from gslb.http.own_responses import restored_error
@@ -150,7 +151,10 @@ class ResponseEvents(Protocol):
 
 
 class FailureEvents(Protocol):
-    """The faults of a server that end a try. At most one is called."""
+    """The faults that end a try. At most one is called."""
+
+    def contained(self) -> Contained:
+        """Return a context in which an unexpected exception ends the request."""
 
     def upstream_lost(self, stale: bool, unread: bool) -> None:
         """Called when the connection is lost before the final head is complete.
@@ -199,6 +203,7 @@ class ConnectionWaiter(Protocol):
     @property
     def wants_upgrade(self) -> bool: ...
     def addresses(self) -> ConnectionAddresses: ...
+    def contained(self) -> Contained: ...
     def can_go_elsewhere(self) -> bool: ...
     def connect_is_slow(self) -> None: ...
     def connected(self, upstream: Upstream) -> None: ...
@@ -378,7 +383,8 @@ class ServerConnections:
 
             # Skip a request that has stopped waiting since it was added.
             if request.attempt == attempt:
-                request.use_idle_connection(self)
+                with request.contained():
+                    request.use_idle_connection(self)
 
                 # The request changes its attempt if it takes the connection. One handover is
                 # enough, because each connection that becomes idle schedules its own call.
@@ -497,12 +503,22 @@ class Upstream(SocketReader, asyncio.Protocol):
         self.transport.set_write_buffer_limits(high=WRITE_BUFFER_HIGH_BYTES)
         self._write_batch = get_scheduler().write_batch
 
+    def _contained(self, request: ResponseReceiver | None) -> Contained:
+        """Return a context in which an exception ends `request`, or else this idle connection."""
+        if request is None:
+            return Contained("a connection to a server", self.abort)
+        return request.contained()
+
     def connection_lost(self, exc: Exception | None) -> None:
+        with self._contained(self.request):
+            self._handle_loss(exc)
+        self.stop_counting()
+
+    def _handle_loss(self, exc: Exception | None) -> None:
         """Handle a close by the server (`exc` is None), a reset, or our own `abort`."""
         if self.phase == HELD:
-            self._held.after_body = partial(Upstream.connection_lost, self, exc)
+            self._held.after_body = partial(Upstream._handle_loss, self, exc)
             self.reusable = False
-            self.stop_counting()
             return
 
         # A server may answer and close the connection while the request is still being sent. The
@@ -572,11 +588,13 @@ class Upstream(SocketReader, asyncio.Protocol):
 
     def pause_writing(self) -> None:
         if self.request is not None:
-            self.request.pause_body()
+            with self.request.contained():
+                self.request.pause_body()
 
     def resume_writing(self) -> None:
         if self.request is not None:
-            self.request.resume_body()
+            with self.request.contained():
+                self.request.resume_body()
 
     # A request
 
@@ -602,46 +620,50 @@ class Upstream(SocketReader, asyncio.Protocol):
         """
         request = self.request
 
-        # The fast path handles only the start of a response. It also requires that the request was
-        # sent completely, that the response may have a body, and that no rule needs its fields.
-        if (
-            self.phase != REQUEST_SENT
-            or request is None
-            or request.body_left
-            or request.method == b"HEAD"
-            or request.inspects_response
-        ):
-            self._receive_slow_path(data)
-            return
+        try:
+            # The fast path handles only the start of a response. It also requires that the request was
+            # sent completely, that the response may have a body, and that no rule needs its fields.
+            if (
+                self.phase != REQUEST_SENT
+                or request is None
+                or request.body_left
+                or request.method == b"HEAD"
+                or request.inspects_response
+            ):
+                self._receive_slow_path(data)
+                return
 
-        match = PLAIN_RESPONSE(data, 0, RESPONSE_HEAD_BYTES_MAX)
-        if match is None:
-            self._receive_slow_path(data)
-            return
+            match = PLAIN_RESPONSE(data, 0, RESPONSE_HEAD_BYTES_MAX)
+            if match is None:
+                self._receive_slow_path(data)
+                return
 
-        end = match.end()
-        length = int(match[2] or CHUNKED)
+            end = match.end()
+            length = int(match[2] or CHUNKED)
 
-        # Unless exactly the whole body came with the head, write the head alone and stream the
-        # body. This includes all chunked bodies, because CHUNKED is negative.
-        if len(data) - end != length:
-            self.status_line = data[:STATUS_END]
-            request.send_head(data[:end])
-            self._start_body(request, length, data[end:])
-            return
+            # Unless exactly the whole body came with the head, write the head alone and stream the
+            # body. This includes all chunked bodies, because CHUNKED is negative.
+            if len(data) - end != length:
+                self.status_line = data[:STATUS_END]
+                request.send_head(data[:end])
+                self._start_body(request, length, data[end:])
+                return
 
-        if length > LARGE_READ_BYTES:
-            request.runtime.turn.note_large_read()
-        request.send_head(data[:end], data[end:])
+            if length > LARGE_READ_BYTES:
+                request.runtime.turn.note_large_read()
+            request.send_head(data[:end], data[end:])
 
-        # The response is complete. Return the connection to the pool, and finish the request.
-        self.phase = FREE
-        self.request = None
-        self.fresh = False
-        if self.paused:
-            self.resume(self.paused)
-        self.connections.add_idle(self, request.runtime.now)
-        request.response_done(data)
+            # The response is complete. Return the connection to the pool, and finish the request.
+            self.phase = FREE
+            self.request = None
+            self.fresh = False
+            if self.paused:
+                self.resume(self.paused)
+            self.connections.add_idle(self, request.runtime.now)
+            request.response_done(data)
+        except Exception:
+            with self._contained(request):
+                raise
 
     # Responses that are not plain
 
@@ -792,7 +814,8 @@ class Upstream(SocketReader, asyncio.Protocol):
         data = self.buffer
         self.buffer = b""
         if data and self.phase == READING_BODY and self.request is not None:
-            self._forward_body(self.request, data)
+            with self.request.contained():
+                self._forward_body(self.request, data)
 
     def _finish_response(self, request: ResponseReceiver, extra: bool) -> None:
         """Finish a complete response. `extra` is true if the server has sent more data after it."""
@@ -838,7 +861,8 @@ class ReportingUpstream(Upstream):
             and self.connections.reports
             and _REPORT_LINE.search(data) is not None
         ):
-            self._receive_slow_path(data)
+            with self._contained(self.request):
+                self._receive_slow_path(data)
         else:
             super().data_received(data)
 

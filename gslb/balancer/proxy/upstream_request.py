@@ -10,13 +10,22 @@ from collections.abc import Collection, Iterable, Sequence
 from typing import Protocol
 
 from gslb.balancer.proxy.connector import Connector, PrivateConnections, has_safe_idle
-from gslb.balancer.proxy.phases import COLLECTING, CONNECTING, QUEUED, READY, STREAMING, WAITING
+from gslb.balancer.proxy.phases import (
+    COLLECTING,
+    CONNECTING,
+    FREE,
+    QUEUED,
+    READY,
+    STREAMING,
+    WAITING,
+)
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.reports.outcome_reporter import ERROR_LABELS, SMALL_BYTES_MAX, blamed
 from gslb.balancer.proxy.response_writer import ResponseWriter
 from gslb.balancer.proxy.runtime import Deadlines
 from gslb.balancer.proxy.upstream import ServerConnections, Upstream
 from gslb.balancer.retry_policy import IDEMPOTENT, RetryState, Successor
+from gslb.common.tasks import Contained
 from gslb.errors import HttpError
 from gslb.http import grpc
 from gslb.http.forwarding import Peer
@@ -63,6 +72,7 @@ class RequestOwner(Protocol):
     def response_done(self, status_line: bytes, seconds: float, server: Server | None) -> None: ...
     def call_failed(self) -> None: ...
     def fail(self, reason: str) -> None: ...
+    def crashed(self) -> None: ...
     def cancelled(
         self, reason: str, logged_as: str, server: Server | None, upstream: Upstream | None
     ) -> None: ...
@@ -250,6 +260,7 @@ class UpstreamRequest:
         """
         pool = self.pool
         server = self.server
+        self.server = None  # first, so that it isn't released again after an exception
         seconds = self.runtime.clock() - self.started
 
         # Both are always set here. The test is for the type checker.
@@ -268,7 +279,6 @@ class UpstreamRequest:
 
         if self.retries is not None:
             self.retries.answered()
-        self.server = None
         self.upstream = None
         self.message = b""  # an idle connection must not keep a body
         self.phase = READY
@@ -334,6 +344,12 @@ class UpstreamRequest:
         self._drop_upstream()
         self.pool, self.server, self.upstream = copy.pool, copy.server, copy.upstream
         self.phase = WAITING
+        copy.taken_over()
+
+    def taken_over(self) -> None:
+        """Forget the try of this copy, so that `cancel` doesn't end it."""
+        self.server = None
+        self.upstream = None
 
     def tries_ended(self) -> None:
         """Drop what only further tries need. An idle connection must not keep it."""
@@ -475,6 +491,7 @@ class UpstreamRequest:
 
     def connected(self, upstream: Upstream) -> None:
         """Send the request on a connection that has just become available."""
+        self.upstream = upstream  # first, so that it is closed after an exception
         self.connected_at = self.runtime.clock()
         if self.pool and self.server:
             self.pool.state.trust(self.server.id)
@@ -854,13 +871,38 @@ class UpstreamRequest:
         reason = self.blamed(reason)
 
         if server is not None and pool is not None:
-            pool.ended(server)
             if reason and not self.is_check:
                 pool.lost(server.id, fault)
                 self.count_failure(reason)
             if pool.recorder is not None:
                 pool.recorder.ended(server, reason, self._tried_at)
+            pool.ended(server)
             self.server = None
+
+    # Unexpected exceptions
+
+    def contained(self) -> Contained:
+        """Return a context in which an exception is logged, and ends this request and no other.
+
+        Each callback that runs the request's code needs it: see the docstring of the package.
+        """
+        return Contained("a request", self.crashed)
+
+    def crashed(self) -> None:
+        """End the request, whose code an unexpected exception has interrupted."""
+        self.attempt += 1
+        with Contained("the end of a request", self._downstream.abort):
+            self._handler.crashed()
+
+    @property
+    def is_answered(self) -> bool:
+        """Whether it is too late for an error response, even if an exception has interrupted it."""
+        # A plain response is written as a whole, without the phase STREAMING.
+        upstream = self.upstream
+        is_written_whole = self.phase == WAITING and upstream is not None and upstream.phase == FREE
+        # A request that has yet to be dispatched is READY, too, but still has its message.
+        has_ended = self.phase == READY and not self.message
+        return self.phase == STREAMING or is_written_whole or has_ended
 
 
 class RequestRetries:
@@ -1031,21 +1073,23 @@ class RequestRetries:
     def _start_try(self, attempt: int, server: Server) -> None:
         """Make the next try, unless the client is gone or the deadline has passed."""
         if self._request.attempt == attempt:
-            self.tried_at = self._request.runtime.clock()
-            self._request.try_next(self._pool, server)
+            with self._request.contained():
+                self.tried_at = self._request.runtime.clock()
+                self._request.try_next(self._pool, server)
 
     def _retry_after_backoff(self, attempt: int, reason: str) -> None:
         """Choose a server after the backoff delay, and make the next try."""
         request = self._request
         if request.attempt != attempt:
             return  # the client is gone, or the deadline has passed
-        server = self._state.next_server(self._pool.state, request.key, request.runtime.clock())
-        if server is not None:
-            self._start_try(attempt, server)
-        elif request.runtime.clock() >= self._state.deadline:
-            request.fail("first_byte_timeout" if reason == "refused_status" else reason)
-        else:
-            request.enqueue(self._pool)
+        with request.contained():
+            server = self._state.next_server(self._pool.state, request.key, request.runtime.clock())
+            if server is not None:
+                self._start_try(attempt, server)
+            elif request.runtime.clock() >= self._state.deadline:
+                request.fail("first_byte_timeout" if reason == "refused_status" else reason)
+            else:
+                request.enqueue(self._pool)
 
     def answered(self) -> None:
         """Refund the last retry, unless its response would have been retried, too."""

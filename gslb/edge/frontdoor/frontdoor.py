@@ -165,13 +165,17 @@ class FrontDoorConnection(RedirectConnection):
         if self.phase or self.closing:
             super().data_received(data)
             return
-        match = PLAIN_NAVIGATION(data)
-        if (
-            match is None
-            or len(data) > HEAD_BYTES_MAX
-            or not self._redirect_plain(data, *match.groups())
-        ):
-            self._parse(data)
+        try:
+            match = PLAIN_NAVIGATION(data)
+            if (
+                match is None
+                or len(data) > HEAD_BYTES_MAX
+                or not self._redirect_plain(data, *match.groups())
+            ):
+                self._parse(data)
+        except Exception:
+            with self.contained():
+                raise
 
     def _redirect_plain(self, data: bytes, target: bytes, host: bytes) -> bool:
         """Return False if the request needs `respond`, which also produces the errors."""

@@ -12,6 +12,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable
 from typing import Any, Protocol
 
+from gslb.common.tasks import Contained
 from gslb.http.chunked import ChunkedBody
 from gslb.http.http2.codec import Http2Codec
 from gslb.http.http2.frames import CANCEL, PROTOCOL_ERROR
@@ -351,7 +352,9 @@ class StreamTransport(asyncio.Transport, ABC):
         protocol = self._protocol
         # Break the reference cycle with the protocol.
         del self._protocol
-        protocol.connection_lost(exc)
+        # The other streams of a lost connection must still be told.
+        with Contained("the end of a request"):
+            protocol.connection_lost(exc)
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Called when the HTTP/2 connection has ended."""

@@ -20,6 +20,7 @@ from typing import cast
 
 from gslb.common.limit_log import LimitLog
 from gslb.common.request_logs.request_log import RequestLog
+from gslb.common.tasks import Contained
 from gslb.errors import HttpError
 from gslb.http.access_lines import AccessLines, AccessRecord
 from gslb.http.client_address import NOBODY, parse_address
@@ -58,6 +59,12 @@ IDLE, PARTIAL, BUSY, FLUSHING, TUNNEL, LINGERING, CLOSED, DEFERRED = range(8)
 
 # This reason to pause reading means that data is buffered for later. See SocketReader.
 PIPELINED = 1
+
+
+def internal_error() -> HttpError:
+    """Return the error for a request that an unexpected exception has interrupted."""
+    status, detail = ERRORS["internal_error"]
+    return HttpError(detail, blame="us", status=status, reason="internal_error")
 
 
 class HttpServer:
@@ -229,10 +236,14 @@ class HttpConnection(asyncio.Protocol, ABC):
     # Requests
 
     def data_received(self, data: bytes) -> None:
-        if self.phase:
-            self._receive_slow_path(data)
-        else:
-            self._parse(data)
+        try:
+            if self.phase:
+                self._receive_slow_path(data)
+            else:
+                self._parse(data)
+        except Exception:
+            with self.contained():
+                raise
 
     def plain_received(self, data: bytes, head: PlainHead, end: int) -> None:
         """Like `data_received`, if HTTP/2 has already found `data[:end]` to be a plain head."""
@@ -333,7 +344,8 @@ class HttpConnection(asyncio.Protocol, ABC):
         data = self._buffer
         self._buffer = b""
         self.phase = IDLE
-        self._parse(data)
+        with self.contained():
+            self._parse(data)
 
         # Keep reading paused while further requests are buffered, unless a head needs more data.
         if self._buffer and self.phase != PARTIAL:
@@ -357,6 +369,23 @@ class HttpConnection(asyncio.Protocol, ABC):
         del exc
         self.phase = CLOSED
         self.runtime.remove(self)
+
+    # Unexpected exceptions
+
+    def contained(self) -> Contained:
+        """Return a context in which an exception is logged, and ends the current request.
+
+        Hot paths enter it only after an exception, with a `raise`, because `try` costs nothing.
+        """
+        return Contained("a request", self._crashed)
+
+    def _crashed(self) -> None:
+        """Answer with an error if no response has begun, and close the connection in any case."""
+        with Contained("the end of a request", self.transport.abort):
+            if self.phase in (IDLE, PARTIAL):
+                self.refuse(internal_error(), b"")
+            else:
+                self.abort()
 
     # The end
 

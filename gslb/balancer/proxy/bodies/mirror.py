@@ -17,6 +17,7 @@ from gslb.balancer.proxy.upstream import ServerConnections
 from gslb.balancer.routing.rewrite import HeaderEdits, with_host
 from gslb.common.metrics import MIRRORED
 from gslb.common.server_streams import open_connection
+from gslb.common.tasks import run_once
 from gslb.common.telemetry import Cells, Counters
 from gslb.errors import HttpError
 from gslb.http.chunked import ChunkedBody
@@ -38,16 +39,10 @@ class Mirrors:
     """Sends the mirrored requests of one worker, each in a background task.
 
     Args:
-        loop: The worker's event loop.
         context: Returns the TLS context for a server, if that has TLS.
     """
 
-    def __init__(
-        self,
-        loop: asyncio.AbstractEventLoop,
-        context: Callable[[ServerConnections], ssl.SSLContext | None],
-    ) -> None:
-        self._loop = loop
+    def __init__(self, context: Callable[[ServerConnections], ssl.SSLContext | None]) -> None:
         self._context = context
         self._tasks: set[asyncio.Task[None]] = set()
         # The metrics are looked up by `configure`.
@@ -79,7 +74,7 @@ class Mirrors:
         pool.started(server)
         # By the time the task starts, the pool may no longer have this server.
         connections = pool.connections[server.id]
-        task = self._loop.create_task(self._send(pool, server, connections, request))
+        task = run_once("a mirrored request", self._send(pool, server, connections, request))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
@@ -87,13 +82,13 @@ class Mirrors:
         self, pool: ProxyPool, server: Server, connections: ServerConnections, request: bytes
     ) -> None:
         """Send one copy on a new connection, and read and discard the response."""
-        if connections.host_field:
-            request = with_host(request, connections.host_field)
         transport = None
         first_data = b""
-        context = self._context(connections)
-        name = None if context is None else server_name_for(connections, request)
         try:
+            if connections.host_field:
+                request = with_host(request, connections.host_field)
+            context = self._context(connections)
+            name = None if context is None else server_name_for(connections, request)
             async with asyncio.timeout(TIMEOUT_S):
                 reader, writer = await open_connection(
                     server.host, server.port, ssl=context, server_hostname=name

@@ -113,7 +113,8 @@ class UnfinishedRequest:
         request = self._request
         is_current = self._connection.phase == BUSY and request.number == number
         if is_current and request.phase == COLLECTING:
-            self._end_buffering(upload)
+            with request.contained():
+                self._end_buffering(upload)
 
     def collect(self, pieces: Sequence[bytes | memoryview]) -> None:
         """Buffer a part of the body, and dispatch the request if no more is to be buffered."""
@@ -203,10 +204,11 @@ class UnfinishedRequest:
         request = self._request
         if request.attempt != attempt:  # the client has left
             return
-        request.got_slot()
-        self._dispatch()
-        if request.phase == WAITING and request.body_left:
-            self._connection.resume_body(NOT_CONNECTED)
+        with request.contained():
+            request.got_slot()
+            self._dispatch()
+            if request.phase == WAITING and request.body_left:
+                self._connection.resume_body(NOT_CONNECTED)
 
     # Releasing
 

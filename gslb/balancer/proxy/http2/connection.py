@@ -434,6 +434,9 @@ async def _connect(
     except asyncio.CancelledError:
         connection.connect_failed(TimeoutError())
         raise
+    except Exception:
+        connection.connect_failed(ConnectionAbortedError())
+        raise
 
 
 def _log_missing_http2(address: str) -> None:

@@ -22,7 +22,8 @@ class Http2Upstream(ReportingUpstream):
 
     def data_received(self, data: bytes) -> None:
         if self.transport.is_grpc:
-            self._receive_slow_path(data)
+            with self._contained(self.request):
+                self._receive_slow_path(data)
         else:
             super().data_received(data)
 
@@ -43,10 +44,10 @@ class Http2Upstream(ReportingUpstream):
         """Return nothing: the data in the socket belongs to other streams."""
         return b""
 
-    def connection_lost(self, exc: Exception | None) -> None:
+    def _handle_loss(self, exc: Exception | None) -> None:
         request = self.request
         if not isinstance(exc, StreamReset) or request is None:
-            super().connection_lost(exc)
+            super()._handle_loss(exc)
             return
         is_refused = exc.error == REFUSED_STREAM and self.phase == REQUEST_SENT
         if is_refused:
@@ -56,6 +57,6 @@ class Http2Upstream(ReportingUpstream):
             # The server is alive, and a client can cause a reset, for example by a deadline.
             request.client_set_pace()
         self.fresh = True  # it was not closed for being idle
-        super().connection_lost(exc)
+        super()._handle_loss(exc)
         if is_refused:
             request.upstream_refused(self.connections)

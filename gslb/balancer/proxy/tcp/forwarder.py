@@ -26,6 +26,7 @@ from gslb.common.distance import NEXT_ADDRESS_S
 from gslb.common.keepalive import enable_keepalive
 from gslb.common.limit_log import LimitLog
 from gslb.common.server_streams import connect_unix
+from gslb.common.tasks import Contained
 from gslb.common.telemetry import MICROSECONDS, Counters
 from gslb.http.client_address import NOBODY, parse_address
 from gslb.http.listeners.acceptor import ListeningSocket
@@ -124,7 +125,8 @@ class Forwarder:
         active = dict.fromkeys(pool_names, 0)
         for session in tuple(self.sessions):
             active[session.pool_name] = active.get(session.pool_name, 0) + 1
-            session.sweep(now)
+            with session.contained():
+                session.sweep(now)
 
         # Overwrite the gauge instead of adding to it: a worker that died may have left its count.
         if self._counters is not None:
@@ -235,9 +237,17 @@ class TcpSession:
         self._relay: Relay | None = None
 
         # A task is needed only until a server is connected. The relay works without one.
-        self._task: asyncio.Task[None] | None = forwarder.loop.create_task(self._connect_to_pool())
+        self._task: asyncio.Task[None] | None = forwarder.loop.create_task(self._run())
+
+    def contained(self) -> Contained:
+        """Return a context in which an exception is logged, and ends this session."""
+        return Contained("a TCP connection", self.abort)
 
     # Connecting to a server
+
+    async def _run(self) -> None:
+        with self.contained():
+            await self._connect_to_pool()
 
     async def _connect_to_pool(self) -> None:
         """Try the pool's servers until one accepts, or else close the client's connection."""
@@ -306,7 +316,7 @@ class TcpSession:
             )
         except OSError:
             pass
-        except asyncio.CancelledError:
+        except BaseException:
             if sock is not None:
                 sock.close()
             raise
@@ -362,10 +372,10 @@ class TcpSession:
     def _on_connected(self, server: Server, sock: socket.socket) -> None:
         """Record a successful connect, and start to relay data."""
         self._task = None
+        self._relay = Relay(self._forwarder.loop, self._client, sock, self._on_closed)
         self._forwarder.connected(self.pool_name, self._forwarder.clock() - self._started_at)
         if self._pool.recorder is not None:
             self._pool.recorder.answered(server, _STATUS_LINE, self._started_at)
-        self._relay = Relay(self._forwarder.loop, self._client, sock, self._on_closed)
 
     # Sweeping and closing
 

@@ -81,6 +81,9 @@ class RelayDirection:
         except OSError:
             relay.abort()
             return
+        except Exception:
+            relay.abort()  # data may be lost; the event loop logs the exception
+            raise
         if sent < len(data):
             self._pending = memoryview(data)[sent:]
             self._wait_for_sink()
@@ -151,6 +154,9 @@ class RelayDirection:
         except OSError:
             self._relay.abort()
             return
+        except Exception:
+            self._relay.abort()
+            raise
         if not self._pending and not self._piped_bytes:
             self._loop.remove_writer(self._sink.fileno())
             self._loop.add_reader(self._source.fileno(), self._on_readable)

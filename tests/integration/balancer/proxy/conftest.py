@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import socket
 import ssl
 import tempfile
@@ -14,6 +15,7 @@ import pytest
 from aiohttp import web
 
 from gslb.balancer.proxy.proxy import Proxy
+from gslb.common.tasks import FailureLog
 from gslb.http.listeners.http2_connection import Http2Connection
 from gslb.model import Plan, Pool, Server, Status, World
 from tests.support.certificates import Authority
@@ -37,6 +39,39 @@ def _legal_phases(monkeypatch) -> Iterator[None]:
     illegal = watch_phases(monkeypatch)
     yield
     assert not illegal
+
+
+@pytest.fixture(autouse=True)
+def failures(monkeypatch) -> Iterator[list[BaseException]]:
+    """The exceptions that the proxy has contained and logged. A test must remove those it expects."""
+    errors = []
+    monkeypatch.setattr(FailureLog, "add", lambda _log, _task, error: errors.append(error))
+    yield errors
+    if errors:
+        raise errors[0]
+
+
+@pytest.fixture
+def bug(monkeypatch, failures) -> Iterator[Callable[..., None]]:
+    """Makes a function raise once, `after` that many good calls. The exception must be logged."""
+    bugs = []
+
+    def inject(owner: object, name: str, after: int = 0) -> None:
+        original = getattr(owner, name)
+        error = RuntimeError(f"a bug in {name}")
+        calls = itertools.count()
+
+        def broken(*args, **options):
+            if next(calls) == after:
+                raise error
+            return original(*args, **options)
+
+        bugs.append(error)
+        monkeypatch.setattr(owner, name, broken)
+
+    yield inject
+    assert failures == bugs
+    failures.clear()
 
 
 @pytest.fixture

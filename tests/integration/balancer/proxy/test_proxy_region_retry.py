@@ -8,7 +8,10 @@ from typing import NamedTuple
 
 import pytest
 
+from gslb.balancer.proxy.region_retry import RegionRetry
+from gslb.balancer.proxy.request_meter import RequestMeter
 from gslb.balancer.proxy.spillover import EVIDENCE_EVERY
+from gslb.balancer.proxy.upstream import Upstream
 from gslb.balancer.region_retry_budget import LOSSES_MAX
 from gslb.http.listeners.http2_connection import Http2Connection
 from gslb.model import (
@@ -248,6 +251,22 @@ async def test_a_client_that_leaves_meanwhile_leaves_nothing_behind(two, backend
     writer.transport.abort()
     await until(lambda: regions.count("retry_lost") == 1 and not regions.own.writers)
     await until(lambda: not regions.there.writers)
+
+
+async def test_an_exception_in_the_copy_leaves_the_local_error(two, bug):
+    regions = await two()
+    bug(RegionRetry, "response_head")
+    assert await regions.get() == (500, b"here")
+
+
+@pytest.mark.parametrize(("owner", "name"), [(RequestMeter, "retried"), (Upstream, "release")])
+async def test_an_exception_after_the_copy_has_won_ends_both_tries(two, bug, owner, name):
+    regions = await two()
+    bug(owner, name)
+    assert b"X-Gslb-Error: internal_error" in await talk(regions.here.port, GET)
+    for pool in (*regions.here.proxy.pools.values(), *regions.here.proxy.failover.pools.values()):
+        assert not any(pool.state.running.values())
+        await until(lambda pool=pool: not any(own.open for own in pool.connections.values()))
 
 
 # Hedges

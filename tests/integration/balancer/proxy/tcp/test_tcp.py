@@ -16,9 +16,10 @@ import pytest
 
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.proxy import Proxy
-from gslb.balancer.proxy.tcp.forwarder import Forwarder
-from gslb.balancer.proxy.tcp.relay import BULK_AFTER, READ_BYTES_MAX
+from gslb.balancer.proxy.tcp.forwarder import Forwarder, TcpSession
+from gslb.balancer.proxy.tcp.relay import BULK_AFTER, READ_BYTES_MAX, RelayDirection
 from gslb.balancer.selection.algorithm import ALGORITHMS
+from gslb.common.tasks import watch
 from gslb.model import (
     AccessRule,
     Listener,
@@ -604,3 +605,24 @@ async def test_all_addresses_of_a_host_name_are_tried(start, server, monkeypatch
     reader, writer = await connect(running)
     assert await whole(reader, writer, b"hello") == b"hello"
     writer.close()
+
+
+@pytest.mark.parametrize(
+    ("owner", "name"),
+    [
+        (TcpSession, "_proxy_header"),
+        (Forwarder, "connected"),
+        (RelayDirection, "_send"),
+        (TcpSession, "sweep"),
+    ],
+)
+async def test_an_unexpected_exception_ends_the_connection(start, server, bug, owner, name):
+    watch(asyncio.get_running_loop())
+    running = await start(pool_of([(await server()).port]))
+    bug(owner, name)
+    reader, writer = await connect(running)
+    writer.write(b"ping")
+    with contextlib.suppress(ConnectionResetError):
+        await asyncio.wait_for(reader.read(), 60)
+    writer.close()
+    assert (running.forwarder.active, running.pool.state.active("web-1")) == (0, 0)
