@@ -31,7 +31,12 @@ from gslb.balancer.proxy.sticky import StickySessions
 from gslb.balancer.routing.access import AccessControl
 from gslb.balancer.routing.actions import compile_actions
 from gslb.balancer.routing.fixed_response import FixedResponse
-from gslb.balancer.routing.location import LocationRewrite, translate_service_name
+from gslb.balancer.routing.location import (
+    LocationRewrite,
+    location_path,
+    origins_of,
+    translate_service_name,
+)
 from gslb.balancer.routing.request_limits import RequestLimits, request_limits
 from gslb.balancer.routing.rewrite import (
     HeaderEdits,
@@ -47,7 +52,6 @@ from gslb.http.client_address import NOBODY, client_key, parse_address
 from gslb.http.compression import Compression, coded_head, not_modified_head
 from gslb.http.region_hop import is_check
 from gslb.model import Balancer, BuiltinLimit, Respond, Route, Split
-from gslb.model.units import host_port
 
 _NOT_MODIFIED = b"HTTP/1.1 304 "
 _STATUS_CLASS = len("HTTP/1.1 ")  # the offset of the first digit
@@ -218,7 +222,7 @@ class Rules:
             yield _announce_coding
         if actions is not None and actions.location is not None:
             yield partial(_rewrite_location, actions.location)
-        elif any(pool.state.pool.auto_host_rewrite for pool in pools):
+        elif route.config.forward_host or any(pool.state.pool.auto_host_rewrite for pool in pools):
             yield partial(_rewrite_location, LocationRewrite("/", "/"))
         if self._runtime.balancer.service_names.by_host:
             yield _translate_service_name
@@ -354,15 +358,21 @@ def _announce_coding(exchange: HttpExchange, head: bytes) -> bytes:
 
 
 def _rewrite_location(location: LocationRewrite, exchange: HttpExchange, head: bytes) -> bytes:
+    path = location_path(head)
+    if path is None:
+        return head
     server = exchange.request.server
     assert server is not None
-
-    # A server may refer to itself by its address, or by the Host that it got.
     pool = exchange.pool.state.pool
-    scheme = "http" if pool.tls_to(server) is None else "https"
-    address = host_port(server.host, server.port)
-    host = pool.host_for(server) or exchange.route.config.forward_host or address
-    return location.apply(head, exchange.host, (f"{scheme}://{address}", f"{scheme}://{host}"))
+
+    # A server takes the scheme from its own connection or from X-Forwarded-Proto, or assumes HTTP.
+    # Otherwise, or for the same path, `https` tells the client to use TLS. It would loop without that.
+    is_same_path = path == exchange.target.partition(b"?")[0]
+    may_be_https = exchange.uses_tls or (pool.tls_to(server) is not None and not is_same_path)
+    schemes = ("http", "https") if may_be_https else ("http",)
+
+    own_host = pool.host_for(server) or exchange.route.config.forward_host
+    return location.apply(head, exchange.host, origins_of(server, own_host, schemes))
 
 
 def _translate_service_name(exchange: HttpExchange, head: bytes) -> bytes:

@@ -1,21 +1,25 @@
 """Corrects the Location of a response, like `proxy_redirect` in nginx.
 
-`LocationRewrite` undoes `rewrite.prefix`, and `translate_service_name` the change of the host name
-by a redirect of the front door.
+`LocationRewrite` undoes `rewrite.prefix` and a change of the Host, and `translate_service_name` the
+change of the host name by a redirect of the front door.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Collection
+from itertools import product
 from urllib.parse import unquote_to_bytes
 
 from gslb.http.request import Request, host_name
 from gslb.http.signed_urls import is_presigned
-from gslb.model import ServiceNames
+from gslb.model import Server, ServiceNames
+from gslb.model.units import host_port
 
 # The groups are the scheme with the authority, if there is one, and the path.
 _LOCATION = re.compile(rb"\nlocation:[ \t]*+((?:https?://[^/\s]++)?)(/[^?#\r]*+)", re.IGNORECASE)
+
+_DEFAULT_PORTS = {"http": ":80", "https": ":443"}
 
 # Browsers read `\` as `/` and skip tabs, so what follows these may be the name of another host.
 _HOST_MARKS = ("//", "/\\", "/\t")
@@ -82,6 +86,32 @@ class LocationRewrite:
         if has_client_prefix and len(self._client_prefix) > len(self._server_prefix):
             return path
         return self._client_prefix + path.removeprefix(self._server_prefix)
+
+
+def location_path(head: bytes) -> bytes | None:
+    """Return the path in the Location of a response head; None if it has none."""
+    match = _LOCATION.search(head)
+    return None if match is None else match[2]
+
+
+def origins_of(server: Server, own_host: str, schemes: Collection[str]) -> set[str]:
+    """Return the URLs, without a path, by which a server may refer to itself.
+
+    Args:
+        server: The server.
+        own_host: The Host that it gets in place of the client's; "" if it gets that.
+        schemes: The schemes of the URLs.
+    """
+    authorities = [host_port(server.host, server.port)]
+    if own_host:
+        # nginx, for one, combines the name in the Host with the port on which it listens.
+        authorities += [own_host, f"{host_name(own_host)}:{server.port}"]
+
+    origins = set()
+    for scheme, authority in product(schemes, authorities):
+        origin = f"{scheme}://{authority.lower()}"
+        origins |= {origin, origin.removesuffix(_DEFAULT_PORTS[scheme])}
+    return origins
 
 
 def translate_service_name(

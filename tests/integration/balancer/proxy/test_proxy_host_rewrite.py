@@ -1,7 +1,9 @@
 """With `auto_host_rewrite`, each server gets its own name as the Host."""
 
+import asyncio
 import json
 from dataclasses import replace
+from functools import partial
 
 import pytest
 
@@ -42,6 +44,64 @@ async def test_a_redirect_to_the_rewritten_host_keeps_the_client_here(start, bac
 
     running = await start(plan_of(rewriting(await backend(redirects))))
     assert b"\r\nLocation: /a\r\n" in await talk(running.port, GET)
+
+
+@pytest.fixture
+def location_for(start, backend, context):
+    """Returns the Location that a client gets. The server fills in its `{host}` and its `{port}`."""
+
+    async def ask(location, *, by="route", client=b"http", has_server_tls=False):
+        async def redirects(server, reader, writer):
+            host = fields_of(await read_head(reader))["host"]
+            url = location.format(host=host, port=server.port).encode()
+            writer.write(b"HTTP/1.1 302 X\r\nContent-Length: 0\r\nLocation: %b\r\n\r\n" % url)
+
+        server = await backend(redirects, tls=context if has_server_tls else None)
+        tls = ServerTls(verify=False) if has_server_tls else None
+        pool = replace(pool_of([server]), auto_host_rewrite=by == "pool", tls=tls)
+        route = Route("web", forward_host="app.example.net" if by == "route" else "")
+        running = await start(plan_of(pool, routes=(route,)))
+        serve = partial(running.proxy.protocol, client)
+        listener = await asyncio.get_running_loop().create_server(serve, "127.0.0.1", 0)
+        reply = await talk(listener.sockets[0].getsockname()[1], GET)
+        listener.close()
+        return parsed(reply).getheader("Location")
+
+    return ask
+
+
+@pytest.mark.parametrize("by", ["pool", "route"])
+@pytest.mark.parametrize(
+    ("location", "options"),
+    [
+        ("http://{host}/a", {}),
+        ("http://{host}/a", {"has_server_tls": True}),
+        ("https://{host}/a", {"has_server_tls": True}),
+        ("https://{host}/a", {"client": b"https"}),
+        ("http://127.0.0.1:{port}/a", {"client": b"https"}),
+    ],
+)
+async def test_a_redirect_is_corrected_with_either_scheme(location_for, by, location, options):
+    assert await location_for(location, by=by, **options) == "/a"
+
+
+async def test_a_server_may_add_its_port_to_the_host_of_the_route(location_for):
+    assert await location_for("http://app.example.net:{port}/a") == "/a"
+
+
+@pytest.mark.parametrize(
+    ("location", "options"),
+    [
+        ("https://login.example.net/a", {"client": b"https"}),
+        ("http://app.example.net.other.test/a", {}),
+        ("http://app.example.net:1/a", {}),
+        ("http://app.example.net//other.test/a", {}),
+        ("https://app.example.net/a", {}),
+        ("https://app.example.net/", {"has_server_tls": True}),
+    ],
+)
+async def test_redirects_to_other_sites_and_to_https_stay(location_for, location, options):
+    assert await location_for(location, **options) == location
 
 
 async def test_another_pool_with_the_same_server_keeps_the_host(start, backend):
