@@ -199,6 +199,9 @@ CODES = (
     "421", "429", "431", "500", "501", "503", "505",
 )  # fmt: skip
 CLASSES = ("1xx", "2xx", "3xx", "4xx", "5xx")
+# The status of a request whose client has left before any response, as nginx logs it. It is counted
+# apart from 4xx, because it is no error.
+CLIENT_CLOSED = 499
 UPSTREAM_ERRORS = (
     "connect",
     "connect_timeout",
@@ -316,9 +319,11 @@ _ALL = (
     Metric(
         "gslb_http_requests_total",
         "counter",
-        "Client requests to a pool, by status class. Health checks of services are not counted.",
+        "Client requests to a pool, by status class, also if the response was cut off. `499`: the "
+        "client left before any response. An error that another node gets as 421 counts as 5xx. "
+        "Health checks of services are not counted.",
         ("pool", "code"),
-        CLASSES,
+        (*CLASSES, str(CLIENT_CLOSED)),
         _per_pool,
     ),
     Metric(

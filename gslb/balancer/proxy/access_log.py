@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from gslb.balancer.proxy.exchange import SWITCHING_PROTOCOLS, HttpExchange
 from gslb.balancer.proxy.pool import ProxyPool
+from gslb.common.metrics import CLIENT_CLOSED
 from gslb.http.access_lines import Details
 from gslb.model import Server
-
-CLIENT_CLOSED = 499  # the status of a request without a response, as nginx logs it
 
 
 def log_response(

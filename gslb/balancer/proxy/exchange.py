@@ -169,7 +169,7 @@ class HttpExchange(Request):
 
     is_slow = False  # the RequestMeter has counted it as slow
 
-    # These are for the access log.
+    # These are for the access log. The metrics also need `sent_status`.
     log_target = b""  # empty if the request isn't logged
     tried: tuple[str, ...] = ()  # the ids of the servers, once the tries are over
     cancel_reason = ""  # why the response is incomplete

@@ -17,6 +17,7 @@ from gslb.balancer.proxy.client_side import ClientSide
 from gslb.balancer.proxy.connector import Connector
 from gslb.balancer.proxy.exchange import (
     NO_EXCHANGE,
+    SWITCHING_PROTOCOLS,
     CompiledRoute,
     Forward,
     HttpExchange,
@@ -756,9 +757,9 @@ class RequestHandler:
             upstream: The connection on which it was sent.
         """
         exchange = self.exchange
-        if exchange.log_target and server is not None:
-            status = exchange.sent_status
-            if upstream is not None and self.request.phase == STREAMING:
+        if server is not None:
+            status = exchange.sent_status  # only a tunnel has one yet
+            if not status and upstream is not None and self.request.phase == STREAMING:
                 status = int(upstream.status_line[9:12])
             exchange.cut_off(server, reason or logged_as, status)
         self._release()
@@ -780,10 +781,12 @@ class RequestHandler:
         exchange.release()
 
     def close(self) -> None:
-        """Log an incomplete response after the connection has closed, and free the RequestHandler."""
+        """Count and log an incomplete response once the connection has closed, and free the handler."""
         if self.request.private is not None:
             self.request.private.close()
         self._meter.closed(self.exchange)
+        if self.exchange.sent_status != SWITCHING_PROTOCOLS:  # a tunnel is counted when it begins
+            self.request.count_cut_off(self.exchange.sent_status)
         if self.exchange.log_target:
             log_closed(self.exchange)
 

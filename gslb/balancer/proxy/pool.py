@@ -28,7 +28,7 @@ from gslb.balancer.server_stats import (
 )
 from gslb.balancer.sessions.stickiness import CookieStickiness, LearnedCookie, StickTable
 from gslb.common.logs import is_repeat
-from gslb.common.metrics import CLASSES, LOAD_REPORTS, TIMES, UPSTREAM_ERRORS
+from gslb.common.metrics import CLASSES, CLIENT_CLOSED, LOAD_REPORTS, TIMES, UPSTREAM_ERRORS
 from gslb.common.telemetry import MICROSECONDS, TIME_SUM, Counters
 from gslb.model import Plan, Pool, Server, Status
 
@@ -76,6 +76,7 @@ class ProxyPool:
     """
 
     __slots__ = (
+        "_client_closed",
         "_fault_logged_at",
         "_published_servers",
         "_slots_per_server",
@@ -377,6 +378,7 @@ class ProxyPool:
             ord(code[0]): index("gslb_http_requests_total", pool=name, code=code)
             for code in CLASSES
         }
+        self._client_closed = index("gslb_http_requests_total", pool=name, code=CLIENT_CLOSED)
         self.errors = {
             reason: index("gslb_http_upstream_errors_total", pool=name, reason=reason)
             for reason in UPSTREAM_ERRORS
@@ -441,6 +443,21 @@ class ProxyPool:
         cells[first + digit - _ZERO] += 1
         cells[first + TOOK_US] += took_us
         cells[first + TIMES_FIRST + (bucket >> 2)] += 1
+
+    def cut_off(self, status: int, host: str) -> None:
+        """Count a request that has ended without a complete response, for its pool and its service.
+
+        Its duration may only tell how patient its client was, so it is in no histogram. If its
+        server is to blame, `lost` counts that.
+
+        Args:
+            status: The status of the response; 0 if that has not begun.
+            host: The request's host.
+        """
+        digit = min(_ZERO + status // 100, _FIVE)
+        self.cells[self.classes[digit] if status else self._client_closed] += 1
+        ok, failed = self.services.by_host.get(host) or self.services.look_up(host)
+        self.cells[failed if digit == _FIVE else ok] += 1
 
     def lost(self, server_id: str, fault: str = "") -> None:
         """Count a try that got no complete response from its server.

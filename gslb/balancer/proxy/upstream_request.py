@@ -561,6 +561,12 @@ class UpstreamRequest:
             self.pool.answered(_SERVER_ERROR, self.runtime.clock() - self.started, self.host)
             self.count_failure(reason)
 
+    def count_cut_off(self, status: int) -> None:
+        """Count a request whose connection has closed. `status` is 0 unless a response has begun."""
+        # If it is READY, it has ended and was counted.
+        if self.phase != READY and self.pool is not None and not self.is_check:
+            self.pool.cut_off(status, self.host)
+
     def call_ended(self, status: int, *, has_failed_late: bool) -> None:
         """Count a gRPC call by its final status. See `StreamEvents`."""
         if has_failed_late:

@@ -21,7 +21,7 @@ from gslb.balancer.server_stats import (
     response_times,
     stats_of,
 )
-from gslb.common.metrics import TCP_RESULTS, TIMES
+from gslb.common.metrics import CLIENT_CLOSED, TCP_RESULTS, TIMES
 from gslb.common.telemetry import SERVER_CELLS, Cells, summed
 from gslb.config.compile.region_failover import POOL as FAILOVER_POOL
 from gslb.control.plans.component import Plans
@@ -51,7 +51,7 @@ class PoolCells:
     """The positions of a pool's counters in shared memory.
 
     Attributes:
-        requests: The cells that count its requests.
+        requests: The cells that count its requests, except those that got no response at all.
         failed: Those of them that count failures.
         client_errors: Those of them that count responses with a 4xx status.
         times: The first cell of each histogram of durations.
@@ -186,6 +186,8 @@ class Traffic:
         self._removed_pool_cells = []
         for metric, failures in _FAILURE_RESULTS_BY_METRIC.items():
             for (pool, result), cell in series.series(metric):
+                if result == str(CLIENT_CLOSED):
+                    continue  # it has neither succeeded nor failed, and must not dilute a rate
                 if pool in self._pool_cells:
                     self._pool_cells[pool].requests.append(cell)
                     if result in failures:

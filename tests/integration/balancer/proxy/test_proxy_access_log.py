@@ -10,8 +10,10 @@ from dataclasses import replace
 
 import pytest
 
+from gslb.common.metrics import CLASSES
 from gslb.http.listeners.client_socket import RESET_ON_CLOSE
 from gslb.model import RequestLogRule, Respond, Retries, Route, Status, Timeouts, World
+from tests.support.counters import server_stats
 from tests.support.proxy_harness import (
     FAST,
     OK,
@@ -48,6 +50,15 @@ def logged(tmp_path):
             return entries
 
     return Logged()
+
+
+def counted(running, pool="web"):
+    """The requests of a pool in `gslb_http_requests_total`, by their code."""
+    codes = (*CLASSES, "499")
+    counts = {
+        code: running.count("gslb_http_requests_total", pool=pool, code=code) for code in codes
+    }
+    return {code: count for code, count in counts.items() if count}
 
 
 async def test_a_served_request(start, backend, logged):
@@ -190,28 +201,31 @@ async def test_tries_and_clients_that_leave(start, backend, logged):
         (200, "truncated", "cut-1"),
         (499, "client_closed", "slow-1"),
     ]
+    assert [counted(running, pool) for pool in ("cut", "slow")] == [{"2xx": 1}, {"499": 1}]
 
 
-@pytest.mark.parametrize("closed_by", ["client", "server"])
+@pytest.mark.parametrize("closed_by", ["client", "server", "timeout"])
 async def test_a_websocket_is_logged_with_101_when_it_ends(start, backend, logged, closed_by):
     upgrade = b"Connection: Upgrade\r\nUpgrade: websocket\r\n\r\n"
 
     async def switches(_, reader, writer):
         await read_head(reader)
         writer.write(b"HTTP/1.1 101 Switching Protocols\r\n" + upgrade)
-        if closed_by == "client":
+        if closed_by != "server":
             await reader.read()
 
-    running = await start(logged(plan_of(pool_of([await backend(switches)]))))
+    timeouts = Timeouts(tunnel_s=1 if closed_by == "timeout" else 600)
+    running = await start(logged(plan_of(pool_of([await backend(switches)]), timeouts=timeouts)))
     reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
     writer.write(b"GET / HTTP/1.1\r\nHost: www.example.com\r\n" + upgrade)
     await read_head(reader)
-    if closed_by == "server":
+    if closed_by != "client":
         await reader.read()
     writer.close()
 
     [line] = await logged.lines(1)
     assert (line["status"], line["reason"], line["server"]) == (101, "", "web-1")
+    assert counted(running) == {"1xx": 1}
 
 
 async def test_a_client_that_leaves_is_not_logged_with_the_reason_of_its_previous_request(
@@ -234,6 +248,7 @@ async def test_a_client_that_leaves_is_not_logged_with_the_reason_of_its_previou
     writer.close()
     lines = await logged.lines(2)
     assert [line["reason"] for line in lines] == ["total_timeout", "client_closed"]
+    assert counted(running) == {"5xx": 1, "499": 1}
 
 
 @pytest.mark.parametrize(
@@ -253,6 +268,29 @@ async def test_a_reader_that_is_cut_off_is_logged_with_the_timeout(
         sock.sendall(CLOSING % (b"/", b""))
         [line] = await logged.lines(1)
     assert (line["status"], line["reason"]) == (200, reason)
+    assert counted(running) == {"2xx": 1}
+
+
+@pytest.mark.parametrize(
+    ("status", "code", "result"),
+    [(200, "2xx", "ok"), (503, "5xx", "failed"), (999, "5xx", "failed")],
+)
+async def test_an_abandoned_download_is_counted_also_without_a_log(
+    start, backend, status, code, result
+):
+    server = await backend(reply=b"HTTP/1.1 %d -\r\nContent-Length: 100\r\n\r\nhalf" % status)
+    running = await start(plan_of(pool_of([server])))
+    reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
+    writer.write(CLOSING % (b"/", b""))
+    await read_head(reader)
+    writer.close()
+    await until(lambda: not running.proxy.active)
+    assert counted(running) == {code: 1}
+    assert running.count("gslb_service_requests_total", service="other", result=result) == 1
+
+    # It says nothing about the server.
+    stats = server_stats(running.counters, "web/web-1")
+    assert (stats.total, stats.failed) == (0, 0)
 
 
 async def test_a_reload_starts_and_ends_the_log_on_open_connections(start, backend, logged):

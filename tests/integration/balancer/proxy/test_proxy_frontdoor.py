@@ -489,3 +489,14 @@ async def test_a_grpc_content_type_does_not_let_one_client_block_forwarding(clus
         writer.write(unfinished)
     await until(lambda: len(cluster.door.clients) >= 80)
     assert (await talk(cluster.ports["edge"], request("GET", "Connection: close"))).endswith(b"eu")
+
+
+async def test_a_forwarded_request_whose_client_leaves_is_counted(cluster):
+    await cluster.run(service={"frontdoor": {"mode": "proxy"}}, handlers={"eu": never_answers})
+    _, writer = await cluster.connect()
+    writer.write(request())
+    await until(lambda: cluster.servers["eu"].connections)
+    writer.close()
+    await until(lambda: not cluster.door.proxy.active)
+    [pool] = cluster.door.proxy.pools
+    assert cluster.counters.read("gslb_http_requests_total", pool=pool, code="499") == 1
