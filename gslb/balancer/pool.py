@@ -11,10 +11,15 @@ import itertools
 from collections import OrderedDict
 from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping
 from dataclasses import replace
-from typing import Any
 
 from gslb.balancer.availability import EligibleServers, breaker_room, eligible, of_pool
-from gslb.balancer.selection.algorithm import PICK_TRIES_MAX, Picker
+from gslb.balancer.selection.algorithm import (
+    PICK_TRIES_MAX,
+    ObservingPicker,
+    Picker,
+    ReportingPicker,
+    SharingPicker,
+)
 from gslb.balancer.selection.hashed import KeyedPicker
 from gslb.balancer.selection.inflight import ALONE, InflightCounters
 from gslb.balancer.selection.load_report import LoadReport
@@ -226,10 +231,10 @@ class PoolState:
             suspended -= {server.id for server in usable}
         self._suspended = {name for name in suspended if states.get(name, State.UP) in _IN_USE}
 
-        picker: Any = self._picker
+        picker = self._picker
         self._picker_counts = not getattr(picker, "ignores_load", False)
-        self.observe = picker.observe if getattr(pool.algorithm, "observes", False) else None
-        self.report = picker.report if getattr(pool.algorithm, "reports", False) else None
+        self.observe = picker.observe if isinstance(picker, ObservingPicker) else None
+        self.report = picker.report if isinstance(picker, ReportingPicker) else None
 
         # Forget the suspects that are no longer usable, and sort the servers into full and free.
         self._suspects = {
@@ -366,7 +371,7 @@ class PoolState:
         self.inflight = counters
         for server in self.pool.servers:
             counters.put(server.id, self.active(server.id))
-        if hasattr(self._picker, "share_inflight"):
+        if isinstance(self._picker, SharingPicker):
             self._picker.share_inflight(counters)
 
     # Servers that could not be reached

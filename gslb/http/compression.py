@@ -12,7 +12,7 @@ import re
 import zlib
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import Any
+from typing import Protocol
 
 from gslb.http.request import Request
 from gslb.http.request_head import CHUNKED
@@ -40,6 +40,13 @@ CODINGS = ("zstd", "gzip")
 ZSTD_WINDOW_LOG = 20  # 1 MiB of memory for each stream; RFC 9659 allows 8
 
 
+class _Compressor(Protocol):
+    """What the streams of zlib and zstandard have in common."""
+
+    def compress(self, data: bytes | memoryview, /) -> bytes: ...
+    def flush(self, mode: int = ..., /) -> bytes: ...
+
+
 class Coder:
     """Compresses the body of one response as it arrives.
 
@@ -51,7 +58,7 @@ class Coder:
     """
 
     def __init__(self, name: str, level: int) -> None:
-        self._stream: Any  # zlib's and zstandard's have the same methods
+        self._stream: _Compressor
         if name == "gzip":
             self._stream = zlib.compressobj(level, wbits=31)
             self._flush_mode = zlib.Z_SYNC_FLUSH
@@ -71,8 +78,7 @@ class Coder:
 
     def finish(self) -> bytes:
         """End the compressed stream, and return its last bytes."""
-        last: bytes = self._stream.flush()
-        return last
+        return self._stream.flush()
 
 
 @dataclass(frozen=True, slots=True)

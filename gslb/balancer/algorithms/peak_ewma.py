@@ -23,9 +23,8 @@ import math
 from collections.abc import Container
 from dataclasses import dataclass
 from statistics import median
-from typing import ClassVar
 
-from gslb.balancer.selection.algorithm import ALGORITHMS
+from gslb.balancer.selection.algorithm import ALGORITHMS, ObservingPicker, SharingPicker
 from gslb.balancer.selection.inflight import ALONE, InflightCounters
 from gslb.balancer.selection.weighted_sampler import WeightedSampler
 from gslb.model import Server
@@ -60,7 +59,7 @@ class _ServerState:
         self.peaked_at = -math.inf  # when a sample last replaced `cost`, which decays from then on
 
 
-class PeakEwmaPicker:
+class PeakEwmaPicker(SharingPicker, ObservingPicker):
     """Picks the less loaded of two servers that are drawn by weight."""
 
     __slots__ = (
@@ -123,7 +122,7 @@ class PeakEwmaPicker:
         return cost * (pending * state.weight_factor + 1.0)
 
     def share_inflight(self, counters: InflightCounters) -> None:
-        """See Picker."""
+        """See SharingPicker."""
         self._inflight = counters
 
     def started(self, server: Server) -> None:
@@ -197,8 +196,6 @@ class PeakEwmaPicker:
 @dataclass(frozen=True, slots=True)
 class PeakEwma:
     """Of two random servers, the one with the lower response time × (requests / weight + 1)."""
-
-    observes: ClassVar[bool] = True
 
     def build(self, servers: tuple[Server, ...]) -> PeakEwmaPicker:
         return PeakEwmaPicker(servers)

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Container
 from dataclasses import dataclass
 
-from gslb.balancer.selection.algorithm import ALGORITHMS
+from gslb.balancer.selection.algorithm import ALGORITHMS, SharingPicker
 from gslb.balancer.selection.inflight import ALONE, InflightCounters
 from gslb.balancer.selection.weighted_sampler import WeightedSampler
 from gslb.model import Server
@@ -22,7 +22,7 @@ CHOICES = 2
 DRAWS_PER_CHOICE = 4  # a server may be drawn twice, or be in `skip`
 
 
-class PowerOfTwoPicker:
+class PowerOfTwoPicker(SharingPicker):
     """Picks the less loaded of two servers that are drawn by weight."""
 
     __slots__ = ("_active", "_candidate_count", "_inflight", "_sampler", "_servers")
@@ -60,7 +60,7 @@ class PowerOfTwoPicker:
         return best
 
     def share_inflight(self, counters: InflightCounters) -> None:
-        """See Picker."""
+        """See SharingPicker."""
         self._inflight = counters
 
     def started(self, server: Server) -> None:

@@ -23,7 +23,7 @@ from typing import Annotated, ClassVar
 
 from annotated_types import Ge, Le
 
-from gslb.balancer.selection.algorithm import ALGORITHMS, PICK_TRIES_MAX
+from gslb.balancer.selection.algorithm import ALGORITHMS, PICK_TRIES_MAX, ReportingPicker
 from gslb.balancer.selection.load_report import LoadReport
 from gslb.model import Server
 
@@ -64,7 +64,7 @@ class _ServerLoad:
         self.rate = 0.0
 
 
-class ResourcePicker:
+class ResourcePicker(ReportingPicker):
     """Picks servers in turn, by weights that follow their load reports."""
 
     __slots__ = ("_capacities", "_heap", "_now", "_options", "_servers", "_states")

@@ -26,7 +26,7 @@ from gslb.balancer.proxy.connector import Connector
 from gslb.balancer.proxy.handler import SharedComponents
 from gslb.balancer.proxy.limiter import Limiter
 from gslb.balancer.proxy.pool import ProxyPool
-from gslb.balancer.proxy.protocols import UpstreamProtocol, protocols_of
+from gslb.balancer.proxy.protocols import protocols_of
 from gslb.balancer.proxy.region_failover import RegionFailover
 from gslb.balancer.proxy.region_retry import RegionRetries
 from gslb.balancer.proxy.reports.channel import NO_CONTROL, ControlChannel
@@ -41,7 +41,7 @@ from gslb.balancer.proxy.sni import ConnectionsByName
 from gslb.balancer.proxy.spillover import SpilloverForwarder
 from gslb.balancer.proxy.sticky import StickySessions
 from gslb.balancer.proxy.tunnel import WEBSOCKETS_LEAVE_S, TunnelDrain
-from gslb.balancer.proxy.upstream import ServerConnections
+from gslb.balancer.proxy.upstream import ConnectionSettings, ServerConnections
 from gslb.balancer.selection.inflight import InflightCounters
 from gslb.balancer.self_report import self_report
 from gslb.balancer.server_stats import clear_loads
@@ -53,7 +53,7 @@ from gslb.http.listeners.http_server import BUSY, IDLE, TUNNEL
 from gslb.http.scheduler import TurnWatch
 from gslb.http.socket_reader import closed_by_peer
 from gslb.http.tls.material import TlsSecrets
-from gslb.model import Balancer, Connections, Plan, Pool, ServerTls, Status, World
+from gslb.model import Balancer, Plan, Pool, Status, World
 
 # Deadlines are checked at this interval, so a timeout is late by at most this much.
 SWEEP_INTERVAL_S = 0.25
@@ -80,11 +80,6 @@ STATUS_STALE_S = WEBSOCKETS_LEAVE_S
 
 # The running requests, the loads of servers and the outcomes of requests are published for control at this interval.
 LOADS_INTERVAL_S = 1.0
-
-# The arguments of ServerConnections.
-_ConnectionsKey = tuple[
-    str, int, ServerTls | None, str, bool, Connections, tuple[str, ...], UpstreamProtocol, bytes
-]
 
 
 class Proxy:
@@ -134,7 +129,7 @@ class Proxy:
         self.pools: dict[str, ProxyPool] = {}
         # The servers of these pools are the other regions.
         self._region_pools: dict[str, ProxyPool] = {}
-        self._server_connections: dict[_ConnectionsKey, ServerConnections] = {}
+        self._server_connections: dict[ConnectionSettings, ServerConnections] = {}
 
         self._handover = False
         self._status_stale_at = math.inf
@@ -277,7 +272,7 @@ class Proxy:
         self._region_retries.configure(plan, counters)
 
         # Update the pools, and collect the server connections that they still use.
-        in_use: dict[_ConnectionsKey, ServerConnections] = {}
+        in_use: dict[ConnectionSettings, ServerConnections] = {}
         for name in self.pools.keys() - balancer.pools.keys():
             self.pools[name].leave()
         for name in self._region_pools.keys() - balancer.region_failover.pools.keys():
@@ -323,7 +318,7 @@ class Proxy:
         self,
         pool: Pool,
         status: Status,
-        in_use: dict[_ConnectionsKey, ServerConnections],
+        in_use: dict[ConnectionSettings, ServerConnections],
         plan: Plan,
         previous: dict[str, ProxyPool],
     ) -> ProxyPool:
@@ -354,7 +349,7 @@ class Proxy:
         return proxy_pool
 
     def _connections_for(
-        self, key: _ConnectionsKey, in_use: dict[_ConnectionsKey, ServerConnections]
+        self, key: ConnectionSettings, in_use: dict[ConnectionSettings, ServerConnections]
     ) -> ServerConnections:
         """Return the connections for `key`, and add them to `in_use`.
 
@@ -364,7 +359,7 @@ class Proxy:
             in_use[key] = self._server_connections.get(key) or self._new_connections(key)
         return in_use[key]
 
-    def _new_connections(self, key: _ConnectionsKey) -> ServerConnections:
+    def _new_connections(self, key: ConnectionSettings) -> ServerConnections:
         _, _, tls, *_ = key
         if tls is not None and tls.sni_from_host:
             return ConnectionsByName(self.runtime.limit_log, *key)

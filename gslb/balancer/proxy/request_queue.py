@@ -13,7 +13,7 @@ or can't use this server, the server stays unused for at most HANDOVER_S.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Collection
+from collections.abc import Collection
 from typing import NamedTuple, Protocol
 
 from gslb.balancer.pool import PoolState
@@ -26,7 +26,14 @@ from gslb.model import Server
 # Requests that came to different workers within this time may be served in any order.
 ORDER_US = 2_000
 HANDOVER_S = 0.004  # a server that was left to another worker is taken back after this time
-Pick = Callable[..., Server | None]  # as PoolState.pick
+
+
+class Pick(Protocol):
+    """See `PoolState.pick`."""
+
+    def __call__(
+        self, key: bytes | int | None, now: float, tried: Collection[str] = (), /
+    ) -> Server | None: ...
 
 
 class QueuedRequest(Protocol):

@@ -11,9 +11,9 @@ from __future__ import annotations
 
 import re
 from collections import OrderedDict
-from typing import Any, SupportsIndex
+from typing import SupportsIndex
 
-from gslb.balancer.proxy.upstream import ServerConnections, Upstream
+from gslb.balancer.proxy.upstream import ConnectionSettings, ServerConnections, Upstream
 from gslb.common.limit_log import LimitLog
 from gslb.http.request import host_name
 from gslb.model import BuiltinLimit
@@ -47,7 +47,7 @@ class ConnectionsByName(ServerConnections):
 
     __slots__ = ("_by_name", "_idle_of_names", "_limit_log")
 
-    def __init__(self, limit_log: LimitLog, *settings: Any) -> None:
+    def __init__(self, limit_log: LimitLog, *settings: *ConnectionSettings) -> None:
         super().__init__(*settings)
         self._limit_log = limit_log
         self._by_name: dict[str, _NamedConnections] = {}

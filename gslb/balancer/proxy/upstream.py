@@ -211,6 +211,12 @@ class ConnectionWaiter(Protocol):
     def use_idle_connection(self, connections: ServerConnections) -> None: ...
 
 
+# The arguments of ServerConnections. Pools share the connections for which all of them are equal.
+ConnectionSettings = tuple[
+    str, int, ServerTls | None, str, bool, Connections, tuple[str, ...], UpstreamProtocol, bytes
+]
+
+
 class ServerConnections:
     """Pools the connections of one worker to one server.
 

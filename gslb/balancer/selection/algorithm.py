@@ -4,18 +4,18 @@ An algorithm is one module in `algorithms/`: a frozen dataclass whose fields are
 registered under the name that the configuration, the metrics and the documentation use. Its method
 `build(servers)` creates a Picker for a worker.
 
-Two class attributes ask for more input. Without them, no time is measured, and no response is
-searched for load reports:
-
-- `observes = True`: the picker gets response times through `observe`, as in peak_ewma.py.
-- `reports = True`: the picker gets load reports through `report`, as in resource.py.
+A picker asks for more input by its base classes: SharingPicker, ObservingPicker and ReportingPicker.
+Without them, no time is measured, and no response is searched for load reports.
 """
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Container
 from typing import Any, Protocol
 
+from gslb.balancer.selection.inflight import InflightCounters
+from gslb.balancer.selection.load_report import LoadReport
 from gslb.common.plugins import Registry
 from gslb.model import Server
 
@@ -30,8 +30,7 @@ class Picker(Protocol):
     are O(1) or O(log n) in the number of servers. If the class sets `ignores_load = True`, requests
     skip the calls of `started` and `ended`.
 
-    `started` and `ended` count only this worker's requests. A picker that compares loads also has a
-    method `share_inflight`, which gets the InflightCounters with those of the other workers.
+    `started` and `ended` count only this worker's requests. See SharingPicker for the others.
     """
 
     def pick(self, key: bytes | int | None, now: float, skip: Container[str]) -> Server | None:
@@ -54,6 +53,36 @@ class Picker(Protocol):
 
     def update(self, servers: tuple[Server, ...]) -> None:
         """Set the usable servers. Their ids are unique, and their weights are at least 1."""
+
+
+class SharingPicker(ABC):
+    """A picker that compares loads, and so needs the active requests of the other workers."""
+
+    __slots__ = ()
+
+    @abstractmethod
+    def share_inflight(self, counters: InflightCounters) -> None:
+        """Take the counters that have these requests."""
+
+
+class ObservingPicker(ABC):
+    """A picker that gets response times, as in peak_ewma.py."""
+
+    __slots__ = ()
+
+    @abstractmethod
+    def observe(self, server_id: str, seconds: float, ok: bool, now: float) -> None:
+        """Record the duration of a try, and whether it has succeeded."""
+
+
+class ReportingPicker(ABC):
+    """A picker that gets load reports, as in resource.py. Its algorithm sets `reports = True`."""
+
+    __slots__ = ()
+
+    @abstractmethod
+    def report(self, server_id: str, load: LoadReport, now: float) -> None:
+        """Record a server's load report."""
 
 
 ALGORITHMS: Registry[Any] = Registry("algorithm", "gslb.balancer.algorithms")

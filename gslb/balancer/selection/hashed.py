@@ -16,7 +16,7 @@ go to two servers.
 
 from __future__ import annotations
 
-from abc import ABC, abstractmethod
+from abc import abstractmethod
 from bisect import bisect_right
 from collections.abc import Container
 from dataclasses import dataclass
@@ -27,7 +27,7 @@ from typing import Annotated
 from annotated_types import Ge, Le
 
 from gslb.balancer.request_key import parse_key
-from gslb.balancer.selection.algorithm import PICK_TRIES_MAX
+from gslb.balancer.selection.algorithm import PICK_TRIES_MAX, SharingPicker
 from gslb.balancer.selection.inflight import ALL, ALONE, InflightCounters
 from gslb.model import Server
 
@@ -59,7 +59,7 @@ class KeyedAlgorithm:
             raise ValueError(f"balance_factor {self.balance_factor} {reason}")
 
 
-class KeyedPicker(ABC):
+class KeyedPicker(SharingPicker):
     """A Picker that hashes a key.
 
     A subclass defines `_build`, `_first`, `_position`, and optionally `_again`.
@@ -227,7 +227,7 @@ class KeyedPicker(ABC):
         self.inflight.put(ALL, self._running_total)
 
     def share_inflight(self, counters: InflightCounters) -> None:
-        """See Picker. Overwrites the total of a dead worker."""
+        """See SharingPicker. Overwrites the total of a dead worker."""
         if self._balance_factor:
             self.inflight = counters
             self._publish_total()

@@ -26,7 +26,7 @@ import heapq
 from collections.abc import Container, Iterator
 from itertools import cycle, islice
 
-from gslb.balancer.selection.algorithm import PICK_TRIES_MAX
+from gslb.balancer.selection.algorithm import PICK_TRIES_MAX, SharingPicker
 from gslb.balancer.selection.inflight import ALONE, InflightCounters
 from gslb.model import Server
 
@@ -40,7 +40,7 @@ REFRESH_MAX = 16
 _Entry = tuple[float, float, int, Server]
 
 
-class LeastLoadedPicker:
+class LeastLoadedPicker(SharingPicker):
     """Picks the server with the fewest active requests per unit of weight."""
 
     __slots__ = (
@@ -120,7 +120,7 @@ class LeastLoadedPicker:
         return best
 
     def share_inflight(self, counters: InflightCounters) -> None:
-        """See Picker."""
+        """See SharingPicker."""
         self._inflight = counters
 
     def started(self, server: Server) -> None:

@@ -16,6 +16,7 @@ from ngh2 import (
     Configuration,
     Connection,
     DataReceived,
+    Event,
     GoAwayReceived,
     InformationalResponseReceived,
     NGH2Error,
@@ -83,6 +84,7 @@ _TO_SERVERS = _SETTINGS | {Setting.ENABLE_PUSH: 0}
 
 __all__ = [
     "DataReceived",
+    "Event",
     "GoAwayReceived",
     "Http2Codec",
     "InformationalResponseReceived",
@@ -130,7 +132,7 @@ class Http2Codec:
 
     # Bytes
 
-    def receive(self, data: bytes, heads_max: int = NUMBER_MAX) -> Sequence[object]:
+    def receive(self, data: bytes, heads_max: int = NUMBER_MAX) -> Sequence[Event]:
         """Decode `data`, and return its events.
 
         After `heads_max` heads, it keeps the rest for the next call and sets `has_more`. If the

@@ -7,11 +7,12 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from operator import attrgetter
 from time import monotonic
-from typing import Any, cast
+from typing import cast
 
 from gslb.common.tasks import Contained, NodeLocal
 from gslb.http.http2.codec import (
     DataReceived,
+    Event,
     Http2Codec,
     SettingsAcknowledged,
     StreamClosed,
@@ -37,6 +38,7 @@ TURN_CONNECTIONS_MAX = 64
 UNDECODED = 1  # a reason to pause reading: see SocketReader
 WRITE_BUFFER_BYTES = 65_536
 
+_RARE_EVENTS = frozenset({TrailersReceived, SettingsAcknowledged})
 _scheduled = NodeLocal[list["Multiplexer"]](list)  # see `flush_soon`
 _has_input = attrgetter("_has_input")
 _has_ready_streams = attrgetter("ready")
@@ -87,7 +89,7 @@ class Multiplexer(asyncio.Protocol, ABC):
         self.flush_soon()
 
     @abstractmethod
-    def _take_other(self, event: object) -> None:
+    def _take_other(self, event: Event) -> None:
         """Handle an event that only a client or only a server gets."""
 
     @abstractmethod
@@ -104,24 +106,24 @@ class Multiplexer(asyncio.Protocol, ABC):
             if len(self._input) >= PART_BYTES_MAX:
                 self._reader.pause(UNDECODED)
 
-    def _take(self, events: Sequence[Any]) -> None:
-        """Pass the codec's events on to the streams to which they belong."""
+    def _take(self, events: Sequence[Event]) -> None:
+        """Pass the codec's events on to the streams to which they belong, the frequent ones first."""
         for event in events:
-            kind = type(event)
-            if kind is StreamClosed:
+            if type(event) is StreamClosed:
                 if (stream := self.streams.pop(event.stream_id, None)) is not None:
                     stream.stream_closed(event.error_code)
-            elif kind is DataReceived:
+            elif type(event) is DataReceived:
                 if (stream := self.streams.get(event.stream_id)) is not None:
                     stream.receive(event.data, end=event.end_stream)
                 else:
                     self.codec.acknowledge(len(event.data), event.stream_id)
-            elif kind is SettingsAcknowledged:  # we send them only once
-                self.windows.round_trip_s = self.loop.time() - self._settings_sent_at
-            elif kind is not TrailersReceived:
+            elif type(event) not in _RARE_EVENTS:
                 self._take_other(event)
-            elif (stream := self.streams.get(event.stream_id)) is not None:
-                stream.receive_trailers(event.headers)
+            elif type(event) is TrailersReceived:
+                if (stream := self.streams.get(event.stream_id)) is not None:
+                    stream.receive_trailers(event.headers)
+            else:  # our settings are acknowledged; we send them only once
+                self.windows.round_trip_s = self.loop.time() - self._settings_sent_at
 
     def connection_lost(self, exc: Exception | None) -> None:
         self.is_closed = True

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from functools import partial
 from itertools import islice
 
-from gslb.http.http2.codec import GoAwayReceived, Http2Codec, RequestReceived
+from gslb.http.http2.codec import Event, GoAwayReceived, Http2Codec, RequestReceived
 from gslb.http.http2.frames import REFUSED_STREAM
 from gslb.http.http2.multiplexer import Multiplexer
 from gslb.http.http2.stream import StreamTransport
@@ -74,7 +74,7 @@ class Http2Connection(Multiplexer):
         else:
             self.free.append(stream)
 
-    def _take_other(self, event: object) -> None:
+    def _take_other(self, event: Event) -> None:
         """Start a stream for a new request, or note that the client has sent GOAWAY."""
         if type(event) is not RequestReceived or self.is_closed:
             self._is_leaving = self._is_leaving or type(event) is GoAwayReceived

@@ -230,7 +230,7 @@ def test_pool_has_observe_and_report_hooks_only_if_algorithm_declares_them(name)
     state = PoolState(Pool("web", servers([1, 1]), other))
     assert (state.observe, state.report) == (None, None)
     state.update(Pool("web", servers([1, 1]), algorithm), {})
-    assert (state.observe is not None) == getattr(algorithm, "observes", False)
+    assert (state.observe is not None) == hasattr(algorithm.build(()), "observe")
     assert (state.report is not None) == getattr(algorithm, "reports", False)
     if state.observe is not None:
         state.observe("s0", 0.1, True, 1.0)

@@ -22,6 +22,7 @@ from gslb.common.logs import is_repeat
 from gslb.http import grpc
 from gslb.http.http2.codec import (
     SERVER_STREAMS_MAX,
+    Event,
     GoAwayReceived,
     Http2Codec,
     InformationalResponseReceived,
@@ -144,7 +145,7 @@ class ServerConnection(Multiplexer):
         self._has_answered = True
         super().data_received(data)
 
-    def _take_other(self, event: object) -> None:
+    def _take_other(self, event: Event) -> None:
         """Handle the events that only a client receives: responses, SETTINGS and GOAWAY."""
         if type(event) is ResponseReceived or type(event) is InformationalResponseReceived:
             stream = self.streams.get(event.stream_id)
