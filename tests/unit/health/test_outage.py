@@ -45,6 +45,12 @@ def test_lasting_failures_are_an_outage(error_rate, traffic, within_s):
     assert OUTAGE_S - 1 <= began_s <= within_s
 
 
+def test_one_good_second_takes_back_only_one_bad_second():
+    # A score covers two seconds, so only the second of those without errors counts as good.
+    errors = [1.0] * 7 + [0.0] * 2 + [1.0] * 7
+    assert first_outage_s(CALM + errors, requests_per_s=300, networks=600) == len(CALM) + 11
+
+
 @pytest.mark.parametrize(
     ("errors", "traffic"),
     [

@@ -19,6 +19,7 @@ from gslb.model import (
     PoolSpillover,
     RegionStatus,
     RequestLogRule,
+    Retries,
     Route,
     ServerTls,
     ServicePool,
@@ -231,6 +232,33 @@ async def test_client_and_server_may_speak_http2(two, backend, reply, expected):
 async def test_these_requests_are_never_sent_twice(two, options, request_):
     regions = await two(**options)
     assert await regions.get(request_) == (500, b"here")
+    assert not regions.there.heads
+
+
+async def test_no_request_on_a_connection_with_a_login_is_sent_twice(two):
+    """NTLM authenticates the connection, so later requests have no credentials of their own."""
+    regions = await two()
+    reader, writer = await asyncio.open_connection("127.0.0.1", regions.here.port)
+    login = KEEP_ALIVE.replace(b"\r\n", b"\r\nAuthorization: NTLM TlRMTVNTUAAB\r\n", 1)
+    writer.write(login + KEEP_ALIVE)
+    statuses = [(await one_response(reader))[0] for _ in range(2)]
+    writer.close()
+    assert statuses == [500, 500]
+    assert not regions.there.heads
+
+
+async def test_a_request_that_may_have_killed_a_server_stays_in_its_region(two, backend):
+    tries = []
+
+    async def close_and_then_fail(_server, reader, writer):
+        tries.append(await read_head(reader))
+        if len(tries) > 1:
+            writer.write(ERROR)
+
+    servers = [await backend(close_and_then_fail) for _ in range(2)]
+    regions = await two(pool=pool_of(servers, retries=Retries(2, frozenset({"reset"}))))
+    assert await regions.get() == (500, b"here")
+    assert len(tries) == 2
     assert not regions.there.heads
 
 

@@ -345,6 +345,28 @@ def test_a_change_of_the_regions_needs_one_of_their_nodes(skip_canary):
     assert command.commit.failure == ("" if skip_canary else NO_REGION)
 
 
+@pytest.mark.parametrize(("later_s", "goes_on"), [(0.9, False), (1.0, True)])
+def test_the_next_wave_waits_until_each_node_is_heard_a_second_after_the_pass(later_s, goes_on):
+    world = World(1, 0.0)
+    command = world.start("good")
+    while command.commit.passed_at is None:
+        assert world.commands, "no wave has waited"
+        world.tick()
+
+    now = world.now + TICK_S
+    reports = {name: HeardState(node.state(), now) for name, node in world.nodes.items()}
+    reports["a/1"] = reports["a/1"]._replace(heard_at=command.commit.passed_at + later_s)
+    assert (advanced(command.commit, reports, now).step != command.commit.step) == goes_on
+
+
+@pytest.mark.parametrize(("heard_at", "state"), [(0.9, "waiting"), (1.1, "failed")])
+def test_a_missing_key_counts_only_in_a_report_from_a_second_after_the_step(heard_at, state):
+    world = World(1, 0.0)
+    commit = world.start("good").commit
+    report = HeardState(replace(world.nodes["a/1"].state(), keys=()), heard_at)
+    assert advanced(commit, {"a/1": report}, TICK_S).nodes["a/1"].state == state
+
+
 NOW = "20260601120000"
 
 
