@@ -659,7 +659,7 @@ class RequestHandler:
             self._connection.abort()
             return
 
-        if error.status >= 500 and self.request.pool is not None:
+        if error.reason == "internal_error" and self.request.pool is not None:
             self.request.count_unserved(error.reason)
         else:
             self._runtime.count_refused(error.status)

@@ -531,14 +531,19 @@ class Proxy:
         for pool in pools:
             pool.active = 0
 
-        # Only collect the expirations here, because they may change the set of connections.
-        for connection in self.connections:
+        # Only collect the expirations here, because they may end other connections, too.
+        for connection in tuple(self.connections):
             deadline = connection.deadline
             if connection.phase == BUSY:
                 request = connection.request
                 deadline = request.deadline
-                if self.meter.count_if_slow(connection.handler.exchange):
-                    expirations[connection].append(connection.handler.hedge)
+                try:
+                    if self.meter.count_if_slow(connection.handler.exchange):
+                        expirations[connection].append(connection.handler.hedge)
+                except Exception:
+                    with connection.contained():
+                        raise
+                    continue
                 if request.server is not None and request.pool is not None:
                     requests += 1
                     request.pool.active += 1

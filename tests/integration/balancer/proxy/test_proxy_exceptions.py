@@ -19,7 +19,7 @@ from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.request_meter import RequestMeter
 from gslb.balancer.proxy.response_writer import ResponseWriter
 from gslb.balancer.proxy.rules import Rules
-from gslb.balancer.proxy.upstream import COMPRESS_BYTES_MAX, ServerConnections
+from gslb.balancer.proxy.upstream import COMPRESS_BYTES_MAX, ServerConnections, Upstream
 from gslb.balancer.proxy.upstream_request import UpstreamRequest
 from gslb.balancer.retry_policy import RetryState
 from gslb.edge.frontdoor.forwarding import ForwardingHandler
@@ -196,6 +196,29 @@ async def test_the_sweep_goes_on_with_the_other_requests(run, backend, bug):
     bug(UpstreamRequest, "expire")
     replies = await asyncio.gather(*(talk(running.port, LAST_GET) for _ in range(3)))
     assert sorted(parsed(reply).status for reply in replies) == [500, 504, 504]
+    await all_is_released(running)
+
+
+async def test_while_the_sweep_looks_for_slow_requests(run, backend, bug):
+    running = await run(pool_of([await backend(hang)]))
+    bug(RequestMeter, "count_if_slow")
+    await gets_the_error(running)
+    await all_is_released(running)
+
+
+@pytest.mark.parametrize("name", ["pause", "resume"])
+async def test_in_the_flow_control_for_a_slow_client(run, backend, bug, name):
+    size = 32 << 20
+    head = b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % size
+    running = await run(pool_of([await backend(reply=head + bytes(size))]))
+    bug(Upstream, name)
+    reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
+    writer.write(GET)
+    await read_head(reader)
+    await until(lambda: all(own.write_paused for own in running.proxy.connections))
+    with contextlib.suppress(ConnectionResetError):
+        assert len(await asyncio.wait_for(reader.read(), 60)) < size
+    writer.close()
     await all_is_released(running)
 
 
