@@ -154,15 +154,10 @@ class Contained:
     Example:
         with Contained("the overrides of eu-west/a"):
             on_change(member)
-
-    Args:
-        name: What has failed, for the log.
-        on_failure: Called after an exception was recorded, to end what it has interrupted.
     """
 
-    def __init__(self, name: str, on_failure: Callable[[], None] | None = None) -> None:
+    def __init__(self, name: str) -> None:
         self._name = name
-        self._on_failure = on_failure
 
     def __enter__(self) -> None:
         pass
@@ -173,9 +168,26 @@ class Contained:
         if not isinstance(error, Exception):
             return False
         record_failure(self._name, error)
-        if self._on_failure is not None:
-            self._on_failure()
         return True
+
+
+class Recovering(Contained):
+    """Like Contained, but then calls `recover`, to end what the exception has interrupted."""
+
+    def __init__(self, name: str, recover: Callable[[], None]) -> None:
+        super().__init__(name)
+        self._recover = recover
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> bool:
+        has_failed = super().__exit__(kind, error, trace)
+        if has_failed:
+            self._recover()
+        return has_failed
 
 
 def keep_running(name: str, work: Callable[[], Coroutine[Any, Any, None]]) -> asyncio.Task[None]:

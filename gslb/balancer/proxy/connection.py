@@ -19,7 +19,7 @@ from gslb.balancer.proxy.bodies.uploads import remove_chunking
 from gslb.balancer.proxy.client_side import CLIENT_LEFT, ClientSide
 from gslb.balancer.proxy.handler import RequestHandler, SharedComponents
 from gslb.balancer.proxy.phases import COLLECTING, STREAMING
-from gslb.common.tasks import Contained
+from gslb.common.tasks import Recovering
 from gslb.errors import HttpError
 from gslb.http.chunked import ChunkedBody
 from gslb.http.forwarding import is_plain, plain_suffix
@@ -385,7 +385,7 @@ class Connection(ClientSide):
         self.write_paused = True
 
         # This may be called while a head is being written, which no error response may follow.
-        with Contained("a request", self.abort):
+        with Recovering("a request", self.abort):
             # The client now sets the pace, so the request's duration says nothing about the server.
             self.request.client_set_pace()
 

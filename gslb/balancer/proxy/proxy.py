@@ -537,13 +537,8 @@ class Proxy:
             if connection.phase == BUSY:
                 request = connection.request
                 deadline = request.deadline
-                try:
-                    if self.meter.count_if_slow(connection.handler.exchange):
-                        expirations[connection].append(connection.handler.hedge)
-                except Exception:
-                    with connection.contained():
-                        raise
-                    continue
+                if self._count_if_slow(connection):
+                    expirations[connection].append(connection.handler.hedge)
                 if request.server is not None and request.pool is not None:
                     requests += 1
                     request.pool.active += 1
@@ -572,6 +567,14 @@ class Proxy:
             self._cells[index] = value
 
         self._end_abandoned(paused, now)
+
+    def _count_if_slow(self, connection: Connection) -> bool:
+        try:
+            return self.meter.count_if_slow(connection.handler.exchange)
+        except Exception:
+            with connection.contained():
+                raise
+        return False
 
     def _end_abandoned(self, paused: Sequence[Connection], now: float) -> None:
         """End the requests of clients that have left.

@@ -30,7 +30,7 @@ from gslb.balancer.proxy.response_writer import ResponseWriter
 from gslb.balancer.proxy.runtime import Deadlines, Runtime
 from gslb.balancer.routing.rewrite import with_host
 from gslb.balancer.selection.load_report import FIELD
-from gslb.common.tasks import Contained
+from gslb.common.tasks import Contained, Recovering
 from gslb.errors import HttpError
 from gslb.http.chunked import ChunkedBody
 from gslb.http.own_responses import restored_error
@@ -512,7 +512,7 @@ class Upstream(SocketReader, asyncio.Protocol):
     def _contained(self, request: ResponseReceiver | None) -> Contained:
         """Return a context in which an exception ends `request`, or else this idle connection."""
         if request is None:
-            return Contained("a connection to a server", self.abort)
+            return Recovering("a connection to a server", self.abort)
         return request.contained()
 
     def connection_lost(self, exc: Exception | None) -> None:

@@ -25,7 +25,7 @@ from gslb.balancer.proxy.response_writer import ResponseWriter
 from gslb.balancer.proxy.runtime import Deadlines
 from gslb.balancer.proxy.upstream import ServerConnections, Upstream
 from gslb.balancer.retry_policy import IDEMPOTENT, RetryState, Successor
-from gslb.common.tasks import Contained
+from gslb.common.tasks import Contained, Recovering
 from gslb.errors import HttpError
 from gslb.http import grpc
 from gslb.http.forwarding import Peer
@@ -892,12 +892,12 @@ class UpstreamRequest:
 
         Each callback that runs the request's code needs it: see the docstring of the package.
         """
-        return Contained("a request", self.crashed)
+        return Recovering("a request", self.crashed)
 
     def crashed(self) -> None:
         """End the request, whose code an unexpected exception has interrupted."""
         self.attempt += 1
-        with Contained("the end of a request", self._downstream.abort):
+        with Recovering("the end of a request", self._downstream.abort):
             self._handler.crashed()
 
     @property

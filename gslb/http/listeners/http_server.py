@@ -20,7 +20,7 @@ from typing import cast
 
 from gslb.common.limit_log import LimitLog
 from gslb.common.request_logs.request_log import RequestLog
-from gslb.common.tasks import Contained
+from gslb.common.tasks import Contained, Recovering
 from gslb.errors import HttpError
 from gslb.http.access_lines import AccessLines, AccessRecord
 from gslb.http.client_address import NOBODY, parse_address
@@ -377,11 +377,11 @@ class HttpConnection(asyncio.Protocol, ABC):
 
         Hot paths enter it only after an exception, with a `raise`, because `try` costs nothing.
         """
-        return Contained("a request", self._crashed)
+        return Recovering("a request", self._crashed)
 
     def _crashed(self) -> None:
         """Answer with an error if no response has begun, and close the connection in any case."""
-        with Contained("the end of a request", self.transport.abort):
+        with Recovering("the end of a request", self.transport.abort):
             if self.phase in (IDLE, PARTIAL):
                 self.refuse(internal_error(), b"")
             else:

@@ -42,17 +42,23 @@ MAY_CATCH_ALL = {
     "gslb/control/alerts/notifications.py": 1,
     "gslb/node/supervisor/supervisor.py": 1,
     "gslb/store/redis_client.py": 1,
+    # These pass the exception on to the `contained` of a request, which a hot path enters only then.
+    "gslb/balancer/proxy/connection.py": 2,
+    "gslb/balancer/proxy/connector.py": 2,
+    "gslb/balancer/proxy/proxy.py": 1,
+    "gslb/balancer/proxy/upstream.py": 1,
+    "gslb/edge/frontdoor/frontdoor.py": 1,
+    "gslb/http/listeners/http_server.py": 1,
 }
 MAY_START_TASKS = {  # all others use gslb/common/tasks.py, which starts them again
     "gslb/control/status/api.py",  # requests await it
     "gslb/cli/reload.py",  # a command, and no node
     "gslb/health/probing/runner.py",  # a TaskGroup of single probes, inside such a task
     "gslb/control/dns/dnssec/keys.py",  # the same for the queries of each zone
-    "gslb/http/listeners/handshakes.py",  # one for each connection, like the next three
+    "gslb/http/listeners/handshakes.py",  # one for each connection, like the next two
     "gslb/control/rollout/component.py",  # whoever asked for the reload awaits it
     "gslb/control/balancing/servers/component.py",  # the same for a change
     "gslb/balancer/proxy/connector.py",
-    "gslb/balancer/proxy/bodies/mirror.py",
     "gslb/balancer/proxy/tcp/forwarder.py",
     "gslb/common/tasks.py",
 }

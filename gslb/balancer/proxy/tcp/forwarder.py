@@ -26,7 +26,7 @@ from gslb.common.distance import NEXT_ADDRESS_S
 from gslb.common.keepalive import enable_keepalive
 from gslb.common.limit_log import LimitLog
 from gslb.common.server_streams import connect_unix
-from gslb.common.tasks import Contained
+from gslb.common.tasks import Contained, Recovering
 from gslb.common.telemetry import MICROSECONDS, Counters
 from gslb.http.client_address import NOBODY, parse_address
 from gslb.http.listeners.acceptor import ListeningSocket
@@ -241,7 +241,7 @@ class TcpSession:
 
     def contained(self) -> Contained:
         """Return a context in which an exception is logged, and ends this session."""
-        return Contained("a TCP connection", self.abort)
+        return Recovering("a TCP connection", self.abort)
 
     # Connecting to a server
 
