@@ -90,7 +90,9 @@ def stopped(*queues: RunQueue):
         queue._is_scheduled = True
     yield
     for queue in queues:
-        queue._schedule(0.0)
+        queue._is_scheduled = False
+        if queue:
+            queue._schedule(0.0)
 
 
 def answering_after(event: asyncio.Event):
