@@ -131,8 +131,10 @@ class ClientSide(HttpConnection):
     # For the RequestHandler
 
     def addresses(self) -> ConnectionAddresses:
-        """Return the addresses of this connection, for a PROXY header."""
-        return self.socket.addresses(self.peer.address.decode(), has_port=not self._source)
+        """Return the addresses of the current request, for a PROXY header."""
+        client = self.client_address()
+        is_peer = client == self.peer.address and not self._source
+        return self.socket.addresses(client.decode(), has_port=is_peer)
 
     def mark_forwarder(self) -> None:
         """Note that the peer has sent a request with the signature of our cluster."""

@@ -272,6 +272,20 @@ async def test_each_connection_to_a_server_has_the_address_of_its_client(
     )
 
 
+async def test_the_header_to_a_server_has_the_client_behind_a_trusted_proxy(start, backend):
+    headers = []
+
+    async def headed(backend, reader, writer):
+        headers.append(parse_v1(await reader.readuntil(b"\r\n")))
+        await read_head(reader)
+        writer.write(OK)
+
+    pool = replace(pool_of([await backend(headed)]), proxy_protocol="v1")
+    running = await start(plan_of(pool, trusted_proxies=("127.0.0.0/8",)))
+    await talk(running.port, GET.replace(b"Host", b"X-Forwarded-For: 203.0.113.7\r\nHost"))
+    assert [(ends.source, ends.source_port) for ends in headers] == [("203.0.113.7", 0)]
+
+
 @pytest.mark.needs("haproxy", "curl")
 @pytest.mark.parametrize("version", ["v1", "v2"])
 @pytest.mark.parametrize("tls", [False, True])
