@@ -326,6 +326,8 @@ def main() -> None:
     if request is not None and {"demo", "drill"} & set(request["command"][3:4]):
         request = _with_own_server(request)
     if request is not None:
+        # Other nodes get their constants when they fork, which one with `workers: 0` never does.
+        importlib.import_module("sitecustomize").set_constants()
         _run(importlib.import_module(MODULES[request["command"][2]]).main)
 
 

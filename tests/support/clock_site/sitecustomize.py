@@ -20,11 +20,11 @@ def _time() -> float:
     return _clock() + float(text.rstrip("dhms")) * UNITS_S.get(text[-1], 1)
 
 
-def _set_constants() -> None:
+def set_constants() -> None:
     for name, value in json.loads(os.environ.get("GSLB_TEST_CONSTANTS", "{}")).items():
         module, _, constant = name.rpartition(".")
         setattr(importlib.import_module(f"gslb.{module}"), constant, value)
 
 
 time.time = _time
-os.register_at_fork(before=_set_constants)
+os.register_at_fork(before=set_constants)
