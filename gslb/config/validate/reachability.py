@@ -2,8 +2,7 @@
 
 These settings are valid on their own, but together they take down a region, a service or a pool.
 Only ``gslb check`` and ``gslb plan`` report them. Nodes start anyway, because there may be a proxy
-in front of a listener that the configuration doesn't mention. ``tests/lab/combinations/`` searches for
-more such conflicts with real nodes.
+in front of a listener that the configuration doesn't mention.
 """
 
 from __future__ import annotations

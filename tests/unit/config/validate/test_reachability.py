@@ -1,6 +1,7 @@
 """Settings that are valid alone, and take a region, a service or a pool down together."""
 
 import contextlib
+import json
 import time
 
 import pytest
@@ -8,10 +9,11 @@ import pytest
 from gslb.config.files.source import KeyChecks
 from gslb.config.load import load
 from gslb.errors import ConfigError
-from tests.lab.combinations.generator import problems_of
-from tests.lab.combinations.settings import Files, Site
+from tests.support.certificates import Authority
 from tests.support.config_files import EAST, FILES, write
 
+WWW = "www.example.com"
+REGIONS = {"eu": "127.0.0.1", "us": "127.0.0.2"}
 OF_SERVICE = {"url of": "service"}
 ONLY_REDIRECTED = {**OF_SERVICE, "frontdoor.mode": "redirect"}
 REFUSED = [
@@ -69,15 +71,91 @@ ACCEPTED = [
 
 
 @pytest.fixture(scope="module")
-def site(tmp_path_factory):
-    return Site(tmp_path_factory.mktemp("site"))
+def authority(tmp_path_factory):
+    return Authority(tmp_path_factory.mktemp("keys"))
+
+
+def listeners_of(authority, region, chosen):
+    """A URL leads to the port of the first one, unless that is behind a proxy."""
+    names = "*.example.com", f"*.{WWW}", *REGIONS.values()
+    certificates = [authority.issue(WWW, *names).pair]
+    if chosen.get("certificate") == "one for each":
+        certificates = [authority.issue(WWW).pair, authority.issue(*names).pair]
+    tls = {"certificates": certificates}
+    main, side = ({"address": f"{REGIONS[region]}:{port}"} for port in (8001, 8002))
+    return {
+        "http": [main],
+        "h2c": [main | {"http2": True}],
+        "tls": [main | {"tls": tls}],
+        "tls 1.3 beside redirect_to_https": [
+            main | {"tls": tls | {"min_version": "1.3"}},
+            side | {"redirect_to_https": True},
+        ],
+        "client_ca": [main | {"tls": tls | {"client_ca": authority.file}}],
+        "proxy_protocol": [main | {"proxy_protocol": True}],
+        "redirect_to_https": [main | {"redirect_to_https": True}, side | {"tls": tls}],
+        "tcp": [main | {"tcp": "web"}, side],
+        "proxy_protocol, tls behind a proxy": [
+            side | {"proxy_protocol": ["127.0.0.0/8"], "tls": tls}
+        ],
+    }[chosen.get("listener", "http")]
+
+
+def files_of(authority, chosen):
+    """Two regions and a service. With `url of: service`, the region's own URL leads to a plain listener."""
+    service = {"regions": [*REGIONS], "urls": {}}
+    if "service check" in chosen:
+        service["check"] = {"type": chosen["service check"]}
+    pool = {"servers": [{"host": "127.0.0.1", "port": 9001}]}
+    pool["health"] = {"type": chosen.get("health", "tcp")}
+    if "pool" in chosen:
+        pool["tls"] = {"verify": chosen["pool"] != "tls unverified"}
+    frontdoor = {"listen": ["127.0.0.3:8000"], "mode": chosen.get("frontdoor.mode", "auto")}
+    files = {
+        "gslb": {
+            "cluster": "test",
+            "edge": {"frontdoor": frontdoor},
+            "probe": {} if chosen.get("probe.ca") == "no" else {"ca": authority.file},
+            "zones": {"example.com": {"nameservers": {"ns1": ["192.0.2.53"]}}},
+            "services": {WWW: service},
+        }
+    }
+    for region, address in REGIONS.items():
+        listeners = listeners_of(authority, region, chosen)
+        scheme = "https" if ("tls" in listeners[0]) != ("url scheme" in chosen) else "http"
+        parent = WWW if "url of" in chosen else "example.com"
+        url = f"{scheme}://{address if 'url host' in chosen else f'{region}.{parent}'}:8001"
+        if "url of" in chosen:
+            service["urls"][region] = url
+            listeners.append({"address": f"{address}:8003"})
+            url = f"http://{address}:8003"
+        route = {"pool": "web"}
+        if chosen.get("listener") == "client_ca":
+            route["client_certificate"] = "optional"
+        files[region] = {
+            "region": region,
+            "location": {"latitude": 0, "longitude": 0},
+            "addresses": [address],
+            "url": url,
+            "balancer": {"listen": listeners, "routes": [route], "pools": {"web": pool}},
+        }
+    return {f"{name}.yaml": json.dumps(keys, indent=1, default=str) for name, keys in files.items()}
+
+
+def problems_of(files, folder):
+    """Return what `gslb check` reports."""
+    try:
+        load(write(folder, files), environment={}, keys=KeyChecks(None, time.time()))
+    except ConfigError as error:
+        return list(error.problems)
+    return []
 
 
 @pytest.mark.parametrize(("combination", "key", "message"), REFUSED)
 def test_a_conflict_is_reported_at_its_line_with_a_remedy(
-    site, tmp_path, combination, key, message
+    authority, tmp_path, combination, key, message
 ):
-    problems = problems_of(Files(site, combination), tmp_path)
+    problems = problems_of(files_of(authority, combination), tmp_path)
     assert len(problems) == 2  # one for each region
     for problem in problems:
         assert message in problem.message and problem.remedy and key in problem.path.split(".")
@@ -86,8 +164,8 @@ def test_a_conflict_is_reported_at_its_line_with_a_remedy(
 
 
 @pytest.mark.parametrize("combination", ACCEPTED)
-def test_similar_settings_that_work_are_accepted(site, tmp_path, combination):
-    assert problems_of(Files(site, combination), tmp_path) == []
+def test_similar_settings_that_work_are_accepted(authority, tmp_path, combination):
+    assert problems_of(files_of(authority, combination), tmp_path) == []
 
 
 @pytest.mark.parametrize(
