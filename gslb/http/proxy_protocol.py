@@ -137,7 +137,8 @@ def encode(version: str, ends: ConnectionAddresses) -> bytes:
     """Build a header of version "v1" or "v2". Without valid addresses, it names no client."""
     try:
         source = ipaddress.ip_address(ends.source)
-        destination = ipaddress.ip_address(ends.destination)
+        # A listener on a Unix socket has no address, but may know its client's from a proxy.
+        destination = ipaddress.ip_address(ends.destination or "127.0.0.1")
     except ValueError:
         return _UNKNOWN_V1 if version == "v1" else _UNKNOWN_V2
     if source.version != destination.version:

@@ -174,3 +174,8 @@ def test_addresses_of_two_families_and_none():
     assert parse_v1(encode("v1", mixed)) == ConnectionAddresses(mapped, 1, "2001:db8::1", 2)
     for version in ("v1", "v2"):
         assert taken(encode(version, ConnectionAddresses()))[0] == ConnectionAddresses()
+
+
+def test_a_header_names_the_client_of_a_listener_on_a_unix_socket():
+    ends = ConnectionAddresses(source="203.0.113.7")
+    assert encode("v1", ends) == b"PROXY TCP4 203.0.113.7 127.0.0.1 0 0\r\n"

@@ -355,7 +355,7 @@ class TcpSession:
             local_host, local_port = _NO_ADDRESS
 
         # If the client's address came from a PROXY header, the peer's port isn't the client's.
-        address = str(parse_address(self._source) or NOBODY)
+        address = str(parse_address(self._source) or "")
         port = peer_port if peer_host == self._source else 0
         return encode(version, ConnectionAddresses(address, port, local_host, local_port))
 
