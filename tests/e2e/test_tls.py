@@ -125,7 +125,7 @@ def secure(tmp_path_factory):
     )
     checked = {
         "servers": [{"id": "door", "host": "127.0.0.1", "port": ports["front"]}],
-        "tls": {"ca": authority.file},
+        "tls": {"ca": authority.file, **default.pair},
         "health": {"type": "tls", "interval": "1s"},
     }
     west.add("balancer/pools/checked", checked)
@@ -341,6 +341,12 @@ def test_clients_show_a_certificate_where_they_must(secure):
     shown = ("--cert", str(stranger.certificate), "--key", str(stranger.key))
     assert secure.curl("www.example.com", *shown, port="mtls").returncode != 0
     assert secure.curl("www.example.com", "--tls-max", "1.2", port="mtls").returncode != 0
+
+
+def test_a_worker_has_the_client_certificate_of_a_pool_from_its_start(secure):
+    log = (secure.box.folder / "run/eu-west.log").read_text()
+    assert "starts with 2 workers" in log
+    assert "could not be read" not in log
 
 
 def test_a_route_matches_its_listener(secure):

@@ -103,9 +103,10 @@ class Proxy:
         default_buffer_bytes: `buffers.memory`, if that isn't configured.
         clients: The connections of all listeners of the worker; by default, only the proxy's.
         control: Sends reports and requests to control.
+        keys: The certificates and authorities that the first Plan needs. See `certify`.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - all but two are optional
         self,
         plan: Plan,
         counters: Counters,
@@ -118,6 +119,7 @@ class Proxy:
         default_buffer_bytes: int = MEMORY_DEFAULT_BYTES,
         clients: ClientConnections | None = None,
         control: ControlChannel = NO_CONTROL,
+        keys: TlsSecrets | None = None,
     ) -> None:
         assert plan.balancer is not None
         self._cells = counters.cells
@@ -151,6 +153,7 @@ class Proxy:
         self.reporter = OutcomeReporter(runtime.loop, clock, control.send_outcomes)
         self.report_failures: Callable[[FailureCounts], object] = control.send_failures
         self.connector = Connector(runtime, self._close_idle)
+        self.connector.certify(keys or TlsSecrets())
         self.failover = RegionFailover(runtime)
         self._tunnel_drain = TunnelDrain()
         self._mirrors = Mirrors(self.connector.context)

@@ -69,9 +69,9 @@ class RegionPlane(DataPlane):
                 default_buffer_bytes=self._listeners.default_buffer_bytes,
                 clients=self._listeners.clients,
                 control=self._control_channel(),
+                keys=self._keys,
             )
             asyncio.get_running_loop().add_reader(self._row.event, self._on_wakeup)
-            proxy.certify(self._keys)
             proxy.swap(world)
             # This must precede the first request: fences don't apply to clients without a location.
             self._update_locator(proxy, world.plan)
