@@ -533,6 +533,7 @@ class _Dial:
             self._timer.cancel()
 
     def _schedule_check(self, delay_s: float) -> None:
+        delay_s = max(POLL_S, delay_s)
         self._timer = self._runtime.loop.call_later(
             delay_s, self._on_timer, self._runtime.clock() + delay_s
         )
@@ -581,7 +582,7 @@ class _Dial:
             for threshold_s in (slow_connect_s, failover_s)
             if threshold_s > silent_s
         ]
-        self._schedule_check(max(POLL_S, min(remaining_s, default=RECHECK_S)))
+        self._schedule_check(min(remaining_s, default=RECHECK_S))
 
     def _has_timed_out(self, silent_s: float) -> bool:
         """Whether the attempt must be given up after `silent_s` without progress."""
