@@ -59,8 +59,8 @@ attack: .venv  ## attack a cluster from every position during a region failure; 
 	.ci/apt redis-server:redis-server
 	$(BIN)/python -m tests.lab.chaos.attack $(ATTACK)
 
-combinations: .venv  ## start every pair of documented settings with real nodes; COMBINATIONS="--seed 1" uses other combinations
-	.ci/apt haproxy:haproxy curl:curl
+combinations: .venv  ## test all pairs of settings with real nodes; COMBINATIONS=--share runs a few rows, --help lists the options
+	.ci/apt redis-server:redis-server
 	$(BIN)/python -m tests.lab.combinations $(COMBINATIONS)
 
 differential: .venv  ## send generated legitimate load through nginx and gslb for MINUTES; DIFFERENTIAL=--ci takes a minute, --help lists the options

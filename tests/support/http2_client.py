@@ -64,13 +64,14 @@ class Http2Client:
         self.goaway = self.closed = False
 
     async def __aenter__(self) -> Self:
-        self._reader, self._writer = await asyncio.open_connection(
-            "127.0.0.1", self._port, local_addr=(self._source, 0)
-        )
+        self._reader, self._writer = await self._connect()
         self.h2.initiate_connection()
         self.flush()
         self._task = asyncio.create_task(self._read())
         return self
+
+    async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        return await asyncio.open_connection("127.0.0.1", self._port, local_addr=(self._source, 0))
 
     async def __aexit__(self, *_: object) -> None:
         self._task.cancel()
@@ -125,12 +126,13 @@ class Http2Client:
         headers: Sequence[tuple[str, str]] = (),
         end: bool = True,
         host: str = "eu.example.test",
+        scheme: str = "https",
     ) -> int:
         """Sends the head of a request; returns its stream."""
         stream = self.h2.get_next_available_stream_id()
         first = [
             (":method", method),
-            (":scheme", "https"),
+            (":scheme", scheme),
             (":authority", host),
             (":path", path),
         ]

@@ -1,84 +1,110 @@
-"""Looks for documented settings that defeat each other: `make -C tests/lab combinations`.
+"""Tests all pairs of settings with real nodes: `make -C tests/lab combinations`.
 
-    python -m tests.lab.combinations [--seed N] [--only JSON [--despite-check]]
-
-Every pair of the values in settings.py is either refused by `gslb check`, with file, line and remedy, or works with
-real nodes: the regions are up, and requests are served directly, through the front door, and while a region drains.
-Each feature also keeps its promise (promises.py). Exits with 1 if a combination does neither.
+A row has a value for each setting in settings/, and few rows hold every pair of values. For each row, an edge and two
+regions start with the defaults, are changed to the row, and get all kinds of request (kinds.py). The invariants must
+hold (invariants.py), and each setting must keep its promises. Exits with 1 if a row fails.
 """
 
 from __future__ import annotations
 
 import argparse
-import json
-import re
+import multiprocessing
+import os
+import subprocess
 import sys
 import tempfile
-from collections import Counter
-from pathlib import Path
+import time
+from functools import partial
 
 from gslb.cli.options import exit_on_signals
-from gslb.errors import ConfigError
-from gslb.tools.demo import clients
-from tests.lab.combinations.generator import generate, problems_of
-from tests.lab.combinations.settings import Combination, Files, Site, described, is_knowable
-from tests.lab.combinations.trial import Trial
+from tests.lab.combinations.rows import all_rows, described, parsed, share_of, shrink
+from tests.lab.combinations.run import Failure, run
+from tests.lab.combinations.setting import Row
+from tests.lab.combinations.settings import SETTINGS
+from tests.support.sandbox import ROOT
 
-NAMES = re.compile(r"\S*(127\.0\.|example\.com|\beu\b|\bus\b)\S*")  # in which equal refusals differ
+COMMAND = ".venv/bin/python -m tests.lab.combinations"
+DETAILS_MAX = 3  # lines for each failed check
 
 
-def main() -> int:
-    """Try the pairs of settings, and return the exit status."""
+def _options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument(
-        "--seed",
-        type=int,
-        default=0,
-        help="another seed puts the same pairs into other combinations",
+        "rows",
+        nargs="*",
+        metavar="ROW",
+        help="only these rows: a number, or settings such as tls=yes,drain=region",
     )
     parser.add_argument(
-        "--only", type=json.loads, metavar="JSON", help="one combination, as a failure prints it"
+        "--share", action="store_true", help="only a few rows, chosen by the commit's hash"
     )
     parser.add_argument(
-        "--despite-check", action="store_true", help="start that one even if it is refused"
+        "--jobs", type=int, default=min(8, 2 * len(os.sched_getaffinity(0))), help="rows at once"
     )
-    options = parser.parse_args()
-    clients.TIMEOUT_S = 5.0  # the machine may be busy
-    refusals = Counter[str]()
-    started = 0
-    failed = 0
-    with tempfile.TemporaryDirectory() as folder:
-        site = Site(Path(folder))
+    parser.add_argument(
+        "--no-shrink", action="store_true", help="don't look for the settings that cause a failure"
+    )
+    return parser.parse_args()
 
-        def is_accepted(combination: Combination) -> bool:
-            problems = problems_of(Files(site, combination), Path(folder, "checked"))
-            for problem in problems:
-                assert problem.file and problem.line and problem.remedy, problem
-            refusals.update({NAMES.sub("…", problem.message) for problem in problems})
-            return not problems
 
-        if options.only is None:
-            combinations = generate(
-                lambda combination: is_knowable(combination) and is_accepted(combination),
-                options.seed,
-            )
-        else:
-            combinations = (
-                [options.only] if is_accepted(options.only) or options.despite_check else []
-            )
-        for combination in combinations:
-            started += 1
-            try:
-                Trial(Files(site, combination)).run()
-            except (AssertionError, ConfigError) as error:
-                failed += 1
-                print(f"FAILED {error}\n    --only '{described(combination)}'", flush=True)
-    for message, count in refusals.most_common():
-        print(f"{count:5} refused: {message}")
-    print(f"{failed} of {started} combinations that were started don't work")
-    return int(failed > 0)
+def _commit() -> str:
+    """Return the hash of HEAD, or "" outside a checkout, where the share is always the same."""
+    try:
+        done = subprocess.run(
+            ["git", "rev-parse", "HEAD"], cwd=ROOT, capture_output=True, text=True, check=False
+        )
+    except FileNotFoundError:
+        return ""
+    return done.stdout.strip()
+
+
+def _chosen(options: argparse.Namespace) -> dict[str, Row]:
+    rows = {str(number): row for number, row in enumerate(all_rows())}
+    print(f"{len(SETTINGS)} settings in {len(rows)} rows")
+    names = options.rows or list(rows)
+    if options.share:
+        names = [str(number) for number in share_of(len(rows), _commit())]
+        print(f"To repeat this share: {COMMAND} {' '.join(names)}")
+    try:
+        return {name: rows.get(name) or parsed(name) for name in names}
+    except ValueError as error:
+        sys.exit(str(error))
+
+
+def _report(name: str, row: Row, failures: list[Failure]) -> None:
+    print(f"row {name} FAILED: {described(row)}" if failures else f"row {name} passed", flush=True)
+    for failure in failures:
+        print(f"  {failure.check} ({len(failure.details)})")
+        for line in failure.details[:DETAILS_MAX]:
+            print(f"    {line}", flush=True)
+
+
+def _print_cause(folder: str, row: Row, check: str) -> None:
+    print(f"Looking for the settings that make this fail: {check}", flush=True)
+    smallest = shrink(row, lambda smaller: check in {one.check for one in run(folder, smaller)})
+    print(f"The smallest set is: {described(smallest)}")
+    print(f"To replay it: {COMMAND} --no-shrink {described(smallest)}")
+
+
+def main() -> int:
+    """Run the rows, and return the exit status."""
+    options = _options()
+    rows = _chosen(options)
+    began = time.monotonic()
+    failed: list[tuple[Row, str]] = []
+    with tempfile.TemporaryDirectory(prefix="gslb-") as folder:
+        # Leaving the block sends SIGTERM to the processes, which then kill their nodes.
+        with multiprocessing.get_context("spawn").Pool(min(options.jobs, len(rows))) as processes:
+            results = processes.imap(partial(run, folder), rows.values())
+            for (name, row), failures in zip(rows.items(), results, strict=True):
+                _report(name, row, failures)
+                failed += [(row, failure.check) for failure in failures[:1]]
+        print(f"{len(failed)} of {len(rows)} rows failed, in {time.monotonic() - began:.0f} s")
+        if failed and not options.no_shrink:
+            _print_cause(folder, *failed[0])
+    return int(bool(failed))
 
 
 if __name__ == "__main__":

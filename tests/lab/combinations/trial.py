@@ -1,253 +1,140 @@
-"""Starts the nodes of a combination, and uses them as clients do. HAProxy plays the servers, and curl the clients."""
+"""A running row, as promises and invariants use it: they send requests, and look at what was seen."""
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
-import shutil
-import subprocess
-from collections.abc import Callable, Iterator
-from functools import partial
-from typing import Any
-from urllib.parse import urlsplit
+import itertools
+from collections.abc import Callable, Coroutine, Iterator
+from concurrent.futures import Future
+from dataclasses import dataclass, replace
+from typing import Any, TypeVar
 
-from gslb.admin.client import request_json
-from gslb.tools.demo.clients import get
-from gslb.tools.demo.cluster import Cluster
-from tests.lab.combinations.curl import curl_command, options_for
-from tests.lab.combinations.promises import Promises
-from tests.lab.combinations.settings import EDGE, MORE_SERVERS, REGIONS, WWW, Files, server_address
-from tests.support.constants import NO_PREFIX_TABLES
-from tests.support.sandbox import Sandbox, until
+from tests.lab.combinations.client import Client, Request, Visit
+from tests.lab.combinations.draft import Draft
+from tests.lab.combinations.nodes import WAIT_S, Nodes
+from tests.lab.combinations.resolver import Resolver
+from tests.lab.combinations.servers import Arrival, Servers
+from tests.lab.combinations.setting import Row
+from tests.lab.combinations.site import ServerId
+from tests.support.sandbox import until
 
-READY_S = 10.0
-REDIRECTS_MAX = 4
-SERVING = b"\0\0\0\0\2\x08\1"  # a gRPC message: HealthCheckResponse(status=SERVING)
-# The buffer holds a whole upload. Otherwise HAProxy responds early, and resets the connection.
-HAPROXY = """\
-global
-  tune.bufsize 131072
-defaults
-  timeout connect 5s
-  timeout client 1m
-  timeout server 1m
-"""
-SERVER = """\
-frontend server-{name}
-  mode http
-  option http-buffer-request
-  bind {address}:{server}
-  bind {tls}:{server} ssl crt {folder}/server.pem alpn h2,http/1.1
-  bind {proxied}:{server} accept-proxy
-  bind {proxied_tls}:{server} accept-proxy ssl crt {folder}/server.pem alpn h2,http/1.1
-  http-request return content-type application/grpc file {folder}/serving hdr grpc-status 0 if {{ path_beg /grpc. }}
-  http-request return status 500 if {{ path_end /500 }}
-  http-request return status {status} hdr x-server {name} content-type text/plain lf-string "{name} %[req.body]"
-"""
-PROXY = """\
-listen proxy-{name}
-  mode tcp
-  bind {address}:{main}
-  server node {node}
-"""
+T = TypeVar("T")
 
 
-@contextlib.contextmanager
-def haproxy(files: Files) -> Iterator[None]:
-    """The servers of both regions, and the proxies before their nodes, if they have any."""
-    site = files.site
-    text = HAPROXY
-    (site.folder / "serving").write_bytes(SERVING)
-    (site.folder / "server.pem").write_bytes(
-        site.of_all.certificate.read_bytes() + site.of_all.key.read_bytes()
-    )
-    kinds = {
-        "address": "",
-        "tls": "tls",
-        "proxied": "proxy_protocol",
-        "proxied_tls": "tls, proxy_protocol",
-    }
-    for name, address in REGIONS.items():
-        placeholders = {
-            key: server_address(address, kind) for key, kind in kinds.items()
-        } | site.ports
-        text += SERVER.format(name=name, folder=site.folder, status=200, **placeholders)
-        for server, status in MORE_SERVERS.items():
-            own = placeholders | {"server": site.ports[server]}
-            text += SERVER.format(name=f"{name}-{server}", folder=site.folder, status=status, **own)
-        if "behind a proxy" in files.chosen["listener"]:
-            node = files.region_listeners(name)[0]["address"]
-            node = (
-                node.replace("unix:", "unix@")
-                if node.startswith("unix:")
-                else f"{node} send-proxy-v2"
-            )
-            text += PROXY.format(name=name, node=node, **placeholders)
-    (site.folder / "haproxy.cfg").write_text(text)
-    with subprocess.Popen(["haproxy", "-db", "-f", site.folder / "haproxy.cfg"]) as process:
-        try:
-            until(
-                lambda: get(f"http://{REGIONS['us']}:{site.ports['server']}/").status == 200,
-                READY_S,
-                "HAProxy",
-            )
-            yield
-        finally:
-            process.kill()
+@dataclass(frozen=True)
+class Held:
+    """A request that a server has received, and doesn't answer yet."""
 
-
-class Client:
-    """Follows redirects and keeps cookies. For it, the service's name leads to the node with these `listeners`."""
-
-    def __init__(self, files: Files, listeners: list[dict[str, Any]]) -> None:
-        self._files = files
-        self._listeners = listeners
-        self._cookies = files.site.folder / "cookies"
-        self._cookies.unlink(missing_ok=True)
-
-    def request(self, listener: dict[str, Any], body: str) -> str:
-        """The last response to a GET, or with a `body` to a POST. It begins at this listener, as it wants it."""
-        url = f"{'https' if 'tls' in listener else 'http'}://{WWW}/page?a=1"
-        options = options_for(listener)
-        for _ in range(REDIRECTS_MAX):
-            answer, status, url = self._curl(url, *options, *(["--data", body] if body else []))
-            if not url:
-                return answer if status == "200" else f"{status} {answer}"
-            options = self._options_after_redirect(url)
-        return f"too many redirects, the last to {url}"
-
-    def _options_after_redirect(self, url: str) -> list[str]:
-        parts = urlsplit(url)
-        host = parts.hostname or ""
-        region = next(
-            (name for name, address in REGIONS.items() if host == address or host.startswith(name)),
-            None,
-        )
-        if parts.port is None:  # the listener with TLS stands for port 443
-            listeners = self._listeners if region is None else self._files.region_listeners(region)
-            return options_for(next(listener for listener in listeners if "tls" in listener))
-        return ["--connect-to", f"::{REGIONS[region or 'eu']}:"]
-
-    def _curl(self, url: str, *options: str) -> tuple[str, str, str]:
-        site = self._files.site
-        done = subprocess.run(
-            [
-                *curl_command(site),
-                "-b",
-                self._cookies,
-                "-c",
-                self._cookies,
-                "-w",
-                "\n%{http_code}\n%{redirect_url}",
-                *options,
-                url,
-            ],
-            capture_output=True,
-            text=True,
-            check=False,
-        )
-        answer, status, location = done.stdout.rsplit("\n", 2)
-        return (answer or done.stderr).strip(), status, location
+    arrival: Arrival
+    visit: Future[Visit]
 
 
 class Trial:
-    """One combination with real nodes."""
+    """The clients and servers run in `loop`, in another thread. `changes` of a request are its attributes.
 
-    def __init__(self, files: Files) -> None:
-        self._files = files
-        self._site = files.site
+    Attributes:
+        across_the_change: Requests that began with the default settings, and ended with those of the row.
+        visits: All requests since.
+    """
 
-    def run(self) -> None:
-        """Raises AssertionError with what doesn't work."""
-        self.serve()
+    def __init__(self, row: Row, draft: Draft, loop: asyncio.AbstractEventLoop) -> None:
+        self.row = row
+        self.draft = draft
+        self.nodes = Nodes(draft.site)
+        self.resolver = Resolver(draft.site)
+        self.across_the_change: list[Visit] = []
+        self._loop = loop
+        self._servers = Servers(draft.site)
+        self._client = Client(draft, self._servers)
+        self.visits = self._client.visits
 
-        box = self._sandbox()
-        promises = Promises(self._files, box)
-        promises.write()
-        with haproxy(self._files), self._nodes(box, "eu") as cluster:
-            promises.check(cluster)
+    @property
+    def home(self) -> str:
+        """The region that serves the clients that come to eu."""
+        has_left = self.row["drain"] == "region" and self.row["region_failover"] != "refuse"
+        return "us" if has_left else "eu"
 
-    def serve(self) -> None:
-        """Only check that the whole cluster serves requests."""
-        with haproxy(self._files), self._nodes(self._sandbox(), *REGIONS, "edge-1"):
-            self._use()
+    def _submit(self, work: Coroutine[None, None, T]) -> Future[T]:
+        return asyncio.run_coroutine_threadsafe(work, self._loop)
 
-    def _sandbox(self) -> Sandbox:
-        folder = self._site.folder / "trial"
-        shutil.rmtree(folder, ignore_errors=True)
-        box = Sandbox(folder, files=folder / "none")
-        box.constants |= NO_PREFIX_TABLES
-        self._files.write(box.config)
-        return box
+    def start_server(self, server: ServerId) -> None:
+        self._submit(self._servers.start(server)).result()
 
-    @staticmethod
+    def stop_server(self, server: ServerId) -> None:
+        self._submit(self._servers.stop(server)).result()
+
+    # Sending
+
+    def begin(self, request: Request, **changes: Any) -> Future[Visit]:
+        return self._submit(self._client.send(replace(request, **changes)))
+
+    def send(self, request: Request, **changes: Any) -> Visit:
+        """Follow redirects to regions, and return the last visit."""
+        return self.begin(request, **changes).result()
+
+    def send_once(self, request: Request, **changes: Any) -> Visit:
+        """Follow no redirect."""
+        return self.send_in_session(replace(request, **changes))[0]
+
+    def send_in_session(self, *requests: Request) -> list[Visit]:
+        return self._submit(self._client.send_in_session(*requests)).result()
+
     @contextlib.contextmanager
-    def _nodes(box: Sandbox, *names: str) -> Iterator[Cluster]:
-        cluster = box.cluster()
+    def holding(self, request: Request) -> Iterator[Held]:
+        """Keep a request open at its server. It has ended after the block."""
+        mark = f"held-{len(self._servers.arrivals)}"
+        visit = self.begin(request, action="wait", fields={**request.fields, "x-held": mark})
+
+        def arrivals() -> list[Arrival]:
+            lists = list(self._servers.arrivals.values())
+            marked = (one for found in lists for one in found if one.fields.get("x-held") == mark)
+            return [one for one in marked if one.server.pool != "mirror"]
+
+        self.wait(lambda: bool(arrivals()) or visit.done(), f"{request.name} reaches a server")
+        assert arrivals(), f"{visit.result()} has reached no server"
         try:
-            cluster.start(*names)
-            yield cluster
+            yield Held(arrivals()[0], visit)
         finally:
-            for name in names:
-                cluster.kill(name)
-        for name in names:
-            assert "Traceback" not in (log := cluster.log_tail(name, 1000)), log
-
-    def _use(self) -> None:
-        files = self._files
-        chosen = self._files.chosen
-        self._expect("the states at the edge", lambda: self._not_up(EDGE), [])
-        for name, address in REGIONS.items():  # a server gets requests before its check has failed
-            self._expect(f"the servers of {name}", partial(self._server_states, address), {"up"})
-        region = files.region_listeners("eu")
-        door = files.door_listeners()
-        direct = files.direct_listeners("eu")
-        for listener in direct:
-            self._expect_served(f"at {listener['address']}", region, listener, "eu")
-        self._expect_served("through the front door", door, door[0], "eu")
-        # up until one has failed
-        self._expect("the checks of the service", lambda: self._not_up(EDGE), [])
-        if chosen["region_failover"] != "refuse":
-            self._expect("the states in eu", lambda: self._not_up(REGIONS["eu"]), [])
-            drain = {"target": "eu", "action": "drain", "sessions_until": "0s"}
-            request_json(self._admin(REGIONS["eu"]), "/overrides", method="POST", body=drain)
-            self._expect_served("while eu drains", region, direct[0], "us")
-            self._expect_served("through the front door while eu drains", door, door[0], "us")
-
-    def _expect_served(
-        self, where: str, node: list[dict[str, Any]], listener: dict[str, Any], region: str
-    ) -> None:
-        def answers() -> list[str]:
-            client = Client(self._files, node)
-            return [client.request(listener, body) for body in ("", "posted")]
-
-        self._expect(f"a GET and a POST {where}", answers, [region, f"{region} posted"])
+            self._servers.released.add(arrivals()[0].query["id"])
+        visit.result()
 
     @staticmethod
-    def _expect(description: str, look: Callable[[], object], expected: object) -> None:
-        """Waits, since workers get each state later than the admin API shows it."""
-        seen: list[object] = [None]
-        try:
-            until(lambda: seen.append(look()) or seen[-1] == expected, READY_S, description)
-        except AssertionError as error:
-            raise AssertionError(f"{error}: {seen[-1]}") from None
+    def wait(condition: Callable[[], bool], what: str) -> None:
+        until(condition, WAIT_S, what)
 
-    def _admin(self, address: str) -> str:
-        return f"http://{address}:{self._site.ports['admin']}"
+    def collect(self, look: Callable[[int], T], count: int) -> set[T]:
+        """Call `look` with 0, 1, 2, … until it has given `count` different results."""
+        numbers = itertools.count()
+        found = set()
 
-    def _not_up(self, address: str) -> list[str]:
-        """The regions and services that a node doesn't see up, with the reasons."""
-        status = get(f"{self._admin(address)}/v1/status").json()
-        states = {
-            name: status["regions"][name] for name in REGIONS if REGIONS[name] != address
-        } | status["services"]
+        def has_enough() -> bool:
+            found.update(look(next(numbers)) for _ in range(4))
+            return len(found) >= count
+
+        self.wait(has_enough, f"{count} different results")
+        return found
+
+    # What was seen
+
+    @property
+    def checks(self) -> list[Arrival]:
+        """The checks of services that have reached a server."""
+        return self._servers.arrivals["check"]
+
+    def ends(self, *names: str) -> list[Visit]:
+        """Return the visits with these names, or all, except those that were redirected to a region."""
         return [
-            f"{name}: {region['reason']}"
-            for name, region in states.items()
-            if region["state"] != "up"
+            visit
+            for visit in self.visits
+            if (not names or visit.request.name in names)
+            and visit.request.listener != "tcp"
+            and not visit.redirected_to
         ]
 
-    def _server_states(self, address: str) -> set[str]:
-        return {
-            server["state"]
-            for server in get(f"{self._admin(address)}/v1/servers").json()["servers"]
-        }
+    def served(self, *names: str) -> list[Visit]:
+        """Like `ends`, but only those that a server has answered."""
+        return [visit for visit in self.ends(*names) if visit.server]
+
+    def arrivals(self) -> Iterator[tuple[Visit, Arrival]]:
+        return ((visit, arrival) for visit in self.ends() for arrival in visit.arrivals)
