@@ -91,11 +91,12 @@ test: .venv/.tools  ## run the tests that need nothing outside .venv, as any use
 
 check: lint  ## run what a pull request must pass, in about ten minutes: lint, make test, each rule's scenarios, some pairs of settings
 	$(BIN)/pytest --basic --rules $(REPEATABLE) $(IN_PARALLEL) $(call workers,1)
+	$(MAKE) -C tests/lab combinations COMBINATIONS=--share
 
 test-all: programs  ## run all tests, also those that need other programs, root or real time; lists what it had to skip
 	$(BIN)/pytest $(REPEATABLE) $(IN_PARALLEL) $(call workers,3) $(PYTEST)
 
-# Tracing slows the tests down, so some that measure time fail. With Python 3.14, it costs much less than before.
+# A few tests that measure time or list imports fail under coverage.py. It slows the tests down least with Python 3.14.
 coverage: programs  ## report the branches that no test takes, also in the simulator and in nodes; PYTEST="tests/unit" runs some
 	rm -rf build/coverage
 	-$(BIN)/coverage run -m pytest $(REPEATABLE) $(IN_PARALLEL) $(call workers,1) $(PYTEST)
