@@ -454,8 +454,12 @@ class ProxyPool:
             status: The status of the response; 0 if that has not begun.
             host: The request's host.
         """
+        if not status:
+            # It has neither succeeded nor failed, so it must not dilute its service's error rate.
+            self.cells[self._client_closed] += 1
+            return
         digit = min(_ZERO + status // 100, _FIVE)
-        self.cells[self.classes[digit] if status else self._client_closed] += 1
+        self.cells[self.classes[digit]] += 1
         ok, failed = self.services.by_host.get(host) or self.services.look_up(host)
         self.cells[failed if digit == _FIVE else ok] += 1
 

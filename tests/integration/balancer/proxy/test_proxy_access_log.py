@@ -202,6 +202,8 @@ async def test_tries_and_clients_that_leave(start, backend, logged):
         (499, "client_closed", "slow-1"),
     ]
     assert [counted(running, pool) for pool in ("cut", "slow")] == [{"2xx": 1}, {"499": 1}]
+    successes = running.count("gslb_service_requests_total", service="other", result="ok")
+    assert successes == 3, "a request without any response is none"
 
 
 @pytest.mark.parametrize("closed_by", ["client", "server", "timeout"])

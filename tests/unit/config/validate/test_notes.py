@@ -281,9 +281,7 @@ def test_nobody_is_located_without_a_database(tmp_path):
 
 
 def test_a_route_for_a_misspelt_host(tmp_path):
-    routes = (
-        "  routes: [{match: {host: %s}, respond: {body: hi}}, {match: {}, pool: web}]\n  pools:"
-    )
+    routes = "  routes: [{match: {host: %s}, pool: web}, {match: {}, pool: web}]\n  pools:"
     [note] = notes_of(tmp_path, east=EAST.replace("  pools:", routes % "ww.example.com"))
     assert note == (
         "east: there are no records for ww.example.com, so its route gets no requests: did you mean 'www.example.com'?"
