@@ -94,7 +94,8 @@ class RequestLog(Generic[Lines, Record]):
         if self.writer.pending_bytes > PENDING_BYTES_MAX:
             self.writer.drop(records)
         elif records and not self._format(0, records):
-            # A faulty record must not take the others with it.
+            # A faulty record must not take the others with it. One of the wrong length would shift
+            # all later values, which only the type of `add` prevents.
             for index in range(records):
                 if not self._format(index, 1):
                     self.writer.drop(1)
