@@ -488,12 +488,14 @@ class RegionFailoverRule:
         sessions: The name of the pool for requests whose sticky session is in another region, or ""
             if such sessions move here.
         shared: For a host that several services share, some with a fence: the service that applies,
-            with the fences of all of them. See `shared_key`.
+            with the fences of all of them. No service can have one of its keys as its name.
         fenced_pools: The name of a pool with exactly these regions, so that no retry leaves a
             fence. Each region of a fence also has a pool of its own, and so has each region of a
             service with limits for its spillover.
         of_route: The service with which the requests of a route fail over if their Host belongs to
             none, by the route's index. The requests of other routes then stay in this region.
+        steered_as: The key in `steered` for a service, and a host whose requests can fail over with
+            it. The host is one in ``own``, or "" for those that belong to no service.
     """
 
     mode: Literal["proxy", "redirect", "refuse"] = "proxy"
@@ -505,25 +507,12 @@ class RegionFailoverRule:
     shared: Mapping[str, Service] = field(default_factory=dict)
     fenced_pools: Mapping[frozenset[str], str] = field(default_factory=dict)
     of_route: Mapping[int, str] = field(default_factory=dict)
+    steered_as: Mapping[tuple[str, str], str] = field(default_factory=dict)
 
     @property
     def steered(self) -> Mapping[str, Service]:
         """All services for which clients are located and regions are chosen."""
         return {**self.services, **self.shared}
-
-    @staticmethod
-    def shared_key(service: str, host: str) -> str:
-        """Return the key in ``shared`` for a host whose requests fail over with a service.
-
-        `host` is one in ``own``, or "" for those that belong to no service. No service can have
-        such a key as its name.
-        """
-        return f"@{service}@{host}"
-
-    def steered_as(self, service: str, host: str) -> str:
-        """Return the key in `steered` for a host. The arguments are those of `shared_key`."""
-        key = self.shared_key(service, host)
-        return key if key in self.shared else service
 
 
 @dataclass(frozen=True, slots=True)

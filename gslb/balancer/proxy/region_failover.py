@@ -52,7 +52,6 @@ from gslb.model import (
     PoolSpillover,
     Region,
     RegionFailoverRule,
-    Route,
     Server,
     State,
     Status,
@@ -318,36 +317,47 @@ class RegionFailover:
         if exchange.request.is_check and plan.probe_tokens == probe_tokens(plan.cluster, ()):
             return False
         here = self._runtime.balancer.region
-        host = host_name(exchange.host)
         site = self._find_site(exchange)
-        steered = site.service
+        named = plan.service_of(host_name(exchange.host))
+
         # The region's own name may stand for several services, of which only some are held.
         is_for_all = not self.session_share or all(
             here in status.held.get(name, ()) for name in self._rule.services
         )
-        name = plan.service_of(host)
-        if is_for_all:
-            name = steered or name or self._service_of_pools(exchange.route.config)
-        service = plan.services.get(name)
-        if service is None:
+        if self._is_held_for(exchange, (is_for_all and site.service) or named, site):
+            return True
+        if named and not site.public_name:
             return False
-        own = status.of(service.name, here)
+
+        # The Host names no service, but its route may lead to the servers of one that is held.
+        pools = exchange.route.config.pools
+        users = {name for pool in pools for name in self._pool_services.get(pool, ())}
+        verdicts = [
+            self._is_held_for(exchange, name, _Site(name, name))
+            for name in users & self._rule.services.keys()
+        ]
+        return any(verdicts) and (is_for_all or all(verdicts))
+
+    def _is_held_for(self, exchange: HttpExchange, name: str, site: _Site) -> bool:
+        """Whether this region is held for a service, and the request's client has another one."""
+        assert self._world is not None
+        status = self._world.status
+        here = self._runtime.balancer.region
+        service = self._world.plan.services.get(name)
+        if service is None or not status.held.get(name):
+            return False
+        own = status.of(name, here)
         if self.session_share and (own is None or own.session_share):
             return False
 
         # The client may have no other region. Without region failover, that can't be told here.
-        if is_restricted(service.chain) and not steered:
+        if is_restricted(service.chain) and not site.service:
             return False
-        permitted = self._permitted(exchange, site) if steered else None
+        permitted = self._permitted(exchange, site) if site.service else None
         fence = None if permitted is None else Restriction(permitted, Fence.name, "")
-        service = service.with_claims(status.claims_for(host, service.name))
+        service = service.with_claims(status.claims_for(host_name(exchange.host), name))
         remaining = without_held(service, fence, status)
         return remaining is not None and here not in remaining.regions
-
-    def _service_of_pools(self, route: Route) -> str:
-        """Return a service with other regions whose servers a route uses, too; or ""."""
-        users = (name for pool in route.pools for name in self._pool_services.get(pool, ()))
-        return min(filter(self._rule.services.__contains__, users), default="")
 
     def _permitted(self, exchange: HttpExchange, site: _Site) -> frozenset[str] | None:
         """Return the regions that the client of a request may get, or None for all."""
@@ -674,18 +684,18 @@ class RegionFailover:
         if service in rule.services and (not own_host or name == service):
             return _Site(service, service, is_service_name=True)
 
+        # The route may be that of an older Plan, whose service is gone.
+        of_route = exchange.route.service
         if own_host:
-            service = rule.own[own_host]
+            service = of_route if (of_route, own_host) in rule.steered_as else rule.own[own_host]
             public_name = rule.services[service].public_name
             if rule.services[service].is_wildcard:
                 public_name = service.replace("*", below(name, own_host), 1)
-            return _Site(service, rule.steered_as(service, own_host), public_name=public_name)
+            return _Site(service, rule.steered_as[service, own_host], public_name=public_name)
 
-        # The route may be that of an older Plan.
-        of_route = exchange.route.service
-        if service or of_route not in rule.services:
+        if service or (of_route, "") not in rule.steered_as:
             return _Site()
-        return _Site(of_route, rule.steered_as(of_route, ""))
+        return _Site(of_route, rule.steered_as[of_route, ""])
 
     def _own_host(self, host: str) -> str:
         """Return the host or wildcard in this region's URLs that matches `host`, or ""."""

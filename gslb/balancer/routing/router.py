@@ -190,6 +190,21 @@ class Router(Generic[T]):
         return [self._values[index] for paths in self._indexes_for(host) for index in paths.every()]
 
 
+class RoutesByHost:
+    """Tells which routes the requests for a host can get, whatever their paths are."""
+
+    def __init__(self, routes: Sequence[Route]) -> None:
+        self._routes = routes
+        self._router = Router([Route(hosts=route.hosts) for route in routes], range(len(routes)))
+
+    def reachable(self, host: str) -> Iterator[int]:
+        """Yield the indexes of these routes in order, until one takes all requests."""
+        for index in sorted(self._router.of_host(host)):
+            yield index
+            if self._routes[index].takes_any:
+                return
+
+
 def _matches_any_target(route: Route) -> bool:
     return route.path in ("", "*") and not (route.hosts or route.pattern)
 

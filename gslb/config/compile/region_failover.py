@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Literal
 from urllib.parse import urlsplit
 
-from gslb.balancer.routing.router import Router
+from gslb.balancer.routing.router import RoutesByHost
 from gslb.balancer.selection.algorithm import ALGORITHMS
 from gslb.config.compile.region_names import authorities, direct_addresses
 from gslb.http.region_hop import MISDIRECTED
@@ -31,6 +31,8 @@ from gslb.steering.spillover import has_spillover_limits
 POOL = "@failover"
 SESSIONS = "@sessions"
 FENCED = "@failover-to"
+# For a service and a host that fails over with it, all services that share the host, by name.
+_Users = dict[tuple[str, str], dict[str, Service]]
 _UNSERVED = frozenset({MISDIRECTED})
 # One lost SYN to the other side of the Earth doesn't make a region slow.
 _CONNECTIONS = Connections(slow_s=1.6, between_sites=True)
@@ -87,17 +89,8 @@ def compile_region_failover(
             {host: name for host in hosts[name][1:] if host not in service_of_host}
         )
 
-    # Nobody knows for which of its services a shared host is meant, so the fences of all apply.
-    users: dict[tuple[str, str], dict[str, Service]] = {}  # by the arguments of `shared_key`
-    for name, service in local.items():
-        for host in filter(service_of_host.__contains__, hosts[name]):
-            users.setdefault((service_of_host[host], host), {})[name] = service
-    of_route = {}
-    for index, of_this_route in _services_by_route(routes, local.values()).items():
-        if first := next((name for name in of_this_route if name in movable), ""):
-            of_route[index] = first
-            users.setdefault((first, ""), {}).update(of_this_route)
-    shared = _with_shared_fences(movable, users)
+    of_route, users = _services_of_hosts(routes, service_of_host, movable, local, hosts)
+    steered_as, shared = _with_shared_fences(movable, users)
 
     pools: dict[frozenset[str], str] = {}
     for service in movable.values():
@@ -127,39 +120,64 @@ def compile_region_failover(
         shared,
         fenced_pools,
         of_route,
+        steered_as,
     )
 
 
-def _services_by_route(
-    routes: Sequence[Route], services: Iterable[Service]
-) -> dict[int, dict[str, Service]]:
-    """Return the services whose requests can get each route, by the route's index."""
-    by_host = Router([Route(hosts=route.hosts) for route in routes], range(len(routes)))
-    result: dict[int, dict[str, Service]] = {}
-    for service in services:
-        for name in (service.name, *service.aliases):
-            for index in sorted(by_host.of_host(host_of(name))):
-                result.setdefault(index, {})[service.name] = service
-                if routes[index].takes_any:
-                    break
-    return result
+def _services_of_hosts(
+    routes: Sequence[Route],
+    service_of_host: Mapping[str, str],
+    movable: Mapping[str, Service],
+    local: Mapping[str, Service],
+    hosts: Mapping[str, tuple[str, ...]],
+) -> tuple[dict[int, str], _Users]:
+    """Compute `RegionFailoverRule.of_route`, and the services that share each host.
+
+    Args:
+        routes: The routes of this region.
+        service_of_host: See `RegionFailoverRule.own`.
+        movable: The services that can fail over, restricted to the other regions.
+        local: All services of this region.
+        hosts: The hosts in this region's URLs that the clients of each service use.
+    """
+    by_host = RoutesByHost(routes)
+    by_route: dict[int, dict[str, Service]] = {}
+    for name, service in local.items():
+        for public_name in (name, *service.aliases):
+            for index in by_host.reachable(host_of(public_name)):
+                by_route.setdefault(index, {})[name] = service
+
+    of_route = {}
+    users: _Users = {}
+    for index, services in by_route.items():
+        if first := next((name for name in services if name in movable), ""):
+            of_route[index] = first
+            users.setdefault((first, ""), {}).update(services)
+
+    for host, default in service_of_host.items():
+        services = {name: service for name, service in local.items() if host in hosts[name]}
+        by_its_routes = {of_route.get(index, "") for index in by_host.reachable(host_of(host))}
+        for name in sorted({default, *by_its_routes} & services.keys()):
+            users[name, host] = services
+    return of_route, users
 
 
 def _with_shared_fences(
-    movable: Mapping[str, Service], users: Mapping[tuple[str, str], Mapping[str, Service]]
-) -> dict[str, Service]:
-    """Compute `RegionFailoverRule.shared`.
+    movable: Mapping[str, Service], users: _Users
+) -> tuple[dict[tuple[str, str], str], dict[str, Service]]:
+    """Compute `RegionFailoverRule.steered_as` and `shared`.
 
-    Args:
-        movable: The services that can fail over, restricted to the other regions.
-        users: For a service and a host that fails over with it, all services that share the host.
+    Nobody knows for which of its services a shared host is meant, so the fences of all apply.
     """
+    steered_as = {}
     shared = {}
     for (name, host), services in users.items():
         chain = with_fences_of(movable[name].chain, services.values())
-        if chain != movable[name].chain:
-            shared[RegionFailoverRule.shared_key(name, host)] = replace(movable[name], chain=chain)
-    return shared
+        key = name if chain == movable[name].chain else f"@{name}@{host}"
+        steered_as[name, host] = key
+        if key != name:
+            shared[key] = replace(movable[name], chain=chain)
+    return steered_as, shared
 
 
 def _fenced_sets(service: Service) -> Iterator[frozenset[str]]:

@@ -6,74 +6,98 @@ of these hosts don't fail over, which their operator may expect.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
+from typing import NamedTuple
 
+from gslb.balancer.routing.router import RoutesByHost
 from gslb.common.text import some_names
 from gslb.config.compile.balancer import compile_balancer
 from gslb.config.compile.forwarding import compile_service_names
 from gslb.config.compile.plan import all_edges
 from gslb.config.schema.config import Config
-from gslb.config.validate.hosts import routes_serving
 from gslb.config.validate.urls import route_serves
 from gslb.http.request import host_name
-from gslb.model import Balancer, Plan, closest
+from gslb.model import Balancer, Plan, closest, host_of
+
+_UNLISTED = "unlisted.invalid"  # stands for the hosts that only a route without `host` matches
+
+
+class _OtherHost(NamedTuple):
+    """A host of a route, and the service with which it fails over; "" if it stays."""
+
+    host: str
+    service: str
+
+    def __str__(self) -> str:
+        return "unlisted hosts" if self.host == _UNLISTED else self.host
 
 
 def other_host_notes(config: Config, plan: Plan) -> Iterator[str]:
     """Yield the notes about all regions."""
-    for name, section in config.balancers.items():
-        balancer = compile_balancer(section, plan.regions[name], plan.services)
-        written = {host for route in section.routes for host in route.match.hosts}
-        hosts = [pair for pair in _other_hosts(balancer, plan) if pair[0] in written]
+    balancers = {
+        name: compile_balancer(section, plan.regions[name], plan.services)
+        for name, section in config.balancers.items()
+    }
+    routes = {name: RoutesByHost(balancer.routes) for name, balancer in balancers.items()}
+    for name, balancer in balancers.items():
+        hosts = dict.fromkeys(_other_hosts(config, plan, balancer))
         notes = (
-            *_note_local_hosts(balancer, hosts),
-            *_note_hosts_unknown_elsewhere(config, hosts),
+            *_note_local_hosts(hosts),
+            *_note_other_routes_elsewhere(balancer, hosts, routes),
             *_note_redirected_names(config, name, plan),
         )
         yield from (f"{name}: {note}" for note in notes)
 
 
-def _other_hosts(balancer: Balancer, plan: Plan) -> Iterator[tuple[str, str]]:
-    """Yield the hosts of routes that belong to no service, each with the service of its route."""
+def _other_hosts(config: Config, plan: Plan, balancer: Balancer) -> Iterator[_OtherHost]:
+    """Yield the hosts that lead to a pool and belong to no service, if the region can fail over."""
     rule = balancer.region_failover
-    for index, route in enumerate(balancer.routes):
+    sections = config.balancers[balancer.region].routes
+    written = {_UNLISTED, *(host for route in sections for host in route.match.hosts)}
+    for index, route in enumerate(balancer.routes if rule.services else ()):
         if not route.pools or route.stays_in_region:
             continue
-        for host in route.hosts:
-            if host not in rule.own and not plan.service_of(host_name(host)):
-                yield host, rule.of_route.get(index, "")
+        for host in written.intersection(route.hosts or (_UNLISTED,)):
+            if host in rule.own or plan.service_of(host_name(host)) not in config.services:
+                yield _OtherHost(host, rule.of_route.get(index, ""))
 
 
-def _note_local_hosts(balancer: Balancer, others: Iterable[tuple[str, str]]) -> Iterator[str]:
+def _note_local_hosts(hosts: Iterable[_OtherHost]) -> Iterator[str]:
     """Note the hosts that stay when the services of their region fail over."""
-    hosts = {host for host, service in others if not service}
-    if hosts and balancer.region_failover.services:
+    if names := {str(host) for host in hosts if not host.service}:
         yield (
-            f"requests for {some_names(hosts)} stay here during a drain, and fail when their "
+            f"requests for {some_names(names)} stay here during a drain, and fail when their "
             "servers do: no service with another region has their routes. To let a host fail over, "
-            "make it a service"
+            "make it a service, or add it to the route of one"
         )
 
 
-def _note_hosts_unknown_elsewhere(
-    config: Config, others: Iterable[tuple[str, str]]
+def _note_other_routes_elsewhere(
+    balancer: Balancer, hosts: Iterable[_OtherHost], routes: Mapping[str, RoutesByHost]
 ) -> Iterator[str]:
-    """Note the hosts that fail over to a region without a route for them."""
-    for host, service in dict(others).items():
-        if not service or host.startswith("*"):
+    """Note the hosts that fail over to a region in which they don't get their service's routes."""
+    rule = balancer.region_failover
+    for other in sorted(hosts):
+        if not other.service or other.host in rule.own:  # the region's own name is replaced
             continue
-        regions = config.balancers.keys() & config.services[service].regions
-        lacking = [
+        service = rule.services[other.service]
+        names = [host_of(name) for name in (service.name, *service.aliases)]
+        differing = [
             region
-            for region in regions
-            if config.balancers[region].routes
-            and not routes_serving(config.balancers[region], host)
+            for region in service.region_names & routes.keys()
+            if not _share_a_route(routes[region], host_of(other.host), names)
         ]
-        if lacking:
+        if differing:
             yield (
-                f"requests for {host} fail over with {service}, and would get 404 in "
-                f"{some_names(lacking)}. Add this host to the route there"
+                f"requests for {other} fail over with {service.name}, but in "
+                f"{some_names(differing)} they get another route, or 404. Give all regions the "
+                "same hosts for this route"
             )
+
+
+def _share_a_route(routes: RoutesByHost, host: str, names: Iterable[str]) -> bool:
+    of_host = set(routes.reachable(host))
+    return any(not of_host.isdisjoint(routes.reachable(name)) for name in names)
 
 
 def _note_redirected_names(config: Config, region: str, plan: Plan) -> Iterator[str]:

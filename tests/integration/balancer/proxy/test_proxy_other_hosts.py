@@ -152,9 +152,9 @@ async def test_the_name_of_the_region_is_replaced_only_if_the_route_remains(east
     assert await get(OWN, "/status") == f"east wiki {OWN}"
 
 
-async def test_a_url_that_two_services_share_stays_with_the_one_whose_route_it_gets(east):
+async def test_a_url_that_two_services_share_leaves_with_the_one_whose_route_it_gets(east):
     get = await east(DRAINING, routes=ROUTES[::-1][:2])
-    assert await get(OWN) == f"east blog {OWN}"
+    assert await get(OWN) == f"west blog {BLOG}"
 
 
 async def test_a_client_is_not_redirected_to_a_url_that_gets_another_route(east):
@@ -200,11 +200,29 @@ async def test_a_site_that_cannot_leave_keeps_servers_whose_checks_fail(east):
     assert await get(OWN, "/status") == f"east wiki {OWN}"
 
 
-async def test_no_other_route_reaches_the_servers_of_a_service_that_waits_for_its_failback(east):
-    routes = [{"match": {"host": APEX}, "pool": "shop"}, {**ROUTES[2], "match": {"host": WWW}}]
-    held = dict.fromkeys((WWW, BLOG), ("east",))
-    status = Status(regions=UP, held=held, draining=True, session_share=0.0)
-    get = await east(status, routes=[*routes, ROUTES[1], ROUTES[3]], failback="manual")
+@pytest.mark.parametrize(
+    "steering",
+    [["nearest"], [{"fence": {"countries": {"DE": ["east", "west"]}}}]],
+    ids=["open", "fenced"],
+)
+@pytest.mark.parametrize("hosts", [[WWW], [BLOG, WWW]], ids=["own pool", "shared pool"])
+async def test_no_other_route_reaches_the_servers_of_a_service_that_is_held(east, steering, hosts):
+    routes = [
+        {"match": {"host": APEX}, "pool": "shop"},
+        {"match": {"host": hosts}, "pool": "shop"},
+        ROUTES[1],
+    ]
+    status = Status(regions=UP, held={WWW: ("east",)}, draining=True, session_share=0.0)
+    get = await east(status, routes=routes, failback="manual", steering=steering)
     assert await get(WWW) == f"west shop {WWW}"
     assert await get(APEX) == 503
     assert await get(WIKI) == f"east wiki {WIKI}"
+
+
+async def test_a_hold_on_one_service_applies_to_all_hosts_of_its_route(east):
+    held = RegionStatus(State.DRAINING, forced=True, session_share=0.0)
+    status = Status(regions=UP, held={WWW: ("east",)}, services={f"{WWW}@east": held})
+    get = await east(status, failback="manual")
+    assert await get(APEX) == f"west shop {APEX}"
+    assert await get(OWN) == f"west shop {WWW}"
+    assert await get("blog.example.org") == "east blog blog.example.org"

@@ -282,12 +282,17 @@ def test_nobody_is_located_without_a_database(tmp_path):
 
 def test_a_route_for_a_misspelt_host(tmp_path):
     routes = "  routes: [{match: {host: %s}, pool: web}, {match: {}, pool: web}]\n  pools:"
-    [note] = notes_of(tmp_path, east=EAST.replace("  pools:", routes % "ww.example.com"))
+
+    def about_records(host):
+        notes = notes_of(tmp_path, east=EAST.replace("  pools:", routes % host))
+        return [note for note in notes if "no records" in note]
+
+    [note] = about_records("ww.example.com")
     assert note == (
         "east: there are no records for ww.example.com, so its route gets no requests: did you mean 'www.example.com'?"
     )
     for host in ("www.example.com", "mail.example.com", "www.example.net", "'*.example.com'"):
-        assert notes_of(tmp_path, east=EAST.replace("  pools:", routes % host)) == []
+        assert about_records(host) == []
 
 
 @pytest.mark.parametrize(

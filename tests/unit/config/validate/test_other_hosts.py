@@ -28,7 +28,7 @@ def test_a_host_with_a_route_of_its_own_stays(tmp_path):
     "west",
     [
         WEST,
-        with_hosts("[www.example.com, example.org]"),
+        with_hosts("[www.example.com, example.org], path: /api/*"),
         with_hosts("wiki.example.org") + "  region_failover: refuse\n",
         with_hosts("old.example.org").replace("pool: api", "redirect: {to: 'https://example.org'}"),
     ],
@@ -38,10 +38,22 @@ def test_other_routes_get_no_note(tmp_path, west):
     assert not notes_with("requests for", tmp_path, west=west)
 
 
-def test_a_host_that_fails_over_needs_a_route_in_the_other_regions(tmp_path):
+def test_a_route_for_all_remaining_hosts_stays(tmp_path):
+    [note] = notes_with("stay here", tmp_path, west=with_hosts("'*.example.com'"))
+    assert note.startswith("west: requests for unlisted hosts stay here")
+
+
+@pytest.mark.parametrize("more", ["", ", {respond: {body: other}}"], ids=["404", "another route"])
+def test_a_host_that_fails_over_needs_its_route_in_the_other_regions(tmp_path, more):
     west = with_hosts("[www.example.com, example.org]")
-    [note] = notes_with("requests for", tmp_path, west=west, east=ONLY_SERVICES)
-    assert "example.org fail over with www.example.com, and would get 404 in east" in note
+    east = ONLY_SERVICES.replace("pool: web}]", f"pool: web}}{more}]")
+    [note] = notes_with("example.org fail over", tmp_path, west=west, east=east)
+    assert "example.org fail over with www.example.com, but in east they get another route" in note
+
+
+def test_so_do_the_hosts_of_a_region_without_routes(tmp_path):
+    [note] = notes_with("fail over with", tmp_path, east=ONLY_SERVICES)
+    assert note.startswith("west: requests for unlisted hosts fail over with www.example.com")
 
 
 @pytest.mark.parametrize(("mode", "count"), [("auto", 1), ("proxy", 0)])
