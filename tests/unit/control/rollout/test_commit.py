@@ -367,6 +367,55 @@ def test_a_missing_key_counts_only_in_a_report_from_a_second_after_the_step(hear
     assert advanced(commit, {"a/1": report}, TICK_S).nodes["a/1"].state == state
 
 
+def after_report(action, after_s, **reported):
+    """Return a commit whose step began at 0, after a report of its only participant."""
+    commit = World(1, 0.0).start("good").commit
+    commit = replace(
+        commit, step=replace(commit.step, action=action), participants=frozenset({"a/1"})
+    )
+    state = ConfigurationState(**{"version": "0", "keys": (KEY,)} | reported)
+    return advanced(commit, {"a/1": HeardState(state, after_s)}, after_s)
+
+
+TRYING = CandidateState(version="001-0", phase="trying")
+
+
+@pytest.mark.parametrize(
+    ("action", "reported", "detail"),
+    [
+        ("stage", {"version": "", "refused": "unreadable"}, "unreadable"),
+        ("stage", {}, "it hasn't received this change"),
+        ("confirm", {}, "it hasn't received the confirmation"),
+        ("confirm", {"newest": "002-0"}, "the version 002-0 has replaced this one"),
+        ("confirm", {"declined": "001-0", "refused": "no disk"}, "no disk"),
+        ("abort", {"version": "001-0", "refused": "it can't go back"}, "it can't go back"),
+    ],
+)
+def test_a_node_that_does_not_follow_a_step_fails_with_the_reason(action, reported, detail):
+    commit = after_report(action, LEASE_S + 1, **reported)
+    assert commit.nodes == {"a/1": commits.NodeProgress("failed", detail)}
+    assert not commit.has_succeeded
+
+
+@pytest.mark.parametrize("action", ["stage", "confirm"])
+def test_a_step_may_take_almost_a_lease_to_reach_a_node(action):
+    assert after_report(action, LEASE_S - 1).nodes_in("waiting") == ["a/1"]
+
+
+def test_a_node_that_ignores_an_abort_and_the_end_of_its_lease_is_lost():
+    limit_s = LEASE_S + commits.SILENT_S
+    assert not after_report("abort", limit_s - 1, candidate=TRYING).is_over
+    commit = after_report("abort", limit_s + 1, candidate=TRYING)
+    assert (commit.is_over, commit.nodes_in("lost")) == (True, ["a/1"])
+
+
+def test_the_command_gives_up_on_a_step_that_never_ends():
+    checking = replace(TRYING, phase="checking")
+    assert after_report("stage", commits.STEP_MAX_S - 1, candidate=checking).step.action == "stage"
+    commit = after_report("stage", commits.STEP_MAX_S + 1, candidate=checking)
+    assert (commit.step.action, commit.failure) == ("abort", "Gave up waiting for a/1.")
+
+
 NOW = "20260601120000"
 
 

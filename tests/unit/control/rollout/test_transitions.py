@@ -4,18 +4,21 @@ from dataclasses import replace
 
 import pytest
 
-from gslb.config.files.bundle import HISTORY_MAX, Manifest, sign
+from gslb.config.files.bundle import HISTORY_MAX, OWN_FILES, Manifest, sign
 from gslb.config.files.deploy_keys import DeployKey
 from gslb.config.files.revisions import Revisions
 from gslb.control.rollout.transitions import (
     LEASE_S,
     CommitLease,
     catching_up,
+    ended,
     needs_trust_check,
+    passed,
     received,
     renewed,
     unless_expired,
     with_keys,
+    with_texts,
 )
 
 KEY = DeployKey(bytes(32))
@@ -53,3 +56,18 @@ def test_a_node_that_has_missed_very_many_versions_checks_for_new_credentials(mi
     own = sign(CONFIRM, KEY)
     revisions = after(step, Revisions(confirmed=own, newest=own))
     assert (needs_trust_check(revisions), revisions.overruled) == (is_checked, "")
+
+
+def test_the_late_result_of_another_version_leaves_the_candidate_alone():
+    revisions = after(CONFIRM, Revisions())
+    assert revisions.pending
+    assert passed(revisions, "000") == ended(revisions, "000", "too late") == revisions
+
+
+@pytest.mark.parametrize("step", [STAGE, CONFIRM])
+def test_a_node_that_has_lost_its_own_files_declines_a_rollback_to_them(step):
+    rollback = sign(replace(step, digest=OWN_FILES, is_rollback=True), KEY, "")
+    revisions = with_texts(received(Revisions(), rollback, "a/1"), {})
+    outcome = revisions.declined if step is CONFIRM else revisions.candidate
+    assert "no longer has the files" in outcome.reason
+    assert not catching_up(revisions).pending
