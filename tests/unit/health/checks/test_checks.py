@@ -8,7 +8,7 @@ from gslb.health.check import DAY_S, ProbeReply, Result
 from gslb.health.checks.dns import DnsCheck
 from gslb.health.checks.exec import ExecCheck
 from gslb.health.checks.grpc import FRAMES_MAX, GrpcCheck
-from gslb.health.checks.http import HttpCheck
+from gslb.health.checks.http import HEADERS_MAX, HttpCheck
 from gslb.health.checks.tcp import TcpCheck
 from gslb.health.checks.tls import TlsCheck
 
@@ -138,6 +138,13 @@ def test_headers_that_can_not_be_sent_are_refused(line):
         HttpCheck(headers=(line,))
 
 
+def test_the_number_of_headers_is_limited():
+    lines = tuple(f"X-{number}: a" for number in range(HEADERS_MAX))
+    assert len(HttpCheck(headers=lines).request().headers) == HEADERS_MAX
+    with pytest.raises(ValueError, match="headers: at most"):
+        HttpCheck(headers=(*lines, "X-More: a"))
+
+
 def test_a_certificate_fails_the_check_only_once_it_has_expired():
     soon = ProbeReply(200, expires_in_s=3 * DAY_S + 60)
     assert HttpCheck().evaluate(soon) == Result(
@@ -186,15 +193,26 @@ def test_whatever_a_server_says_is_read_without_harm(data):
     assert check.is_complete(data) in {True, False}
 
 
-def serving(status, *, trailers=(("grpc-status", "0"),), body=None):
-    """What a server says, by h2's other side: another reader of the same frames."""
+def called_server():
+    """h2's other side, which has received the check's call: another reader of the same frames."""
     config = H2Configuration(client_side=False)
     server = H2Connection(config)
     server.initiate_connection()
     server.receive_data(GrpcCheck().request().send)
+    return server
+
+
+def answer_with(method, *args, **options):
+    server = called_server()
+    getattr(server, method)(*args, **options)
+    return server.data_to_send()
+
+
+def serving(status, *, trailers=(("grpc-status", "0"),), body=None, is_compressed=False):
+    server = called_server()
     server.send_headers(1, [(":status", "200"), ("content-type", "application/grpc")])
     message = bytes((8, status)) if body is None else body
-    server.send_data(1, b"\0" + len(message).to_bytes(4, "big") + message)
+    server.send_data(1, bytes([is_compressed]) + len(message).to_bytes(4, "big") + message)
     server.send_headers(1, list(trailers), end_stream=True)
     return server.data_to_send()
 
@@ -208,6 +226,16 @@ def serving(status, *, trailers=(("grpc-status", "0"),), body=None):
         (serving(9), False, "it is of unknown status"),
         (serving(1, trailers=(("grpc-status", "14"),)), False, "gRPC status UNAVAILABLE"),
         (serving(1, trailers=(("grpc-status", "x"),)), False, "gRPC status that is not a number"),
+        (serving(1, is_compressed=True), False, "it is of unknown status"),
+        (serving(1, trailers=(("a", b"\xff"),)), False, "no HTTP/2: a field that is not text"),
+        (bytes((0, 0, 0, 7, 0, 0, 0, 0, 0)), False, "no HTTP/2: FrameDataMissingError"),
+        (
+            answer_with("send_headers", 1, [(":status", "404")], end_stream=True),
+            False,
+            "status 404: this is not a gRPC server",
+        ),
+        (answer_with("reset_stream", 1, 7), False, "the server ended the call: HTTP/2 error 7"),
+        (answer_with("close_connection", 11), False, "the server ended the call: HTTP/2 error 11"),
         (serving(1)[:-5], False, "the connection ended before the answer did"),
     ],
 )
