@@ -135,3 +135,22 @@ def test_the_suite_is_as_large_as_it_says():
     assert len(REFUSED) + len(BAD_HEADS) + len(TRUNCATED) >= 330
     sources = [row[-1] for row in (*REFUSED.values(), *BAD_HEADS.values(), *TRUNCATED.values())]
     assert [source for source in sources if not re.search(r"\d{4} §\d|smuggling", source)] == []
+
+
+async def test_an_invalid_chunk_after_the_response_has_begun_aborts_both_sides(start, backend):
+    async def answer_early(_server, reader, writer):
+        await reader.readuntil(b"first\r\n")
+        writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 1000\r\n\r\nbegun")
+        await reader.read()
+
+    server = await backend(answer_early)
+    running = await start(plan_of(pool_of([server])))
+    reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
+    writer.write(b"PUT / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n")
+    writer.write(b"5\r\nfirst\r\n")
+    await reader.readuntil(b"begun")
+    writer.write(b"no size\r\n")
+    with contextlib.suppress(ConnectionResetError):
+        assert await asyncio.wait_for(reader.read(), 600) == b"", "no 400 within the body"
+    await until(lambda: not server.writers)
+    writer.close()

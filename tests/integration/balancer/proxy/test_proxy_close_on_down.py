@@ -91,6 +91,14 @@ async def test_a_tunnel_stays(begin, state, options):
     assert await reader.read(1) == b"a"
 
 
+async def test_a_response_of_another_server_goes_on(begin):
+    running, server, reader, _ = await begin(GET, ENDLESS)
+    running.proxy.swap(World(running.plan, Status(servers={"web/web-2": State.DOWN})))
+    [writer] = server.writers
+    writer.write(b"more")
+    await asyncio.wait_for(reader.readuntil(b"more"), 60)
+
+
 @pytest.mark.parametrize(
     ("close_on_down", "after_s", "active"),
     [(True, STATUS_STALE_S - 1, 1), (True, STATUS_STALE_S, 0), (False, STATUS_STALE_S, 1)],

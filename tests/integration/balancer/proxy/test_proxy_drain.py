@@ -180,6 +180,19 @@ async def test_nothing_ends_while_no_other_region_is_up(websockets):
         assert await reading == 1012
 
 
+async def test_a_websocket_that_ignores_its_close_frame_is_aborted(start, backend):
+    upgrade = b"Connection: Upgrade\r\nUpgrade: websocket"
+    own = await backend(reply=b"HTTP/1.1 101 Switching Protocols\r\n%b\r\n\r\n" % upgrade)
+    here = await start(region_plan("eu-west", [own], {"us-east": 1}), Status(regions=BOTH_UP))
+    reader, writer = await asyncio.open_connection("127.0.0.1", here.port)
+    writer.write(GET.replace(b"Connection: close", upgrade))
+    assert (await one_response(reader))[0] == 101
+    here.proxy.swap(World(here.plan, drain(0.0)))
+    assert await asyncio.wait_for(reader.read(), 600) == CLOSE
+    await until(lambda: not own.writers and not here.proxy.connections)
+    writer.close()
+
+
 class Pipe:
     """A transport that keeps what is written."""
 

@@ -174,6 +174,17 @@ async def test_a_response_head_that_is_too_large_ends_only_its_stream(http2, bac
         }
 
 
+async def test_interim_heads_that_are_too_large_together_are_a_bad_response(start, backend):
+    async def answer(call):
+        # HPACK sends the repeated field as one byte, so all heads arrive in one read.
+        for _ in range(3):
+            call.h2.send_headers(call.stream, [(":status", "103"), *[("link", "a" * 1000)] * 50])
+        call.head(end=True)
+
+    running = await start(plan_of(pool(await backend(serving(answer)))))
+    assert parsed(await talk(running.port, POST)).status == 502
+
+
 async def test_a_client_that_reads_nothing_pauses_its_stream_and_no_other(http2, backend):
     calls = []
 

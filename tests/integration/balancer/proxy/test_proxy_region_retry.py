@@ -198,6 +198,54 @@ async def test_an_error_stays_whole_if_its_server_closes_meanwhile(
     assert not connections.idle
 
 
+@pytest.mark.parametrize(
+    ("is_complete", "reply", "status", "end"),
+    [
+        (True, ERROR, b"502", b"\r\n\r\nabcd"),
+        (False, ERROR, b"502", b"\r\n\r\nab"),
+        (False, GOOD, b"200", b"\r\n\r\nthere"),
+    ],
+    ids=["complete", "truncated", "replaced"],
+)
+async def test_an_http2_server_may_die_while_its_error_is_held(
+    two, backend, is_complete, reply, status, end
+):
+    async def fail_and_die(call):
+        call.head(502, [("content-length", "4")])
+        await call.send(b"ab", end=False)
+        await until(lambda: regions.there.heads)
+        if is_complete:
+            await call.send(b"cd")
+        for writer in own.writers:
+            writer.write_eof()
+
+    async def answer_afterwards(server, reader, writer):
+        server.heads.append(await read_head(reader))
+        await until(lambda: not connections.shared)
+        writer.write(reply)
+
+    own = await backend(serving(fail_and_die))
+    pool = replace(pool_of([own]), http2=True)
+    regions = await two(own, await backend(answer_afterwards), pool=pool)
+    connections = regions.here.proxy.pools["web"].connections["web-1"]
+    raw = await talk(regions.here.port, GET)
+    assert raw.split()[1] == status
+    assert raw.endswith(end)
+    await until(lambda: connections.open == 0)
+    assert not connections.idle
+
+
+async def test_a_copy_cannot_switch_protocols(start, backend):
+    other = await backend(reply=b"HTTP/1.1 101 -\r\nConnection: Upgrade\r\nUpgrade: a\r\n\r\n")
+    options = {"spillover": Spillover.ALWAYS, "timeouts": PATIENT}
+    own = await backend(reply=ERROR)
+    plan = region_plan("eu-west", [own], {"us-east": other.port}, **options)
+    regions = Regions(await start(plan, Status(regions=BOTH_UP)), own, other)
+    assert await regions.get() == (500, b"here")
+    assert other.heads
+    await until(lambda: not other.writers)
+
+
 @pytest.mark.parametrize(("reply", "expected"), [(GOOD, (200, b"there")), (ERROR, (502, b"oops"))])
 async def test_client_and_server_may_speak_http2(two, backend, reply, expected):
     async def fail(call):

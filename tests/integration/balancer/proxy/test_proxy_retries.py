@@ -316,3 +316,19 @@ async def test_all_first_requests_on_new_connections_survive_their_server(start,
     released.set()
     responses = [parsed(reply) for reply in await asyncio.gather(*replies)]
     assert {(reply.status, reply.getheader("X-Gslb-Error")) for reply in responses} == {(200, None)}
+
+
+async def test_no_try_starts_if_the_deadline_passes_during_the_backoff(start, backend, monkeypatch):
+    server = await backend(busy)
+    timeouts = Timeouts(first_byte_s=600)
+    running = await start(plan_of(pool_of([server], retries=ON_503), timeouts=timeouts))
+    runtime = running.proxy.runtime
+    clock = runtime.clock
+
+    def stall(*_):
+        runtime.clock = lambda: clock() + timeouts.first_byte_s + 1
+        return 0.0
+
+    monkeypatch.setattr(retry_policy.RetryState, "delay_s", stall)
+    assert parsed(await talk(running.port, GET)).status == 504
+    assert len(server.heads) == 1

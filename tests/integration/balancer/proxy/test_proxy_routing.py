@@ -6,6 +6,7 @@ import asyncio
 
 import pytest
 
+from gslb.balancer.proxy.bodies import mirror
 from gslb.model import (
     Condition,
     HeadEdits,
@@ -271,9 +272,57 @@ async def test_a_mirror_that_hangs_or_is_down_does_not_delay_clients(start, back
     await until(lambda: running.count("gslb_http_mirrored_requests_total", result="failed") == 4)
 
 
-async def test_copies_are_limited(start, backend, monkeypatch):
-    from gslb.balancer.proxy.bodies import mirror
+async def test_a_mirror_without_a_healthy_server_gets_no_copy(start, backend):
+    pools = pool_of([await backend()], "web"), pool_of([await backend()], "shadow")
+    status = Status(servers={"shadow/shadow-1": State.DOWN})
+    running = await start(plan_of(*pools, routes=(mirrored(),)), status)
+    assert parsed(await talk(running.port, get())).status == 200
+    assert running.count("gslb_http_mirrored_requests_total", result="no_server") == 1
 
+
+async def test_a_mirror_gets_the_whole_of_a_streamed_upload(start, backend):
+    web = await backend()
+    shadow = await backend()
+    pools = pool_of([web], "web"), pool_of([shadow], "shadow")
+    running = await start(plan_of(*pools, routes=(mirrored(),)))
+    reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
+    writer.write(b"PUT / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nab\r\n")
+    await until(lambda: web.heads)
+    writer.write(b"2\r\ncd\r\n0\r\n\r\n")
+    assert (await one_response(reader))[0] == 200
+    writer.close()
+    await until(lambda: shadow.bodies)
+    assert shadow.bodies == [b"abcd"]
+
+
+@pytest.mark.parametrize(
+    "pieces",
+    [
+        (b"HTTP/1.1 200 OK\r\nContent-", b"Length: 2\r\n\r\no", b"k"),
+        (b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n", b"2\r\nok\r\n", b"0\r\n\r\n"),
+        (b"HTTP/1.1 200 OK\r\n\r\n", b"x" * (mirror.RESPONSE_BYTES_MAX - 1), b"x"),
+    ],
+    ids=["split head", "chunked", "endless"],
+)
+async def test_a_mirrors_response_is_read_to_its_end_or_the_limit(
+    start, backend, monkeypatch, pieces
+):
+    monkeypatch.setattr(mirror, "TIMEOUT_S", 3600)
+    shadow = await backend(reply=b"")
+    pools = pool_of([await backend()], "web"), pool_of([shadow], "shadow")
+    running = await start(plan_of(*pools, routes=(Route("web", path="/plain"), mirrored())))
+    await talk(running.port, get())
+    await until(lambda: shadow.heads)
+    [writer] = shadow.writers
+    for piece in pieces:
+        assert shadow.writers
+        writer.write(piece)
+        await talk(running.port, get("/plain"))  # meanwhile, the proxy reads the piece
+    await until(lambda: not shadow.writers)
+    assert running.count("gslb_http_mirrored_requests_total", result="answered") == 1
+
+
+async def test_copies_are_limited(start, backend, monkeypatch):
     async def hangs(origin, reader, writer):
         await reader.read()
 

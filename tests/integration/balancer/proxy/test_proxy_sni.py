@@ -95,6 +95,18 @@ async def test_each_host_has_its_own_connections(proxy_for, server_for):
     assert server.connections == 3
 
 
+async def test_idle_connections_of_all_hosts_are_closed_if_descriptors_are_short(
+    proxy_for, server_for
+):
+    server = await server_for()
+    running = await proxy_for(server, connections=Connections(idle_timeout_s=3600))
+    for host in ("a.example.com", "b.example.com", DEFAULT):
+        await get(running, host)
+    assert len(server.writers) == 3
+    running.proxy.runtime.clients.capacity = 2
+    await until(lambda: not server.writers)
+
+
 async def test_a_mirror_gets_the_name_too(start, backend, server_for, authority):
     names = []
 

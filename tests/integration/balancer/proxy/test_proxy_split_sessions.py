@@ -82,6 +82,27 @@ async def test_a_user_moves_once_if_the_pool_is_lost(start, plan, lost):
     assert await visit(node, jar) == "web"
 
 
+async def test_a_split_may_have_a_pool_without_sessions(start, plan):
+    both = plan(web=1, canary=1)
+    pools = both.balancer.pools | {"web": pool_of([plan.servers["web"]])}
+    node = await start(replace(both, balancer=replace(both.balancer, pools=pools)))
+    jars = [SimpleCookie(), SimpleCookie()]
+    users = {await visit(node, jar): jar for jar in jars}
+    assert {*users["web"]} == {"app"}
+    assert [await visit(node, users["canary"]) for _ in range(2)] == ["canary"] * 2
+
+
+@pytest.mark.parametrize(("session_share", "pool"), [(1.0, "canary"), (0.0, None)])
+async def test_a_user_keeps_the_pool_in_a_drain_until_the_session_leaves(
+    start, backend, plan, session_share, pool
+):
+    other = await backend()
+    draining = replace(status(), draining=True, session_share=session_share)
+    node = await start(plan(web=9, canary=1, ports={"us-east": other.port}), draining)
+    assert await visit(node, jar_with(canary=60)) == pool
+    assert len(other.heads) == (pool is None)
+
+
 async def test_the_cookie_of_another_route_does_not_move_a_user(start, plan):
     node = await start(plan(Route("web", path="/logo"), web=9, canary=1))
     jar = jar_with(canary=60)

@@ -22,6 +22,7 @@ from gslb.balancer.selection.algorithm import ALGORITHMS
 from gslb.common.tasks import watch
 from gslb.model import (
     AccessRule,
+    BreakerRule,
     Listener,
     NetworkSet,
     Retries,
@@ -32,7 +33,7 @@ from gslb.model import (
 )
 from gslb.runtime.sockets import open_socket, open_unix
 from tests.support.counters import local_counters, server_stats
-from tests.support.proxy_harness import Backend, plan_of, pool_of, until
+from tests.support.proxy_harness import Backend, plan_of, pool_of, unresponsive_port, until
 
 RESET = struct.pack("ii", 1, 0)
 
@@ -104,7 +105,7 @@ async def start():
     """Starts TCP mode over a pool."""
     proxies = []
 
-    async def run(pool, listener=None, **timeouts):
+    async def run(pool, listener=None):
         sock = open_socket("127.0.0.1", 0, socket.SOCK_STREAM)
         port = sock.getsockname()[1]
         listener = replace(listener or Listener(""), address=f"127.0.0.1:{port}", pool="web")
@@ -115,7 +116,6 @@ async def start():
         assert forwarder._timer is None, "a region without TCP listeners needs no sweeps"
         forwarder.open(sock, listener, 1.0)
         forwarder.swap(plan, counters)
-        forwarder.connect_s = timeouts.get("connect_s", 0.5)
         proxies.append(Running(forwarder, plan, counters, port, proxy))
         return proxies[-1]
 
@@ -281,6 +281,48 @@ async def test_another_server_is_tried_if_one_cannot_be_reached(start, server, f
     assert (
         running.counters.read("gslb_http_upstream_errors_total", pool="web", reason="connect") == 4
     )
+
+
+async def test_a_connect_that_times_out_closes_the_client(start):
+    with unresponsive_port() as port:
+        running = await start(replace(pool_of([port]), timeouts=RouteTimeouts(connect_s=0.05)))
+        reader, writer = await connect(running)
+        assert await asyncio.wait_for(reader.read(), 60) == b""
+    assert running.count("gslb_http_upstream_errors_total", reason="connect_timeout") == 1
+    writer.close()
+
+
+async def test_closing_the_forwarder_ends_a_connect(start):
+    with unresponsive_port() as port:
+        running = await start(replace(pool_of([port]), timeouts=RouteTimeouts(connect_s=600)))
+        reader, writer = await connect(running)
+        await until(lambda: running.pool.state.running)
+        running.forwarder.close()
+        assert await asyncio.wait_for(reader.read(), 60) == b""
+    assert (running.forwarder.active, running.pool.state.running) == (0, {})
+    writer.close()
+
+
+async def test_only_failed_connects_in_a_row_open_the_breaker(start, on_socket):
+    async def greet(_server, _reader, writer):
+        writer.write(b"hello")
+
+    app = await on_socket(Backend(greet))
+    path = Path(app.host.removeprefix("unix:"))
+    breaker = BreakerRule(failures=2, max_open=1.0, open_for_s=600)
+    running = await start(replace(pool_of([]), servers=(app,), breaker=breaker))
+
+    async def greeting():
+        reader, writer = await connect(running)
+        with contextlib.closing(writer):
+            return await asyncio.wait_for(reader.read(), 60)
+
+    for failures, expected in ((1, b"hello"), (1, b"hello"), (2, b"")):
+        hidden = path.rename(path.with_suffix(".hidden"))
+        for _ in range(failures):
+            assert await greeting() == b""
+        hidden.rename(path)
+        assert await greeting() == expected
 
 
 async def test_no_client_reaches_the_admin_api_of_a_node(start, server):
