@@ -22,6 +22,11 @@ def _at_eu(trial: Trial, *names: str) -> list[Visit]:
     return [visit for visit in trial.ends(*names) if visit.entry == "eu"]
 
 
+def _keeps_its_tls(trial: Trial) -> bool:
+    """Whether a client may be redirected to a region's URL: never from HTTPS to HTTP."""
+    return "tls" not in trial.draft.listeners["main"] or "tls" in trial.draft.hop
+
+
 @setting("proxy", "auto", "redirect", is_fixed=True)
 def frontdoor(draft: Draft, value: str) -> None:
     draft.frontdoor["mode"] = value
@@ -32,7 +37,7 @@ def the_mode_decides_who_is_redirected(trial: Trial, value: str) -> Claims:
     for visit in trial.visits:
         name = visit.request.name
         if name in {"get", "page"} and visit.request.node == EDGE:
-            is_safe = visit.scheme == "http" or "tls" in trial.draft.hop
+            is_safe = _keeps_its_tls(trial)
             is_redirected = value == "redirect" or (value == "auto" and name == "page" and is_safe)
             yield visit, visit.status, 302 if is_redirected else 200
 
@@ -103,7 +108,8 @@ def another_region_replaces_a_dead_pool(trial: Trial, value: str) -> Claims:
             yield visit, [arrival.server.region for arrival in visit.arrivals], ["us"]
         # Some of the others are always forwarded, because a redirect would break them.
         if visit.request.name == "down":
-            yield visit, visit.request.node, "us" if value == "redirect" else "eu"
+            is_redirected = value == "redirect" and _keeps_its_tls(trial)
+            yield visit, visit.request.node, "us" if is_redirected else "eu"
 
 
 @region_failover.promise
