@@ -69,6 +69,7 @@ class Peer:
         from_edge: Whether the front door of an edge has forwarded the request.
         certificate: The certificate that it has presented.
         is_unserved: Whether the region that has forwarded the request has no server for it.
+        service: The service whose route a forwarded request must get, if its Host doesn't tell.
     """
 
     address: bytes
@@ -79,6 +80,7 @@ class Peer:
     from_edge: bool = False
     certificate: ClientCertificate = NO_CERTIFICATE
     is_unserved: bool = False
+    service: str = ""
 
 
 # Requests

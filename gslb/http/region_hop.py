@@ -15,6 +15,9 @@ then fails open, if it has to (see balancer/availability.py).
 `;cert=…` before the signature is the digest of the fields with the client's certificate. Without
 it, the receiver removes them (see client_certificate.py).
 
+`;service=www.example.com` comes last. It means that the Host belongs to no service, but gets the
+route of this one in the first region. The receiver hands the request back unless it does there, too.
+
 The front door of an edge signs the requests that it forwards with `from=_edge`. That doesn't count
 as a hop: the request may still go to the region of its session, or leave a draining region.
 
@@ -42,11 +45,12 @@ MISDIRECTED = 421
 AGE_MAX_S = 60  # the clocks of regions may differ by this
 MAC_BYTES = 12
 # The groups are: all signed parameters, the time, the client's address, its scheme, the mark of a
-# session that stays, that of a region without servers, the digest of a certificate, and the
-# signature.
+# session that stays, that of a region without servers, the digest of a certificate, the
+# service, and the signature.
 _match_value = re.compile(
     rb"(1;from=[A-Za-z0-9._-]{1,64};at=([0-9]{1,12});for=([0-9A-Fa-f.:]{2,45});proto=(https?)"
-    rb"(;session=stays)?(;servers=none)?(?:;cert=([0-9a-f]{32}))?);sig=([A-Za-z0-9_-]{16})"
+    rb"(;session=stays)?(;servers=none)?(?:;cert=([0-9a-f]{32}))?"
+    rb"(?:;service=([a-z0-9*._-]{1,253}))?);sig=([A-Za-z0-9_-]{16})"
 ).fullmatch
 _FROM_EDGE = b"1;from=%b;" % EDGE.encode()
 _HOST_LINE = re.compile(rb"\r\nhost:[^\r\n]*", re.IGNORECASE)
@@ -63,6 +67,7 @@ class RegionHop(NamedTuple):
         from_edge: An edge has forwarded the request, not a region.
         certificate_digest: See ClientCertificate; b"" if it has presented none.
         is_unserved: The first region has no server for the request.
+        service: The service whose route it must get; "" if its Host is a name of its service.
     """
 
     address: bytes
@@ -71,6 +76,7 @@ class RegionHop(NamedTuple):
     from_edge: bool = False
     certificate_digest: bytes = b""
     is_unserved: bool = False
+    service: str = ""
 
 
 def sign(
@@ -100,6 +106,8 @@ def sign(
         parameters += b";servers=none"
     if client.certificate_digest:
         parameters += b";cert=" + client.certificate_digest
+    if client.service:
+        parameters += b";service=" + client.service.encode()
     end = request.index(b"\r\n\r\n")
     method, target, _ = request[: request.index(b"\r\n")].split(b" ")
     host_line = _HOST_LINE.search(request, 0, end)
@@ -139,7 +147,7 @@ def verify(
     ):
         return None
     for key in (secret, *old):
-        if hmac.compare_digest(match[8], _mac(match[1], method, host, target, key)):
+        if hmac.compare_digest(match[9], _mac(match[1], method, host, target, key)):
             return RegionHop(
                 match[3],
                 match[4],
@@ -147,6 +155,7 @@ def verify(
                 from_edge=value.startswith(_FROM_EDGE),
                 certificate_digest=match[7] or b"",
                 is_unserved=bool(match[6]),
+                service=(match[8] or b"").decode(),
             )
     return None
 

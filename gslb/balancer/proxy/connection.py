@@ -294,14 +294,20 @@ class Connection(ClientSide):
         if head.length == CHUNKED and not request.body_left:
             remove_chunking(request)
 
-        # A proxy's connection carries the requests of many clients, so the limit on a client's
-        # connections is checked for each request.
-        if (self._is_forwarder or self.peer.trusted) and not self._count_for_client():
-            self.handler.shed("client_limited")
+        if (self._is_forwarder or self.peer.trusted) and (reason := self._refusal_of_forwarded()):
+            self.handler.shed(reason)
         elif request.body_left or head.upgrade:
             self.handler.dispatch_unfinished(continues=head.continues)
         else:
             self.handler.dispatch()
+
+    def _refusal_of_forwarded(self) -> str | None:
+        """Return the error for a request from a proxy or another node, if it is to get one."""
+        # Such a connection carries the requests of many clients, so the limit on a client's
+        # connections is checked for each request.
+        if not self._count_for_client():
+            return "client_limited"
+        return "route_differs" if self.handler.is_misdirected() else None
 
     def _count_for_client(self) -> bool:
         """Attribute a proxy's connection to the client of its current request.

@@ -56,6 +56,7 @@ class Forward(NamedTuple):
     pool: ProxyPool
     server: Server
     request: bytes  # with the signed hop field
+    may_turn_back: bool = False  # it is served here if that region doesn't take it
 
 
 class RegionRedirect(NamedTuple):
@@ -162,7 +163,8 @@ class HttpExchange(Request):
     has_failed_open = False  # it goes to servers that fail their checks, and to no other region
     forwarded_to = ""  # the region that has the request
     is_moved = False  # it has left because its pool keeps only a share of its clients
-    was_turned_back = False  # it was moved, but the other region couldn't take it
+    may_turn_back = False  # see Forward
+    was_turned_back = False  # it has left, but the other region couldn't take it
     region_retry = ""  # "retry" or "hedge", once a copy of it has been sent to another region
     awaits_region_retry = False  # that copy has yet to win or lose
     retried_as = ""  # `region_retry`, if the copy has won
@@ -326,12 +328,14 @@ class HttpExchange(Request):
         self.local_message = self.request.message
 
     def moved(self) -> None:
-        """Prepare to leave because the pool keeps only a share of its clients."""
+        """Note that it leaves because the pool keeps only a share of its clients."""
         self.is_moved = True
-        self.local_message = self.original or self.request.message
 
     def forwarded(self, decision: Forward) -> None:
         self.forwarded_to = decision.server.id
+        self.may_turn_back = decision.may_turn_back
+        if decision.may_turn_back:
+            self.local_message = self.original or self.request.message
         self.request.rerouted(decision.request)
 
     def came_back(self) -> None:
@@ -340,8 +344,8 @@ class HttpExchange(Request):
         self.request.rerouted(self.local_message, self.key)
 
     def turned_back(self) -> None:
-        """Like `came_back`, for a request that was `moved`. It isn't moved again."""
-        self.is_moved = False
+        """Like `came_back`, for a request that `may_turn_back`. It isn't moved again."""
+        self.is_moved = self.may_turn_back = False
         self.was_turned_back = True
         self.came_back()
 

@@ -241,6 +241,10 @@ class RequestHandler:
             exchange.scheme,
         )
 
+    def is_misdirected(self) -> bool:
+        """See `RegionFailover.is_misdirected`."""
+        return self._shared.failover.is_misdirected(self.exchange)
+
     # Uploads and upgrades
 
     def dispatch_unfinished(self, *, continues: bool = False) -> None:
@@ -564,7 +568,7 @@ class RequestHandler:
 
         if exchange.has_failed_open:
             return False
-        if exchange.is_moved and may_be_sent_again(reason, request):
+        if exchange.may_turn_back and may_be_sent_again(reason, request):
             self._turn_back()
             return True
 
@@ -605,7 +609,7 @@ class RequestHandler:
         return True
 
     def _turn_back(self) -> None:
-        """Serve a request here after all, because the region to which it was moved can't take it."""
+        """Serve a request here after all, because the region to which it was sent can't take it."""
         request = self.request
         exchange = self.exchange
         self._meter.passed_on(exchange)

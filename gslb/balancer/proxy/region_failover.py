@@ -11,7 +11,7 @@ decides, and the handler carries out the decision. A request goes to at most one
 Forwarding never changes which route a request is for. The request keeps its Host, unless that is a
 name of this region, which other regions may not know. The service's name then replaces it, provided
 that both get the same route. A Host that belongs to no service leaves with the service whose route
-it shares, if there is one.
+it shares, if there is one. The other region hands it back unless it shares that route there, too.
 """
 
 from __future__ import annotations
@@ -58,6 +58,7 @@ from gslb.model import (
     World,
     below,
     closest,
+    host_of,
 )
 from gslb.model.regions import authority
 from gslb.steering.decision_cache import DecisionCache
@@ -114,6 +115,11 @@ class _Site(NamedTuple):
     steered_as: str = ""
     is_service_name: bool = False
     public_name: str = ""
+
+    @property
+    def is_by_route(self) -> bool:
+        """Whether only its route ties the request to the service."""
+        return bool(self.service) and not (self.is_service_name or self.public_name)
 
 
 class RegionFailover:
@@ -281,9 +287,19 @@ class RegionFailover:
                 trusted=False,
                 from_edge=client.from_edge,
                 is_unserved=client.is_unserved,
+                service=client.service,
                 certificate=forwarded_certificate(head.specials, client.certificate_digest),
             )
         return None
+
+    def is_misdirected(self, exchange: HttpExchange) -> bool:
+        """Whether a request has left another region on a service's route, but gets another here."""
+        if exchange.hop is None or not exchange.hop.service:
+            return False
+        assert self._world is not None
+        service = self._world.plan.services.get(exchange.hop.service)
+        names = (service.name, *service.aliases) if service else ()
+        return not any(self._has_same_route(exchange, host_of(name)) for name in names)
 
     def has_signed_check(self, exchange: HttpExchange) -> bool:
         """Whether a request has the signature of a service's check."""
@@ -486,7 +502,9 @@ class RegionFailover:
 
         self._count("proxied", is_check=is_check)
         client = client._replace(keeps_session=keeps_session, is_unserved=is_unserved)
-        return Forward(pool, server, self._sign(exchange, client, site))
+        # In a drain, the servers here can still take what the other region hands back.
+        may_turn_back = site.is_by_route and not (is_unserved or is_excluded)
+        return Forward(pool, server, self._sign(exchange, client, site), may_turn_back)
 
     def _may_redirect(self, exchange: HttpExchange, site: _Site) -> bool:
         """Whether a request would still work at the URL of another region."""
@@ -556,7 +574,8 @@ class RegionFailover:
                 signed = self._sign(exchange, client._replace(keeps_session=keeps_session), site)
                 # If some regions are ruled out, a retry in the service's pool could reach them.
                 alone = self._rule.fenced_pools.get(frozenset({choice.region.name}), "")
-                return Forward(self.pools.get(alone, choice.pool), choice.server, signed)
+                pool = self.pools.get(alone, choice.pool)
+                return Forward(pool, choice.server, signed, may_turn_back=True)
         return None
 
     def decide_by_session(self, exchange: HttpExchange) -> Forward | RegionRedirect | ServedHere:
@@ -647,6 +666,8 @@ class RegionFailover:
         runtime = self._runtime
         request = _as_received(exchange)
         host = site.public_name.encode()
+        if site.is_by_route:
+            client = client._replace(service=site.service)
         return region_hop.sign(
             request, runtime.balancer.region, client, self._secret, runtime.wall_s, host
         )
@@ -705,6 +726,8 @@ class RegionFailover:
 
     def _may_forward(self, exchange: HttpExchange, site: _Site) -> bool:
         if not site.service or exchange.route.config.stays_in_region:
+            return False
+        if site.is_by_route and exchange.was_turned_back:
             return False
         return not self._would_change_route(exchange, site)
 

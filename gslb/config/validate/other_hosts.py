@@ -67,15 +67,14 @@ def _note_local_hosts(hosts: Iterable[_OtherHost]) -> Iterator[str]:
     if names := {str(host) for host in hosts if not host.service}:
         yield (
             f"requests for {some_names(names)} stay here during a drain, and fail when their "
-            "servers do: no service with another region has their routes. To let a host fail over, "
-            "make it a service, or add it to the route of one"
+            "servers do. To let a host fail over, make it a service, or add it to the route of one"
         )
 
 
 def _note_other_routes_elsewhere(
     balancer: Balancer, hosts: Iterable[_OtherHost], routes: Mapping[str, RoutesByHost]
 ) -> Iterator[str]:
-    """Note the hosts that fail over to a region in which they don't get their service's routes."""
+    """Note the hosts that another region hands back, because they get another route there."""
     rule = balancer.region_failover
     for other in sorted(hosts):
         if not other.service or other.host in rule.own:  # the region's own name is replaced
@@ -89,9 +88,9 @@ def _note_other_routes_elsewhere(
         ]
         if differing:
             yield (
-                f"requests for {other} fail over with {service.name}, but in "
-                f"{some_names(differing)} they get another route, or 404. Give all regions the "
-                "same hosts for this route"
+                f"requests for {other} share a route with {service.name}, but not in "
+                f"{some_names(differing)}, so they can't fail over there. Give this route the same "
+                "hosts in all regions"
             )
 
 

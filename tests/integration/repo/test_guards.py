@@ -373,13 +373,19 @@ GUARDS = [
         "of_route = exchange.route.service",
         'of_route = next(iter(rule.services), "")',
         OTHER_HOSTS_TESTS,
-        simulated="test_25_a_drain",
     ),
     Guard(
         25,
         "gslb/balancer/proxy/region_failover.py",
         "return self._router.choose(exchange, host) is self._router.choose(exchange)",
         "return True",
+        OTHER_HOSTS_TESTS,
+    ),
+    Guard(
+        25,
+        "gslb/balancer/proxy/connection.py",
+        '"route_differs" if self.handler.is_misdirected() else None',
+        "None",
         OTHER_HOSTS_TESTS,
     ),
     Guard(

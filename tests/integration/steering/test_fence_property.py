@@ -266,6 +266,7 @@ def check_region(random, cluster, proxy):
                 host=host,
                 path=b"/",
                 hop=None,
+                was_turned_back=False,
                 route=route,
                 original=message,
                 connection=SimpleNamespace(peer=Peer(client.encode(), trusted=False)),

@@ -17,7 +17,7 @@ from gslb.model import (
     World,
 )
 from tests.support.config_files import loaded
-from tests.support.proxy_harness import RunningProxy, fields_of, parsed, read_head, talk
+from tests.support.proxy_harness import RunningProxy, fields_of, parsed, read_body, read_head, talk
 
 pytestmark = pytest.mark.quick_clock
 
@@ -62,12 +62,13 @@ def east(start, backend, tmp_path):
             while head := await read_head(reader):
                 body = f"{label} {fields_of(head)['host']}".encode()
                 status = 500 if label in failing else 200
-                writer.write(b"HTTP/1.1 %d -\r\nContent-Length: %d\r\n\r\n" % (status, len(body)))
-                writer.write(body)
+                fields = b"Content-Length: %d\r\n" % len(body)
+                fields += b"X-Received: %d\r\n" % len(await read_body(reader, head))
+                writer.write(b"HTTP/1.1 %d -\r\n%b\r\n%b" % (status, fields, body))
 
         return {"id": "s", "host": "127.0.0.1", "port": (await backend(answer)).port}
 
-    async def run(status, routes=ROUTES, mode="proxy", failing=(), pool=None, **service):
+    async def run(status, routes=ROUTES, mode="proxy", failing=(), pool=None, west=None, **service):
         regions = {}
         for number, name in enumerate(UP, 1):
             pools = {
@@ -84,7 +85,7 @@ def east(start, backend, tmp_path):
                 "url": f"http://{name}.example.net",
                 "balancer": {
                     "listen": ["0.0.0.0:80"],
-                    "routes": routes,
+                    "routes": west if west and name == "west" else routes,
                     "pools": pools,
                     "region_failover": mode,
                 },
@@ -102,8 +103,8 @@ def east(start, backend, tmp_path):
             config = loaded(tmp_path, texts, KEY="s" * 32)
             return compile_plan(config, generation=1, region=region, geo=None)
 
-        west = await start(plan_of("west"))
-        regions["west"]["url"] = f"http://127.0.0.1:{west.port}"
+        other = await start(plan_of("west"))
+        regions["west"]["url"] = f"http://127.0.0.1:{other.port}"
         return Client(await start(plan_of("east"), status))
 
     return run
@@ -127,6 +128,27 @@ async def test_a_host_fails_over_with_the_service_whose_route_it_shares(east, st
     get = await east(status)
     assert await get(APEX) == f"west shop {APEX}"
     assert await get("blog.example.org") == "west blog blog.example.org"
+
+
+@pytest.mark.parametrize(
+    "others",
+    [[], [{"pool": "wiki"}], [{"pool": "blog"}], [{"match": {"host": APEX}, "pool": "wiki"}]],
+    ids=["no route", "a route for the rest", "that of another service", "its own route"],
+)
+async def test_a_region_that_gives_a_host_another_route_hands_it_back(east, others):
+    get = await east(DRAINING, west=[{"match": {"host": WWW}, "pool": "shop"}, *others])
+    assert await get(WWW) == f"west shop {WWW}"
+    assert await get(APEX) == f"east shop {APEX}"
+
+    get.region.proxy.swap(World(get.region.plan, replace(WITHOUT_SERVERS, generation=1)))
+    assert await get(APEX) == 503
+
+
+async def test_an_upload_that_is_handed_back_arrives_whole(east):
+    get = await east(DRAINING, west=[{"match": {"host": WWW}, "pool": "shop"}, {"pool": "wiki"}])
+    head = f"POST / HTTP/1.1\r\nHost: {APEX}\r\nContent-Length: 50000\r\nConnection: close\r\n\r\n"
+    reply = parsed(await talk(get.region.port, head.encode() + bytes(50_000)))
+    assert (reply.whole.decode(), reply.headers["X-Received"]) == (f"east shop {APEX}", "50000")
 
 
 async def test_the_sites_of_a_pool_for_all_hosts_stay_apart(east):

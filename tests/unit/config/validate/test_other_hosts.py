@@ -47,13 +47,13 @@ def test_a_route_for_all_remaining_hosts_stays(tmp_path):
 def test_a_host_that_fails_over_needs_its_route_in_the_other_regions(tmp_path, more):
     west = with_hosts("[www.example.com, example.org]")
     east = ONLY_SERVICES.replace("pool: web}]", f"pool: web}}{more}]")
-    [note] = notes_with("example.org fail over", tmp_path, west=west, east=east)
-    assert "example.org fail over with www.example.com, but in east they get another route" in note
+    [note] = notes_with("example.org share", tmp_path, west=west, east=east)
+    assert "example.org share a route with www.example.com, but not in east" in note
 
 
 def test_so_do_the_hosts_of_a_region_without_routes(tmp_path):
-    [note] = notes_with("fail over with", tmp_path, east=ONLY_SERVICES)
-    assert note.startswith("west: requests for unlisted hosts fail over with www.example.com")
+    [note] = notes_with("share a route", tmp_path, east=ONLY_SERVICES)
+    assert note.startswith("west: requests for unlisted hosts share a route with www.example.com")
 
 
 @pytest.mark.parametrize(("mode", "count"), [("auto", 1), ("proxy", 0)])
