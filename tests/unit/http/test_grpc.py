@@ -46,7 +46,8 @@ def test_each_of_our_errors_has_a_status_and_a_valid_message(reason):
             ERRORS[reason][0], [(b"x-gslb-error", reason.encode()), (b"content-length", b"9")]
         )
     )
-    assert fields[b"grpc-status"] == {"no_route": b"12", "bad_rewrite": b"13"}.get(reason, b"14")
+    statuses = {"no_route": b"12", "bad_rewrite": b"13", "internal_error": b"13"}
+    assert fields[b"grpc-status"] == statuses.get(reason, b"14")
     assert fields[b"grpc-message"].isascii() and b"%" not in fields[b"grpc-message"]
     assert b"content-length" not in fields
 
