@@ -220,7 +220,9 @@ class Client:
         try:
             yield reader, writer
         finally:
-            writer.transport.abort()
+            # Python 3.11.2 fails here if both sides have already closed a connection with TLS.
+            with contextlib.suppress(AttributeError):
+                writer.transport.abort()
 
     # HTTP/1
 
