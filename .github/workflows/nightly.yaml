@@ -12,7 +12,7 @@ permissions:
 jobs:
   all-checks:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 150
     # The tests use the programs of Debian 12, and need root for network namespaces, mounts and cgroups. They put the
     # upper layers of overlay mounts in /tmp, which therefore must not be on the container's own overlay.
     container:
