@@ -34,7 +34,7 @@ from gslb.model.types import (
     ShortTime,
     parse_failback,
 )
-from gslb.model.units import Size, SizeRange, host_port
+from gslb.model.units import Duration, DurationRange, Size, SizeRange, host_port
 
 RetryKind = Literal["connect", "reset", "timeout"]
 RETRY_KINDS = get_args(RetryKind)
@@ -323,6 +323,7 @@ class Pool:
         body_bytes_max: The largest request body, or 0 for the limit of the balancer.
         close_on_down: Whether the active connections to a server end when it is marked down.
         auto_host_rewrite: Whether each server gets its own name as the Host.
+        role: "primary" if its check tells the primary from standbys.
     """
 
     name: str
@@ -349,6 +350,7 @@ class Pool:
     body_bytes_max: int = 0
     close_on_down: bool = False
     auto_host_rewrite: bool = False
+    role: Literal["primary"] | None = None
 
     @property
     def wants_reports(self) -> bool:
@@ -406,6 +408,14 @@ class Timeouts:
         NullIs(0.0),
         doc("from a request's head to the end of its response; default: no limit"),
     ] = 0.0
+    primary_s: Annotated[
+        Duration,
+        DurationRange("0s", "1h"),
+        doc(
+            "how long requests wait after a `leader` service or a pool with `role: primary` has "
+            "lost its primary; 0s: not at all; see docs/howto/leader.md"
+        ),
+    ] = 40.0  # Patroni needs up to `ttl` (30 s) and `loop_wait` (10 s)
     worker_shutdown_s: Annotated[
         LongTime,
         doc(

@@ -11,6 +11,7 @@ from gslb.model.breakers import BreakerState
 from gslb.model.dnssec import DynamicSignatures, StaticSignatures
 from gslb.model.forwarding import Forwarding
 from gslb.model.listeners import Listener
+from gslb.model.pauses import Pause
 from gslb.model.regions import UNKNOWN_HOST, Location, OwnHost, Region, RegionAddresses
 from gslb.model.request_logs import RequestLogRule
 from gslb.model.steering import Claims, Service, State, below, closest
@@ -200,7 +201,7 @@ class Status:
         session_share: The share of its sessions that this node's region serves while it drains.
         aliases: The addresses of ALIAS targets outside our zones, by name. One that was never
             resolved is missing.
-        leaders: The leaders by service. Only edges know them.
+        leaders: The leaders by service. A region node has those of its own services.
         geo_missing: Whether the configured GeoIP database is unreadable, with no older copy.
         signatures: The dynamic content of signed zones, by their `Zones.signed_versions`.
         claims: The regions that claim each name. They don't affect `generation`, so that the
@@ -211,6 +212,7 @@ class Status:
         held: By service, the regions that are held for manual failback, also a region node's
             own. The one that served last is at the end.
         spillover_key: That of the Plan, for the steering engine.
+        paused: The services whose new requests wait at this region node, because of `gslb pause`.
     """
 
     generation: int = 0
@@ -234,6 +236,7 @@ class Status:
     pool_spillover: Mapping[ServicePool, PoolSpillover] = field(default_factory=dict)
     held: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     spillover_key: int = field(default=0, repr=False)
+    paused: Mapping[str, Pause] = field(default_factory=dict)
 
     def claims_for(self, name: str, service: str) -> Claims:
         """Return the claims for a name of a service, or else those for the service's own name."""

@@ -28,6 +28,7 @@ from gslb.model import (
     Status,
 )
 from gslb.model.dnssec import StaticSignatures
+from gslb.model.pauses import PauseCounts
 
 
 class Message:
@@ -224,6 +225,18 @@ class UsedSessions(Message):
     """The ids of sessions that a worker has served while the region drains."""
 
     ids: frozenset[bytes]
+
+
+@dataclass(frozen=True, slots=True)
+class PauseProgress(Message):
+    """A worker's totals for the pause of a service with this id. The first shows that it has paused.
+
+    It is sent four times a second, until the pause has ended and `counts.unanswered` is 0.
+    """
+
+    service: str
+    id: str
+    counts: PauseCounts
 
 
 @dataclass(frozen=True, slots=True)

@@ -233,6 +233,10 @@ class PoolSection(Section):
             "how servers are checked; with `none` they always count as up; default: `{type: tcp}`"
         ),
     )
+    role: Literal["primary"] | None = Field(
+        None,
+        description="`primary`: the check tells the primary from standbys: see docs/howto/leader.md",
+    )
     close_on_down: bool = Field(
         False,
         description="close a server's active connections when it is marked down: see docs/reference/health.md",

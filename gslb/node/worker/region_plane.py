@@ -26,6 +26,7 @@ from gslb.runtime.messages import (
     Message,
     NewKeys,
     Outcomes,
+    PauseProgress,
     RequestSamples,
     Sessions,
     UsedSessions,
@@ -119,6 +120,7 @@ class RegionPlane(DataPlane):
             send_sessions=lambda pool, entries: send(Sessions(pool, entries)),
             look_up_sessions=lambda pool, keys: send(WantSessions(pool, keys)),
             send_used_sessions=lambda ids: send(UsedSessions(ids)),
+            send_pause_progress=lambda *progress: send(PauseProgress(*progress)),
         )
 
     def _on_wakeup(self) -> None:

@@ -9,6 +9,7 @@ from gslb.balancer.breakers.outcomes import Outcome
 from gslb.balancer.failed_requests import FailureCounts
 from gslb.balancer.limits.rate import Usage
 from gslb.health.passive_checks import RequestSample
+from gslb.model.pauses import PauseCounts
 
 
 def _unreachable(*_: object) -> bool:
@@ -29,6 +30,7 @@ class ControlChannel:
         send_sessions: Reports the new and changed sessions of a pool.
         look_up_sessions: Requests the sessions of a pool with these keys.
         send_used_sessions: Reports the sessions that are used while the region drains.
+        send_pause_progress: Reports the requests of a service in the pause with this id.
     """
 
     send_outcomes: Callable[[tuple[Outcome, ...]], bool] = _unreachable
@@ -38,6 +40,7 @@ class ControlChannel:
     send_sessions: Callable[[str, tuple[tuple[bytes, str], ...]], bool] = _unreachable
     look_up_sessions: Callable[[str, tuple[bytes, ...]], bool] = _unreachable
     send_used_sessions: Callable[[frozenset[bytes]], bool] = _unreachable
+    send_pause_progress: Callable[[str, str, PauseCounts], bool] = _unreachable
 
 
 NO_CONTROL = ControlChannel()
