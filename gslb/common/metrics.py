@@ -72,9 +72,7 @@ def _by_name(names: Callable[[Balancer], Iterable[str]]) -> Callable[[Plan], Ite
 _per_bounded_pool = _by_name(
     lambda balancer: [pool.name for pool in balancer.pools.values() if pool.bounds_loads]
 )
-_per_queued_pool = _by_name(
-    lambda balancer: [pool.name for pool in balancer.pools.values() if pool.queue is not None]
-)
+_per_own_pool = _by_name(lambda balancer: balancer.pools)
 _per_concurrency_limit = _by_name(lambda balancer: balancer.limits.concurrency)
 _per_limit = _by_name(lambda balancer: balancer.limits.names)
 
@@ -418,16 +416,16 @@ _ALL = (
     Metric(
         "gslb_http_queue_waiting",
         "gauge",
-        "Requests that are waiting for a server.",
+        "Requests that are waiting for a server, a primary or the end of a pause.",
         ("pool",),
-        each=_per_queued_pool,
+        each=_per_own_pool,
     ),
     Metric(
         "gslb_http_queue_oldest",
         "gauge",
         "When the first request in a worker's queue arrived, in µs; 0 if none.",
         ("pool",),
-        each=_per_queued_pool,
+        each=_per_own_pool,
         exported=False,
     ),
     Metric(

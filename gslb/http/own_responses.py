@@ -44,11 +44,9 @@ ERRORS = {
     "bad_response": (502, "the server's answer was not valid HTTP"),
     "no_healthy_server": (503, "no server of this pool is available"),
     "failback_pending": (503, "this region is held for manual failback"),
+    "not_leader": (503, "another region leads this service; connect again"),
     "servers_full": (503, "all servers of this pool are at their limit; try again"),
-    "queue_full": (
-        503,
-        "all servers of this pool are at their limit, and their queue is full; try again",
-    ),
+    "queue_full": (503, "too many requests are waiting for a server of this pool; try again"),
     "queue_timeout": (503, "all servers of this pool were at their limit for too long; try again"),
     "concurrency_limited": (503, "too many concurrent requests; try again"),
     "client_limited": (503, "this client uses too much of a scarce resource; try again"),

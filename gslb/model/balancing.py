@@ -501,7 +501,7 @@ class RegionFailoverRule:
             with the fences of all of them. No service can have one of its keys as its name.
         fenced_pools: The name of a pool with exactly these regions, so that no retry leaves a
             fence. Each region of a fence also has a pool of its own, and so has each region of a
-            service with limits for its spillover.
+            service with a leader, or with limits for its spillover.
         of_route: The service with which the requests of a route fail over if their Host belongs to
             none, by the route's index. The requests of other routes then stay in this region.
         steered_as: The key in `steered` for a service, and a host whose requests can fail over with

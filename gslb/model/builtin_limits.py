@@ -94,13 +94,18 @@ class BuiltinLimit(Enum):
         "",
     )
     QUEUE_SIZE = (
-        "the servers of a pool and its queue are full: requests are refused",
+        "the queue of a pool is full: requests are refused",
         "balancer.pools.NAME.queue.size",
         "",
     )
     QUEUE_TIMEOUT = (
         "a request has waited too long for a server",
         "balancer.pools.NAME.queue.timeout",
+        "",
+    )
+    PRIMARY_TIMEOUT = (
+        "there is still no primary: requests no longer wait for one",
+        "balancer.timeouts.primary",
         "",
     )
     CONFIGURED_LIMIT = (

@@ -27,7 +27,7 @@ class PauseCounts:
         in_flight: Those that a server of this region has yet to answer, except streams and tunnels.
         waited: Those that have had to wait, or still do.
         unanswered: Those from during the pause that have no response yet, whether or not they wait.
-        failed: Those from during the pause that got a 5xx status, or whose client has given up.
+        failed: Those from during the pause that got 429 or 5xx, or whose client has given up.
         longest_wait_s: The longest time that one has waited so far.
     """
 

@@ -22,6 +22,8 @@ The life of a request:
 If the region drains or has no server left, `region_failover.py` chooses another region. So it does
 for the clients that `spillover.py` sends away, by what `request_meter.py` has measured, and for
 the copies of failed and slow requests that `region_retry.py` sends.
+`primary.py` forwards requests to the leader of their service, and lets them wait while there is no
+primary, or during a pause (`pauses.py`).
 After a 101 response, `tunnel.py` takes over both connections. Each HTTP/2 stream has a Connection of its own
 (`gslb/http/http2/`). The front door takes the same path, with steps that choose a region.
 

@@ -7,10 +7,12 @@ from dataclasses import dataclass
 from typing import NamedTuple, cast
 
 from gslb.balancer.limits.concurrency import ConcurrencyLimiter
+from gslb.balancer.primary_wait import RequestWait
 from gslb.balancer.proxy.bodies.mirror import MirroredRequest
 from gslb.balancer.proxy.bodies.uploads import UnfinishedRequest
 from gslb.balancer.proxy.client_side import ClientSide
 from gslb.balancer.proxy.pool import ProxyPool
+from gslb.balancer.proxy.reports.pause_tally import PauseTally
 from gslb.balancer.proxy.reports.sessions import Lookup
 from gslb.balancer.proxy.runtime import Deadlines
 from gslb.balancer.routing.actions import RouteActions
@@ -78,7 +80,11 @@ class ServedHere(NamedTuple):
     session: str  # what becomes of that: MOVES or STAYS
 
 
-Verdict = Refusal | OwnResponse | Forward | RegionRedirect | Unserved
+class Wait:
+    """The decision to let a request wait for a primary, or for the end of a pause."""
+
+
+Verdict = Refusal | OwnResponse | Forward | RegionRedirect | Unserved | Wait
 
 # A step returns None to pass the request on. It raises HttpError if the request is invalid.
 Step = Callable[["HttpExchange"], Verdict | None]
@@ -101,6 +107,7 @@ class CompiledRoute:
         checks: Those of the steps that also run before a body is buffered.
         steps: The steps of a request. The last one picks a server, or returns a verdict.
         shedding_steps: They replace `steps` in overload, in a drain, and while clients are moved.
+        resumed_steps: The same without the limits, which must not count a request again after a Wait.
     """
 
     config: Route
@@ -115,6 +122,7 @@ class CompiledRoute:
     checks: tuple[Step, ...] = ()
     steps: tuple[Step, ...] = ()
     shedding_steps: tuple[Step, ...] = ()
+    resumed_steps: tuple[Step, ...] = ()
     response_steps: tuple[ResponseStep, ...] = ()
 
 
@@ -169,7 +177,14 @@ class HttpExchange(Request):
     awaits_region_retry = False  # that copy has yet to win or lose
     retried_as = ""  # `region_retry`, if the copy has won
 
+    # These are for primary.py.
+    wait: RequestWait | None = None  # once it has had to wait
+    is_waiting = False
+    pause: PauseTally | None = None  # that counts its outcome
+    was_received_here = False  # by a server, before it left the region
+
     is_slow = False  # the RequestMeter has counted it as slow
+    is_delay_excused = False  # it never will, because the request has waited for a primary
 
     # These are for the access log. The metrics also need `sent_status`.
     log_target = b""  # empty if the request isn't logged
@@ -202,6 +217,22 @@ class HttpExchange(Request):
     @property
     def wants_event_stream(self) -> bool:
         return b"text/event-stream" in (self.header(b"accept") or b"")
+
+    @property
+    def is_from_region(self) -> bool:
+        """Whether another region has forwarded it, or it claims so. It is not forwarded again."""
+        return self.hop is not None and not self.hop.from_edge
+
+    @property
+    def is_unsent(self) -> bool:
+        """Whether none of its earlier tries has reached a server, and it can still be sent."""
+        retries = self.request.retries
+        was_received = self.was_received_here or (retries is not None and retries.was_received)
+        return bool(self.request.message) and not was_received
+
+    @property
+    def awaits_slot(self) -> bool:
+        return self.unfinished is not None and self.unfinished.awaits_slot
 
     def reported_address(self) -> bytes:
         """Return `address`, or that of NOBODY if a trusted proxy's report is invalid."""
@@ -334,8 +365,10 @@ class HttpExchange(Request):
     def forwarded(self, decision: Forward) -> None:
         self.forwarded_to = decision.server.id
         self.may_turn_back = decision.may_turn_back
+        self.was_received_here = not self.is_unsent
+        self.original = self.original or self.request.message
         if decision.may_turn_back:
-            self.local_message = self.original or self.request.message
+            self.local_message = self.original
         self.request.rerouted(decision.request)
 
     def came_back(self) -> None:
@@ -364,6 +397,41 @@ class HttpExchange(Request):
 
     def failed_open(self) -> None:
         self.has_failed_open = True
+
+    # Waiting for a primary
+
+    def begin_wait(self, now: float) -> RequestWait:
+        self.wait = self.wait or RequestWait(now)
+        return self.wait
+
+    def held(self, now: float) -> None:
+        """Undo what the steps have decided, because they run again after the wait."""
+        self.begin_wait(now)
+        self.is_waiting = self.is_delay_excused = True
+        self.release()
+        self.request.rerouted(self.original or self.request.message)
+        self.original = self.local_message = b""
+        self.forwarded_to = self.reason = ""
+        self.is_moved = self.may_turn_back = self.has_failed_open = False
+        self.server = self.lookup = None
+        self.session = NONE
+
+    def resumed(self) -> None:
+        self.is_waiting = False
+        self.request.wait_ended()
+
+    def delay_excused(self) -> None:
+        self.is_delay_excused = True
+        self.request.client_set_pace()  # so that its duration doesn't count against its server
+
+    def met_pause(self, pause: PauseTally) -> None:
+        self.pause = pause
+
+    def failed(self) -> None:
+        """Count a failure for `gslb pause`, once."""
+        if self.pause is not None:
+            self.pause.failed += 1
+            self.pause = None
 
     # The response
 

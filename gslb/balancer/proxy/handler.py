@@ -6,8 +6,10 @@ The `UpstreamRequest` sends the request, and calls `send_head` and `response_don
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
+from http import HTTPStatus
 from typing import NamedTuple
 
 from gslb.balancer.proxy.access_log import log_closed, log_response, log_unserved
@@ -28,13 +30,16 @@ from gslb.balancer.proxy.exchange import (
     Step,
     Unserved,
     Verdict,
+    Wait,
 )
-from gslb.balancer.proxy.phases import BEFORE_RESPONSE, COLLECTING, HELD, STREAMING
+from gslb.balancer.proxy.phases import BEFORE_RESPONSE, COLLECTING, HELD, STREAMING, WAITING
 from gslb.balancer.proxy.pool import ProxyPool
+from gslb.balancer.proxy.primary import Primaries
 from gslb.balancer.proxy.region_failover import UNSENT, RegionFailover, may_be_sent_again
 from gslb.balancer.proxy.region_retry import RegionRetries
 from gslb.balancer.proxy.reports.outcome_reporter import ERROR_LABELS, is_server_failure
 from gslb.balancer.proxy.request_meter import RequestMeter
+from gslb.balancer.proxy.request_queue import Held
 from gslb.balancer.proxy.resources import ResourceGuard
 from gslb.balancer.proxy.rules import Rules
 from gslb.balancer.proxy.runtime import Runtime
@@ -77,6 +82,7 @@ class SharedComponents(NamedTuple):
     guard: ResourceGuard
     meter: RequestMeter
     region_retries: RegionRetries
+    primaries: Primaries
 
 
 class RequestHandler:
@@ -328,6 +334,8 @@ class RequestHandler:
             )
         elif isinstance(verdict, OwnResponse):
             self._respond(verdict)
+        elif isinstance(verdict, Wait):
+            self._wait()
         else:
             self._send_to_region(verdict)
 
@@ -338,6 +346,8 @@ class RequestHandler:
 
         # Upgrades and logins depend on their connection, so they are never mirrored.
         if exchange.upgrade or request.private:
+            return
+        if exchange.wait is not None:  # it may have been mirrored before it had to wait
             return
         if actions is not None and actions.mirror is not None and actions.mirror.next():
             copy = MirroredRequest(self._shared.mirrors, self._rules.pools[actions.mirror_pool])
@@ -387,6 +397,59 @@ class RequestHandler:
             self._shared.sticky.pick(exchange, STAYS if stays else MOVES)
         return exchange.server is not None or self.request.enqueue(exchange.pool)
 
+    # Waiting for a primary
+
+    def _wait(self) -> None:
+        """Hold the request in its pool's queue. See primary.py."""
+        request = self.request
+        exchange = self.exchange
+        primaries = self._shared.primaries
+        request.pool_chosen(exchange.pool)
+        primaries.wait_began(exchange)
+
+        may_resume = partial(primaries.may_resume, exchange)
+        held = Held(request, request.begin_wait(), may_resume, self._resume)
+        if self._rules.pools.get(exchange.pool.name) is not exchange.pool:
+            self._resume()  # a reload has removed the pool, whose queue nobody serves
+        elif exchange.pool.hold(held):
+            request.queued_until(math.inf)  # what it waits for has its own timeout
+        else:
+            self.fail("queue_full")
+
+    def _resume(self) -> None:
+        self._shared.primaries.wait_ended(self.exchange)
+        route = self._rules.find(self.exchange)
+        self._run_again(route, route.resumed_steps)
+
+    def _run_again(self, route: CompiledRoute, steps: Sequence[Step]) -> None:
+        exchange = self.exchange
+        if self._run(exchange, route, steps):
+            self._forward(exchange)
+            self.request.resume_after_wait()
+
+    def leave_standby(self) -> None:
+        """Keep a request that is on its way from reaching a region that no longer leads."""
+        request = self.request
+        exchange = self.exchange
+        if request.phase not in BEFORE_RESPONSE or exchange.is_waiting or exchange.awaits_slot:
+            return
+        if request.phase == WAITING and exchange.upgrade and not exchange.forwarded_to:
+            request.cancel()  # its tunnel would stay at the standby
+            self.fail("upstream_closed")
+            return
+        if request.phase == WAITING:
+            # Another region may still hand it back, and keeps it from its own servers.
+            if not exchange.forwarded_to:
+                request.last_try_began()
+            return
+
+        request.begin_wait()
+        request.release_server()
+        if exchange.is_unsent:
+            self._wait()
+        else:
+            self.fail("upstream_closed")
+
     # Responses that are not plain
 
     def response_head(self, data: bytes, head: ResponseHead, length: int) -> bool:
@@ -404,6 +467,7 @@ class RequestHandler:
                 if self.exchange.awaits_region_retry:
                     return False
             request.error_received(data, head)
+            self._count_for_pause(head.status)
 
         # Reserve the connection for this client before it can return to the shared pool.
         if request.private is not None and request.pool and request.server and request.upstream:
@@ -489,6 +553,9 @@ class RequestHandler:
         """Answer with one of `own_responses.ERRORS`, unless another region takes the request."""
         request = self.request
         pool = request.pool
+        if self._shared.primaries.waits_after(reason, self.exchange):
+            self._wait()
+            return
 
         # Count the error for the pool, even if another region ends up serving the request.
         label = None if request.is_check else ERROR_LABELS.get(reason)
@@ -506,8 +573,7 @@ class RequestHandler:
             # If this answer came from another region, report why the request left this one.
             reason = self.exchange.reason or reason
         status, detail = ERRORS[reason]
-        # The node that has forwarded the request may be able to serve it elsewhere.
-        hands_back = self.exchange.hop is not None and may_be_sent_again(reason, request)
+        hands_back = self._hands_back(reason)
 
         self._release()
         if pool is not None and label is not None:
@@ -516,6 +582,22 @@ class RequestHandler:
             self._runtime.count_refused(MISDIRECTED if hands_back else status)
 
         self._send_error(status, reason, detail, hands_back=hands_back)
+
+    def _hands_back(self, reason: str) -> bool:
+        """Whether the node that has forwarded a failed request may be able to serve it elsewhere."""
+        exchange = self.exchange
+        if exchange.hop is None:
+            return False
+        if reason == "not_leader":
+            return True
+        if not may_be_sent_again(reason, self.request):
+            return False
+        # If the leader fails, there is nowhere else. Further tries would only add to its load.
+        return self._shared.failover.leader_service(exchange) is None
+
+    def _count_for_pause(self, status: int) -> None:
+        if status >= HTTPStatus.INTERNAL_SERVER_ERROR or status == HTTPStatus.TOO_MANY_REQUESTS:
+            self.exchange.failed()
 
     def successor(self, tried: Collection[str]) -> Server | None:
         """Return the server that takes over the request's sticky session, if it has one.
@@ -541,11 +623,9 @@ class RequestHandler:
             return False
 
         # A request that came from another region is never forwarded a second time.
-        hop = self.exchange.hop
-        is_second_hop = hop is not None and not hop.from_edge
         return (
             failover.has_reachable_other
-            and not is_second_hop
+            and not self.exchange.is_from_region
             and failover.applies("connect_timeout", request)
         )
 
@@ -610,14 +690,11 @@ class RequestHandler:
 
     def _turn_back(self) -> None:
         """Serve a request here after all, because the region to which it was sent can't take it."""
-        request = self.request
         exchange = self.exchange
         self._meter.passed_on(exchange)
         exchange.turned_back()
         route = self._rules.find(exchange)  # a reload may have removed the pools of the old one
-        if self._run(exchange, route, route.steps):
-            self._forward(exchange)
-            request.resume_after_wait()
+        self._run_again(route, route.steps)
 
     def _send_to_region(self, decision: Forward | RegionRedirect) -> None:
         """Carry out the decision to forward the request or to redirect the client."""
@@ -702,7 +779,10 @@ class RequestHandler:
             hands_back=hands_back,
         )
         exchange = self.exchange
-        self._meter.answered(exchange, status)
+        # The region that gets a request back from a standby counts what becomes of it.
+        if not (hands_back and reason == "not_leader"):
+            self._meter.answered(exchange, status)
+            self._count_for_pause(status)
         route_edits = exchange.route.error_edits if exchange.route else None
         self._write_own_response(build, route_edits or self._rules.own_edits)
         log_unserved(exchange, MISDIRECTED if hands_back else status, reason, pool)
@@ -789,6 +869,8 @@ class RequestHandler:
         if self.request.private is not None:
             self.request.private.close()
         self._meter.closed(self.exchange)
+        if self.request.phase in BEFORE_RESPONSE:
+            self.exchange.failed()
         if self.exchange.sent_status != SWITCHING_PROTOCOLS:  # a tunnel is counted when it begins
             self.request.count_cut_off(self.exchange.sent_status)
         if self.exchange.log_target:

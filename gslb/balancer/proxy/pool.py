@@ -8,8 +8,9 @@ from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 
 from gslb.balancer.pool import PoolState
+from gslb.balancer.primary_wait import PrimaryTimer
 from gslb.balancer.proxy.reports.outcome_reporter import OutcomeRecorder, OutcomeReporter
-from gslb.balancer.proxy.request_queue import QueuedRequest, RequestQueue
+from gslb.balancer.proxy.request_queue import Held, QueuedRequest, RequestQueue
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.service_cells import ServiceCells
 from gslb.balancer.proxy.upstream import ServerConnections
@@ -30,7 +31,7 @@ from gslb.balancer.sessions.stickiness import CookieStickiness, LearnedCookie, S
 from gslb.common.logs import is_repeat
 from gslb.common.metrics import CLASSES, CLIENT_CLOSED, LOAD_REPORTS, TIMES, UPSTREAM_ERRORS
 from gslb.common.telemetry import MICROSECONDS, TIME_SUM, Counters
-from gslb.model import Plan, Pool, Server, Status
+from gslb.model import BuiltinLimit, Plan, Pool, Server, Status
 
 # A server's load report is published until it is this old.
 LOADS_MAX_S = 30.0
@@ -66,6 +67,7 @@ class ProxyPool:
         ended: Stops counting it.
         connections: The connections to each server, by its id.
         key: The part of a request that the algorithm hashes, if it hashes one.
+        queue: None unless one is configured, or requests wait. It slows down `pick`.
         recorder: Records the results of requests, if the pool uses them.
         loads: The last load report of each server, and when it came.
         servers: The cells that count the requests of each server.
@@ -78,7 +80,9 @@ class ProxyPool:
     __slots__ = (
         "_client_closed",
         "_fault_logged_at",
+        "_primary_timer",
         "_published_servers",
+        "_queue",
         "_slots_per_server",
         "active",
         "budget",
@@ -121,7 +125,9 @@ class ProxyPool:
         self.connections: dict[str, ServerConnections] = {}
         self.key: RequestKey | None = None
         self.budget = RetryBudget(state.pool.retries.budget)
+        self._queue = RequestQueue(state, inflight, runtime)
         self.queue: RequestQueue | None = None
+        self._primary_timer = PrimaryTimer()
         self.stickiness: CookieStickiness | StickTable | None = None
         self.recorder: OutcomeRecorder | None = None
         self.loads: dict[str, tuple[LoadReport, float]] = {}
@@ -198,16 +204,8 @@ class ProxyPool:
         else:
             self._slots_per_server = 0
 
-        # An empty queue is false. A queue that was removed from the configuration is kept while
-        # requests are still waiting in it.
-        if pool.queue is None and not self.queue:
-            self.queue = None
-        elif pool.queue is not None and self.queue is None:
-            self.queue = RequestQueue(self.state, self.inflight, self.runtime)
-        if self.queue is not None:
-            self.queue.configure(counters)
-
-        self.bind_pick()
+        self._queue.configure(counters)
+        self._choose_queue()
         self._update_stickiness(pool, plan)
         self.report = self.state.report
         key_text = getattr(pool.algorithm, "key", None)
@@ -216,6 +214,13 @@ class ProxyPool:
     def update_status(self, pool: Pool, status: Status, now: float) -> None:
         """Apply a new Status."""
         self.state.update(pool, status.servers, status.breakers, now, status.fail_open)
+        lacks_primary = pool.role == "primary" and not self.state.usable
+        self._primary_timer.observe(now, is_missing=lacks_primary)
+        self.bind_pick()
+
+    def _choose_queue(self) -> None:
+        is_needed = self.state.pool.queue is not None or self._queue.size
+        self.queue = self._queue if is_needed else None
         self.bind_pick()
 
     @contextmanager
@@ -286,14 +291,33 @@ class ProxyPool:
             How many seconds the request may wait, and an empty string. If it can't wait, 0.0 and a
             reason from `own_responses.ERRORS`.
         """
-        rule = self.state.pool.queue
         if not self.state.usable_servers:
             return 0.0, "no_healthy_server"
         if self.queue is None:
             return 0.0, "servers_full"
-        if rule is None or not self.queue.add(request):
+        if not self.queue.add(request):
             return 0.0, "queue_full"
-        return rule.timeout_s, ""
+        return self.queue.timeout_s, ""
+
+    @property
+    def awaits_primary(self) -> bool:
+        """Whether the pool has `role: primary`, and has lost its primary within the timeout."""
+        return self._primary_timer.is_running(self.runtime.clock(), self.runtime.timeouts.primary_s)
+
+    def hold(self, held: Held) -> bool:
+        """Let a request wait for a primary; False if the queue is full."""
+        has_room = self._queue.hold(held)
+        self._choose_queue()
+        return has_room
+
+    def resume_held(self, *, all_of_them: bool = False) -> None:
+        """See `RequestQueue.resume_held`."""
+        if self.queue is None:
+            return
+        resumed = self.queue.resume_held(all_of_them=all_of_them)
+        if resumed and self._primary_timer.lost_at is not None and not self.awaits_primary:
+            self.runtime.limit_log.reached(BuiltinLimit.PRIMARY_TIMEOUT, pool=self.name)
+        self._choose_queue()
 
     def record_outcomes(self, reporter: OutcomeReporter) -> None:
         """Start or stop recording the results of requests, as the new Plan requires."""
@@ -401,8 +425,7 @@ class ProxyPool:
         self._bind_metrics(scratch)
         self.services = ServiceCells(scratch)
         self.inflight.update({})
-        if self.queue is not None:
-            self.queue.configure(scratch)
+        self._queue.configure(scratch)
 
     def answered(self, digit: int, seconds: float, host: str, server_id: str = "") -> None:
         """Count a response in the metrics of its pool, its service and its server.

@@ -25,7 +25,9 @@ from gslb.balancer.proxy.connection import Connection
 from gslb.balancer.proxy.connector import Connector
 from gslb.balancer.proxy.handler import SharedComponents
 from gslb.balancer.proxy.limiter import Limiter
+from gslb.balancer.proxy.pauses import Pauses
 from gslb.balancer.proxy.pool import ProxyPool
+from gslb.balancer.proxy.primary import Primaries
 from gslb.balancer.proxy.protocols import protocols_of
 from gslb.balancer.proxy.region_failover import RegionFailover
 from gslb.balancer.proxy.region_retry import RegionRetries
@@ -166,6 +168,8 @@ class Proxy:
         self._region_retries = RegionRetries(
             runtime, self.meter, self.sticky, self.failover, self.connector
         )
+        self._pauses = Pauses(clock, self.meter, control.send_pause_progress)
+        self.primaries = Primaries(runtime, self.failover, self._pauses)
         self._rules = self._new_rules()
         self._shared = SharedComponents(
             runtime,
@@ -177,6 +181,7 @@ class Proxy:
             self.guard,
             self.meter,
             self._region_retries,
+            self.primaries,
         )
 
         clear_loads(self._cells, self._counters(plan).slots)
@@ -186,7 +191,13 @@ class Proxy:
 
     def _new_rules(self) -> Rules:
         return Rules(
-            self.runtime, self.limiter, self.sticky, self.failover, self.guard, self.spillover
+            self.runtime,
+            self.limiter,
+            self.sticky,
+            self.failover,
+            self.guard,
+            self.spillover,
+            self.primaries,
         )
 
     def _stick_tables(self) -> dict[str, StickTable]:
@@ -209,6 +220,9 @@ class Proxy:
 
         # Note which pools have been sending their sessions to other regions until now.
         failed_over = {name for name in self._stick_tables() if not self._serves_locally(name)}
+
+        old_pools = self.pools
+        old_leaders = self.primaries.leaders
 
         # A new Plan reconfigures everything, while a new Status only changes the servers' health.
         if world.plan is not self._world.plan or not self.pools:
@@ -233,10 +247,17 @@ class Proxy:
             if name in failed_over and self._serves_locally(name):
                 table.mark_stale(self.runtime.wall_s)
 
+        self._pauses.update(status.paused)
+        self.primaries.update(status.leaders)
         self._choose_inspection()
         self._world = world
         self._report_region()
+        if self.primaries.leaders != old_leaders:
+            self._leave_standbys()
         self._close_on_down(self.runtime.clock())
+        for name in old_pools.keys() - self.pools.keys():
+            old_pools[name].resume_held(all_of_them=True)
+        self._sweep_waits()
         self.serve_queues()
 
     def _serves_locally(self, pool: str) -> bool:
@@ -409,7 +430,41 @@ class Proxy:
     def _choose_inspection(self) -> None:
         """Give the routes their additional steps while requests may leave or be refused."""
         may_leave = self.failover.draining or self.failover.is_held or self.spillover.is_moving
+        may_leave = may_leave or self.primaries.needs_steps
         self._rules.is_shedding = self.guard.restricts_clients or may_leave
+
+    def _routed_connections(self) -> list[Connection]:
+        """Return the connections with a tunnel or a request for a pool, except health checks."""
+        return [
+            connection
+            for connection in self.connections
+            if connection.phase in (BUSY, TUNNEL)
+            and connection.handler.exchange.pool is not None
+            and not connection.request.is_check
+        ]
+
+    def _leave_standbys(self) -> None:
+        """Call back the requests for a region that no longer leads, and end its tunnels."""
+        for connection in sorted(self._routed_connections(), key=lambda each: each.request.number):
+            with connection.contained():
+                if not self.primaries.is_at_standby(connection.handler.exchange):
+                    continue
+                if connection.phase == BUSY:
+                    connection.handler.leave_standby()
+                elif connection.phase == TUNNEL and not connection.tunnel.is_leaving:
+                    self._tunnel_drain.begin_close(connection.tunnel, self.runtime.clock())
+
+    def _sweep_waits(self) -> None:
+        """Resume the requests whose wait for a primary is over, and account for the others."""
+        for pool in self.pools.values():
+            pool.resume_held()
+
+        tcp_pools = self.runtime.balancer.tcp_pools
+        is_database_missing = any(self.pools[name].awaits_primary for name in tcp_pools)
+        if is_database_missing or self.primaries.has_waits:
+            exchanges = [each.handler.exchange for each in self._routed_connections()]
+            self.primaries.excuse(exchanges, is_database_missing=is_database_missing)
+            self._pauses.report(exchanges)
 
     def _measure_load(self, late_s: float, now: float) -> None:
         """Decide whether new requests wait in a run queue. `late_s` is how late the sweep is."""
@@ -470,6 +525,7 @@ class Proxy:
             self._drain_sessions(now)
         self._tunnel_drain.close_late(now)
         self._close_on_down(now)
+        self._sweep_waits()
 
         # Enforce the deadlines, and then give the slots that became free to waiting requests.
         pools = (*self.pools.values(), *self._region_pools.values())

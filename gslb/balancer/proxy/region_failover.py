@@ -65,7 +65,7 @@ from gslb.steering.decision_cache import DecisionCache
 from gslb.steering.geo.locate import Locator
 from gslb.steering.hashing import client_unit
 from gslb.steering.policies.fence import Fence
-from gslb.steering.restrictions import Restriction, is_restricted, without_held
+from gslb.steering.restrictions import Restriction, follows_leader, is_restricted, without_held
 from gslb.steering.traffic_weight import excess, spills_over, traffic_weight_of
 
 _REFUSE = RegionFailoverRule("refuse")
@@ -305,6 +305,42 @@ class RegionFailover:
         """Whether a request has the signature of a service's check."""
         return is_signed_check(exchange, (self._secret, *self._old_secrets))
 
+    # Leaders
+
+    def leader_service(self, exchange: HttpExchange) -> str | None:
+        """Return the service whose leader must serve a request, if there is one."""
+        assert self._world is not None
+        leaders = self._world.status.leaders
+        if not leaders or exchange.request.is_check or exchange.route.config.stays_in_region:
+            return None
+        site = self._find_site(exchange)
+        service = site.service or self._world.plan.service_of(host_name(exchange.host))
+        if service not in leaders or self._would_change_route(exchange, site):
+            return None
+        return service
+
+    def to_leader(self, exchange: HttpExchange, leader: str) -> Forward | None:
+        """Forward a request to the region that leads its service. Return None if that can't be done.
+
+        The state of that region doesn't matter, since no other may serve the request. It is never
+        redirected, because a browser would stay at that region's URL.
+        """
+        if exchange.is_from_region:
+            self._count("second_hop")
+            return None
+        site = self._find_site(exchange)
+        pool = self.pools.get(self._rule.fenced_pools.get(frozenset({leader}), ""))
+        if pool is None or not site.service:
+            self._count("no_region")
+            # On a new connection, the client follows DNS to the leader.
+            exchange.connection.writer.close_after_response()
+            exchange.connection.socket.go_away()
+            return None
+
+        self._count("proxied")
+        client = self._identify_client(exchange)._replace(is_unserved=True)
+        return Forward(pool, pool.state.pool.servers[0], self._sign(exchange, client, site))
+
     # Manual failback
 
     def is_held_as_a_whole(self) -> bool:
@@ -476,7 +512,7 @@ class RegionFailover:
         is_check = exchange.request.is_check
 
         # A request that came from another region is never forwarded again, which prevents loops.
-        if exchange.hop is not None and not exchange.hop.from_edge:
+        if exchange.is_from_region:
             self._count("second_hop", is_check=is_check)
             return None
 
@@ -541,9 +577,8 @@ class RegionFailover:
             keeps_session: Only this request leaves; its sticky session stays here.
         """
         assert self._world is not None
-        hop = exchange.hop
         site = self._find_site(exchange)
-        if (hop is not None and not hop.from_edge) or not self._may_forward(exchange, site):
+        if exchange.is_from_region or not self._may_forward(exchange, site):
             return None
         # The spillover of one service says nothing about the regions of another.
         if not (site.service == service if service else site.public_name):
@@ -586,7 +621,7 @@ class RegionFailover:
 
         # A request that came from another region is served here. That region has decided whether
         # the session moves with it.
-        if (hop is not None and not hop.from_edge) or session is None or stickiness is None:
+        if exchange.is_from_region or session is None or stickiness is None:
             return ServedHere(STAYS if hop is not None and hop.keeps_session else MOVES)
 
         if exchange.route.config.stays_in_region:
@@ -727,6 +762,8 @@ class RegionFailover:
     def _may_forward(self, exchange: HttpExchange, site: _Site) -> bool:
         if not site.service or exchange.route.config.stays_in_region:
             return False
+        if follows_leader(self._rule.services[site.service].chain):
+            return False  # only `to_leader` knows where to
         if site.is_by_route and exchange.was_turned_back:
             return False
         return not self._would_change_route(exchange, site)

@@ -12,7 +12,7 @@ A slow request may fail later, and a gRPC call at its end. That is then added to
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from functools import lru_cache
 from http import HTTPStatus
 
@@ -239,7 +239,7 @@ class RequestMeter:
 
     def _is_late(self, exchange: HttpExchange) -> bool:
         request = exchange.request
-        if request.phase not in BEFORE_RESPONSE or request.body_left:
+        if request.phase not in BEFORE_RESPONSE or request.body_left or exchange.is_delay_excused:
             return False
 
         now = self._clock()
@@ -275,6 +275,11 @@ class RequestMeter:
                 self._keys[pool, host] = key
         return key
 
+    def possible_services(self, exchange: HttpExchange) -> Collection[str]:
+        """Return the service of a request, or else all services that share its pool."""
+        service, pool = self.key_of(exchange)
+        return (service,) if service else self._services.by_pool.get(pool, ())
+
     def spillover_of(self, exchange: HttpExchange) -> PoolSpillover:
         return self.pool_spillover.get(self.key_of(exchange)) or _ALL
 
@@ -288,8 +293,7 @@ class RequestMeter:
             return self._tallies[RequestGroup(*key, served, region)]
 
         # This includes a forged field. It keeps a request here, which must then have no vote.
-        hop = exchange.hop
-        if hop is not None and not hop.from_edge:
+        if exchange.is_from_region:
             return self._tallies[RequestGroup(*key, Served.AS_GUEST)]
 
         tally = self._tallies[RequestGroup(*key)]

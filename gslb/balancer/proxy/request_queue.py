@@ -8,12 +8,15 @@ The order is first come, first served across all workers: each publishes in shar
 first request came. When a request ends, its worker serves its own queue, unless an older request
 waits elsewhere. Then it wakes that worker and leaves the server to it. If the other worker hangs,
 or can't use this server, the server stays unused for at most HANDOVER_S.
+
+Requests that wait for a primary (primary.py) are *held*. They count towards the same size, and keep
+their order. But others may pass them, because a pool can also serve services that have one.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from typing import NamedTuple, Protocol
 
 from gslb.balancer.pool import PoolState
@@ -21,7 +24,7 @@ from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.selection.inflight import InflightCounters
 from gslb.common.tasks import Contained
 from gslb.common.telemetry import MICROSECONDS, Cells, Counters
-from gslb.model import Server
+from gslb.model import Queue, Server
 
 # Requests that came to different workers within this time may be served in any order.
 ORDER_US = 2_000
@@ -36,13 +39,28 @@ class Pick(Protocol):
     ) -> Server | None: ...
 
 
-class QueuedRequest(Protocol):
-    """What a RequestQueue needs from a request. It stops waiting when its `attempt` changes."""
+class Waiter(Protocol):
+    """A request or a TCP connection. It stops waiting when its `attempt` changes."""
 
     attempt: int
-    key: bytes | None
 
     def contained(self) -> Contained: ...
+
+
+class Held(NamedTuple):
+    """A Waiter whose `resume` is called as soon as it `may_resume`."""
+
+    request: Waiter
+    attempt: int
+    may_resume: Callable[[], bool]
+    resume: Callable[[], None]
+
+
+class QueuedRequest(Waiter, Protocol):
+    """A request that waits for a free slot."""
+
+    key: bytes | None
+
     def leave_queue(self, server: Server) -> None: ...
 
 
@@ -75,6 +93,9 @@ class RequestQueue:
         self._inflight = inflight
         self._runtime = runtime
         self._waiting: deque[_QueueEntry] = deque()
+        self._held: deque[Held] = deque()
+        self._held_since = 0.0
+        self._backlog_s = 0.0  # how long requests were held, until the queue has emptied again
         self._is_scheduled = False  # `serve` will be called
         self._is_handing_over = False  # free servers are left to other workers
         # The cells of shared memory are looked up by `configure`.
@@ -86,6 +107,25 @@ class RequestQueue:
     def __len__(self) -> int:
         self.remove_cancelled()
         return len(self._waiting)
+
+    @property
+    def _rule(self) -> Queue:
+        """The settings. A pool without any has a queue only for requests that were held."""
+        return self._state.pool.queue or Queue()
+
+    @property
+    def timeout_s(self) -> float:
+        """How long a request may wait for a free slot.
+
+        Servers that keep up with their load need up to ten seconds for the requests that were held
+        for ten seconds. Neither those nor the ones behind them should time out meanwhile.
+        """
+        return self._rule.timeout_s + self._backlog_s
+
+    @property
+    def size(self) -> int:
+        """The number of entries, including held ones and those that have just stopped waiting."""
+        return len(self._waiting) + len(self._held)
 
     def remove_cancelled(self) -> None:
         """Remove the requests that no longer wait, for example because their client has left."""
@@ -107,16 +147,17 @@ class RequestQueue:
     def _publish(self) -> None:
         """Show the other workers how many requests wait here, and since when."""
         if self._size_cell is not None:
-            self._inflight.set(self._size_cell, len(self._waiting))
+            self._inflight.set(self._size_cell, self.size)
         if self._oldest_cell is not None:
             oldest_us = self._waiting[0].queued_us if self._waiting else 0
             self._inflight.set(self._oldest_cell, oldest_us)
 
-    def _is_full(self, size: int) -> bool:
-        """Whether the queues of all workers together hold `size` requests or more."""
+    def _is_full(self) -> bool:
+        """Whether the queues of all workers together have reached their size."""
         others = self._inflight.sum_others(self._size_cell) if self._size_cell is not None else 0
+        room = self._rule.size - others - len(self._held)
         # The second test is exact but slower, because it first removes cancelled requests.
-        return len(self._waiting) + others >= size and len(self) + others >= size
+        return len(self._waiting) >= room and len(self) >= room
 
     def _oldest_elsewhere(self) -> int:
         """Return when the oldest request of the other workers came, in µs; 0 if none waits."""
@@ -137,8 +178,7 @@ class RequestQueue:
 
     def add(self, request: QueuedRequest) -> bool:
         """Add a request with its current `attempt`; False if the queue is full."""
-        queue = self._state.pool.queue
-        if queue is None or self._is_full(queue.size):
+        if self._is_full():
             self.count("full")
             return False
         now_us = int(self._runtime.clock() * MICROSECONDS)
@@ -148,6 +188,36 @@ class RequestQueue:
             # Another worker may have freed a server just before it could see this request.
             self._serve_soon()
         return True
+
+    def hold(self, held: Held) -> bool:
+        """Add a request that waits for a primary; False if the queue is full."""
+        if self._is_full():
+            self.count("full")
+            return False
+        if not self._held:
+            self._held_since = self._runtime.clock()
+        self._held.append(held)
+        self._publish()
+        return True
+
+    def resume_held(self, *, all_of_them: bool = False) -> int:
+        """Resume the held requests that may go on, oldest first. Return their number."""
+        resumed = 0
+        for _ in range(len(self._held)):
+            held = self._held.popleft()
+            if held.request.attempt != held.attempt:
+                continue
+            with held.request.contained():
+                if all_of_them or held.may_resume():
+                    resumed += 1
+                    self._backlog_s = max(self._backlog_s, self._runtime.clock() - self._held_since)
+                    held.resume()
+                else:
+                    self._held.append(held)
+        if not self._waiting:
+            self._backlog_s = 0.0
+        self._publish()
+        return resumed
 
     def ended(self, server: Server) -> None:
         """End a request to `server`. The next request in a queue may get its slot."""

@@ -23,6 +23,7 @@ from gslb.balancer.proxy.exchange import (
 )
 from gslb.balancer.proxy.limiter import Limiter
 from gslb.balancer.proxy.pool import ProxyPool
+from gslb.balancer.proxy.primary import Primaries
 from gslb.balancer.proxy.region_failover import RegionFailover
 from gslb.balancer.proxy.resources import ResourceGuard
 from gslb.balancer.proxy.runtime import RouteDeadlines, Runtime
@@ -76,6 +77,7 @@ class Rules:
         failover: RegionFailover,
         guard: ResourceGuard,
         spillover: SpilloverForwarder,
+        primaries: Primaries,
     ) -> None:
         self._runtime = runtime
         self._limiter = limiter
@@ -83,6 +85,7 @@ class Rules:
         self._failover = failover
         self._guard = guard
         self._spillover = spillover
+        self._primaries = primaries
         self.is_shedding = False
 
     def find(self, exchange: HttpExchange) -> CompiledRoute:
@@ -132,6 +135,7 @@ class Rules:
         route = CompiledRoute(_NOT_FOUND, cast("ProxyPool", None), self._runtime)
         route.steps = *checks, _fail_without_route
         route.shedding_steps = *checks, *shedding, _fail_without_route
+        route.resumed_steps = route.shedding_steps
         return route
 
     def _compile(self, config: Route, service: str) -> CompiledRoute:
@@ -166,9 +170,15 @@ class Rules:
         # The pool of a split is known only later: see `_split`.
         if pools and not isinstance(config.action, Split):
             shedding.append(self._spillover.move)
-        rules = tuple(self._request_steps(route, pools))
-        route.steps = *route.checks, *rules
-        route.shedding_steps = *route.checks, *shedding, *rules
+        leader = [self._primaries.follow_leader] if pools else []
+        wait = [self._primaries.wait_if_needed] if pools else []
+        limiting = tuple(self._limit_steps(route))
+        actions = tuple(self._action_steps(route))
+        picking = tuple(self._picking_steps(config, pools)) if pools else ()
+        first = *route.checks, *leader, *shedding
+        route.steps = *route.checks, *limiting, *actions, *picking
+        route.shedding_steps = *first, *limiting, *actions, *wait, *picking
+        route.resumed_steps = *first, *actions, *wait, *picking
         route.response_steps = tuple(self._response_steps(route, pools))
         return route
 
@@ -181,31 +191,39 @@ class Rules:
         if limits.body_bytes_max:
             yield partial(_limit_body, limits)
 
-    def _request_steps(self, route: CompiledRoute, pools: Sequence[ProxyPool]) -> Iterator[Step]:
+    def _limits_of(self, route: CompiledRoute) -> tuple[str, ...]:
         config = route.config
-        actions = route.actions
-
         # The limits of a single pool are checked together with those of the route. With several
         # pools, they can be checked only after the split.
         limits = *self._runtime.balancer.limits.for_all, *config.limits
         if len(config.pools) == 1:
             limits += route.pool.state.pool.limits
+        return limits
+
+    def _limit_steps(self, route: CompiledRoute) -> Iterator[Step]:
+        config = route.config
+        limits = self._limits_of(route)
         yield from self._limiter.steps(config, limits)
         if config.pools:
             yield from self._limiter.steps_of_other_routes(config, limits)
 
+    def _action_steps(self, route: CompiledRoute) -> Iterator[Step]:
+        config = route.config
+        actions = route.actions
         if actions is not None and actions.answer is not None:
             yield partial(_answer, actions.answer)
             return
         if actions is not None and actions.request is not None:
             yield partial(_rewrite, actions.request)
         if actions is not None and actions.split is not None:
+            limits = self._limits_of(route)
             pool_steps = {}
             for pool in (self.pools[name] for name in config.pools):
                 unchecked = [name for name in pool.state.pool.limits if name not in limits]
                 pool_steps[pool.name] = self._limiter.steps(config, unchecked)
             yield partial(self._split, actions.split, pool_steps)
 
+    def _picking_steps(self, config: Route, pools: Sequence[ProxyPool]) -> Iterator[Step]:
         if any(pool.key is not None for pool in pools):
             yield _find_key
         has_cookie = any(isinstance(pool.stickiness, CookieStickiness) for pool in pools)
@@ -267,6 +285,8 @@ class Rules:
         exchange.pool_chosen(self._sticky.choose_split_pool(split, exchange))
         if (forward := self._spillover.move(exchange)) is not None:
             return forward
+        if exchange.wait is not None:  # see `resumed_steps`
+            return None
         for step in pool_steps.get(exchange.pool.name, ()):
             if (verdict := step(exchange)) is not None:
                 return verdict

@@ -140,7 +140,7 @@ class TunnelDrain:
             left_s = max(interval_s, self._last_leaves_at - now)
             due_count = math.ceil(len(staying) * interval_s / left_s)
             for tunnel in staying[:due_count]:
-                self._begin_close(tunnel, now)
+                self.begin_close(tunnel, now)
 
     def sweep(self, tunnels: Iterable[Tunnel], session_share: float, now: float) -> None:
         """End the tunnels whose session has to leave the draining region.
@@ -157,9 +157,9 @@ class TunnelDrain:
                 and not tunnel.is_leaving
                 and (tunnel.is_websocket or not session_share)
             ):
-                self._begin_close(tunnel, now)
+                self.begin_close(tunnel, now)
 
-    def _begin_close(self, tunnel: Tunnel, now: float) -> None:
+    def begin_close(self, tunnel: Tunnel, now: float) -> None:
         """Ask a tunnel to close, and schedule its abort in case it doesn't."""
         self._leaving.append((now + ANSWER_S, tunnel.client.transport))
         tunnel.leave()

@@ -319,13 +319,13 @@ class UpstreamRequest:
         self.attempt += 1
         return self.attempt
 
-    def queued_for_slot(self, deadline: float) -> None:
-        """Wait until the client holds fewer of the pool's slots."""
+    def queued_until(self, deadline: float) -> None:
+        """Wait until the client holds fewer of the pool's slots, or for a primary."""
         self.phase = QUEUED
         self.deadline = deadline
         self._pause_until_connected()
 
-    def got_slot(self) -> None:
+    def wait_ended(self) -> None:
         """End that wait. The request is dispatched next."""
         self.phase = READY
 
@@ -337,6 +337,11 @@ class UpstreamRequest:
         self.key = key
         self.retries = None
         self.inspects_response = True
+
+    def last_try_began(self) -> None:
+        """Rule out further tries of a request that a server has got."""
+        self._body_at = self.completed_at
+        self.message = b""
 
     def take_over(self, copy: UpstreamRequest) -> None:
         """Give up this try, whose server is released, for that of a copy: see region_retry.py."""
@@ -833,6 +838,9 @@ class UpstreamRequest:
         elif self.phase == WAITING:
             self._drop_upstream()
             self._retry_or_fail("reset", "upstream_closed")
+        elif self.phase == CONNECTING:
+            self.attempt += 1
+            self._retry_or_fail("connect", "connect_failed")
 
     def cancel(self, reason: str = "", *, logged_as: str = "") -> None:
         """Cancel the request in any phase.
@@ -928,6 +936,7 @@ class RequestRetries:
         lost_at: The ids of the servers that got the request and did not answer.
         tried_at: When the last try started.
         unread: The last server has exited without reading the request.
+        was_received: A server may have processed one of the failed tries.
     """
 
     __slots__ = (
@@ -939,6 +948,7 @@ class RequestRetries:
         "lost_at",
         "tried_at",
         "unread",
+        "was_received",
     )
 
     def __init__(
@@ -953,6 +963,7 @@ class RequestRetries:
         self.lost_at: frozenset[str] = frozenset()
         self.tried_at = request.started
         self.unread = False
+        self.was_received = False
 
     @property
     def tried(self) -> tuple[str, ...]:
@@ -978,6 +989,7 @@ class RequestRetries:
         pool = self._pool
         runtime = self._request.runtime
         now = runtime.clock()
+        self.was_received |= kind != "connect"
         if kind in {"reset", "timeout"}:
             self.add_loss()
         if kind == "connect" and self._try_other_server(reason, now):
@@ -1065,6 +1077,7 @@ class RequestRetries:
     def connection_closed(self, *, unread: bool) -> None:
         """Note whether the server that has closed the connection can't have read the request."""
         self.unread = unread
+        self.was_received |= not unread
 
     def add_loss(self) -> None:
         """Note that the current server got the request and did not answer."""

@@ -65,16 +65,18 @@ def compile_region_failover(
         return RegionFailoverRule(mode)
     movable: dict[str, Service] = {}
     servers: dict[str, Server] = {}
+    # A host that several services share goes with the first, and must not follow a leader by chance.
+    leaders_last = sorted(services.items(), key=lambda item: follows_leader(item[1].chain))
     local = {
         name: service
-        for name, service in services.items()
+        for name, service in leaders_last
         if not service.home and region in service.regions
     }
     for name, service in local.items():
         others = tuple(
             other for other in service.regions if other.name != region.name and other.url
         )
-        if others and not follows_leader(service.chain):  # a region node doesn't know the leader
+        if others:
             movable[name] = replace(service, regions=others)
             servers |= {
                 other.name: region_server(other, direct_addresses(other, services))
@@ -182,7 +184,7 @@ def _with_shared_fences(
 
 def _fenced_sets(service: Service) -> Iterator[frozenset[str]]:
     """Yield the sets of other regions for `RegionFailoverRule.fenced_pools`."""
-    if has_spillover_limits(service):
+    if has_spillover_limits(service) or follows_leader(service.chain):
         yield from (frozenset({region.name}) for region in service.regions)
     for group in fenced_groups(service):
         regions = group & service.region_names

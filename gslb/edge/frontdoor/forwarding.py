@@ -233,7 +233,13 @@ class ForwardingRules(Rules):
 
     def __init__(self, proxy: ForwardingProxy) -> None:
         super().__init__(
-            proxy.runtime, proxy.limiter, proxy.sticky, proxy.failover, proxy.guard, proxy.spillover
+            proxy.runtime,
+            proxy.limiter,
+            proxy.sticky,
+            proxy.failover,
+            proxy.guard,
+            proxy.spillover,
+            proxy.primaries,
         )
         self._proxy = proxy
 

@@ -41,6 +41,7 @@ class UnfinishedRequest:
     Attributes:
         upload: The buffered body; None for an upgrade.
         is_grpc_call: Whether the body belongs to a gRPC call.
+        awaits_slot: Whether it waits for another request of its client to end.
     """
 
     __slots__ = (
@@ -52,6 +53,7 @@ class UnfinishedRequest:
         "_pool",
         "_request",
         "_shed",
+        "awaits_slot",
         "is_grpc_call",
         "upload",
     )
@@ -75,6 +77,7 @@ class UnfinishedRequest:
         self._held_slot: SlotKey | None = None  # see `ResourceGuard.hold_slot`
         self.upload: Upload | None = None
         self.is_grpc_call = False
+        self.awaits_slot = False
 
     # Buffering the body
 
@@ -190,7 +193,8 @@ class UnfinishedRequest:
         attempt = request.begin_wait()
         waiter = SlotWaiter(lambda: request.attempt == attempt, partial(self._take_slot, key))
         if queue is not None and self._guard.wait_for_slot(key, waiter, queue.size):
-            request.queued_for_slot(runtime.clock() + queue.timeout_s)
+            self.awaits_slot = True
+            request.queued_until(runtime.clock() + queue.timeout_s)
         else:
             self._shed("client_limited")
 
@@ -205,7 +209,8 @@ class UnfinishedRequest:
         if request.attempt != attempt:  # the client has left
             return
         with request.contained():
-            request.got_slot()
+            self.awaits_slot = False
+            request.wait_ended()
             self._dispatch()
             if request.phase == WAITING and request.body_left:
                 self._connection.resume_body(NOT_CONNECTED)

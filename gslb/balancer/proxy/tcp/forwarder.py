@@ -4,11 +4,14 @@ The pools are those of the HTTP proxy (`ProxyPool`), with their algorithms, brea
 connection counts as one request. If a server can't be reached, another one is tried, up to the
 pool's `attempts`. Open connections continue when their server drains or leaves the Plan. Each
 worker has one `Forwarder`.
+
+While a pool with `role: primary` has none, new connections wait (see balancer/primary_wait.py).
 """
 
 from __future__ import annotations
 
 import asyncio
+import select
 import socket
 import time
 from collections.abc import Callable, Mapping
@@ -17,9 +20,11 @@ from functools import partial
 from aiohappyeyeballs import start_connection
 
 from gslb.balancer.own_address import HostPort
+from gslb.balancer.primary_wait import RequestWait
 from gslb.balancer.proxy.connector import refuse_admin
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.request_meter import RequestMeter
+from gslb.balancer.proxy.request_queue import Held
 from gslb.balancer.proxy.tcp.relay import Relay
 from gslb.balancer.server_stats import TOOK_US
 from gslb.common.distance import NEXT_ADDRESS_S
@@ -210,6 +215,7 @@ class TcpSession:
 
     __slots__ = (
         "_client",
+        "_connect_timeout",
         "_deadline",
         "_forwarder",
         "_pool",
@@ -219,6 +225,7 @@ class TcpSession:
         "_started_at",
         "_task",
         "_timeouts",
+        "attempt",
         "pool_name",
     )
 
@@ -235,6 +242,8 @@ class TcpSession:
         self._deadline = self._started_at + self._timeouts.tunnel_s
         self._server: Server | None = None
         self._relay: Relay | None = None
+        self._connect_timeout: asyncio.Timeout | None = None  # during a connect
+        self.attempt = 0  # see Waiter
 
         # A task is needed only until a server is connected. The relay works without one.
         self._task: asyncio.Task[None] | None = forwarder.loop.create_task(self._run())
@@ -250,15 +259,32 @@ class TcpSession:
             await self._connect_to_pool()
 
     async def _connect_to_pool(self) -> None:
-        """Try the pool's servers until one accepts, or else close the client's connection."""
-        tried: list[str] = []
-
+        """Connect to a server of the pool, or else close the client's connection."""
         # Only the client's address can be hashed, so wrap it in an otherwise empty request.
         address = str(parse_address(self._source) or NOBODY).encode()
         key = None
         if self._pool.key is not None:
             key = self._pool.key.of(Request(b"", "", b"/", b"", address))
 
+        wait = RequestWait(self._pool.runtime.clock())
+        failure = await self._try_servers(key)
+        while failure and await self._wait_for_primary(wait, failure):
+            self._started_at = self._forwarder.clock()
+            self._deadline = self._started_at + self._timeouts.tunnel_s
+            failure = await self._try_servers(key)
+
+        self._forwarder.meter.count_connection(self._pool, address, has_server=not failure)
+        if failure:
+            self._forwarder.count(
+                "gslb_tcp_connections_total", 1, pool=self.pool_name, result=failure
+            )
+            self._task = None
+            self._client.close()
+            self._on_closed()
+
+    async def _try_servers(self, key: bytes | None) -> str | None:
+        """Try the pool's servers until one accepts. If none does, return the label of the result."""
+        tried: list[str] = []
         result = "no_server"
         timeouts = self._timeouts
         attempts = self._pool.state.pool.retries.attempts
@@ -276,19 +302,40 @@ class TcpSession:
             timeout_s = timeouts.connect_failover_s if has_other else timeouts.connect_limit_s
             sock, reason = await self._connect(server, timeout_s)
             if sock is not None:
-                self._forwarder.meter.count_connection(self._pool, address, has_server=True)
                 self._on_connected(server, sock)
-                return
+                return None
 
             result = "connect_failed"
             self._on_connect_failed(server, reason)
             tried.append(server.id)
+        return result
 
-        self._forwarder.count("gslb_tcp_connections_total", 1, pool=self.pool_name, result=result)
-        self._forwarder.meter.count_connection(self._pool, address, has_server=False)
-        self._task = None
-        self._client.close()
-        self._on_closed()
+    async def _wait_for_primary(self, wait: RequestWait, failure: str) -> bool:
+        """Wait in the queue of a pool with `role: primary`. Return whether to try again."""
+        pool = self._pool
+        clock = pool.runtime.clock
+        is_removed = self._forwarder.pools().get(self.pool_name) is not pool
+        if pool.state.pool.role != "primary" or is_removed:
+            return False
+        if not pool.awaits_primary:
+            timeout_s = self._timeouts.primary_s
+            if failure != "connect_failed" or not wait.schedule_retry(clock(), timeout_s):
+                return False
+
+        def may_resume() -> bool:
+            return self._has_client_left() or (clock() >= wait.retry_at and not pool.awaits_primary)
+
+        resumed = asyncio.Event()
+        if not pool.hold(Held(self, self.attempt, may_resume, resumed.set)):
+            self._forwarder.limit_log.reached(BuiltinLimit.QUEUE_SIZE, pool=self.pool_name)
+            return False
+        await resumed.wait()
+        return not self._has_client_left()
+
+    def _has_client_left(self) -> bool:
+        poll = select.poll()
+        poll.register(self._client, select.POLLRDHUP)
+        return bool(poll.poll(0))
 
     async def _connect(self, server: Server, timeout_s: float) -> tuple[socket.socket | None, str]:
         """Connect to a server and send the PROXY header.
@@ -302,7 +349,7 @@ class TcpSession:
         self._pool.cells[self._pool.connects] += 1
 
         try:
-            async with asyncio.timeout(timeout_s):
+            async with asyncio.timeout(timeout_s) as self._connect_timeout:
                 sock = await self._open_socket(server)
                 refuse_admin(server.host, sock, forwarder.admins)
                 header = self._proxy_header()
@@ -311,15 +358,18 @@ class TcpSession:
                 return sock, ""
         except TimeoutError:
             reason = "connect_timeout"
-            forwarder.limit_log.reached(
-                BuiltinLimit.CONNECT_TIMEOUT, server=server_address(server.host, server.port)
-            )
+            if server.id not in self._pool.servers_to_close:
+                forwarder.limit_log.reached(
+                    BuiltinLimit.CONNECT_TIMEOUT, server=server_address(server.host, server.port)
+                )
         except OSError:
             pass
         except BaseException:
             if sock is not None:
                 sock.close()
             raise
+        finally:
+            self._connect_timeout = None
         if sock is not None:
             sock.close()
         return None, reason
@@ -382,11 +432,15 @@ class TcpSession:
     def sweep(self, now: float) -> None:
         """Count the bytes; end the connection if it was idle for too long, or by `close_on_down`."""
         relay = self._relay
+        is_down = self._server is not None and self._server.id in self._pool.servers_to_close
         if relay is None:
+            timeout = self._connect_timeout
+            if is_down and timeout is not None and not timeout.expired():
+                timeout.reschedule(0)
             return
 
         self._count_bytes(relay)
-        if self._server is not None and self._server.id in self._pool.servers_to_close:
+        if self._server is not None and is_down:
             self._pool.log_closing(self._server)
             relay.abort()
         elif relay.active:
@@ -412,6 +466,7 @@ class TcpSession:
             self._relay.abort()
             return
 
+        self.attempt += 1
         if self._task is not None:
             self._task.cancel()
         self._client.close()

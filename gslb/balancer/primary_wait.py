@@ -1,0 +1,59 @@
+"""Decides how long requests wait for a primary.
+
+The time counts from when the primary was lost, and not from each request's arrival. With
+`timeouts.primary: 40s` and a primary that is lost at 12:00:00, a request from 12:00:30 waits for at
+most 10 s, and one from 12:01:00 not at all. So a check that is broken delays requests only once.
+
+A primary stops some seconds before its check notices. A request that can't connect in that time
+is tried again a few times, so that it is still there when the wait begins.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from gslb.model import Leadership
+
+# Together 5 s. With the default settings, checks notice a stopped server within 3 s.
+RETRIES_MAX = 10
+RETRY_DELAY_S = 0.5
+
+
+@dataclass(slots=True)
+class PrimaryTimer:
+    """Times the absence of the primary of one service or pool."""
+
+    lost_at: float | None = None
+
+    def observe(self, now: float, *, is_missing: bool) -> None:
+        if not is_missing:
+            self.lost_at = None
+        elif self.lost_at is None:
+            self.lost_at = now
+
+    def is_running(self, now: float, timeout_s: float) -> bool:
+        """Whether requests wait."""
+        return self.lost_at is not None and now < self.lost_at + timeout_s
+
+
+@dataclass(slots=True)
+class RequestWait:
+    """The waits of one request or TCP connection, of which the first began at `began`."""
+
+    began: float
+    retry_count: int = 0
+    retry_at: float = 0.0
+
+    def schedule_retry(self, now: float, timeout_s: float) -> bool:
+        """Set `retry_at` after a failure to reach the primary. Return False if no try is left."""
+        if self.retry_count >= RETRIES_MAX or now >= self.began + timeout_s:
+            return False
+        self.retry_count += 1
+        self.retry_at = now + RETRY_DELAY_S
+        return True
+
+
+def lacks_leader(leadership: Leadership) -> bool:
+    """Whether a service is between two leaders. With several, waiting would settle nothing."""
+    passing = leadership.passing
+    return len(passing) <= 1 and leadership.region not in passing

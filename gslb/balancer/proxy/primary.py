@@ -1,0 +1,167 @@
+"""Takes requests to the primary of their application, and lets them wait while there is none.
+
+Suppose that Frankfurt leads a service, and its database moves to New York. A browser keeps its
+connection to Frankfurt all the time, and its requests go three ways:
+
+1. While Frankfurt leads, they are served there. No step of this module runs.
+2. While the check passes nowhere, or `gslb pause` is in effect, they wait in their pool's queue.
+3. Once New York leads, they are forwarded there.
+
+The two regions don't learn of a change at the same moment. If New York has no leader yet, the
+request waits there. If it still believes in Frankfurt, it hands the request back, and Frankfurt
+tries again. Requests for a pool with `role: primary` wait in the same way, but are not forwarded.
+
+Only a request that no server has received may wait or be forwarded: a write may have been committed
+although its response is lost. This module decides, and the RequestHandler carries that out.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from gslb.balancer.primary_wait import PrimaryTimer, lacks_leader
+from gslb.balancer.proxy.exchange import Forward, HttpExchange, Unserved, Wait
+from gslb.balancer.proxy.pauses import Pauses
+from gslb.balancer.proxy.phases import BEFORE_RESPONSE
+from gslb.balancer.proxy.region_failover import UNSENT, RegionFailover
+from gslb.balancer.proxy.runtime import Runtime
+from gslb.model import BuiltinLimit, Leadership
+
+_UNREACHABLE = frozenset({"connect_failed", "connect_timeout"})
+
+
+class Primaries:
+    """Decides for the requests of one worker whether they wait, or go to another region's leader.
+
+    Attributes:
+        leaders: The leading region of each service that has, or has had, one.
+    """
+
+    def __init__(self, runtime: Runtime, failover: RegionFailover, pauses: Pauses) -> None:
+        self._runtime = runtime
+        self._failover = failover
+        self._pauses = pauses
+        self._timers: dict[str, PrimaryTimer] = {}  # by service
+        self.leaders: Mapping[str, str] = {}
+
+    def update(self, leaders: Mapping[str, Leadership]) -> None:
+        """Apply `Status.leaders`."""
+        self.leaders = {name: each.region for name, each in leaders.items() if each.region}
+        self._timers = {name: self._timers.get(name) or PrimaryTimer() for name in leaders}
+        for name, leadership in leaders.items():
+            self._timers[name].observe(self._runtime.clock(), is_missing=lacks_leader(leadership))
+
+    @property
+    def has_waits(self) -> bool:
+        """Whether any service is paused, or waits for a leader."""
+        return bool(self._pauses.tallies) or any(map(self._awaits_leader, self._timers))
+
+    @property
+    def needs_steps(self) -> bool:
+        """Whether requests must pass `follow_leader` and `wait_if_needed`."""
+        here = self._runtime.balancer.region
+        return self.has_waits or any(region != here for region in self.leaders.values())
+
+    def _awaits_leader(self, service: str | None) -> bool:
+        timer = self._timers.get(service) if service else None
+        runtime = self._runtime
+        return timer is not None and timer.is_running(runtime.clock(), runtime.timeouts.primary_s)
+
+    def _awaits_service(self, exchange: HttpExchange) -> bool:
+        if exchange.request.is_check:
+            return False
+        if self._pauses.of(exchange) is not None:
+            return True
+        return self._awaits_leader(self._failover.leader_service(exchange))
+
+    def _leader_of(self, exchange: HttpExchange) -> str | None:
+        service = self._failover.leader_service(exchange)
+        return self.leaders.get(service) if service else None
+
+    # Steps
+
+    def follow_leader(self, exchange: HttpExchange) -> Forward | Unserved | None:
+        """Keep a request from this region's servers if another region leads, unless it will wait."""
+        leader = self._leader_of(exchange)
+        if leader is None or leader == self._runtime.balancer.region:
+            return None
+        if self._awaits_service(exchange):
+            return None
+        return self._failover.to_leader(exchange, leader) or Unserved("not_leader")
+
+    def wait_if_needed(self, exchange: HttpExchange) -> Wait | None:
+        """Hold a request back. This follows the limits, so that they protect the queue."""
+        # The second test is for a wait that has run out since `follow_leader`.
+        if self._awaits_service(exchange) or self.is_at_standby(exchange):
+            return Wait()
+        return None
+
+    # Requests that are on their way
+
+    def is_at_standby(self, exchange: HttpExchange) -> bool:
+        """Whether a request is meant for the servers of a region, although another one leads."""
+        leader = self._leader_of(exchange)
+        destination = exchange.forwarded_to or self._runtime.balancer.region
+        return leader is not None and leader != destination
+
+    def waits_after(self, reason: str, exchange: HttpExchange) -> bool:
+        """Decide whether a request waits instead of getting this error, and schedule its retry."""
+        request = exchange.request
+        if reason not in UNSENT or exchange.pool is None:
+            return False
+        if request.is_check or not exchange.is_unsent:
+            return False
+        if self._must_wait(exchange):
+            return True
+
+        # A region that hands a request back appears as `no_healthy_server`.
+        if exchange.forwarded_to:
+            is_for_primary = self._leader_of(exchange) is not None
+            may_be_moving = reason in _UNREACHABLE or reason == "no_healthy_server"
+        else:
+            is_for_primary = exchange.pool.state.pool.role == "primary"
+            may_be_moving = reason in _UNREACHABLE
+        if not (is_for_primary and may_be_moving):
+            return False
+        now = self._runtime.clock()
+        return exchange.begin_wait(now).schedule_retry(now, self._runtime.timeouts.primary_s)
+
+    def excuse(self, exchanges: Iterable[HttpExchange], *, is_database_missing: bool) -> None:
+        """Keep requests from counting as slow if they probably wait somewhere else.
+
+        Args:
+            exchanges: The clients' current requests with a pool.
+            is_database_missing: TCP connections wait for a primary. Any server may have opened them.
+        """
+        for exchange in exchanges:
+            if exchange.request.phase not in BEFORE_RESPONSE:
+                continue
+            if is_database_missing or (exchange.forwarded_to and self._awaits_service(exchange)):
+                exchange.delay_excused()
+
+    # Requests that wait
+
+    def _must_wait(self, exchange: HttpExchange) -> bool:
+        if self._awaits_service(exchange):
+            return True
+        return exchange.pool.awaits_primary and not self.is_at_standby(exchange)
+
+    def wait_began(self, exchange: HttpExchange) -> None:
+        pause = self._pauses.of(exchange)
+        if pause is not None:
+            exchange.met_pause(pause)
+            pause.waited += 1
+        exchange.held(self._runtime.clock())
+
+    def may_resume(self, exchange: HttpExchange) -> bool:
+        assert exchange.wait is not None
+        return self._runtime.clock() >= exchange.wait.retry_at and not self._must_wait(exchange)
+
+    def wait_ended(self, exchange: HttpExchange) -> None:
+        assert exchange.wait is not None
+        if exchange.pause is not None:
+            exchange.pause.add_wait(self._runtime.clock() - exchange.wait.began)
+        service = self._failover.leader_service(exchange)
+        if service is not None and self._timers[service].lost_at is not None:
+            self._runtime.limit_log.reached(BuiltinLimit.PRIMARY_TIMEOUT, service=service)
+        exchange.resumed()
