@@ -27,6 +27,7 @@ FENCE_PROPERTY = "tests/integration/steering/test_fence_property.py"
 SIMULATED_TESTS = "tests/simulation/test_rules.py"
 LAST_CAPACITY_TESTS = "tests/simulation/test_last_capacity.py"
 OTHER_HOSTS_TESTS = "tests/integration/balancer/proxy/test_proxy_other_hosts.py"
+PRIMARY_TESTS = "tests/integration/balancer/proxy/test_proxy_primary.py"
 LEADER_TESTS = "tests/unit/control/health/test_leader_monitor.py"
 
 
@@ -401,6 +402,27 @@ GUARDS = [
         "while self.pending_bytes and time.monotonic() < deadline:",
         "while self.pending_bytes:",
         "tests/integration/common/test_standard_error.py -k exits_although",
+    ),
+    Guard(
+        27,
+        "gslb/balancer/proxy/proxy.py",
+        " or self.primaries.needs_steps",
+        "",
+        f"{PRIMARY_TESTS} -k standby_forwards",
+    ),
+    Guard(
+        27,
+        "gslb/balancer/proxy/handler.py",
+        "request.last_try_began()",
+        "pass",
+        f"{PRIMARY_TESTS} -k new_leader",
+    ),
+    Guard(
+        28,
+        "gslb/balancer/proxy/primary.py",
+        " or not exchange.is_unsent",
+        "",
+        f"{PRIMARY_TESTS} -k has_read",
     ),
 ]
 

@@ -25,6 +25,7 @@ from gslb.model import (
     BreakerRule,
     Listener,
     NetworkSet,
+    Queue,
     Retries,
     RouteTimeouts,
     State,
@@ -668,3 +669,46 @@ async def test_an_unexpected_exception_ends_the_connection(start, server, bug, o
         await asyncio.wait_for(reader.read(), 60)
     writer.close()
     assert (running.forwarder.active, running.pool.state.active("web-1")) == (0, 0)
+
+
+# Pools with a role
+
+
+def primary_is(running, server_id):
+    standbys = {f"web/{each}": State.DOWN for each in ("web-1", "web-2") if each != server_id}
+    running.proxy.swap(World(running.plan, Status(servers=standbys)))
+
+
+@pytest.mark.parametrize("is_silent", [False, True], ids=["refuses", "is silent"])
+async def test_a_connection_waits_for_the_next_primary(start, server, free_port, is_silent):
+    with unresponsive_port() as silent_port:
+        pool = pool_of([silent_port if is_silent else free_port, (await server()).port])
+        running = await start(replace(pool, role="primary", close_on_down=True))
+        primary_is(running, "web-1")
+        reader, writer = await connect(running)
+        writer.write(b"early")
+        await until(lambda: running.count("gslb_http_upstream_connections_total"))
+        primary_is(running, None)
+        await until(lambda: running.count("gslb_http_queue_waiting"), timeout_s=30)
+        primary_is(running, "web-2")
+        assert await reader.readexactly(5) == b"early"
+        writer.close()
+
+
+async def test_waiting_connections_are_limited_in_number_and_time(start, server):
+    pool = pool_of([(await server()).port])
+    running = await start(replace(pool, role="primary", queue=Queue(size=1)))
+    primary_is(running, None)
+    _, impatient = await connect(running)
+    await until(lambda: running.count("gslb_http_queue_waiting"))
+    surplus, surplus_writer = await connect(running)
+    assert await surplus.read() == b""
+    impatient.close()
+    await until(lambda: not running.forwarder.active, timeout_s=30)
+
+    reader, writer = await connect(running)
+    await until(lambda: running.count("gslb_http_queue_waiting"))
+    running.proxy.runtime.clock = lambda: time.monotonic() + 40
+    assert await reader.read() == b""
+    writer.close()
+    surplus_writer.close()
