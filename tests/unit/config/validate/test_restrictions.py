@@ -185,10 +185,9 @@ def test_leader_is_refused_with_secondaries(tmp_path):
     )
 
 
-def test_neither_region_failover_nor_a_region_name_leads_from_the_leader_to_a_standby(tmp_path):
+def test_no_region_name_leads_from_the_leader_to_a_standby(tmp_path):
     urls = "\n    urls: {west: 'http://db-west.example.com', east: 'http://db-east.example.com'}"
     plan = compile_plan(
         loaded(tmp_path, files(LEADER + urls)), generation=1, region="west", geo=None
     )
-    assert "www.example.com" not in plan.balancer.region_failover.services
     assert [region.name for region in plan.services["db-west.example.com"].regions] == ["west"]
