@@ -28,12 +28,15 @@ def self_report(
       usable server is enough, because nobody would serve its clients.
     - "up" otherwise.
 
+    Pools with a `role` and their routes don't count. All regions use the same primary, so clients
+    would gain nothing from moving.
+
     `healthy` is `Status.healthy`. Breakers don't change it or the state: it takes new
     requests to end them, and a region that reports no servers gets none.
 
     `with_pools` adds `pools`, with an array for each `PoolReport`.
     """
-    pools = _routed_pools(balancer)
+    pools = _counted_pools(balancer)
     usable = _usable_counts(balancer, status)
     report: dict[str, object] = {
         "region": balancer.region,
@@ -59,17 +62,20 @@ def has_servers(balancer: Balancer, status: Status) -> bool:
 
 
 def _usable_counts(balancer: Balancer, status: Status) -> dict[str, int]:
-    return {pool.name: len(_usable_servers(pool, status, {})) for pool in _routed_pools(balancer)}
+    return {pool.name: len(_usable_servers(pool, status, {})) for pool in _counted_pools(balancer)}
 
 
 def _can_serve(balancer: Balancer, usable: Mapping[str, int]) -> bool:
-    """Whether the region can serve, given the number of usable servers of each routed pool."""
+    """Whether the region can serve, given the number of usable servers of each counted pool."""
     pools_by_route = [route.pools for route in balancer.routes if route.takes_any and route.pools]
-    pools_by_route = pools_by_route or [(name,) for name in usable]
-    unserved = [all(usable[name] == 0 for name in names) for names in pools_by_route]
+    pools_by_route = pools_by_route or [(pool.name,) for pool in _routed_pools(balancer)]
+    counted = [names for names in pools_by_route if all(name in usable for name in names)]
+    if not counted:
+        return bool(pools_by_route)
+    unserved = [all(usable[name] == 0 for name in names) for names in counted]
     if balancer.region_failover.mode != "refuse" and balancer.region_failover.services:
         return not all(unserved)
-    return bool(unserved) and not any(unserved)
+    return not any(unserved)
 
 
 def _routed_pools(balancer: Balancer) -> list[Pool]:
@@ -78,8 +84,13 @@ def _routed_pools(balancer: Balancer) -> list[Pool]:
     return [balancer.pools[name] for name in names]
 
 
+def _counted_pools(balancer: Balancer) -> list[Pool]:
+    """Return the pools that decide the region's state and capacity."""
+    return [pool for pool in _routed_pools(balancer) if pool.role is None]
+
+
 def healthy_capacity(balancer: Balancer, status: Status, leaving: Collection[str] = ()) -> float:
-    """Return the usable share of the weights of all routed pools, from 0.0 to 1.0.
+    """Return the usable share of the weights of all counted pools, from 0.0 to 1.0.
 
     Args:
         balancer: The region's balancer.
@@ -89,8 +100,10 @@ def healthy_capacity(balancer: Balancer, status: Status, leaving: Collection[str
     """
     usable = {
         pool.name: _usable_servers(pool, status, of_pool(pool.name, status.breakers))
-        for pool in _routed_pools(balancer)
+        for pool in _counted_pools(balancer)
     }
+    if not usable and _routed_pools(balancer):  # all of them have a role
+        return 1.0
     pools = [name for name, servers in usable.items() if servers or name not in leaving]
     total_weight = sum(server.weight for name in pools for server in balancer.pools[name].servers)
     if not total_weight:

@@ -21,6 +21,7 @@ from gslb.model import Factor, State
 
 COLOURS = {
     "up": "green",
+    "standby": "green",
     "unknown": "yellow",
     "draining": "cyan",
     "down": "red",

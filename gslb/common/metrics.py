@@ -562,7 +562,9 @@ _ALL = (
         "passes.",
         ("service",),
     ),
-    _control("gslb_server_up", "gauge", "1 if the server is in use.", ("pool", "server")),
+    _control(
+        "gslb_server_up", "gauge", "1 if the server is in use, or a standby.", ("pool", "server")
+    ),
     _control(
         "gslb_server_active_requests", "gauge", "Active requests on the server.", ("pool", "server")
     ),

@@ -323,7 +323,8 @@ class Pool:
         body_bytes_max: The largest request body, or 0 for the limit of the balancer.
         close_on_down: Whether the active connections to a server end when it is marked down.
         auto_host_rewrite: Whether each server gets its own name as the Host.
-        role: "primary" if its check tells the primary from standbys.
+        role: "primary" if its check tells the primary from standbys. It then has `close_on_down`,
+            `panic: fail` and `initial: down`.
     """
 
     name: str

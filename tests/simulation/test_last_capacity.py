@@ -282,18 +282,10 @@ def test_a_region_does_not_fail_open_while_another_waits_for_its_failback(new_cl
     assert cluster.get("dublin").status == 503
 
 
-@pytest.mark.parametrize(
-    ("pool", "service"),
-    [
-        ({"panic": "fail"}, {}),
-        ({"close_on_down": True}, {}),
-        ({"health": {"type": "http", "path": "/health", "initial": "down"}}, {}),
-        ({}, {"steering": ["leader"], "check": {"type": "http", "path": "/primary"}}),
-    ],
-    ids=["panic", "close_on_down", "initial", "leader"],
-)
-def test_checks_that_may_select_a_primary_never_fail_open(new_cluster, pool, service):
-    cluster = prepare(new_cluster, pool, service)
+@pytest.mark.parametrize("pool", [{"panic": "fail"}, {"role": "primary"}], ids=["panic", "role"])
+def test_a_strict_pool_never_fails_open(new_cluster, pool):
+    cluster = prepare(new_cluster, pool)
+    cluster.file("dublin.yaml").update("balancer", timeouts={"primary": "0s"})
     cluster.start()
     cluster.wait(DOWN_S)
     assert cluster.get("dublin").status == 200

@@ -106,6 +106,7 @@ const ICONS = {
   draining: ["draining", "M8 2.5a5.5 5.5 0 1 0 .01 0zM8 2.5v11"],
   weight: ["reduced weight", "M8 2.5a5.5 5.5 0 1 0 .01 0zM8 8V2.5M8 8h5.5"],
   unknown: ["unknown", "M8 2.5a5.5 5.5 0 1 0 .01 0z"],
+  standby: ["standby", "M8 2.5a5.5 5.5 0 1 0 .01 0z"],
   unused: ["not in use", "M8 2.5a5.5 5.5 0 1 0 .01 0z"],
   override: ["override", "M3 14V2.5h9L9.8 6 12 9.5H3"],
   moved: ["clients moved", "M1.5 8h12M9 3.5L13.5 8 9 12.5"],

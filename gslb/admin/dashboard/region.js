@@ -97,7 +97,9 @@ function trafficSection(region) {
 const isSlow = (server) => server.slowdown > SLOW_FACTOR;
 const isOutlier = (server) => isFailing(server) || isSlow(server);
 const needsAttention = (server) =>
-  server.state !== "up" || isOutlier(server) || Object.keys(server.node_states).length > 0;
+  !["up", "standby"].includes(server.state) ||
+  isOutlier(server) ||
+  Object.keys(server.node_states).length > 0;
 
 const serverNameCell = (server) => [
   icon(server.state === "up" && isOutlier(server) ? "ticket" : server.state),

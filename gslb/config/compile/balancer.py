@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
+from typing import Any
 
 from gslb.config.compile.region_failover import compile_region_failover
 from gslb.config.compile.region_names import authorities
@@ -167,11 +168,13 @@ def _compile_limits(balancer: BalancerSection) -> Limits:
 
 def _compile_pool(name: str, pool: PoolSection) -> Pool:
     """Compile a pool. The keys of the section are the fields of `Pool`."""
-    converted = {
+    converted: dict[str, Any] = {
         "servers": tuple(server.rule() for server in pool.servers),
         "sticky": _compile_sticky(name, pool),
         "proxy_protocol": pool.proxy_protocol or "",
     }
+    if pool.role:
+        converted |= {"panic": "fail", "close_on_down": True}
     return Pool(name=name, **(dict(pool) | converted))
 
 

@@ -216,13 +216,11 @@ class RulesSection(Section):
     )
     no_leader: AlertRule = Field(
         AlertRule(for_s=10.0, level="page"),
-        description="the check of a service with the policy `leader` passes in no region",
+        description="a service with the policy `leader`, or a pool with `role: primary`, has no primary",
     )
     several_leaders: AlertRule = Field(
         AlertRule(for_s=5.0, level="page"),
-        description=(
-            "the check of a service with the policy `leader` passes in several regions: split brain"
-        ),
+        description=("such a service or pool has several primaries: split brain"),
     )
     address_down: AlertRule = Field(
         AlertRule(for_s=5.0),

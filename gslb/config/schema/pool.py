@@ -9,7 +9,15 @@ from pathlib import PurePath
 from typing import Annotated, Any, Literal
 
 from annotated_types import Ge, Le, MaxLen
-from pydantic import AfterValidator, BeforeValidator, Field, PlainValidator, Strict, model_validator
+from pydantic import (
+    AfterValidator,
+    BeforeValidator,
+    Field,
+    PlainValidator,
+    Strict,
+    ValidationInfo,
+    model_validator,
+)
 
 from gslb.balancer.own_address import is_admin_socket
 from gslb.balancer.request_key import parse_key
@@ -18,6 +26,8 @@ from gslb.config.schema import plugins
 from gslb.config.schema.limits import LIMITS_MAX
 from gslb.config.schema.plugins import refusal_at
 from gslb.health.check import CHECKS
+from gslb.health.checks.tcp import TcpCheck
+from gslb.health.checks.tls import TlsCheck
 from gslb.model import (
     BreakerRule,
     Connections,
@@ -121,12 +131,14 @@ class ServerSection(Section):
         )
 
 
-def _parse_health(value: Any) -> HealthCheck | None:
+def _parse_health(value: Any, info: ValidationInfo) -> HealthCheck | None:
     if value == "none":
         return None
     if not isinstance(value, Mapping):
         remedy = f"write {{type: http, path: /health}}; types: {', '.join(CHECKS.known())}; or none"
         raise refusal("this is not a check", remedy)
+    if info.data.get("role"):
+        value = {"initial": "down", **value}
     return plugins.build_check(HealthCheck, value)
 
 
@@ -221,6 +233,11 @@ class PoolSection(Section):
         validate_default=True,
         description="how a server is chosen: a name, or `{name: {options}}`",
     )
+    # This must precede `health`, whose validator reads it.
+    role: Literal["primary"] | None = Field(
+        None,
+        description="`primary`: the check tells the primary from standbys: see docs/howto/leader.md",
+    )
     health: Annotated[
         HealthCheck | None,
         PlainValidator(_parse_health),
@@ -232,10 +249,6 @@ class PoolSection(Section):
         description=(
             "how servers are checked; with `none` they always count as up; default: `{type: tcp}`"
         ),
-    )
-    role: Literal["primary"] | None = Field(
-        None,
-        description="`primary`: the check tells the primary from standbys: see docs/howto/leader.md",
     )
     close_on_down: bool = Field(
         False,
@@ -318,6 +331,40 @@ class PoolSection(Section):
     scaling: Scaling | None = Field(
         None, description="start and stop servers by load: see docs/howto/servers.md; default: off"
     )
+
+    @property
+    def can_detect_role(self) -> bool:
+        """Whether its check reads a response. A standby passes one that only connects."""
+        if self.health is None:
+            return False
+        check = self.health.check
+        if isinstance(check, TcpCheck):
+            return bool(check.expect)
+        return not isinstance(check, TlsCheck)
+
+    @model_validator(mode="after")
+    def _agrees_with_role(self) -> PoolSection:
+        if self.role is None:
+            return self
+        if self.health is None or not self.can_detect_role:
+            message = "role: primary needs a health check that fails on a standby"
+            remedy = "write one such as {type: http, path: /primary}, or a tcp check with expect"
+            raise refusal_at(("role",), message, remedy)
+
+        def conflict(*path: str, because: str) -> ValueError:
+            return refusal_at(path, f"with role: primary, {because}", f"remove {path[-1]}")
+
+        if self.health.initial != "down":
+            raise conflict("health", "initial", because="a new server may be a standby")
+        if self.panic_threshold:
+            raise conflict("panic_threshold", because="standbys would count as failed servers")
+        if "panic" in self.model_fields_set and self.panic == "all":
+            raise conflict("panic", because="a standby must never get requests")
+        if "close_on_down" in self.model_fields_set and not self.close_on_down:
+            raise conflict("close_on_down", because="clients must leave a former primary")
+        if self.scaling is not None:
+            raise conflict("scaling", because="standbys would be replaced as failed servers")
+        return self
 
     @model_validator(mode="after")
     def _has_one_client(self) -> PoolSection:

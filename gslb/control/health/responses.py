@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Annotated
+from typing import Annotated, Final, Literal
 
 from gslb.health.evidence import RegionEvidence
 from gslb.model import BreakerPhase, SpilloverCause, State, TrafficWeight
@@ -102,11 +102,16 @@ class LeadersSection:
 # Servers
 
 
+# Only operators see this state. For workers, a standby is down.
+STANDBY: Final = "standby"
+DisplayedState = State | Literal["standby"]
+
+
 @dataclass(frozen=True, slots=True)
 class MonitoredServer:
     """The state of a server, by its health check and overrides."""
 
-    state: State
+    state: DisplayedState
     reason: str
     age_s: Annotated[float | None, doc("the time since the last check, if any")] = None
     since_s: Annotated[

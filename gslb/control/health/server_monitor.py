@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 
+from gslb.balancer.availability import of_pool
 from gslb.balancer.routing.pool_services import PoolServices
 from gslb.balancer.self_report import has_servers, healthy_capacity, reported_state
 from gslb.balancer.server_stats import NOTHING, ServerStats
@@ -19,12 +20,18 @@ from gslb.common.logs import is_repeat
 from gslb.common.text import counted
 from gslb.control.health.models import SavedServers
 from gslb.control.health.probes import Probes
-from gslb.control.health.problems.checks import region_capacity_short, servers_down
+from gslb.control.health.problems.checks import region_capacity_short, servers_down, unclear_primary
 from gslb.control.health.problems.state_changes import StateChanges, flapping_servers
-from gslb.control.health.responses import MonitoredServer, ServerHealthSection
+from gslb.control.health.responses import (
+    STANDBY,
+    DisplayedState,
+    MonitoredServer,
+    ServerHealthSection,
+)
 from gslb.health.busy_pool import BusyPool
 from gslb.health.check import ProbeResult
 from gslb.health.checks.http import HttpCheck
+from gslb.health.primaries import Primaries, count_primaries
 from gslb.health.probing.prober import uses_tcp
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.probing.runner import SendProbe
@@ -38,7 +45,6 @@ from gslb.model.server_address import network_host, unix_path
 from gslb.model.units import host_port
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.publisher import Publisher
-from gslb.steering.restrictions import follows_leader
 
 LOGGED_MAX = 50  # state changes that are logged at a time; one line counts the rest
 FAST_INTERVAL_DIVISOR = 5  # a server's fast interval is its interval divided by this
@@ -58,9 +64,10 @@ class WatchedServer:
         new: Whether it must pass a check before it gets requests.
         health: Its check.
         is_checked_directly: Whether the check connects to the port that requests use.
-        is_strict: Whether a failed check may mean that it must not get requests, such as a replica.
+        is_strict: Whether its failed checks are never ignored.
         has_passed: Whether it has ever passed a check at this address.
         accepts: False unless it may accept connections, as far as its last check can tell.
+        liveness: In a pool with a role, whether it responds to its checks at all.
         reason: The result of the last check, as text.
         at: The time of the last check on the monotonic clock.
         was_refused: Whether it was too busy for the last check. The next one follows soon, because
@@ -76,6 +83,7 @@ class WatchedServer:
     is_strict: bool
     has_passed: bool
     accepts: bool
+    liveness: Tracker | None
     reason: str = "not checked yet"
     at: float | None = None
     was_refused: bool = False
@@ -86,6 +94,13 @@ class WatchedServer:
         if self.tracker.state is State.UNKNOWN and not self.new:
             return State.UP
         return self.tracker.state
+
+    @property
+    def displayed_state(self) -> DisplayedState:
+        """The state for operators, which distinguishes a standby from a server that is down."""
+        if self.liveness is None or self.tracker.state is not State.DOWN:
+            return self.tracker.state
+        return STANDBY if self.liveness.state is State.UP else self.liveness.state
 
 
 class ServerMonitor(Component):
@@ -114,6 +129,8 @@ class ServerMonitor(Component):
         self.probes = Probes(self._record_result, self._is_changing, probe=probe)
         # The servers that have a health check. All servers are identified by `pool/server id`.
         self._watched: dict[str, WatchedServer] = {}
+        # The servers of pools with a role, with the state that was last logged.
+        self._roles: dict[str, DisplayedState] = {}
         self._first_passes = 0  # servers with their first success since the last evaluation
         self._unchecked_servers: list[str] = []
         self._draining_servers: list[str] = []
@@ -151,8 +168,9 @@ class ServerMonitor(Component):
         self._watched = {}
         self._unchecked_servers = []
         self._draining_servers = []
-        strict_pools = _strict_pools(plan, plan.balancer)
         for pool in plan.balancer.pools.values():
+            # Only HTTP has responses that show a server to be busy, and a way to fail open.
+            is_strict = pool.panic == "fail" or pool.name in plan.balancer.tcp_pools
             for server in pool.servers:
                 key = str(ServerKey(pool.name, server.id))
                 health = server.health or pool.health
@@ -163,13 +181,13 @@ class ServerMonitor(Component):
                     continue
                 old = previous.get(key)
                 address = host_port(server.host, server.port)
-                is_strict = pool.name in strict_pools or health.initial == "down"
                 check_settings = (
                     health.check,
                     health.rise,
                     health.fall,
                     _url(pool, server, health),
                     pool.tls_to(server),
+                    pool.role,
                 )
                 if (
                     old is not None
@@ -193,7 +211,9 @@ class ServerMonitor(Component):
                     has_passed = old is not None and old.address == address and old.has_passed
                     if not is_new:
                         initial = State.UNKNOWN
-                tracker = Tracker(health.rise, health.fall, initial=initial)
+                # Switchovers aren't flapping, and all clients wait while a new primary rises.
+                rise_max = health.rise if pool.role else None
+                tracker = Tracker(health.rise, health.fall, initial=initial, rise_max=rise_max)
                 self._watched[key] = WatchedServer(
                     tracker,
                     check_settings,
@@ -204,7 +224,13 @@ class ServerMonitor(Component):
                     is_strict=is_strict,
                     has_passed=has_passed,
                     accepts=has_passed,
+                    liveness=Tracker(1, health.fall, rise_max=1) if pool.role else None,
                 )
+        self._roles = {
+            key: self._roles.get(key, State.UNKNOWN)
+            for key, watched in self._watched.items()
+            if watched.liveness is not None
+        }
         self._configure_busy_pools(plan, plan.balancer.pools.values())
         self.probes.set_targets(server_targets(plan.balancer.pools.values()))
 
@@ -239,6 +265,9 @@ class ServerMonitor(Component):
         if new_state is State.UP and was_unknown:
             self._first_passes += 1
         watched.reason = probe.reason
+        # A primary that has yet to reach `rise` must not appear as a standby meanwhile.
+        if watched.liveness is not None and not watched.tracker.recovering:
+            watched.liveness.observe(probe.excerpt is not None, now)
 
     def _is_excused(self, key: str, probe: ProbeResult, now: float) -> bool:
         """Return whether to ignore a failed check because the server's pool is busy."""
@@ -263,6 +292,8 @@ class ServerMonitor(Component):
 
     def _is_changing(self, key: Hashable) -> bool:
         watched = self._watched[str(key)]
+        if watched.liveness is not None and watched.liveness.changing:
+            return True
         return watched.at is None or watched.was_refused or watched.tracker.changing
 
     # Evaluation
@@ -277,17 +308,32 @@ class ServerMonitor(Component):
         if self._first_passes:
             log.info("%s passed the first check", counted(self._first_passes, "server"))
             self._first_passes = 0
+        self._log_roles()
         draining = set(self._draining_servers)
         states = {}
         failing = {key for key, server in self._watched.items() if server.state is not State.UP}
         for key in failing | draining | overrides.keys():
-            watched = self._watched.get(key)
-            check_state = watched.state if watched is not None else State.UP
-            forced = overrides[key][0] if key in overrides else None
-            state = server_state(check_state, maintenance=key in draining, forced=forced)
+            state = self._state_of(key, maintenance=key in draining)
             if state is not State.UP:
                 states[key] = state
         return states
+
+    def _state_of(self, key: str, *, maintenance: bool = False) -> State:
+        watched = self._watched.get(key)
+        check_state = watched.state if watched is not None else State.UP
+        forced = self._overrides[key][0] if key in self._overrides else None
+        # A draining server keeps its connections and sessions, but a former primary must not.
+        if key in self._roles and check_state is State.DOWN and forced is State.DRAINING:
+            return State.DOWN
+        return server_state(check_state, maintenance=maintenance, forced=forced)
+
+    def primaries(self, pool: Pool) -> Primaries:
+        """Return how many primaries a pool with a role has, by its checks and the overrides."""
+        assert self._balancer is not None
+        keys = (str(ServerKey(pool.name, server.id)) for server in pool.servers)
+        passing = sum(self._state_of(key) is not State.DOWN for key in keys)
+        is_tcp = pool.name in self._balancer.tcp_pools
+        return count_primaries(passing, len(pool.servers), is_tcp=is_tcp)
 
     def fail_open(self) -> dict[str, bool]:
         """Return `Status.fail_open`, for the overrides of the last `evaluate`."""
@@ -316,7 +362,7 @@ class ServerMonitor(Component):
     def log_changes(self, old: Mapping[str, State], new: Mapping[str, State]) -> None:
         """Log the servers whose state has changed. `old` and `new` are `Status.servers`."""
         changed = {}
-        for key in sorted(old.keys() | new.keys()):
+        for key in sorted((old.keys() | new.keys()) - self._roles.keys()):
             state = new.get(key, State.UP)
             if state not in {old.get(key, State.UP), State.UNKNOWN}:
                 changed[key] = state
@@ -337,6 +383,16 @@ class ServerMonitor(Component):
                 "%d more servers changed their state: see gslb servers", len(logged) - LOGGED_MAX
             )
 
+    def _log_roles(self) -> None:
+        """Log the changes in pools with a role. The Status doesn't show that a standby has died."""
+        for key, logged in self._roles.items():
+            watched = self._watched[key]
+            state = watched.displayed_state
+            if state not in {logged, State.UNKNOWN}:
+                self._roles[key] = state
+                level = logging.WARNING if state is State.DOWN else logging.INFO
+                emit(log, "server", key, str(state), level=level, reason=watched.reason)
+
     # Problems
 
     def failing(self) -> dict[str, str]:
@@ -355,9 +411,24 @@ class ServerMonitor(Component):
         threshold = snapshot.rules.capacity_short.below
         healthy = healthy_capacity(balancer, snapshot.status)
         yield from region_capacity_short(balancer.region, healthy, threshold)
-        counts = self._state_changes.update(snapshot.status.servers, self._overrides, snapshot.now)
+        exempt = {*self._overrides, *self._roles}
+        counts = self._state_changes.update(snapshot.status.servers, exempt, snapshot.now)
         yield from flapping_servers(balancer.region, counts)
         yield from self._find_servers_down(threshold)
+        yield from self._find_unclear_primaries()
+
+    def _find_unclear_primaries(self) -> Iterator[Problem]:
+        if self._balancer is None:
+            return
+        pools = [pool for pool in self._balancer.pools.values() if pool.role]
+        rows = self.rows() if pools else {}
+        for pool in pools:
+            servers = of_pool(pool.name, rows)
+            # A server whose first checks are still running may turn out to be the primary.
+            if all(row.state is not State.UNKNOWN for row in servers.values()):
+                results = {server: row.reason for server, row in servers.items()}
+                region = self._balancer.region
+                yield from unclear_primary(region, pool.name, self.primaries(pool), results)
 
     def _find_servers_down(self, threshold: float) -> Iterator[Problem]:
         """Report the pools with servers that are down without an override.
@@ -367,7 +438,7 @@ class ServerMonitor(Component):
         """
         pools: dict[str, dict[str, tuple[str, float]]] = {}
         for key, state in self._publisher.status.servers.items():
-            if state is State.DOWN and key not in self._overrides:
+            if state is State.DOWN and key not in self._overrides and key not in self._roles:
                 pool, server = ServerKey.parse(key)
                 watched = self._watched.get(key)
                 # It may have recovered since the last Status.
@@ -395,8 +466,9 @@ class ServerMonitor(Component):
         rows = dict.fromkeys(self._unchecked_servers, MonitoredServer(State.UP, "not checked"))
         for key, watched in self._watched.items():
             age_s = round(now - watched.at, 3) if watched.at is not None else None
-            since_s = round(now - watched.tracker.since, 1) if watched.tracker.since else None
-            rows[key] = MonitoredServer(watched.tracker.state, watched.reason, age_s, since_s)
+            since = max(watched.tracker.since, watched.liveness.since if watched.liveness else 0.0)
+            since_s = round(now - since, 1) if since else None
+            rows[key] = MonitoredServer(watched.displayed_state, watched.reason, age_s, since_s)
         for key in self._draining_servers:
             if rows[key].state is not State.DOWN:
                 reason = "in maintenance: no new requests"
@@ -420,21 +492,8 @@ class ServerMonitor(Component):
     def gauge(self, put: Callable[..., None]) -> None:
         for key, row in self._rows_without_overrides().items():
             pool, server = ServerKey.parse(key)
-            put("gslb_server_up", row.state in {State.UP, State.UNKNOWN}, pool=pool, server=server)
-
-
-def _strict_pools(plan: Plan, balancer: Balancer) -> set[str]:
-    """Return the pools whose checks may select a primary, or that are told never to fail open."""
-    leaders = {name for name, service in plan.services.items() if follows_leader(service.chain)}
-    services = PoolServices(plan).by_pool if leaders else {}
-    return {
-        name
-        for name, pool in balancer.pools.items()
-        if pool.panic == "fail"
-        or pool.close_on_down
-        or name in balancer.tcp_pools
-        or not leaders.isdisjoint(services.get(name, ()))
-    }
+            is_up = row.state in {State.UP, State.UNKNOWN, STANDBY}
+            put("gslb_server_up", is_up, pool=pool, server=server)
 
 
 def _is_checked_directly(server: Server, health: HealthCheck) -> bool:

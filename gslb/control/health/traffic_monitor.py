@@ -324,14 +324,16 @@ class TrafficMonitor(Component):
         return {TRAFFIC.name: report.to_payload()}
 
     def _server_summary(self) -> tuple[ServersInUse, tuple[str, ...]]:
-        """Count the servers, and name the pools that fail open."""
+        """Count the servers of the pools without a role, and name the pools that fail open."""
         balancer = self._plans.plan.balancer
         assert balancer is not None
         status = self._publisher.status
-        total = sum(len(pool.servers) for pool in balancer.pools.values())
+        with_role = {name for name, pool in balancer.pools.items() if pool.role}
+        total = sum(len(pool.servers) for pool in balancer.pools.values() if not pool.role)
         unused = set(status.servers).union(
             key for key, breaker in status.breakers.items() if breaker.phase != BreakerPhase.CLOSED
         )
+        unused = {key for key in unused if ServerKey.parse(key).pool not in with_role}
         unused_by_pool = Counter(ServerKey.parse(key).pool for key in status.servers)
         failing_open = sorted(
             name

@@ -78,6 +78,9 @@ def _apply_row(server: Server, row: Registration | None, pool: Pool) -> Server |
         return server
     if row.status == INACTIVE:
         return None
+    # `protocol: tcp` would replace the check with one that standbys pass, too.
+    if pool.role and row.protocol == "tcp":
+        row = replace(row, protocol=None)
     changes = {name: value for name in _SERVER_FIELDS if (value := getattr(row, name)) is not None}
     return replace(
         server,

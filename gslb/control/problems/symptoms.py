@@ -44,6 +44,7 @@ SEEN_WHEN_OVERLOADED = frozenset(
 SYMPTOMS = {
     "servers_down": "capacity_short",
     "server_failing": "error_rate",
+    "no_leader": "error_rate",
     "region_degraded": "error_rate",
     "server_slow": "latency",
     "node_unreachable": "name_server_unreachable",

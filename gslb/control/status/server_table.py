@@ -14,6 +14,7 @@ ROWS_MAX = 1000  # for each region; unhealthy servers come first
 NODE_STATES_MAX = 16  # the nodes that are listed if they disagree about a server
 TEXT_MAX = 200
 STATE_MAX = 20  # characters
+_HEALTHY_STATES = ("up", "standby")
 
 Cell = Annotated[str, Displayed(TEXT_MAX)]
 
@@ -22,7 +23,7 @@ class ServerRow(NamedTuple):
     """One server. Rates, shares and times cover the last minute. None means unknown.
 
     Attributes:
-        state: A value of State, or "unused".
+        state: A value of State, "standby" or "unused".
         check_age_s: The age of the last health check.
         since_s: How long the server has been in this state.
         active_requests: The number of requests in progress.
@@ -69,7 +70,7 @@ def table_of(rows: Iterable[ServerRow]) -> ServerRows:
 
 
 def _is_healthy(row: ServerRow) -> bool:
-    return row.state == "up" and not row.error_rate
+    return row.state in _HEALTHY_STATES and not row.error_rate
 
 
 def merge(region: str, tables: Mapping[str, ServerRows]) -> list[RegionServer]:
@@ -111,12 +112,16 @@ def search(servers: Iterable[RegionServer], text: str) -> list[RegionServer]:
         return f"{name} {server.address} {server.state}".lower()
 
     matches = [server for server in servers if term in searchable_text(server)]
-    return sorted(matches, key=lambda server: (server.state == "up", -(server.error_rate or 0.0)))
+    return sorted(
+        matches, key=lambda server: (server.state in _HEALTHY_STATES, -(server.error_rate or 0.0))
+    )
 
 
 def _merged(region: str, rows: Mapping[str, ServerRow]) -> RegionServer:
     """Combine the rows of one server, given by node."""
-    worst = max(rows.values(), key=lambda row: (row.state != "up", -(row.check_age_s or 0.0)))
+    worst = max(
+        rows.values(), key=lambda row: (row.state not in _HEALTHY_STATES, -(row.check_age_s or 0.0))
+    )
     rate = sum(row.requests_per_s for row in rows.values())
 
     def weighted_mean(name: str) -> float | None:

@@ -226,6 +226,8 @@ async def exchange(
         data = b""
         while not is_complete(data) and len(data) < BODY_MAX_BYTES:
             more = await reader.read(_READ_BYTES)
+            if not more and not data:  # no reply, as from a port forwarder whose server is gone
+                raise ConnectionResetError
             if not more:
                 break
             data += more

@@ -442,7 +442,7 @@ class ServerRegistry(Component):
             pool=listing.pool,
             server_id=listing.server_id,
             origin=listing.origin,
-            state=health.state.value if health else unused_state,
+            state=str(health.state) if health else unused_state,
             reason=health.reason if health else listing.note,
             check_age_s=health.age_s if health else None,
             since_s=health.since_s if health else None,

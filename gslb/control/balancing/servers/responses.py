@@ -43,7 +43,7 @@ class ServerDetails(ServerSettings):
     pool: str
     server_id: str
     origin: ServerOrigin
-    state: Annotated[str, doc("up, unknown, draining, down, inactive or unused")]
+    state: Annotated[str, doc("up, standby, unknown, draining, down, inactive or unused")]
     reason: Annotated[str, doc("the reason for the state")]
     check_age_s: Annotated[float | None, doc("the time since its last health check")]
     since_s: Annotated[float | None, doc("how long it has been in this state")]

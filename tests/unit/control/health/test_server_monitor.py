@@ -19,8 +19,8 @@ WEB_1, WEB_2 = Server("web-1", "127.0.0.1", 1), Server("web-2", "127.0.0.1", 2)
 HEALTH = HealthCheck(HttpCheck(), rise=2, fall=2)
 
 
-def plan(health, *servers):
-    return plan_of(replace(pool_of([]), servers=servers or (WEB_1,), health=health))
+def plan(health, *servers, **options):
+    return plan_of(replace(pool_of([]), servers=servers or (WEB_1,), health=health, **options))
 
 
 def monitor_of(health, *servers, before=None, is_recent=True):
@@ -136,13 +136,13 @@ def test_pools_that_ask_the_same_have_equal_targets_so_that_one_check_serves_bot
 
 
 @pytest.mark.parametrize(
-    ("initial", "answers", "states"),
-    [("up", 1, {}), ("up", 0, {"web/web-1": State.DOWN}), ("down", 1, {"web/web-1": State.DOWN})],
+    ("panic", "answers", "states"),
+    [("all", 1, {}), ("all", 0, {"web/web-1": State.DOWN}), ("fail", 1, {"web/web-1": State.DOWN})],
 )
-def test_timeouts_of_a_server_that_answers_count_only_in_a_strict_pool(initial, answers, states):
+def test_timeouts_of_a_server_that_answers_count_only_in_a_strict_pool(panic, answers, states):
     stats = (ServerStats(answers=count * answers) for count in range(9))
     monitor = ServerMonitor(Publisher(), stats_of=lambda _: next(stats))
-    monitor.configure(plan(replace(HEALTH, initial=initial), WEB_1))
+    monitor.configure(plan(HEALTH, panic=panic))
     result(monitor, True, -1.0)
     result(monitor, True, 0.0)
     for now in (3.0, 6.0, 9.0):
