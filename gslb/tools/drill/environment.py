@@ -31,7 +31,7 @@ from gslb.steering.spillover import spillover_limits
 from gslb.tools.demo.clients import LOCATIONS, ClientLocation, HttpReply, NoAnswer, get, query_dns
 from gslb.tools.demo.server_faults import SERVER_FAULTS
 from gslb.tools.drill.admin import DrilledEdge
-from gslb.tools.drill.report import DrillSpec
+from gslb.tools.drill.report import LIVE_KINDS, DrillSpec
 
 NEAR_MAX = 3  # sample clients that get the failing region; one more gets another region
 # For a fault that only requests show: the networks that get the failing region, those that get
@@ -65,6 +65,7 @@ class ClientEnvironment:
         is_host_fenced_in: Whether the fence keeps this host's requests in the failing region.
         stays_because: Why the clients are meant to stay during a fault of the servers; "" if they
             are meant to move.
+        has_leader: Whether the service follows a leader, so that only a standby can be drilled.
     """
 
     dns: tuple[str, int]
@@ -82,6 +83,7 @@ class ClientEnvironment:
     has_fence: bool = False
     is_host_fenced_in: bool = False
     stays_because: str = ""
+    has_leader: bool = False
 
     def region_for(self, location: ClientLocation) -> tuple[str, int]:
         """Resolve the service for a client location, and return the region and the TTL.
@@ -127,6 +129,15 @@ class ClientEnvironment:
                 affected.append(location)
             else:
                 unaffected.append(location)
+        if self.has_leader:
+            if affected:
+                raise NoAnswer(
+                    f"{region} is the leader of {self.service}, and would keep its clients: "
+                    "drill a standby, or switch over first"
+                )
+            self.locations = tuple(unaffected[:NEAR_MAX])
+            self.notes = (f"{region} is a standby: this shows only that clients don't need it",)
+            return
         if not affected:
             raise NoAnswer(
                 f"no sample client is steered to {region}, so a drill would measure nothing"
@@ -231,7 +242,7 @@ def make_environment(
     name = requested or next(preferred, candidates[0])
     if zone_of(name, plan.zones) is None:
         raise NodeError(f"{name} is in none of the zones, but the clients of a drill use DNS")
-    if name in with_leader:
+    if name in with_leader and spec.kind not in LIVE_KINDS:
         reason = f"it follows only its own check, not the state of {region}"
         raise NodeError(
             f"{name} has the policy `leader`: {reason}. To test it, "
@@ -261,6 +272,7 @@ def make_environment(
         check=config.services[name].drill.check(),
         tls=tls,
         notes=tuple(_without_failover([plan.services[key] for key in candidates], region)),
+        has_leader=name in with_leader,
         has_fence=bool(fences(plan.services[name].chain)),
         stays_because=_reason_to_stay(plan.services[name], spec)
         if spec.kind in SERVER_FAULTS

@@ -116,6 +116,7 @@ class Drill:
         notes: Describes the clients that don't fail over, by design.
         is_host_fenced_in: Whether a fence keeps this host's requests in the failed region.
         stays_because: As in ClientEnvironment.
+        is_standby: Whether another region leads the service, so that no client has to move.
     """
 
     region: str
@@ -129,6 +130,7 @@ class Drill:
     notes: Sequence[str] = ()
     is_host_fenced_in: bool = False
     stays_because: str = ""
+    is_standby: bool = False
 
 
 @dataclass(slots=True)
@@ -387,7 +389,7 @@ def _limits_of(drill: Drill) -> DrillLimits:
     is_fenced_in = drill.is_host_fenced_in and kind in {"servers", *SERVER_FAULTS}
     must_fail = is_fenced_in or (kind == "errors" and bool(drill.stays_because))
     return DrillLimits(
-        last_wrong_s=LAST_WRONG_MAX_S if kind in FAILOVER_KINDS else None,
+        last_wrong_s=LAST_WRONG_MAX_S if kind in FAILOVER_KINDS and not drill.is_standby else None,
         changes=FLAPS_MAX if kind == "flap" else None,
         failed_answers=0 if kind == "redis-loss" else None,
         failed_later=FAILED_LATER_MAX if kind in SERVER_FAULTS and not must_fail else None,
@@ -489,7 +491,7 @@ def measurement_rows(report: DrillReport) -> list[tuple[str, str]]:
         return _with_limit(seconds(value), "at most {:g} s", limits.last_wrong_s)
 
     rows: list[tuple[str, str]] = []
-    if report.kind in FAILOVER_KINDS:
+    if limits.last_wrong_s is not None:
         rows += [
             ("detected (an edge's status)", seconds(measurements.detect_s)),
             ("first answer with another region", seconds(measurements.decide_s)),
@@ -518,8 +520,10 @@ def measurement_rows(report: DrillReport) -> list[tuple[str, str]]:
     balancer_state = "is running" if report.is_balancer_running else "is down"
     changes = _with_limit(measurements.changes, "at most {}", limits.changes)
     unanswered = _with_limit(measurements.failed_answers, "{}", limits.failed_answers)
+    is_standby = report.kind in LIVE_KINDS and limits.last_wrong_s is None
+    if not is_standby:
+        rows.append(("recovered after the end of the fault", seconds(measurements.recovered_s)))
     rows += [
-        ("recovered after the end of the fault", seconds(measurements.recovered_s)),
         ("changes of the answer during the fault", changes),
         ("queries that the edge didn't answer", unanswered),
         (

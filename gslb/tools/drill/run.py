@@ -341,7 +341,7 @@ def run_drill(target: DrillTarget, spec: DrillSpec, progress: Progress) -> Drill
         if clients.is_server_fault:
             progress("the fault has ended; waiting until the clients return, which takes minutes")
             _wait_for_return(clients, spec.region, ended)
-        else:
+        elif not target.environment.has_leader:
             progress("the fault has ended; waiting until answers include the region again")
             _wait_for_recovery(clients, spec.region, started, ended)
         clients.stop()
@@ -424,6 +424,7 @@ def _collect_records(
         notes=clients.environment.notes,
         is_host_fenced_in=clients.environment.is_host_fenced_in,
         stays_because=clients.environment.stays_because,
+        is_standby=clients.environment.has_leader,
     )
 
 

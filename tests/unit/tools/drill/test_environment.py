@@ -64,6 +64,19 @@ def test_a_service_with_a_leader_is_not_drilled_and_the_report_says_why(tmp_path
         )
 
 
+def test_a_live_drill_takes_out_a_standby_but_not_the_leader(tmp_path, monkeypatch):
+    config, plan = configured(tmp_path, LEADER)
+    spec = DrillSpec("west", "down", 5.0, service="www.example.com")
+    environment = make_environment(config, plan, spec, {})
+    east = plan.regions["east"].ipv4
+    monkeypatch.setattr("gslb.tools.drill.environment.query_dns", lambda *_: (east, 10, 0))
+    environment.locate("west", DrilledEdge("http://edge"))
+    assert environment.locations
+    assert environment.notes[0].startswith("west is a standby")
+    with pytest.raises(NoAnswer, match="east is the leader"):
+        environment.locate("east", DrilledEdge("http://edge"))
+
+
 @pytest.mark.parametrize(
     ("setting", "staying"),
     [

@@ -281,3 +281,12 @@ def test_the_first_responses_of_a_round_are_no_return():
     seen = slow_drill(lambda _: 98, returned=lambda _: 2)
     unfinished = [request for request in seen.requests if request.at < 50.04]
     assert measure(replace(seen, requests=unfinished)).recovered_s is None
+
+
+@pytest.mark.parametrize("is_served", [True, False])
+def test_the_drill_of_a_standby_is_judged_by_requests_and_claims_no_failover(is_served):
+    answers = [DrillAnswer(1.0, "dns", "east")]
+    requests = [DrillRequest(1.0, "TTL-respecting", is_served)]
+    report = evaluate(Drill("west", "down", 5.0, answers, requests, [], is_standby=True))
+    assert report.ok == is_served
+    assert measurement_rows(report)[0][0] == "changes of the answer during the fault"
