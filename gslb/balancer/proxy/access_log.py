@@ -1,4 +1,8 @@
-"""Writes each request to the access log once: when its response ends or its connection closes."""
+"""Writes each request to the access log once: when its response ends or its connection closes.
+
+The checks of services are left out, but only by their signature: the probe token alone can be
+read on the network, and would let a stranger hide any request.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +20,9 @@ def log_response(
     request = exchange.request
     runtime = request.runtime
     log = runtime.access_log
-    if log is None or (log.share < 1.0 and runtime.random() >= log.share):
+    if log is None or exchange.is_signed_check:
+        return
+    if log.share < 1.0 and runtime.random() >= log.share:
         return
 
     number_or_details: int | Details = request.number
@@ -90,7 +96,7 @@ def log_unserved(
     request = exchange.request
     runtime = request.runtime
     log = runtime.access_log
-    if log is None or not exchange.log_target:
+    if log is None or not exchange.log_target or exchange.is_signed_check:
         return
     if sample and log.share < 1.0 and runtime.random() >= log.share:
         return

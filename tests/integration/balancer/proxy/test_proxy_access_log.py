@@ -11,7 +11,9 @@ from dataclasses import replace
 import pytest
 
 from gslb.common.metrics import CLASSES
+from gslb.http import region_hop
 from gslb.http.listeners.client_socket import RESET_ON_CLOSE
+from gslb.http.probe_token import check_signature
 from gslb.model import RequestLogRule, Respond, Retries, Route, Status, Timeouts, World
 from tests.support.counters import server_stats
 from tests.support.proxy_harness import (
@@ -59,6 +61,18 @@ def counted(running, pool="web"):
         code: running.count("gslb_http_requests_total", pool=pool, code=code) for code in codes
     }
     return {code: count for code, count in counts.items() if count}
+
+
+@pytest.mark.parametrize("has_server", [True, False])
+async def test_only_a_signed_check_is_left_out(start, backend, logged, has_server):
+    plan = plan_of(pool_of([await backend()] if has_server else []))
+    running = await start(logged(replace(plan, session_secret=b"secret")))
+    running.proxy.runtime.clients.probe_tokens = (b"token",)
+    signature = check_signature(b"secret", b"GET", "www.example.com", b"/health")
+    fields = b"%b: %b\r\nX-Gslb-Probe: token" % (region_hop.FIELD, region_hop.CHECK)
+    for target, suffix in ((b"/health", signature), (b"/admin", signature), (b"/health", b"")):
+        await talk(running.port, CLOSING % (target, fields + suffix + b"\r\n"))
+    assert [line["target"] for line in await logged.lines(2)] == ["/admin", "/health"]
 
 
 async def test_a_served_request(start, backend, logged):
