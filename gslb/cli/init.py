@@ -270,6 +270,7 @@ def _ask_for_spillover(default: Spillover) -> Spillover:
     )
     for value, meaning in SPILLOVER_MEANINGS.items():
         _explain(f"  {value:6}  {meaning}")
+    _explain("If your application has one primary database, see docs/howto/leader.md.")
     choices = click.Choice([value.value for value in Spillover])
     return Spillover(
         click.prompt("When may users be moved?", default.value, type=choices, err=True)
