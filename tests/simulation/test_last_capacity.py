@@ -285,7 +285,8 @@ def test_a_region_does_not_fail_open_while_another_waits_for_its_failback(new_cl
 @pytest.mark.parametrize("pool", [{"panic": "fail"}, {"role": "primary"}], ids=["panic", "role"])
 def test_a_strict_pool_never_fails_open(new_cluster, pool):
     cluster = prepare(new_cluster, pool)
-    cluster.file("dublin.yaml").update("balancer", timeouts={"primary": "0s"})
+    for region in REGIONS:
+        cluster.file(f"{region}.yaml").update("balancer", timeouts={"primary": "0s"})
     cluster.start()
     cluster.wait(DOWN_S)
     assert cluster.get("dublin").status == 200

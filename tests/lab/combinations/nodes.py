@@ -119,6 +119,8 @@ class Nodes:
         for server, state in self._server_states(node).items():
             is_checked = pools[server.pool]["health"] != "none"
             expected = "down" if is_checked and server.name in {"dead", "late"} else "up"
+            if server.name == "standby":
+                expected = "standby"
             if state != ("draining" if "/".join(server) == drained else expected):
                 yield f"{'/'.join(server)} is {state}"
 

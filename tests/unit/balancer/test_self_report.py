@@ -91,3 +91,20 @@ def test_a_region_that_can_answer_only_503_has_no_servers(panic, state, capacity
     assert healthy_capacity(Balancer("eu", (WEB,), {"web": web}), Status(servers=down)) == capacity
     pool_state = PoolState(replace(web, algorithm=RoundRobin()), down)
     assert bool(pool_state.usable) is (state == "up"), "the same rule"
+
+
+@pytest.mark.parametrize(
+    ("routes", "down_pool", "expected"),
+    [
+        ([API, WEB], "api", ("up", 1.0)),
+        ([API, WEB], "web", ("no_servers", 0.0)),
+        ([API, Route("web", path="/web/*")], "web", ("no_servers", 0.0)),
+        ([Route("api")], "api", ("up", 1.0)),
+    ],
+)
+def test_a_pool_with_a_role_does_not_count(routes, down_pool, expected):
+    pools = {"api": replace(pool("api", 1), role="primary"), "web": pool("web", 1)}
+    balancer = Balancer("eu", tuple(routes), pools)
+    status = Status(servers={f"{down_pool}/{down_pool}-1": State.DOWN})
+    state = json.loads(self_report(balancer, status))["state"]
+    assert (state, healthy_capacity(balancer, status)) == expected

@@ -287,6 +287,16 @@ def a_recovered_server_gets_few_requests(trial: Trial, value: str) -> Claims:
 def close_on_down(draft: Draft, value: str) -> None:
     draft.pool["close_on_down"] = True
     draft.add_local_pool("closing", "ab", health=CHECK)
+    # `role` implies this setting, and shares its rows.
+    check = CHECK | {"type": "http", "path": "/primary?do=fail-at-standby"}
+    unset = dict.fromkeys(("panic", "panic_threshold", "close_on_down"))
+    draft.add_local_pool("writes", ("standby", "a"), role="primary", health=check, **unset)
+
+
+@close_on_down.promise
+def only_the_primary_gets_requests(trial: Trial, value: str) -> Claims:
+    for visit in (trial.send(_local("writes")) for _ in range(4)):
+        yield visit, [arrival.server.name for arrival in visit.arrivals], ["a"]
 
 
 @close_on_down.promise

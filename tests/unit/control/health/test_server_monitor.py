@@ -186,3 +186,14 @@ def test_a_server_that_has_recovered_since_the_last_status_is_not_reported():
     for now in (3.0, 4.0):
         result(monitor, True, now)
     assert texts() == []
+
+
+def test_a_drained_primary_is_down_for_workers_once_it_is_a_standby():
+    monitor = ServerMonitor(Publisher())
+    monitor.configure(plan(HEALTH, role="primary"))
+    drain = {"web/web-1": (State.DRAINING, "for a switchover")}
+    result(monitor, True, 1.0, excerpt=b"")
+    assert monitor.evaluate(drain) == {"web/web-1": State.DRAINING}
+    for now in (2.0, 3.0):
+        result(monitor, False, now, excerpt=b"")
+    assert monitor.evaluate(drain) == {"web/web-1": State.DOWN}

@@ -1,0 +1,89 @@
+"""A pool with `role: primary`, as its clients and its operator see it."""
+
+import pytest
+
+from tests.simulation.helpers import (
+    configure,
+    node_report,
+    node_status,
+    region_states,
+    reload,
+    start,
+)
+from tests.simulation.programs import HTTP_PORT
+
+NODE = "dublin-a"
+POOL = "balancer/pools/web"
+SERVERS = FIRST, SECOND, THIRD = "dublin-web-1", "dublin-web-2", "dublin-web-3"
+CHECK = {"type": "http", "path": "/primary", "interval": "1s"}
+CHANGE_S = 2.0  # a change of the role is noticed within this time
+REPORT_S = 5.0
+
+
+def run(new_cluster, *listeners):
+    """Start a cluster in which the only pool of dublin has a role, and FIRST is its primary."""
+    cluster = new_cluster(servers_per_region=3)
+    configure(cluster)
+    file = cluster.file("dublin.yaml")
+    file.update(POOL, role="primary", health=CHECK)
+    file.update("balancer", listen=[f"0.0.0.0:{HTTP_PORT}", *listeners])
+    set_primaries(cluster, FIRST)
+    start(cluster)
+    cluster.wait(CHANGE_S)
+    return cluster
+
+
+def set_primaries(cluster, *names):
+    for name in SERVERS:
+        cluster.servers[name].statuses["/primary"] = 200 if name in names else 503
+
+
+def states(cluster):
+    return [server["state"] for server in node_status(cluster, NODE)["servers"].values()]
+
+
+def problems(cluster):
+    cluster.wait(REPORT_S)
+    return [rule for rule, _ in cluster.problems()]
+
+
+def test_a_standby_is_no_fault_and_a_dead_one_is_shown(new_cluster):
+    cluster = run(new_cluster)
+    assert states(cluster) == ["up", "standby", "standby"]
+    assert {cluster.get("dublin").body.decode() for _ in range(4)} == {FIRST}
+    assert "standby" in cluster.output("servers", on=NODE)
+    assert "standby" in node_report(cluster, NODE)
+
+    cluster.file("dublin.yaml").update(POOL, health=CHECK | {"expect": 200})
+    reload(cluster, on=NODE)
+    assert problems(cluster) == []
+    assert node_status(cluster)["alerts"] == []  # or a live drill would not start
+    assert "down" not in cluster.output("history", on=NODE)
+
+    cluster.kill(THIRD)
+    assert problems(cluster) == []
+    assert states(cluster) == ["up", "standby", "down"]
+    assert "down" in cluster.output("history", on=NODE)
+
+
+def test_repeated_switchovers_stay_fast_and_are_not_flapping(new_cluster):
+    cluster = run(new_cluster)
+    for primary in (SECOND, FIRST) * 6:
+        set_primaries(cluster, primary)
+        cluster.wait(CHANGE_S)
+        assert states(cluster) == ["up" if name == primary else "standby" for name in SERVERS]
+    assert problems(cluster) == []
+
+
+@pytest.mark.parametrize("is_tcp", [False, True])
+def test_no_primary_or_several_are_reported_while_the_region_stays_up(new_cluster, is_tcp):
+    listeners = [{"address": "0.0.0.0:5432", "tcp": "web"}] if is_tcp else []
+    cluster = run(new_cluster, *listeners)
+    for primaries, expected in [
+        ((), ["no_leader"]),
+        ((FIRST, SECOND), ["several_leaders"] if is_tcp else []),
+        (SERVERS, ["several_leaders"]),
+    ]:
+        set_primaries(cluster, *primaries)
+        assert problems(cluster) == expected
+        assert region_states(cluster)["dublin"] == "up"
