@@ -34,7 +34,7 @@ from gslb.balancer.proxy.exchange import (
 )
 from gslb.balancer.proxy.phases import BEFORE_RESPONSE, COLLECTING, HELD, STREAMING, WAITING
 from gslb.balancer.proxy.pool import ProxyPool
-from gslb.balancer.proxy.primary import Primaries
+from gslb.balancer.proxy.primary import PrimaryGate
 from gslb.balancer.proxy.region_failover import UNSENT, RegionFailover, may_be_sent_again
 from gslb.balancer.proxy.region_retry import RegionRetries
 from gslb.balancer.proxy.reports.outcome_reporter import ERROR_LABELS, is_server_failure
@@ -82,7 +82,7 @@ class SharedComponents(NamedTuple):
     guard: ResourceGuard
     meter: RequestMeter
     region_retries: RegionRetries
-    primaries: Primaries
+    primary_gate: PrimaryGate
 
 
 class RequestHandler:
@@ -403,11 +403,11 @@ class RequestHandler:
         """Hold the request in its pool's queue. See primary.py."""
         request = self.request
         exchange = self.exchange
-        primaries = self._shared.primaries
+        primary_gate = self._shared.primary_gate
         request.pool_chosen(exchange.pool)
-        primaries.wait_began(exchange)
+        primary_gate.wait_began(exchange)
 
-        may_resume = partial(primaries.may_resume, exchange)
+        may_resume = partial(primary_gate.may_resume, exchange)
         held = Held(request, request.begin_wait(), may_resume, self._resume)
         if self._rules.pools.get(exchange.pool.name) is not exchange.pool:
             self._resume()  # a reload has removed the pool, whose queue nobody serves
@@ -417,7 +417,7 @@ class RequestHandler:
             self.fail("queue_full")
 
     def _resume(self) -> None:
-        self._shared.primaries.wait_ended(self.exchange)
+        self._shared.primary_gate.wait_ended(self.exchange)
         route = self._rules.find(self.exchange)
         self._run_again(route, route.resumed_steps)
 
@@ -553,7 +553,7 @@ class RequestHandler:
         """Answer with one of `own_responses.ERRORS`, unless another region takes the request."""
         request = self.request
         pool = request.pool
-        if self._shared.primaries.waits_after(reason, self.exchange):
+        if self._shared.primary_gate.waits_after(reason, self.exchange):
             self._wait()
             return
 

@@ -30,7 +30,7 @@ from gslb.model import BuiltinLimit, Leadership
 _UNREACHABLE = frozenset({"connect_failed", "connect_timeout"})
 
 
-class Primaries:
+class PrimaryGate:
     """Decides for the requests of one worker whether they wait, or go to another region's leader.
 
     Attributes:

@@ -27,7 +27,7 @@ from gslb.balancer.proxy.handler import SharedComponents
 from gslb.balancer.proxy.limiter import Limiter
 from gslb.balancer.proxy.pauses import Pauses
 from gslb.balancer.proxy.pool import ProxyPool
-from gslb.balancer.proxy.primary import Primaries
+from gslb.balancer.proxy.primary import PrimaryGate
 from gslb.balancer.proxy.protocols import protocols_of
 from gslb.balancer.proxy.region_failover import RegionFailover
 from gslb.balancer.proxy.region_retry import RegionRetries
@@ -169,7 +169,7 @@ class Proxy:
             runtime, self.meter, self.sticky, self.failover, self.connector
         )
         self._pauses = Pauses(clock, self.meter, control.send_pause_progress)
-        self.primaries = Primaries(runtime, self.failover, self._pauses)
+        self.primary_gate = PrimaryGate(runtime, self.failover, self._pauses)
         self._rules = self._new_rules()
         self._shared = SharedComponents(
             runtime,
@@ -181,7 +181,7 @@ class Proxy:
             self.guard,
             self.meter,
             self._region_retries,
-            self.primaries,
+            self.primary_gate,
         )
 
         clear_loads(self._cells, self._counters(plan).slots)
@@ -197,7 +197,7 @@ class Proxy:
             self.failover,
             self.guard,
             self.spillover,
-            self.primaries,
+            self.primary_gate,
         )
 
     def _stick_tables(self) -> dict[str, StickTable]:
@@ -222,7 +222,7 @@ class Proxy:
         failed_over = {name for name in self._stick_tables() if not self._serves_locally(name)}
 
         old_pools = self.pools
-        old_leaders = self.primaries.leaders
+        old_leaders = self.primary_gate.leaders
 
         # A new Plan reconfigures everything, while a new Status only changes the servers' health.
         if world.plan is not self._world.plan or not self.pools:
@@ -248,11 +248,11 @@ class Proxy:
                 table.mark_stale(self.runtime.wall_s)
 
         self._pauses.update(status.paused)
-        self.primaries.update(status.leaders)
+        self.primary_gate.update(status.leaders)
         self._choose_inspection()
         self._world = world
         self._report_region()
-        if self.primaries.leaders != old_leaders:
+        if self.primary_gate.leaders != old_leaders:
             self._leave_standbys()
         self._close_on_down(self.runtime.clock())
         for name in old_pools.keys() - self.pools.keys():
@@ -430,7 +430,7 @@ class Proxy:
     def _choose_inspection(self) -> None:
         """Give the routes their additional steps while requests may leave or be refused."""
         may_leave = self.failover.draining or self.failover.is_held or self.spillover.is_moving
-        may_leave = may_leave or self.primaries.needs_steps
+        may_leave = may_leave or self.primary_gate.needs_steps
         self._rules.is_shedding = self.guard.restricts_clients or may_leave
 
     def _routed_connections(self) -> list[Connection]:
@@ -447,7 +447,7 @@ class Proxy:
         """Call back the requests for a region that no longer leads, and end its tunnels."""
         for connection in sorted(self._routed_connections(), key=lambda each: each.request.number):
             with connection.contained():
-                if not self.primaries.is_at_standby(connection.handler.exchange):
+                if not self.primary_gate.is_at_standby(connection.handler.exchange):
                     continue
                 if connection.phase == BUSY:
                     connection.handler.leave_standby()
@@ -461,9 +461,9 @@ class Proxy:
 
         tcp_pools = self.runtime.balancer.tcp_pools
         is_database_missing = any(self.pools[name].awaits_primary for name in tcp_pools)
-        if is_database_missing or self.primaries.has_waits:
+        if is_database_missing or self.primary_gate.has_waits:
             exchanges = [each.handler.exchange for each in self._routed_connections()]
-            self.primaries.excuse(exchanges, is_database_missing=is_database_missing)
+            self.primary_gate.excuse(exchanges, is_database_missing=is_database_missing)
             self._pauses.report(exchanges)
 
     def _measure_load(self, late_s: float, now: float) -> None:

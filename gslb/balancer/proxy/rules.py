@@ -23,7 +23,7 @@ from gslb.balancer.proxy.exchange import (
 )
 from gslb.balancer.proxy.limiter import Limiter
 from gslb.balancer.proxy.pool import ProxyPool
-from gslb.balancer.proxy.primary import Primaries
+from gslb.balancer.proxy.primary import PrimaryGate
 from gslb.balancer.proxy.region_failover import RegionFailover
 from gslb.balancer.proxy.resources import ResourceGuard
 from gslb.balancer.proxy.runtime import RouteDeadlines, Runtime
@@ -77,7 +77,7 @@ class Rules:
         failover: RegionFailover,
         guard: ResourceGuard,
         spillover: SpilloverForwarder,
-        primaries: Primaries,
+        primary_gate: PrimaryGate,
     ) -> None:
         self._runtime = runtime
         self._limiter = limiter
@@ -85,7 +85,7 @@ class Rules:
         self._failover = failover
         self._guard = guard
         self._spillover = spillover
-        self._primaries = primaries
+        self._primary_gate = primary_gate
         self.is_shedding = False
 
     def find(self, exchange: HttpExchange) -> CompiledRoute:
@@ -170,8 +170,8 @@ class Rules:
         # The pool of a split is known only later: see `_split`.
         if pools and not isinstance(config.action, Split):
             shedding.append(self._spillover.move)
-        leader = [self._primaries.follow_leader] if pools else []
-        wait = [self._primaries.wait_if_needed] if pools else []
+        leader = [self._primary_gate.follow_leader] if pools else []
+        wait = [self._primary_gate.wait_if_needed] if pools else []
         limiting = tuple(self._limit_steps(route))
         actions = tuple(self._action_steps(route))
         picking = tuple(self._picking_steps(config, pools)) if pools else ()

@@ -239,7 +239,7 @@ class ForwardingRules(Rules):
             proxy.failover,
             proxy.guard,
             proxy.spillover,
-            proxy.primaries,
+            proxy.primary_gate,
         )
         self._proxy = proxy
 

@@ -406,7 +406,7 @@ GUARDS = [
     Guard(
         27,
         "gslb/balancer/proxy/proxy.py",
-        " or self.primaries.needs_steps",
+        " or self.primary_gate.needs_steps",
         "",
         f"{PRIMARY_TESTS} -k standby_forwards",
     ),

@@ -323,7 +323,7 @@ async def test_the_backlog_is_served_in_order_and_is_not_slow(regions):
     await east.advance(20)
     east.sees("east")
     for number, request in enumerate(requests):
-        await until(lambda: len(east.paths) > number)  # noqa: B023
+        await until(lambda number=number: len(east.paths) > number)
         await east.advance(6)  # longer than `queue.timeout`
         east.answer()
         assert await request == 200
