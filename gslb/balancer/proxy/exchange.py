@@ -422,7 +422,7 @@ class HttpExchange(Request):
 
     def delay_excused(self) -> None:
         self.is_delay_excused = True
-        self.request.client_set_pace()  # so that its duration doesn't count against its server
+        self.request.clock_restarted()
 
     def met_pause(self, pause: PauseTally) -> None:
         self.pause = pause

@@ -26,6 +26,7 @@ from gslb.balancer.proxy.connector import Connector
 from gslb.balancer.proxy.handler import SharedComponents
 from gslb.balancer.proxy.limiter import Limiter
 from gslb.balancer.proxy.pauses import Pauses
+from gslb.balancer.proxy.phases import QUEUED
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.primary import PrimaryGate
 from gslb.balancer.proxy.protocols import protocols_of
@@ -629,7 +630,10 @@ class Proxy:
 
     def _count_if_slow(self, connection: Connection) -> bool:
         try:
-            return self.meter.count_if_slow(connection.handler.exchange)
+            exchange = connection.handler.exchange
+            if exchange.is_delay_excused and exchange.request.phase == QUEUED:
+                exchange.delay_excused()  # the backlog of a wait for a primary is part of that wait
+            return self.meter.count_if_slow(exchange)
         except Exception:
             with connection.contained():
                 raise

@@ -325,8 +325,14 @@ class UpstreamRequest:
         self.deadline = deadline
         self._pause_until_connected()
 
+    def clock_restarted(self) -> None:
+        """Leave the time so far out of the duration, which alerts and breakers judge."""
+        self.started = self.runtime.clock()
+        if self.retries is not None:
+            self.retries.clock_restarted()
+
     def wait_ended(self) -> None:
-        """End that wait. The request is dispatched next."""
+        """End the wait of `queued_until`. The request is dispatched next."""
         self.phase = READY
 
     # Other regions, and answers of gslb's own
@@ -1078,6 +1084,9 @@ class RequestRetries:
         """Note whether the server that has closed the connection can't have read the request."""
         self.unread = unread
         self.was_received |= not unread
+
+    def clock_restarted(self) -> None:
+        self.tried_at = self._request.started
 
     def add_loss(self) -> None:
         """Note that the current server got the request and did not answer."""

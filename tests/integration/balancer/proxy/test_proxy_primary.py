@@ -11,6 +11,7 @@ import pytest
 from gslb.balancer.primary_wait import RETRIES_MAX
 from gslb.balancer.proxy.proxy import Proxy
 from gslb.balancer.proxy.reports.channel import ControlChannel
+from gslb.common.telemetry import MICROSECONDS, TIME_SUM
 from gslb.config.compile.plan import compile_plan
 from gslb.health.services.leadership import find_leader
 from gslb.http.probe_token import FIELD as TOKEN_FIELD
@@ -396,6 +397,26 @@ async def test_a_request_that_the_old_primary_has_read_does_not_wait(regions, me
     await until(lambda: request.done() or east.waiting)
     assert not east.waiting
     assert await request == error
+
+
+async def test_a_request_is_not_slow_while_its_server_waits_for_the_database(regions):
+    east, _ = await regions(stay_silent)
+    old = east.running.plan.balancer
+    pools = {**old.pools, "db": replace(old.pools["web"], name="db", role="primary")}
+    new = replace(old, pools=pools, tcp_pools=("db",))
+    east.running.plan = replace(east.running.plan, balancer=new)
+    east.sees("east", servers={"db/s": State.DOWN})
+    request = east.send()
+    await until(lambda: east.paths)
+    await east.advance(35)
+    east.sees("east")
+    await east.advance(1)
+    east.answer()
+    assert await request == 200
+    counters = east.running.counters
+    histogram = counters.index("gslb_http_request_seconds", pool="web")
+    assert counters.cells[histogram + TIME_SUM] == MICROSECONDS
+    assert not any(sample.counts.slow for sample in east.samples)
 
 
 # Pauses
