@@ -120,6 +120,7 @@ class AddressHealth:
         return [
             ReportedVote(owner, address, vote.state, vote.reason[:REASON_MAX])
             for owner, targets in self.targets.items()
+            if self.sets[owner].region != self.regions.vantage  # no region votes on itself
             for address, vote in targets.votes().items()
         ]
 

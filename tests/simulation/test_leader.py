@@ -71,6 +71,10 @@ def passing_regions(cluster):
     return node_status(cluster)["leaders"][DATABASE]["passing"]
 
 
+def leader_at(cluster, node):
+    return node_status(cluster, node)["leaders"][DATABASE]["region"]
+
+
 def is_firing(cluster, rule):
     return (
         cluster.metric(f'gslb_alert_firing{{level="page",rule="{rule}",subject="{DATABASE}"}}') == 1
@@ -94,9 +98,9 @@ def test_the_name_follows_the_primary_and_stays_with_the_last_one(cluster):
 
 def test_the_leader_cannot_be_drained_and_is_used_even_if_its_region_is_down(cluster):
     promote(cluster, "virginia")
-    # Without Redis, a region's node only knows that no other region passes the check.
+    cluster.until(lambda: leader_at(cluster, "virginia") == "virginia", FAILOVER_S)
     refusal = cluster.output("drain", "virginia", on="virginia", exit_code=2)
-    assert f"virginia may be the leader of {DATABASE}" in refusal
+    assert f"virginia is the leader of {DATABASE}" in refusal
 
     cluster.kill("virginia", "virginia-web-1")
     assert_answer_stays(cluster, "virginia", 4)

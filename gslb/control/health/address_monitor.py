@@ -54,7 +54,8 @@ class AddressMonitor:
         vantage = regions.vantage or regions.node
         targets = {owner: self.targets.get(owner) or Targets(self.reach) for owner in probed}
         for owner, options in probed.items():
-            is_on_this_host = vantage in regions.shared_hosts.get(owner, ())
+            is_own = sets[owner].region == regions.vantage
+            is_on_this_host = is_own or vantage in regions.shared_hosts.get(owner, ())
             targets[owner].configure(sets[owner], options, is_on_this_host=is_on_this_host)
         self.health.configure(sets, targets)
 

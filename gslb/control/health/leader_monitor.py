@@ -1,13 +1,13 @@
 """Tracks the leaders of services with the policy `leader`, and saves them across restarts.
 
-Only edges do this. A region node doesn't check its own region, so it may not know whether there is
-a single leader. It uses its results only for the safety rule of overrides.
+An edge tracks all of them, to answer queries. A region node tracks those of its own services, to
+forward requests. Only edges report problems and events, which would otherwise be repeated.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject, from_json, json_fields
@@ -34,8 +34,9 @@ class LeaderMonitor(Component):
     def __init__(self, context: NodeContext, checks: ServiceMonitor) -> None:
         self._context = context
         self._checks = checks
+        self._is_edge = context.role == "edge"
         self._leader_services: list[Service] = []
-        # The services whose leader this node tracks. A region node tracks none.
+        # The services whose leader this node tracks.
         self._tracked_services: list[Service] = []
         self._leaders: dict[str, Leadership] = {}  # by service
         self._saved: dict[str, str] = {}  # the leaders on disk, by service
@@ -49,7 +50,11 @@ class LeaderMonitor(Component):
         self._leader_services = [
             service for service in plan.services.values() if follows_leader(service.chain)
         ]
-        self._tracked_services = self._leader_services if self._context.role == "edge" else []
+        self._tracked_services = [
+            service
+            for service in self._leader_services
+            if self._is_edge or any(one.name == self._context.region for one in service.regions)
+        ]
 
     def complete(self) -> bool:
         """Return whether all checks of these services have a result.
@@ -67,12 +72,26 @@ class LeaderMonitor(Component):
     def _check_results(self, service: Service) -> dict[str, RegionStatus]:
         previous = self._leaders.get(service.name, Leadership()).checks
         names = (region.name for region in service.regions)
-        return {name: self._checks.result(service.name, name, previous.get(name)) for name in names}
+        results = {
+            name: self._checks.result(service.name, name, previous.get(name)) for name in names
+        }
+        if any(result.state is State.UP for result in results.values()):
+            # These results will never come, so they must not keep the last leader.
+            for name in self._uncheckable(service.name, results):
+                results[name] = RegionStatus(State.DOWN, "this node can't check it")
+        return results
+
+    def _uncheckable(self, service: str, results: Mapping[str, RegionStatus]) -> list[str]:
+        """Return the regions that this region node can't check, and on which no other node reports."""
+        if self._is_edge:
+            return []
+        unknown = (name for name, result in results.items() if result.state is State.UNKNOWN)
+        return [name for name in unknown if self._checks.health.is_out_of_reach((service, name))]
 
     def known(self) -> dict[str, Leadership]:
         """Return the leaders by service.
 
-        At a region node, and before the first evaluation, they follow from the current results.
+        Those that this node doesn't track, or hasn't evaluated yet, follow from the current results.
         """
         leaders = {}
         for service in self._leader_services:
@@ -83,21 +102,23 @@ class LeaderMonitor(Component):
                 leaders[service.name] = find_leader(last.region, self._check_results(service))
         return leaders
 
-    def evaluate(self, status: Status) -> dict[str, Leadership]:
+    def evaluate(
+        self, status: Status, overrides: Mapping[str, tuple[State, str]]
+    ) -> dict[str, Leadership]:
         """Return `Status.leaders`. A new leader is saved before any client is sent to it.
 
         Args:
             status: A Status to which the overrides have been applied.
+            overrides: The forced states of regions, since a Status lacks this node's own.
         """
         by_service = {}
         for service in self._tracked_services:
             name = service.name
             last = self._leaders.get(name, Leadership()).region
-            statuses = {region.name: status.of(name, region.name) for region in service.regions}
             forced_down = [
-                region
-                for region, region_status in statuses.items()
-                if region_status and region_status.forced and region_status.state is State.DOWN
+                region.name
+                for region in service.regions
+                if _is_forced_down(status.of(name, region.name), overrides.get(region.name))
             ]
             leader = find_leader(last, self._check_results(service), forced_down)
             is_replaced = last in leader.checks and last not in {leader.region, *leader.passing}
@@ -109,17 +130,25 @@ class LeaderMonitor(Component):
                 text = f"the leader of {name} is {leader.region}"
                 if last:
                     text += f", no longer {last}"
-                emit(log, "leader", name, leader.region, text, reason=leader.reason)
+                if self._is_edge:
+                    emit(log, "leader", name, leader.region, text, reason=leader.reason)
+                else:
+                    log.info("%s", text, extra={"reason": leader.reason})
         self._leaders = dict(by_service)
         leaders = {name: leader.region for name, leader in by_service.items() if leader.region}
         if leaders != self._saved:
             self._saved = leaders
             self._context.directory.save("leaders", json_fields(SavedLeaders(leaders)))
-        return by_service
+        # A region that this node can't check may be the leader, so requests neither wait nor leave.
+        return {
+            name: leader
+            for name, leader in by_service.items()
+            if not self._uncheckable(name, leader.checks)
+        }
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
-        if not snapshot.is_starting:
-            yield from unclear_leaders(snapshot.status.leaders)  # a region node's Status has none
+        if self._is_edge and not snapshot.is_starting:
+            yield from unclear_leaders(snapshot.status.leaders)
 
     def describe(self) -> LeadersSection:
         if not self._tracked_services:
@@ -129,3 +158,9 @@ class LeaderMonitor(Component):
             for name, leader in self._leaders.items()
         }
         return LeadersSection(leaders)
+
+
+def _is_forced_down(status: RegionStatus | None, override: tuple[State, str] | None) -> bool:
+    if status is None:
+        return override is not None and override[0] is State.DOWN
+    return status.forced and status.state is State.DOWN

@@ -94,7 +94,7 @@ class ServiceLeader:
 
 @dataclass(frozen=True, slots=True)
 class LeadersSection:
-    """The leaders of services. Only edges track them."""
+    """The leaders of services. A region node tracks only those of its own services."""
 
     leaders: Annotated[Mapping[str, ServiceLeader], doc("by service")] = field(default_factory=dict)
 

@@ -1,8 +1,9 @@
 """Runs the checks of services in regions (`services.HOST.check`).
 
-A node checks only the regions that it probes. health/services/ decides which node runs which checks,
-and evaluates the results. At most RATE_MAX checks start in a second, so that they never delay the
-probes of regions. If there are more checks, their interval grows.
+A node checks only the regions that it probes, except that a region node checks its `leader` services
+everywhere. health/services/ decides which node runs which checks, and evaluates the results. At most
+RATE_MAX checks start in a second, so that they never delay the probes of regions. If there are more
+checks, their interval grows.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from gslb.health.address_view import SERVICE_ADDRESSES
 from gslb.health.check import ProbeResult
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.probing.runner import SendProbe
-from gslb.health.services.probes import Pair, ServiceProbe, service_probe, shared
+from gslb.health.services.probes import Pair, ServiceProbe, listener_address, service_probe, shared
 from gslb.health.services.reports import SERVICE_CHECKS
 from gslb.health.services.service_view import ServiceHealth
 from gslb.health.uptimes import LostRegions
@@ -39,6 +40,7 @@ from gslb.model.identifiers import OverrideTarget, service_key
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
+from gslb.steering.restrictions import follows_leader
 
 RATE_MAX = 100.0  # checks a second: 4 % of a core, and up to 40 % with TLS
 RATE = 80.0  # checks a second in a steady state; the rest is for services whose state is changing
@@ -92,12 +94,24 @@ class ServiceMonitor(Component):
             for name, section in config.services.items()
             if section.check is not None
             for region in plan.services[name].regions
-            if region.name != self.health.vantage
+        }
+        # Workers must know the leader even without Redis, so this node can't rely on other observers.
+        home = self.health.vantage
+        always_checked = {
+            (name, region)
+            for name, region in self._configured_probes
+            if follows_leader(plan.services[name].chain) and (name, home) in self._configured_probes
+        }
+        checked_as = {
+            pair: checked
+            for pair, checked in shared(self._configured_probes).items()
+            if pair[1] != home or pair in always_checked
         }
         self.health.configure(
-            shared(self._configured_probes),
+            checked_as,
             {pair: probe.options for pair, probe in self._configured_probes.items()},
             self._regions.observers,
+            always_checked,
         )
         self._reachable = self._find_reachable_addresses()
         self._set_targets()
@@ -124,8 +138,9 @@ class ServiceMonitor(Component):
         targets: dict[Hashable, ProbeTarget] = {}
         for pair, probe in probes.items():
             _, region = pair
+            token = token_for(self._plans.config, plan, region)
             target = ProbeTarget(
-                probe.check,
+                probe.check_with(token),
                 probe.url,
                 max(probe.options.interval_s, interval_min_s),
                 probe.options.fast_interval_s,
@@ -136,7 +151,7 @@ class ServiceMonitor(Component):
                 own_host=plan.own_host,
                 inverted=probe.inverted,
                 addresses=self._destinations(replace(plan.regions[region], url=probe.url)),
-                token=token_for(self._plans.config, plan, region),
+                token=token,
                 signature=probe.signature(plan.session_secret),
             )
             if probe.addresses is None:
@@ -153,9 +168,16 @@ class ServiceMonitor(Component):
         section = self._plans.config.regions[region.name]
         is_same_host = urlsplit(region.url).hostname == urlsplit(section.url).hostname
         direct = direct_addresses(region, plan.services)
-        if section.targets or is_same_host or direct:
+        if not (section.targets or is_same_host or direct):
+            return ()
+        if region.name == self.health.vantage:
+            local = listener_address(region.url, plan.listeners)
+            if local is not None:
+                return (local,)
+        if region.name in self._reachable or not section.is_probed_by_address:
             return self._reachable.get(region.name) or direct
-        return ()
+        # This node doesn't probe the region, so it doesn't know which of the addresses work.
+        return region.ipv4 or region.ipv6
 
     def _split(self, key: Hashable) -> tuple[Pair, str]:
         """Return the pair in the key of a check, and the service's own address or ""."""
@@ -168,13 +190,17 @@ class ServiceMonitor(Component):
     def _record_result(self, key: Hashable, probe: ProbeResult, now: float) -> None:
         pair, address = self._split(key)
         _, region = pair
+        observation = self.health.observations[pair]
         if address:
             targets = self.addresses.targets[service_key(*pair)]
             result = targets.record_probe(address, probe, now)
-            if result is None or targets.is_out_of_reach:
+            observation.abstains = targets.is_out_of_reach
+            if result is None:
                 return
             probe = result
-        elif self._regions.health.observations[region].abstains:
+        elif region in self._regions.health.observations:
+            observation.abstains = self._regions.health.observations[region].abstains
+        if observation.abstains:
             return
         responded = probe.ok or probe.excerpt is not None
         if self.health.record_probe(pair, probe.ok, probe.reason, now, responded=responded):

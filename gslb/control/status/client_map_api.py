@@ -102,8 +102,8 @@ class ClientMap(Component):
     def status(self) -> Status:
         """The current Status, including a region node's own region and the leaders."""
         status = with_own_region(self._plans.plan, self._publisher.status)
-        # The Status of a region node has no leaders.
-        return status if status.leaders else replace(status, leaders=self._leaders())
+        # The Status of a region node has only the leaders of its own services.
+        return replace(status, leaders={**self._leaders(), **status.leaders})
 
     def _networks(self) -> Counter[int]:
         """Return the recent client subnets of all edges."""

@@ -62,6 +62,10 @@ class GrpcCheck:
         if not _AUTHORITY(self.authority) or len(self.authority) > NAME_MAX:
             raise ValueError(f"authority {self.authority!r} is not a host name")
 
+    def metadata(self) -> tuple[tuple[str, str], ...]:
+        """Return the fields of the call that gRPC doesn't prescribe."""
+        return (("user-agent", "gslb-health"),)
+
     def request(self) -> ProbeAction:
         return Exchange(_start_call(self).data_to_send(), alpn="h2")
 
@@ -105,7 +109,7 @@ def _start_call(check: GrpcCheck) -> H2Connection:
             (":authority", check.authority or "localhost"),
             ("te", "trailers"),
             ("content-type", "application/grpc"),
-            ("user-agent", "gslb-health"),
+            *check.metadata(),
         ],
     )
     name = check.service.encode()

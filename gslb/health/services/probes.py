@@ -11,22 +11,25 @@ tells the region that the request is not a client's.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import dataclass, fields, replace
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field, fields, replace
 from typing import Any, ClassVar
 from urllib.parse import urlsplit
 
 from gslb.health.check import CheckRule, Command, ProbeReply, ProbeRequest, Result
+from gslb.health.checks.grpc import GrpcCheck
 from gslb.health.checks.http import HttpCheck
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.targets import AddressSet, options_of
-from gslb.http import region_hop
+from gslb.http import probe_token, region_hop
 from gslb.http.probe_token import check_signature
-from gslb.model import Region, RegionAddresses, Service, host_of
+from gslb.model import Listener, Region, RegionAddresses, Service, host_of
 from gslb.model.units import host_port, port_of
+from gslb.steering.restrictions import follows_leader
 
 Pair = tuple[str, str]  # a service and a region
 HOST_OPTIONS = ("host", "authority")  # options of checks that send a host
+_LOOPBACK = {"0.0.0.0": "127.0.0.1", "::": "::1"}  # by wildcard address
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +50,21 @@ class ServiceHttpCheck(HttpCheck):
 
 
 @dataclass(frozen=True, slots=True)
+class ServiceGrpcCheck(GrpcCheck):
+    """The `grpc` check for a service in a gslb region, with the same mark and token as `http`."""
+
+    name: ClassVar[str] = "grpc"
+    token: str = field(default="", repr=False)
+
+    def metadata(self) -> tuple[tuple[str, str], ...]:
+        return (
+            *GrpcCheck.metadata(self),
+            (region_hop.FIELD.decode().lower(), region_hop.CHECK.decode()),
+            (probe_token.FIELD.lower(), self.token),
+        )
+
+
+@dataclass(frozen=True, slots=True)
 class ServiceProbe:
     """A check of a service in one region. Services with equal probes share the results."""
 
@@ -59,6 +77,12 @@ class ServiceProbe:
     addresses: AddressSet | None = None
     verify: bool = True
     inverted: bool = False
+
+    def check_with(self, token: str) -> Any:
+        """Return the check to send. The prober can add the token only to an HTTP/1.1 request."""
+        if token and isinstance(self.check, GrpcCheck):
+            return ServiceGrpcCheck(self.check.service, self.check.authority, token)
+        return self.check
 
     def signature(self, secret: bytes) -> str:
         """Return `ProbeTarget.signature`; "" unless this is an `http` check."""
@@ -104,16 +128,38 @@ def service_probe(
         RegionAddresses(region.ipv4, region.ipv6),
         is_active_passive=service.is_active_passive,
     )
+    options = options_of(rule, options)
+    if follows_leader(service.chain) and options.rise_max is None:
+        # Switchovers look like flapping, and requests wait until the new leader's check has risen.
+        options = replace(options, rise_max=options.rise)
     return ServiceProbe(
         check,
         f"{url.scheme}://{host_port(destination.hostname or '', port)}",
         name if sends_sni else "",
         rule.ca or ca,
-        options_of(rule, options),
+        options,
         own_addresses if region.of_service else None,
         verify=rule.verify,
         inverted=rule.invert,
     )
+
+
+def listener_address(url: str, listeners: Iterable[Listener]) -> str | None:
+    """Return where a node reaches its own listener for a URL of its region, if it has one.
+
+    Unlike the public address, this needs neither hairpinning nor an uplink. A listener that expects
+    PROXY headers, or has another port or scheme, is reached only through the proxy in front of it.
+    """
+    parts = urlsplit(url)
+    hosts = []
+    for listener in listeners:
+        host, _, port = listener.address.rpartition(":")
+        has_scheme = bool(listener.pool) or listener.scheme.decode() == parts.scheme
+        if port == str(port_of(parts)) and has_scheme and not listener.proxy_networks:
+            hosts.append(host.strip("[]"))
+    if len(hosts) == 1 or (hosts and hosts[0] in _LOOPBACK):
+        return _LOOPBACK.get(hosts[0], hosts[0])
+    return None  # listeners on several addresses may have different routes
 
 
 def shared(probes: Mapping[Pair, ServiceProbe]) -> dict[Pair, Pair]:

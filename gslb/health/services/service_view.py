@@ -53,6 +53,8 @@ class ServiceObservation:
     failure: str = ""
     responded: bool = True  # whether the last check got a response, even if a wrong one
     responses_missing: int = 0  # of RESPONSES_AFTER_SILENCE
+    has_ever_responded: bool = False
+    abstains: bool = False  # whether the target is in a network that this node doesn't reach
 
     @property
     def doubtful(self) -> bool:
@@ -88,6 +90,7 @@ class ServiceHealth:
     views: dict[str, ServiceView] = field(default_factory=dict)
     down: frozenset[Pair] = frozenset()
     _region_observers: Mapping[str, Collection[str]] = field(default_factory=dict)
+    _always_checked: Collection[Pair] = ()
     # The observers among which `observations` were chosen.
     _observers: Mapping[str, str] = field(default_factory=dict)
     # The cached result of `report`, or None if it is out of date.
@@ -104,11 +107,14 @@ class ServiceHealth:
         shared: Mapping[Pair, Pair],
         options: Mapping[Pair, ProbeOptions],
         region_observers: Mapping[str, Collection[str]],
+        always_checked: Iterable[Pair] = (),
     ) -> None:
         """Set the services that have a check. The evidence about those that remain is kept.
 
-        `region_observers` has the regions that probe each region.
+        `region_observers` has the regions that probe each region. This node checks the pairs in
+        `always_checked` even if enough others do.
         """
+        self._always_checked = {shared[pair] for pair in always_checked}
         self._region_observers = region_observers
         self.shared = shared
         self.options = {pair: options[pair] for pair in {*shared.values()}}
@@ -146,7 +152,7 @@ class ServiceHealth:
         self.observations = {}
         for pair, options in self.options.items():
             service, region = pair
-            if self.node not in chosen[service][region]:
+            if self.node not in chosen[service][region] and pair not in self._always_checked:
                 continue
             observation = previous.get(pair)
             if observation is None or observation.options.limits != options.limits:
@@ -173,6 +179,7 @@ class ServiceHealth:
         observation.reason = reason
         observation.responded = responded
         if responded:
+            observation.has_ever_responded = True
             observation.responses_missing = max(0, observation.responses_missing - 1)
         else:
             observation.responses_missing = RESPONSES_AFTER_SILENCE
@@ -214,13 +221,17 @@ class ServiceHealth:
         return {pair for pair in newly_down if pair in self.observations}
 
     def report(self) -> JsonObject:
-        """Return the results of this node's checks, for other observers."""
+        """Return the results of this node's checks, for other observers.
+
+        That a region reaches itself doesn't show that clients do, so those results are left out.
+        """
         if self._report is None:
             results = (
                 (pair, observation.tracker.state, observation.failure)
                 for pair, observation in sorted(self.observations.items())
+                if pair[1] != self.vantage
             )
-            regions = {region for _, region in self.observations}
+            regions = {region for _, region in self.observations} - {self.vantage}
             self._report = write_report(results, regions)
         return self._report
 
@@ -326,13 +337,19 @@ class ServiceHealth:
         pair = self.shared.get(pair, pair)
         vantage = self.vantage or self.node
         views = {node: view for node, view in self.views.items() if view.vantage not in suspects}
-        states, reason = self._collect_votes(pair, views, own=vantage not in suspects)
+        own = vantage not in suspects
+        observation = self.observations.get(pair)
+        if observation is not None and pair[1] == self.vantage:
+            # A check that never had a response may have no path, as behind NAT without hairpinning.
+            own = observation.has_ever_responded
+            if observation.tracker.state is State.UP:
+                views = {}  # a leader that others don't reach still serves the clients that do
+        states, reason = self._collect_votes(pair, views, own=own)
         if states.get(vantage) is State.UNKNOWN:
             # All checks so far have failed. Count that as down at once, so that a node that has
             # just started doesn't wait for `fall` failures.
             states[vantage] = State.DOWN
 
-        observation = self.observations.get(pair)
         status = decide_status(
             override=None,
             self_report=None,
@@ -369,6 +386,14 @@ class ServiceHealth:
             if observation.ok and observation.tracker.state is State.DOWN:
                 reason += f"; recovering after {observation.failure}"
         return states, reason
+
+    def is_out_of_reach(self, pair: Pair) -> bool:
+        """Whether this node has tried a check, and seems to have no path to its target."""
+        observation = self.observations.get(self.shared.get(pair, pair))
+        if observation is None:
+            return False
+        is_silent = observation.tracker.state is State.DOWN and not observation.has_ever_responded
+        return observation.abstains or (is_silent and pair[1] == self.vantage)
 
     def may_pass_unnoticed(self, service: str, failing: str, passing: str) -> bool:
         """Whether a check may fail in one region and pass in another only by this node's network.

@@ -29,7 +29,9 @@ from tests.support.overrides import override_request
 from tests.support.traffic_weights import traffic_weight_with
 
 DB = "www.example.com"
-LEADER = "steering: [leader]\n    families: together\n    check: {type: http, path: /primary, rise: 2, rise_max: 2}"
+LEADER = (
+    "steering: [leader]\n    families: together\n    check: {type: http, path: /primary, rise: 2}"
+)
 REGIONS = {"192.0.2.10": "west", "198.51.100.10": "east"}
 
 
@@ -59,15 +61,30 @@ class Edge:
         self.sees()
 
     def sees(self, times=3, **passes):
+        """Record checks that pass, fail, or get no response (None)."""
         for _ in range(times):
             for region, ok in passes.items():
                 self.checks.health.record_probe(
-                    (DB, region), ok, "status 200" if ok else "status 503", 1.0
+                    (DB, region),
+                    bool(ok),
+                    "status 200" if ok else "status 503",
+                    1.0,
+                    responded=ok is not None,
                 )
         status = Status(1, self.regions, services=self.checks.evaluate(self.regions, 1.0))
-        self.world = World(self.plan, replace(status, leaders=self.leaders.evaluate(status)))
+        self.world = World(self.plan, replace(status, leaders=self.leaders.evaluate(status, {})))
         self.publisher.status = self.world.status
         return self
+
+    @property
+    def leader(self):
+        return self.world.status.leaders.get(DB)
+
+    def hears(self, **states):
+        report = write_report([((DB, name), state, "") for name, state in states.items()], states)
+        for node in ("edge-2", "edge-3"):
+            hear(self.checks._members, node, {"service_checks": report}, time.monotonic())
+        return self.sees()
 
     def rule_against(self, action, target):
         return self.overrides.check(override_request(target, action))[1]
@@ -150,12 +167,7 @@ def test_force_down_decides_a_split_brain(start):
 
 
 def test_an_edge_that_cant_reach_the_leader_follows_the_majority(start):
-    edge = start()
-    report = write_report(
-        [((DB, "west"), State.UP, ""), ((DB, "east"), State.DOWN, "status 503")], ("west", "east")
-    )
-    for node in ("edge-2", "edge-3"):
-        hear(edge.checks._members, node, {"service_checks": report}, time.monotonic())
+    edge = start().hears(west=State.UP, east=State.DOWN)
     assert (edge.sees(west=False, east=False).answer, edge.alerts) == ("west", [])
 
 
@@ -183,6 +195,37 @@ def test_explain_shows_the_checks_and_the_reason(start):
     )
     reason = "the check passes in no region; west was the last single leader"
     assert east["notes"] == [{"stage": "leader", "kept": False, "reason": reason}]
+
+
+def test_many_switchovers_dont_delay_the_next_one(start):
+    edge = start()
+    for _ in range(5):
+        assert edge.sees(west=True, east=False).answer == "west"
+        assert edge.sees(west=False, east=True).answer == "east"
+
+
+# At a region node
+
+
+def test_a_region_node_follows_the_leader_and_remembers_it(start):
+    node = start("west/a").sees(west=True, east=False)
+    assert node.leader.region == "west"
+    assert node.sees(west=None).leader.passing == []
+    assert node.sees(east=True).leader.region == "east"
+    assert start("west/a").sees(west=True, east=True).leader.region == "east"
+
+
+def test_a_leader_that_nobody_reaches_keeps_serving_but_doesnt_vote_for_itself(start):
+    node = start("west/a").sees(west=True, east=None).hears(west=State.DOWN, east=State.DOWN)
+    assert node.leader.passing == ["west"]
+    assert list(node.checks.health.report()["regions"]) == ["east"]
+
+
+def test_a_node_without_a_path_to_its_own_region_follows_only_a_passing_check(start):
+    node = start("west/a").sees(west=None, east=True)
+    assert node.leader.region == "east"
+    assert node.sees(east=False).leader is None, "west may have taken over"
+    assert node.hears(west=State.UP).leader.region == "west"
 
 
 # The safety rule
@@ -222,14 +265,10 @@ def test_a_region_node_takes_its_own_region_for_the_leader_unless_another_one_pa
     assert node.sees(east=True).rule_against("drain", "west") == ""
     assert node.rule_against("drain", "east").startswith("east may be the leader")
     assert node.rule_against("down", f"{DB}@east") == "", "west may pass, too"
-    assert node.world.status.leaders == {}, "it steers nobody by a guess"
+    assert not node.leader.region, "it steers nobody by a guess"
 
 
 @pytest.mark.parametrize(("state", "rule"), [(State.UP, IS_LEADER), (State.DOWN, "")])
 def test_a_region_node_learns_from_other_observers_whether_its_own_region_leads(start, state, rule):
-    node = start("west/a").sees(east=False)
-    report = write_report(
-        [((DB, "west"), state, ""), ((DB, "east"), State.DOWN, "")], ("west", "east")
-    )
-    hear(node.checks._members, "edge-2", {"service_checks": report}, time.monotonic())
+    node = start("west/a").sees(east=False).hears(west=state, east=State.DOWN)
     assert node.rule_against("drain", "west") == rule
