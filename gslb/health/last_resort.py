@@ -4,9 +4,11 @@ The result is `Status.last_resort`. In order of preference:
 
 1. The regions that still answer some probes of this node: a region that loses many packets is
    better than a dead one.
-2. With `when_all_down: last_good`, the regions that were up last (see uptimes.py).
+2. The regions that answer but have no servers, if another one is silent: their servers may only be
+   waiting for a database to fail over, and a client gets an error at once instead of a timeout.
+3. With `when_all_down: last_good`, the regions that were up last (see uptimes.py).
 
-If there are none of either kind, the steering engine follows `when_all_down`. A region that an
+If there are none of any kind, the steering engine follows `when_all_down`. A region that an
 operator has forced down is never chosen. The regions inside a fence have their own entry, because
 its clients can't use the others.
 """
@@ -14,7 +16,7 @@ its clients can't use the others.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from gslb.health.region_view import RegionHealth
 from gslb.model import RegionStatus, Service, State, Status, WhenAllDown
@@ -77,16 +79,18 @@ def _is_forced(region: RegionStatus | None) -> bool:
     return region is not None and region.forced
 
 
-def _answering_regions(names: Iterable[str], health: RegionHealth, now: float) -> tuple[str, ...]:
-    """Return the regions that answer some probes and don't report that they have no servers."""
+def _answering_regions(names: Collection[str], health: RegionHealth, now: float) -> tuple[str, ...]:
+    """Return the regions that answer some probes, if possible only those with servers."""
     times = {}
     for name in names:
         observation = health.observations.get(name)
-        if observation is None or observation.last.answered_at is None:
-            continue
-        if name not in health.without_servers:
+        if observation is not None and observation.last.answered_at is not None:
             times[name] = observation.last.answered_at
     newest = max(times.values(), default=-math.inf)
     if now - newest > SILENT_S:
         return ()
-    return tuple(name for name, answered_at in times.items() if newest - answered_at <= BEHIND_S)
+    answering = tuple(name for name, at in times.items() if newest - at <= BEHIND_S)
+    with_servers = tuple(name for name in answering if name not in health.without_servers)
+    if with_servers or len(answering) == len(names):
+        return with_servers
+    return answering

@@ -239,6 +239,15 @@ def test_5_a_service_with_a_check_follows_regions_that_only_their_hosts_reach(ne
         assert cluster.resolve(city="new-york") == ["virginia"]
 
 
+def test_6_clients_do_not_return_to_a_dead_site_when_the_other_loses_its_servers(new_cluster):
+    cluster = started(new_cluster(edge_sites=("virginia",)))
+    with cluster.power_off("dublin"):
+        until_answered(cluster, "virginia", within_s=5)
+        cluster.kill(*VIRGINIA_SERVERS)
+        assert answered(cluster, 12) == {"virginia"}
+        assert {region.state for region in cluster.status().regions} == {"down"}
+
+
 def test_6_clients_get_answers_when_all_regions_are_down(new_cluster):
     cluster = started(new_cluster())
     cluster.kill(*DUBLIN_SERVERS, *VIRGINIA_SERVERS)

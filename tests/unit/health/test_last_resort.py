@@ -57,6 +57,23 @@ def test_regions_that_still_answer_are_better_than_those_that_were_up_last(healt
     )
 
 
+def test_a_region_without_servers_is_better_than_a_silent_one(health):
+    health.record_probe("eu", True, "", None, 106.0)
+    health.record_probe("us", True, "", b'{"state": "no_servers"}', 110.0)
+    health.evaluate(110.0)
+    for mode in (WhenAllDown.ALL, WhenAllDown.PRIMARY, WhenAllDown.LAST_GOOD):
+        assert last_resort_of(health, 110.0, mode) == ("us",)
+    assert last_resort_of(health, 110.0, WhenAllDown.FALLBACK) == ()
+    assert last_resort_of(health, 110.0, us=RegionStatus(State.DOWN, forced=True)) == ("eu",)
+
+
+def test_if_no_region_has_servers_and_all_answer_none_is_preferred(health):
+    for name in NAMES:
+        health.record_probe(name, True, "", b'{"state": "no_servers"}', 110.0)
+    health.evaluate(110.0)
+    assert last_resort_of(health, 110.0, WhenAllDown.ALL) == ()
+
+
 def test_while_a_region_can_be_used_nothing_replaces_health(health):
     for state in (State.UP, State.UNKNOWN, State.DRAINING):
         assert last_resort_of(health, 110.0, us=RegionStatus(state)) == ()
