@@ -157,11 +157,14 @@ class Leadership:
         reason: The reason, in one line.
         checks: For each region, whether the service's check passes (UP), fails (DOWN) or has no
             result.
+        is_cut_off: Whether this edge reaches only `region`, which has stepped down. Other edges may
+            know its successor, so DNS gives no answer.
     """
 
     region: str = ""
     reason: str = "no check has a result on this node, so the leader is unknown"
     checks: Mapping[str, RegionStatus] = field(default_factory=dict)
+    is_cut_off: bool = False
 
     @property
     def passing(self) -> list[str]:

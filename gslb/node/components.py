@@ -262,7 +262,7 @@ class Components:
             lambda: publisher.status,
             self.evidence_changed.send,
         )
-        self.leaders = LeaderMonitor(context, self.services)
+        self.leaders = LeaderMonitor(context, plans, self.regions.health, self.services)
         self.servers = ServerMonitor(publisher, probe, self._server_stats)
         self.capacity = CapacityMonitor(plans)
         self.spillover = SpilloverMonitor(context, plans, publisher, self.regions, self.members)

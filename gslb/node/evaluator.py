@@ -172,7 +172,7 @@ class StatusEvaluator:
             last_resort=components.regions.last_resort(
                 plan, status, now, components.failback.last_resort()
             ),
-            leaders=components.leaders.evaluate(status, overrides.regions()),
+            leaders=components.leaders.evaluate(status, overrides.regions(), now),
             geo_missing=components.plans.config.geo.database is not None and plan.geo is None,
         )
         is_isolated = components.regions.health.isolated

@@ -148,7 +148,7 @@ def decide(
         The decision. Its trace has a note for every region.
     """
     notes: list[Note] = []
-    restricted = restriction(service, views, status)
+    restricted = restriction(service, views, status, for_dns=family is not None)
     if service.name in status.leaders:
         status = _with_leader_checks(service.name, status)
 
@@ -445,6 +445,7 @@ def steering_key(status: Status) -> tuple[Hashable | Mapping[str, object], ...]:
         name: (
             leadership.region,
             leadership.is_settled,
+            leadership.is_cut_off,
             [(check.state, check.changes_in_s) for check in leadership.checks.values()],
         )
         for name, leadership in status.leaders.items()

@@ -62,13 +62,15 @@ def fence_views(service: Service, network: ClientNetwork) -> tuple[Hashable, ...
 
 
 def restriction(
-    service: Service, views: tuple[Hashable, ...], status: Status
+    service: Service, views: tuple[Hashable, ...], status: Status, *, for_dns: bool = False
 ) -> Restriction | None:
     """Return the restriction for a client with these `engine.views`, or None if it has none."""
     if follows_leader(service.chain):  # such a chain has no other policy
         leadership = status.leaders.get(service.name) or Leadership()
+        # A resolver can ask another edge, but a client of the front door can't.
+        has_answer = leadership.region and not (for_dns and leadership.is_cut_off)
         return Restriction(
-            frozenset({leadership.region} - {""}),
+            frozenset([leadership.region] if has_answer else []),
             Leader.name,
             leadership.reason,
             may_change=not leadership.is_settled,

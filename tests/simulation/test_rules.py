@@ -406,6 +406,41 @@ def test_17_an_edge_that_reaches_only_a_second_primary_is_outvoted(new_cluster):
         until_answered(cluster, "dublin", within_s=10, service=LEADER)
 
 
+def test_17_an_edge_that_is_cut_off_with_a_demoted_leader_answers_servfail(new_cluster):
+    cluster = started(new_cluster(edge_count=2), Feature.LEADER, Feature.FRONT_DOOR)
+    cluster.wait(2)
+    with cluster.partition("edge-2", "redis", "dublin", "dublin-web-1"):
+        assert answered(cluster, 15, LEADER, edge="edge-2") == {"virginia"}
+        set_primary(cluster, "virginia", is_now=False)
+        set_primary(cluster, "dublin", is_now=True)
+        cluster.wait(4)
+        with pytest.raises(NoAnswer, match="SERVFAIL"):
+            cluster.resolve(LEADER, edge="edge-2")
+        assert cluster.logged("edge-2", f"leaves {LEADER} to the other edges")
+        assert cluster.resolve(edge="edge-2") == ["virginia"]
+        assert cluster.get("edge-2", host=LEADER).status == 200
+    until_answered(cluster, "dublin", within_s=5, service=LEADER, edge="edge-2")
+
+
+@pytest.mark.parametrize(
+    ("edge_count", "unreachable", "for_s"),
+    [
+        pytest.param(1, ("redis", "dublin", "dublin-web-1"), 15, id="it is the only edge"),
+        pytest.param(2, ("redis", "dublin", "dublin-web-1"), 10, id="the partition is short"),
+        pytest.param(2, ("dublin", "dublin-web-1"), 15, id="it hears others"),
+        pytest.param(2, ("redis", "dublin-web-1"), 15, id="it reaches another region"),
+        pytest.param(
+            2, ("redis", "dublin", "dublin-web-1", "virginia-web-1"), 15, id="the leader is silent"
+        ),
+    ],
+)
+def test_17_an_edge_keeps_a_demoted_leader_if(new_cluster, edge_count, unreachable, for_s):
+    cluster = started(new_cluster(edge_count=edge_count), Feature.LEADER)
+    with cluster.partition("edge-1", *unreachable):
+        set_primary(cluster, "virginia", is_now=False)
+        assert answered(cluster, for_s, LEADER) == {"virginia"}
+
+
 def test_17_an_edge_that_never_saw_a_single_leader_answers_servfail(new_cluster):
     cluster = new_cluster()
     configure(cluster, [Feature.LEADER])

@@ -11,13 +11,17 @@ from collections.abc import Iterator, Mapping
 
 from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject, from_json, json_fields
+from gslb.config.files.zone_names import zone_of
 from gslb.control.health.models import SavedLeaders
 from gslb.control.health.problems.restrictions import unclear_leaders
 from gslb.control.health.responses import LeadersSection, ServiceLeader
 from gslb.control.health.service_monitor import ServiceMonitor
-from gslb.health.services.leadership import find_leader
+from gslb.control.plans.component import Plans
+from gslb.health.region_view import RegionHealth
+from gslb.health.services.leadership import find_leader, with_cut_off
 from gslb.model import Leadership, Plan, RegionStatus, Service, State, Status
 from gslb.model.problems import Problem
+from gslb.model.regions import family_of
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.steering.restrictions import follows_leader
@@ -31,8 +35,12 @@ class LeaderMonitor(Component):
     The leader follows from the results of the service's health check, which `checks` provides.
     """
 
-    def __init__(self, context: NodeContext, checks: ServiceMonitor) -> None:
+    def __init__(
+        self, context: NodeContext, plans: Plans, regions: RegionHealth, checks: ServiceMonitor
+    ) -> None:
         self._context = context
+        self._plans = plans
+        self._regions = regions
         self._checks = checks
         self._is_edge = context.role == "edge"
         self._leader_services: list[Service] = []
@@ -40,6 +48,8 @@ class LeaderMonitor(Component):
         self._tracked_services: list[Service] = []
         self._leaders: dict[str, Leadership] = {}  # by service
         self._saved: dict[str, str] = {}  # the leaders on disk, by service
+        # By service, since when this edge has reached nothing but the region of its last leader.
+        self._alone_since: dict[str, float] = {}
         context.directory.restore("leaders", self._restore)
 
     def _restore(self, document: JsonObject) -> None:
@@ -55,6 +65,9 @@ class LeaderMonitor(Component):
             for service in self._leader_services
             if self._is_edge or any(one.name == self._context.region for one in service.regions)
         ]
+        self._alone_since = {
+            name: at for name, at in self._alone_since.items() if name in plan.services
+        }
 
     def complete(self) -> bool:
         """Return whether all checks of these services have a result.
@@ -103,13 +116,14 @@ class LeaderMonitor(Component):
         return leaders
 
     def evaluate(
-        self, status: Status, overrides: Mapping[str, tuple[State, str]]
+        self, status: Status, overrides: Mapping[str, tuple[State, str]], now: float
     ) -> dict[str, Leadership]:
         """Return `Status.leaders`. A new leader is saved before any client is sent to it.
 
         Args:
             status: A Status to which the overrides have been applied.
             overrides: The forced states of regions, since a Status lacks this node's own.
+            now: The time on the monotonic clock.
         """
         by_service = {}
         for service in self._tracked_services:
@@ -125,7 +139,7 @@ class LeaderMonitor(Component):
             if is_replaced and self._checks.health.may_pass_unnoticed(name, last, leader.region):
                 reason = f"the check may still pass in {last}, which was the last single leader"
                 leader = Leadership(last, reason, leader.checks)
-            by_service[name] = leader
+            by_service[name] = self._with_cut_off(name, leader, now) if self._is_edge else leader
             if leader.region and leader.region != last:
                 text = f"the leader of {name} is {leader.region}"
                 if last:
@@ -145,6 +159,39 @@ class LeaderMonitor(Component):
             for name, leader in by_service.items()
             if not self._uncheckable(name, leader.checks)
         }
+
+    def _with_cut_off(self, service: str, leader: Leadership, now: float) -> Leadership:
+        """Apply `with_cut_off` if resolvers have another edge to ask, and log the changes."""
+        responding = {
+            name for name in leader.checks if self._checks.health.responds((service, name))
+        }
+        if responding - {leader.region} or self._regions.reaches_beyond(leader.region, now):
+            self._alone_since.pop(service, None)
+        elif self._has_other_name_servers(service):
+            alone_s = now - self._alone_since.setdefault(service, now)
+            leader = with_cut_off(leader, responding, alone_s)
+
+        was_cut_off = self._leaders.get(service, Leadership()).is_cut_off
+        if leader.is_cut_off and not was_cut_off:
+            text = f"this edge leaves {service} to the other edges"
+            emit(log, "leader", service, "cut off", text, reason=leader.reason)
+        elif was_cut_off and not leader.is_cut_off:
+            text = f"this edge answers for {service} again"
+            emit(log, "leader", service, "answering", text, level=logging.INFO)
+        return leader
+
+    def _has_other_name_servers(self, service: str) -> bool:
+        """Whether the zone has several name servers. Two names or families may be one edge."""
+        zones = self._plans.config.zones
+        zone = zone_of(service, zones)
+        if zone is None or len(zones[zone].nameservers) == 1:
+            return False
+        # The addresses of name servers outside the zone may be in another one.
+        with_glue = [zones[zone]] if any(zones[zone].nameservers.values()) else zones.values()
+        addresses = set[str]().union(
+            *(one for each in with_glue for one in each.nameservers.values())
+        )
+        return len(addresses) > len({family_of(address) for address in addresses})
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         if self._is_edge and not snapshot.is_starting:

@@ -9,8 +9,11 @@ can win, and an edge that sees nothing changes nothing.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from dataclasses import replace
 
 from gslb.model import Leadership, RegionStatus, State
+
+CUT_OFF_S = 10.0  # a busy node may send no probes and read no heartbeats for several seconds
 
 
 def find_leader(
@@ -43,6 +46,24 @@ def find_leader(
     if last in checks:
         return Leadership(last, f"{problem}; {last} was the last single leader", checks)
     return Leadership("", f"{problem}, and no leader was ever known", checks)
+
+
+def with_cut_off(leadership: Leadership, responding: Collection[str], alone_s: float) -> Leadership:
+    """Set `is_cut_off` if the last leader is a standby, and this edge can't learn of a successor.
+
+    Args:
+        leadership: The result of `find_leader`.
+        responding: The regions in which this edge's last check got a response, even a wrong one.
+        alone_s: For how long it has reached no other edge, and no region but the last leader.
+    """
+    is_standby = leadership.region in responding and not leadership.passing
+    if not is_standby or len(leadership.checks) == 1 or alone_s < CUT_OFF_S:
+        return leadership
+    reason = (
+        f"{leadership.region} is a standby now, and this edge reaches no other region or edge, "
+        "so it answers SERVFAIL"
+    )
+    return replace(leadership, reason=reason, is_cut_off=True)
 
 
 def possible_leaders(leadership: Leadership) -> list[str]:

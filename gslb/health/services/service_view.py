@@ -387,6 +387,11 @@ class ServiceHealth:
                 reason += f"; recovering after {observation.failure}"
         return states, reason
 
+    def responds(self, pair: Pair) -> bool:
+        """Whether this node's last check got a response, even a wrong one."""
+        observation = self.observations.get(self.shared.get(pair, pair))
+        return observation is not None and observation.ok is not None and observation.responded
+
     def is_out_of_reach(self, pair: Pair) -> bool:
         """Whether this node has tried a check, and seems to have no path to its target."""
         observation = self.observations.get(self.shared.get(pair, pair))

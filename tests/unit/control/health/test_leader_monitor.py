@@ -43,7 +43,7 @@ class Edge:
         self.plan, self.publisher = plans.plan, node.publisher
         regions = RegionMonitor(context, plans, self.publisher, members, lambda: None)
         self.checks = ServiceMonitor(context, plans, regions, members)
-        self.leaders = LeaderMonitor(context, self.checks)
+        self.leaders = LeaderMonitor(context, plans, regions.health, self.checks)
         control = OverrideControl(context, plans, self.publisher, members, lambda: None, dict)
         self.overrides = OverrideApi(
             context,
@@ -72,7 +72,9 @@ class Edge:
                     responded=ok is not None,
                 )
         status = Status(1, self.regions, services=self.checks.evaluate(self.regions, 1.0))
-        self.world = World(self.plan, replace(status, leaders=self.leaders.evaluate(status, {})))
+        self.world = World(
+            self.plan, replace(status, leaders=self.leaders.evaluate(status, {}, 1.0))
+        )
         self.publisher.status = self.world.status
         return self
 
