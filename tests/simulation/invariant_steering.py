@@ -368,6 +368,8 @@ def leaders_are_followed(scenario: Scenario, trace: Trace) -> Iterator[str]:
     for answer in trace.answers:
         if answer.service != LEADER or answer.at_s < WARM_UP_S:
             continue
+        if answer.rcode == "SERVFAIL" and _may_be_cut_off(faults, answer):
+            continue
         done = [step for step in switchovers if step.until_s <= answer.at_s + ANSWER_MAX_S]
         leaders = [FIRST_LEADER, *(step.host for step in done)]
         if done and _has_seen(faults, done[-1], answer):
@@ -375,6 +377,16 @@ def leaders_are_followed(scenario: Scenario, trace: Trace) -> Iterator[str]:
         leaders += _apparent_leaders(faults, answer)
         if len(answer.regions) != 1 or answer.regions[0] not in leaders:
             yield f"the leader is {' or '.join(leaders)}: {answer}"
+
+
+def _may_be_cut_off(faults: Faults, answer: Answer) -> bool:
+    """Return whether a leader has stepped down, and an edge may hear none of the other edges."""
+    others = set(faults.topology.edges) - {answer.edge}
+    if not others or not faults.during(OF_DATABASE, 0.0, answer.at_s):
+        return False
+    return not any(
+        faults.can_share(answer.edge, other, answer.at_s, answer.at_s) for other in others
+    )
 
 
 def _has_seen(faults: Faults, switchover: Step, answer: Answer) -> bool:

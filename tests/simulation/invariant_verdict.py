@@ -64,8 +64,9 @@ def verdict_of(status: ClusterResponse) -> Verdict:
 
 def verdicts_are_true(scenario: Scenario, trace: Trace) -> Iterator[str]:
     """The status neither hides nor invents an impact on clients."""
+    all_visits = sorted((*trace.visits, *trace.connected_visits), key=lambda visit: visit.at_s)
     for verdict in trace.verdicts:
-        for contradiction in (*_hidden(verdict, trace.visits), *_invented(verdict, trace.visits)):
+        for contradiction in (*_hidden(verdict, trace.visits), *_invented(verdict, all_visits)):
             yield f"{contradiction}: {verdict}"
 
 

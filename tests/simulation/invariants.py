@@ -15,6 +15,7 @@ from tests.simulation import (
     invariant_hosts,
     invariant_problems,
 )
+from tests.simulation.invariant_leader import standbys_get_no_requests
 from tests.simulation.invariant_limits import limits_spare_legitimate_clients
 from tests.simulation.invariant_steering import RESTARTS, STEERING_INVARIANTS, Faults
 from tests.simulation.invariant_verdict import verdicts_are_true
@@ -61,6 +62,7 @@ def no_exceptions(_: object, trace: Trace) -> Iterator[str]:
 INVARIANTS: tuple[Invariant, ...] = (
     no_exceptions,
     *STEERING_INVARIANTS,
+    standbys_get_no_requests,
     limits_spare_legitimate_clients,
     cluster_converges,
     verdicts_are_true,

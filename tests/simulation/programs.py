@@ -18,6 +18,7 @@ from aiohttp import web
 
 from gslb.admin.operators import fingerprint
 from gslb.config.files.zone_cache import ZoneCache
+from gslb.model import Leadership
 from gslb.model.identifiers import NodeId
 from gslb.node.control import Control
 from gslb.node.start import open_node
@@ -98,7 +99,7 @@ class Node(Program):
         self.restarts_in_place = False
         self._context: NodeContext | None = None
         self._stop = asyncio.Event()
-        self._control: Control
+        self._control: Control | None = None
         self._variables: contextvars.Context
 
     @property
@@ -139,6 +140,12 @@ class Node(Program):
         """Call a function as a part of the running node."""
         return self._variables.run(function)
 
+    def leader_of(self, service: str) -> str | None:
+        """Return the leader that control last gave to the workers. Unlike the API, this never blocks."""
+        if self._control is None:
+            return None
+        return self._control.publisher.status.leaders.get(service, Leadership()).region or None
+
     def hang_up(self) -> None:
         """Make the node reload, as SIGHUP does."""
         self.call(self._control.on_sighup)
@@ -164,6 +171,7 @@ class Server(Program):
         status: The status for all other paths.
         delay_s: How long each response takes.
         requests: The heads of the requests that it has received, including health checks.
+        on_request: Called with each of these, and the address that it came from.
     """
 
     port = HTTP_PORT
@@ -174,12 +182,15 @@ class Server(Program):
         self.status = 200
         self.delay_s = 0.0
         self.requests: list[str] = []
+        self.on_request: Callable[[str, str], None] | None = None
 
     async def main(self) -> None:
         await self._listen(partial(_ServerConnection, self), self.port)
 
     def receive(self, head: str, transport: asyncio.Transport) -> None:
         self.requests.append(head)
+        if self.on_request is not None:
+            self.on_request(head, transport.get_extra_info("peername")[0])
         self._respond(transport, self.statuses.get(head.split()[1], self.status), self.delay_s)
 
     def _respond(

@@ -22,6 +22,7 @@ from tests.simulation.clients import start_clients
 from tests.simulation.cluster import Cluster, address
 from tests.simulation.config_edits import use_node_keys
 from tests.simulation.faults import PRIMARY_PATH, database_of, injected, set_primary
+from tests.simulation.invariant_leader import ConnectedVisitors
 from tests.simulation.invariant_limits import leaks, measure_usage
 from tests.simulation.invariant_problems import observe_first_fault
 from tests.simulation.invariant_steering import RESTARTS
@@ -96,6 +97,8 @@ class Simulation:
             self._tasks.append(asyncio.create_task(ChangingClaims(cluster, scenario.seed).run()))
         cluster.start()
         self._tasks += start_clients(cluster, scenario.features)
+        if Feature.LEADER in scenario.features:
+            self._tasks.append(asyncio.create_task(ConnectedVisitors(cluster).run()))
         activities = [observe(cluster, scenario) for observe in OBSERVERS]
         for step in scenario.steps:
             if step.action in FAULTS:

@@ -7,8 +7,10 @@ from pathlib import Path
 import pytest
 
 from gslb.tools.demo.clients import NoAnswer
+from tests.simulation import simulation
 from tests.simulation.applications import VirtualHosts
 from tests.simulation.config_edits import remove_redis
+from tests.simulation.faults import PRIMARY_PATH, set_primary
 from tests.simulation.helpers import (
     FAILOVER_S,
     STARTUP_S,
@@ -21,6 +23,8 @@ from tests.simulation.helpers import (
     skip_time,
     start,
 )
+from tests.simulation.processes import clock
+from tests.simulation.trace import NEAREST
 from tests.support.config_file import parse
 
 GUIDE = Path(__file__).parents[2] / "docs/howto/leader.md"
@@ -127,6 +131,81 @@ def test_with_two_primaries_the_answer_survives_a_restart_until_the_operator_dec
 
     cluster.output("override", "force", "down", f"{DATABASE}@dublin")
     assert answer() == "virginia"
+
+
+def start_application(cluster):
+    """Make NEAREST a `leader` service whose check passes through the balancers. Virginia leads."""
+    check = {"type": "http", "path": PRIMARY_PATH, "expect": 200, "rise": 2}
+    simulation.configure(cluster, ())
+    cluster.file("gslb.yaml").update(f"services/{NEAREST}", steering=["leader"], check=check)
+    set_primary(cluster, "dublin", is_now=False)
+    cluster.start()
+    cluster.wait_ready()
+    cluster.until(lambda: cluster.get("dublin").body == b"virginia-web-1", FAILOVER_S)
+
+
+def assert_served_at_once(cluster, node, region):
+    began_s = clock.elapsed_s
+    assert cluster.get(node).body.decode() == f"{region}-web-1"
+    assert clock.elapsed_s - began_s < 1
+
+
+@pytest.mark.rule(27)
+def test_all_nodes_of_a_region_follow_a_switchover_and_an_override_without_redis(new_cluster):
+    cluster = new_cluster(servers_per_region=1, nodes_per_region=2)
+    start_application(cluster)
+    cluster.kill("redis")
+    set_primary(cluster, "virginia", is_now=False)
+    set_primary(cluster, "dublin", is_now=True)
+    cluster.wait(6)
+    for node in cluster.topology.expand("dublin", "virginia"):
+        assert_served_at_once(cluster, node, "dublin")
+
+    set_primary(cluster, "virginia", is_now=True)
+    cluster.wait(3)
+    assert_served_at_once(cluster, "virginia", "dublin")
+    for node in cluster.topology.expand("dublin", "virginia"):
+        cluster.output("override", "force", "down", "dublin", "--break-glass", on=node)
+    cluster.wait(1)
+    assert_served_at_once(cluster, "dublin", "virginia")
+
+
+def test_a_leader_that_no_other_node_reaches_delays_no_request(new_cluster):
+    cluster = new_cluster(servers_per_region=1)
+    start_application(cluster)
+    with cluster.partition("virginia", "dublin", "edge-1"):
+        cluster.wait(8)
+        assert node_status(cluster)["leaders"][NEAREST]["passing"] == []
+        assert_served_at_once(cluster, "virginia", "virginia")
+
+
+def test_a_standby_does_not_forward_a_grpc_check(new_cluster):
+    cluster = new_cluster(servers_per_region=1)
+    for region in cluster.topology.regions:
+        listener = {"address": "0.0.0.0:80", "http2": True}
+        cluster.file(f"{region}.yaml").update("balancer", listen=[listener])
+    # The servers don't speak gRPC, so this check of another service stands in for the leader's.
+    check = {"type": "grpc", "authority": NEAREST}
+    cluster.file("gslb.yaml").update(
+        "services", **{DATABASE: {"regions": ["dublin"], "check": check}}
+    )
+    start_application(cluster)
+    for server in cluster.servers.values():
+        server.requests.clear()
+    cluster.wait(3)
+    checked = [
+        name for name, server in cluster.servers.items() if "grpc.health" in str(server.requests)
+    ]
+    assert checked == ["dublin-web-1"]
+
+
+def test_a_drained_leader_delays_no_request(new_cluster):
+    cluster = new_cluster(servers_per_region=1)
+    start_application(cluster)
+    cluster.output("drain", "virginia", "--break-glass")
+    cluster.wait(5)
+    for node in ("dublin", "virginia"):
+        assert_served_at_once(cluster, node, "virginia")
 
 
 @pytest.mark.parametrize("was_off", [True, False], ids=["off", "paused"])

@@ -4,6 +4,7 @@ import json
 import subprocess
 import sys
 from dataclasses import asdict
+from itertools import groupby
 from pathlib import Path
 
 import pytest
@@ -90,6 +91,22 @@ def test_planned_work_of_all_kinds_is_accepted_and_sends_no_alert(new_cluster):
     assert regions_of_berlin(trace) == ["dublin", "virginia", "dublin"]
     assert regions_of_berlin(trace, LEADER) == ["virginia", "dublin"]
     assert trace.notifications == []
+
+
+@pytest.mark.rule(27)
+def test_open_connections_follow_a_switchover_and_the_way_back_without_redis(new_cluster):
+    trace = play(
+        new_cluster,
+        Step(Action.SWITCHOVER, "dublin", 20, 4),
+        Step(Action.KILL, "redis", 28, 14),
+        Step(Action.SWITCHOVER, "virginia", 32, 4),
+        features=(Feature.LEADER,),
+    )
+    assert {visit.status for visit in trace.connected_visits} == {200}
+    for node in ("dublin-a", "virginia-a"):
+        visits = (one for one in trace.connected_visits if one.node == node and one.at_s < 42)
+        regions = groupby(Topology().region_of(visit.server) for visit in visits)
+        assert [region for region, _ in regions] == ["virginia", "dublin", "virginia"]
 
 
 def test_a_node_that_was_dead_during_a_rollback_ends_with_the_same_configuration(new_cluster):

@@ -134,6 +134,25 @@ class Visit:
 
 
 @dataclass(frozen=True, slots=True)
+class KnownLeader:
+    """From `at_s` on, a region node has taken this region for the leader of LEADER, or none."""
+
+    at_s: float
+    node: str
+    region: str | None
+
+
+@dataclass(frozen=True, slots=True)
+class Arrival:
+    """A server has got a request for LEADER from a node. Its client sent it at `began_s`."""
+
+    at_s: float
+    began_s: float
+    node: str
+    server: str
+
+
+@dataclass(frozen=True, slots=True)
 class Command:
     """A command of gslb that the operator has run on the host of a node."""
 
@@ -219,6 +238,7 @@ class Trace:
         steps: The steps of the scenario as they were really played, in the order of their ends.
         confirmed_at_s: When the operator has signed the confirmation of each version.
         readiness: When IN_BOTH has become ready (True) or unready in Dublin.
+        connected_visits: Those for LEADER, by clients that ignore DNS and stay at one node.
         shares: When edge-1 was asked, and the share that it explained for the first region.
         log: The log lines of all nodes, and the steps of the scenario.
         exceptions: The tracebacks that nodes have logged.
@@ -234,6 +254,9 @@ class Trace:
     scopes: list[ScopeSample] = field(default_factory=list)
     limits: list[ReachedLimit] = field(default_factory=list)
     visits: list[Visit] = field(default_factory=list)
+    connected_visits: list[Visit] = field(default_factory=list)
+    known_leaders: list[KnownLeader] = field(default_factory=list)
+    arrivals: list[Arrival] = field(default_factory=list)
     requests: list[Request] = field(default_factory=list)
     shares: list[tuple[float, float]] = field(default_factory=list)
     verdicts: list[Verdict] = field(default_factory=list)

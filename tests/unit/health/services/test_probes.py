@@ -7,8 +7,8 @@ from gslb.health.checks.grpc import GrpcCheck
 from gslb.health.checks.http import HttpCheck
 from gslb.health.checks.tcp import TcpCheck
 from gslb.health.probe_options import ProbeOptions
-from gslb.health.services.probes import service_probe, shared
-from gslb.model import Location, Region, Service
+from gslb.health.services.probes import listener_address, service_probe, shared
+from gslb.model import Listener, Location, Region, Service
 
 
 def probe(
@@ -108,3 +108,19 @@ def test_the_region_must_serve_the_check_itself():
         False, "status 421: the region has no server for it"
     )
     assert check.evaluate(ProbeReply(204)).ok
+
+
+@pytest.mark.parametrize(
+    ("url", "listeners", "address"),
+    [
+        ("http://eu.test", [Listener("0.0.0.0:80"), Listener("[::]:80")], "127.0.0.1"),
+        ("http://eu.test", [Listener("[::]:80")], "::1"),
+        ("https://eu.test", [Listener("10.0.0.1:443", pool="web")], "10.0.0.1"),
+        ("http://eu.test", [Listener("10.0.0.1:80"), Listener("10.0.0.2:80")], None),
+        ("http://eu.test", [Listener("0.0.0.0:8080"), Listener("unix:/run/http.sock")], None),
+        ("http://eu.test", [Listener("0.0.0.0:80", proxy_networks=("10.0.0.0/8",))], None),
+        ("https://eu.test", [Listener("0.0.0.0:443")], None),
+    ],
+)
+def test_a_node_checks_its_own_listener_only_if_clients_reach_it_directly(url, listeners, address):
+    assert listener_address(url, listeners) == address
