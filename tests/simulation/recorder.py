@@ -262,7 +262,7 @@ class Recorder:
 
     def _fail(self) -> None:
         cluster = self._cluster
-        start_crowds(cluster, Crowd("dublin", 5, from_s=0))
+        start_crowds(cluster, Crowd("dublin", 5, from_s=0), Crowd("virginia", 2, from_s=0))
         cluster.wait(12)
         self._look()
         cluster.kill("watcher-1", "mumbai-web-2", "virginia-web-2")
