@@ -58,6 +58,7 @@ COMMANDS_BY_TASK = {
         ("drain", "overrides", "Send no new clients to a region or a server."),
         ("undrain", "overrides", "Let health checks decide again."),
         ("override", "overrides", "Force a region or server up or down, or change its weight."),
+        ("pause", "pause", "Let a service's requests wait while a command runs."),
         ("servers", "servers", "List and change a region's servers, and show their scaling."),
         ("drill", "drill", "Take a region out, and measure what clients see."),
     ),

@@ -127,6 +127,11 @@ class ProbeResult:
     lacks_route: bool = False
     took_s: float = 0.0
 
+    @property
+    def failed_while_running(self) -> bool:
+        """Whether the probe failed although the target is there, as when it lacks its database."""
+        return not self.ok and (self.excerpt is not None or self.may_be_overload)
+
 
 class Check(Protocol):
     """A kind of health check: a frozen dataclass whose fields are its options.

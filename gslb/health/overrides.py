@@ -1,4 +1,4 @@
-"""Overrides, which take precedence over health: drain, force up, force down, and weight.
+"""Overrides, which take precedence over health: drain, force up, force down, weight and pause.
 
 An override has a target, an author, a reason and an optional expiry. The target is `region`,
 `region/pool`, `region/pool/server` or `service@region`, and each part may contain `*` and `?`.
@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 from typing import Annotated
 
 from annotated_types import Ge, Le, MaxLen, Predicate
-from pydantic import AfterValidator, Strict
+from pydantic import AfterValidator, Strict, StringConstraints
 
 from gslb.common.lww_map import LwwMap, Stamp
 from gslb.common.patterns import wildcard_matcher
@@ -42,6 +42,12 @@ STATES = {"drain": State.DRAINING, "up": State.UP, "down": State.DOWN}
 # An action that sets a weight has this prefix, followed by a percentage or "auto".
 WEIGHT = "weight:"
 PERCENT_MAX = 1000
+
+# The actions of `gslb pause`, whose target is `service@*`. See control/overrides/pauses/.
+PAUSE = "pause"
+PAUSE_REMOVED = "pause:auto"
+PAUSE_MAX_S = 30
+PauseId = Annotated[str, StringConstraints(strict=True, max_length=16, pattern=r"^[0-9a-f]{16}$")]
 
 # The sessions of a draining region leave in this many groups. See `Override.session_share`.
 SESSION_STEPS = 20
@@ -103,7 +109,8 @@ def _weight_of(action: str) -> float | None:
 
 
 def _is_action(action: str) -> bool:
-    return action in {*STATES, "auto", f"{WEIGHT}auto"} or _weight_of(action) is not None
+    fixed = {*STATES, "auto", f"{WEIGHT}auto", PAUSE, PAUSE_REMOVED}
+    return action in fixed or _weight_of(action) is not None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -111,7 +118,9 @@ class ActiveOverride:
     """An override that is in effect."""
 
     target: str
-    action: Annotated[str, doc("`drain`, `up`, `down`, or a weight in percent such as `weight:50`")]
+    action: Annotated[
+        str, doc("`drain`, `up`, `down`, `pause`, or a weight in percent such as `weight:50`")
+    ]
     reason: str = ""
     author: str = ""
     origin_node: Annotated[str, doc("the node at which it was set")] = ""
@@ -146,6 +155,9 @@ class Override:
         since_ms: When it was set.
         hold_stamp: If it has replaced a hold for manual failback, the stamp of that.
         is_unconfirmed: It is a hold that only this edge has, and doesn't share: see `is_confirmed`.
+        pause_id: Set for PAUSE and its tombstone PAUSE_REMOVED. Each pause is an entry of its own,
+            so that one operator's steps never replace those of another.
+        is_resuming: The command of a pause has ended.
     """
 
     target: Annotated[str, Strict(), MaxLen(TARGET_MAX), AfterValidator(_canonical_target)]
@@ -159,9 +171,18 @@ class Override:
     since_ms: UnixMilliseconds = 0
     hold_stamp: EntryStamp | None = None
     is_unconfirmed: Annotated[bool, Strict()] = False
+    pause_id: PauseId | None = None
+    is_resuming: Annotated[bool, Strict()] = False
+
+    def __post_init__(self) -> None:
+        # The key of a region can't sign for the region `*`, and so can't pause the others.
+        is_pause = self.action in {PAUSE, PAUSE_REMOVED}
+        is_complete = self.pause_id and self.expires_ms and self.target.endswith("@*")
+        if (is_pause or self.pause_id) and not (is_pause and is_complete):
+            raise ValueError("a pause needs an id, an expiry and the target service@*")
 
     def is_active(self, now_ms: int) -> bool:
-        is_tombstone = self.action not in STATES and self.weight is None
+        is_tombstone = self.action not in STATES and self.action != PAUSE and self.weight is None
         has_expired = 0 < self.expires_ms <= now_ms
         return not is_tombstone and not has_expired
 
@@ -207,9 +228,9 @@ class Override:
         return _weight_of(self.action)
 
     @property
-    def key(self) -> tuple[str, bool]:
-        """The target, and whether this override is about its weight."""
-        return self.target, self.action.startswith(WEIGHT)
+    def key(self) -> tuple[str, str | bool]:
+        """The target, with the id of a pause, or else whether this is about its weight."""
+        return self.target, self.pause_id or self.action.startswith(WEIGHT)
 
     @property
     def text(self) -> str:
@@ -249,14 +270,14 @@ class Override:
 _OVERRIDE = ReportType[Override | None](Override, default=None)
 
 
-def _group_of(override: Override) -> tuple[str, bool, bool]:
+def _group_of(override: Override) -> tuple[str, bool, bool, bool]:
     """Return the region and the kind of the target.
 
     A deployment that drains a thousand servers one by one must not displace the removal of a
     region's drain, and the key of one region must not displace anything of another.
     """
     target = override.parsed_target
-    return target.region, bool(target.pool), bool(target.service)
+    return target.region, bool(target.pool), bool(target.service), bool(override.pause_id)
 
 
 class Overrides(LwwMap[Override]):
@@ -308,15 +329,34 @@ class Overrides(LwwMap[Override]):
             hold_stamp=hold_stamp,
             is_unconfirmed=is_unconfirmed,
         )
+        self.add(override, now_ms)
+        return override
 
+    def add(self, override: Override, now_ms: int) -> None:
+        """Store an override of this node. Raises ValueError if there are too many."""
         # A hold protects data, and nobody is there to make room for it.
         if not self.put(override, now_ms, may_displace=override.is_hold):
             raise ValueError(
                 f"there are {OVERRIDES_MAX} overrides already: remove one first, see `gslb status`"
             )
-        return override
+
+    def _to_local_clock(self, entry: Override, ahead_ms: int) -> Override:
+        """A delayed report makes its times seem later, which must not extend a known pause."""
+        entry = super()._to_local_clock(entry, ahead_ms)
+        known = self.entries.get(entry.key)
+        if entry.pause_id and known is not None:
+            return replace(entry, expires_ms=min(entry.expires_ms, known.expires_ms))
+        return entry
 
     # Queries
+
+    def pauses(self, now_ms: int) -> dict[str, Override]:
+        """Return the pauses that haven't expired, by id. This includes the removed ones."""
+        return {
+            override.pause_id: override
+            for override in self.entries.values()
+            if override.pause_id and 0 < override.expires_ms - now_ms <= PAUSE_MAX_S * 1000
+        }
 
     def states(self, now_ms: int) -> list[Override]:
         """Return the active overrides that drain a target, or force it up or down."""

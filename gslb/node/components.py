@@ -50,6 +50,8 @@ from gslb.control.overrides.component import OverrideControl
 from gslb.control.overrides.drain_cost_api import DrainCosts
 from gslb.control.overrides.drain_progress import DrainProgress
 from gslb.control.overrides.failback_monitor import FailbackMonitor
+from gslb.control.overrides.pauses.api import PauseApi
+from gslb.control.overrides.pauses.component import PauseControl
 from gslb.control.overrides.previews import OverridePreviews
 from gslb.control.plans.component import Plans
 from gslb.control.plans.prefix_tables import PrefixTables
@@ -174,6 +176,8 @@ class Components:
             self.overrides,
             self.failback,
             self._override_api,
+            self.pauses,
+            PauseApi(context, plans, self.members, self.overrides),
             # Health
             self.capacity,
             self.spillover,
@@ -297,6 +301,9 @@ class Components:
             context, plans, members, self.overrides, self.regions.health
         )
         self.drain = DrainProgress(context, plans, publisher, members)
+        self.pauses = PauseControl(
+            context, publisher, members, self.overrides.overrides, self.servers, self.services
+        )
         self._precheck = ServerPreCheck(context, plans, publisher, self.prober)
         self.signing = ZoneSigning(
             context,

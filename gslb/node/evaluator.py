@@ -175,6 +175,7 @@ class StatusEvaluator:
             leaders=components.leaders.evaluate(status, overrides.regions(), now),
             geo_missing=components.plans.config.geo.database is not None and plan.geo is None,
         )
+        status = replace(status, paused=components.pauses.evaluate(status, now))
         is_isolated = components.regions.health.isolated
         self._observe_claims(status.claims)
         components.updates.observe(

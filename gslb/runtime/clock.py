@@ -73,6 +73,11 @@ class NodeClock:
         return self.now_ms(), int(mark.now_ms + max(0.0, elapsed_s) * 1000)
 
 
+def has_rebooted(saved: Mapping[str, object]) -> bool:
+    """Return whether a file with a `mark` is from an earlier boot of the host."""
+    return from_json(ClockMark, saved.get("clock")).boot != boot_id()
+
+
 def boot_id() -> str:
     """Return the id of the host's current boot, at which its monotonic clock began."""
     try:

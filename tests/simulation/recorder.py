@@ -253,6 +253,7 @@ class Recorder:
         self._run("alerts silence", "error_rate")
         self._run("alerts unsilence", "error_rate")
         self._run("alerts silence", "latency --for 1d --reason test")
+        self._run("pause", f"shop.{ZONE} true")
         self._run("override force", "up virginia")
         self._run("drain --dry-run", "virginia")
         self._run("drain", "virginia --break-glass")

@@ -97,6 +97,18 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
         "summary": {"version": "0.3.0", "configuration": "0a1b2c"},
         "stopped_by": "ada",
         "drained": False,
+        "pauses": {
+            "0123456789abcdef": {
+                "state": "resuming",
+                "since_ms": now_ms,
+                "in_flight": 0,
+                "old_workers": 0,
+                "waited": 12,
+                "unanswered": 11,
+                "failed": 1,
+                "longest_wait_s": 2.5,
+            }
+        },
         "health_changed_ms": now_ms,
         "problems": [
             [

@@ -158,7 +158,7 @@ export const sentence = (text) => text && `${text}.`;
 export const problemNotice = (problem) =>
   notice(problem.level, sentence(problem.text), ` Since ${timestamp(problem.since_unix_s)}.`);
 
-const ACTION_LABELS = { drain: "draining", down: "forced down", up: "forced up" };
+const ACTION_LABELS = { drain: "draining", down: "forced down", up: "forced up", pause: "paused" };
 
 export const actionLabel = (action) =>
   ACTION_LABELS[action] || `weight ${action.replace("weight:", "")} %`;
@@ -183,7 +183,7 @@ function overrideItem(override) {
         override.health && `; health checks: ${override.health}`,
       ),
     ),
-    link(overrideUrl("auto", override.target), "End…", ".button"),
+    override.action !== "pause" && link(overrideUrl("auto", override.target), "End…", ".button"),
   );
 }
 

@@ -137,6 +137,7 @@ class ServerMonitor(Component):
         self._overrides: Mapping[str, tuple[State, str]] = {}
         self._balancer: Balancer | None = None
         self._state_changes = StateChanges()
+        self.paused: Collection[str] = ()  # the pools that may lack a database: see PauseControl
 
     def restore(self, saved: SavedServers, *, is_recent: bool) -> None:
         """Continue with the `saved_state` of the last run. Call this before `configure`.
@@ -253,6 +254,9 @@ class ServerMonitor(Component):
         watched.has_passed |= probe.ok
         has_connected = probe.round_trip_s is not None
         watched.accepts = has_connected or not watched.is_checked_directly
+        if self._is_expected(str(key), probe):
+            watched.reason = f"{probe.reason}; ignored because of a pause"
+            return
         is_excused = self._is_excused(str(key), probe, now)
         watched.was_refused = is_excused and probe.excerpt is not None
         if is_excused:
@@ -268,6 +272,13 @@ class ServerMonitor(Component):
         # A primary that has yet to reach `rise` must not appear as a standby meanwhile.
         if watched.liveness is not None and not watched.tracker.recovering:
             watched.liveness.observe(probe.excerpt is not None, now)
+
+    def _is_expected(self, key: str, probe: ProbeResult) -> bool:
+        """Return whether to ignore a failed check because the server's service is paused."""
+        watched = self._watched[key]
+        if not probe.failed_while_running or watched.is_strict or watched.state is not State.UP:
+            return False
+        return ServerKey.parse(key).pool in self.paused
 
     def _is_excused(self, key: str, probe: ProbeResult, now: float) -> bool:
         """Return whether to ignore a failed check because the server's pool is busy."""
@@ -334,6 +345,15 @@ class ServerMonitor(Component):
         passing = sum(self._state_of(key) is not State.DOWN for key in keys)
         is_tcp = pool.name in self._balancer.tcp_pools
         return count_primaries(passing, len(pool.servers), is_tcp=is_tcp)
+
+    def recheck_primary(self, pool: Pool, since: float) -> bool:
+        """Probe a pool now. Return whether the checks begun after `since` confirm its one primary."""
+        keys = self._watched.keys() & {str(ServerKey(pool.name, one.id)) for one in pool.servers}
+        self.probes.hurry(keys)
+        up = {key for key in keys if self._state_of(key) is not State.DOWN}
+        forced_down = {key for key, (state, _) in self._overrides.items() if state is State.DOWN}
+        passing = self.probes.passing_since(keys - forced_down, since)
+        return passing == up and self.primaries(pool) is Primaries.ONE
 
     def fail_open(self) -> dict[str, bool]:
         """Return `Status.fail_open`, for the overrides of the last `evaluate`."""
@@ -423,6 +443,8 @@ class ServerMonitor(Component):
         pools = [pool for pool in self._balancer.pools.values() if pool.role]
         rows = self.rows() if pools else {}
         for pool in pools:
+            if pool.name in self.paused:
+                continue
             servers = of_pool(pool.name, rows)
             # A server whose first checks are still running may turn out to be the primary.
             if all(row.state is not State.UNKNOWN for row in servers.values()):

@@ -11,7 +11,7 @@ from __future__ import annotations
 import logging
 import math
 import time
-from collections.abc import Hashable, Iterator, Mapping
+from collections.abc import Collection, Hashable, Iterator, Mapping
 from dataclasses import replace
 from typing import cast
 from urllib.parse import urlsplit
@@ -35,7 +35,7 @@ from gslb.health.services.probes import Pair, ServiceProbe, listener_address, se
 from gslb.health.services.reports import SERVICE_CHECKS
 from gslb.health.services.service_view import ServiceHealth
 from gslb.health.uptimes import LostRegions
-from gslb.model import Plan, Region, RegionAddresses, RegionStatus, ServerTls, State
+from gslb.model import Leadership, Plan, Region, RegionAddresses, RegionStatus, ServerTls, State
 from gslb.model.identifiers import OverrideTarget, service_key
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
@@ -72,6 +72,7 @@ class ServiceMonitor(Component):
         self.health = ServiceHealth(context.node, regions.health.vantage)
         self.probes = Probes(self._record_result, self._is_changing, rate_max=RATE_MAX, probe=probe)
         self._configured_probes: dict[Pair, ServiceProbe] = {}
+        self._target_keys: Collection[Hashable] = ()
         self._reachable: dict[str, tuple[str, ...]] = {}  # by region
         self.addresses = AddressMonitor(
             regions.health, members, SERVICE_ADDRESSES, regions.addresses.reach, lambda: None
@@ -82,6 +83,7 @@ class ServiceMonitor(Component):
         # Detects the recovery of a `service@region`, for the setting `failback`.
         self._outages = LostRegions()
         self._region_down_at: dict[str, float] = {}  # within RECOVERY_S
+        self.paused: Collection[str] = ()  # the services that may lack a database: see PauseControl
 
     def configure(self, plan: Plan) -> None:
         self.health.vantage = self._regions.health.vantage
@@ -160,6 +162,7 @@ class ServiceMonitor(Component):
                 for address in probe.addresses.all:
                     key = (*pair, address) if len(probe.addresses.all) > 1 else pair
                     targets[key] = replace(target, addresses=(address,))
+        self._target_keys = tuple(targets)
         self.probes.set_targets(targets)
 
     def _destinations(self, region: Region) -> tuple[str, ...]:
@@ -191,6 +194,8 @@ class ServiceMonitor(Component):
         pair, address = self._split(key)
         _, region = pair
         observation = self.health.observations[pair]
+        if self._is_expected(pair, probe):
+            return
         if address:
             targets = self.addresses.targets[service_key(*pair)]
             result = targets.record_probe(address, probe, now)
@@ -205,6 +210,28 @@ class ServiceMonitor(Component):
         responded = probe.ok or probe.excerpt is not None
         if self.health.record_probe(pair, probe.ok, probe.reason, now, responded=responded):
             self._has_new_results = True
+
+    def _is_expected(self, pair: Pair, probe: ProbeResult) -> bool:
+        """Return whether to ignore a failed check because of a pause. That of a leader counts."""
+        is_down = self.health.observations[pair].tracker.state is State.DOWN
+        if is_down or not probe.failed_while_running:
+            return False
+        _, region = pair
+        services = (name for name in self.paused if name in self._regions.failover_services)
+        return any(self.health.shared.get((name, region)) == pair for name in services)
+
+    def recheck_leader(self, service: str, leader: Leadership, since: float) -> bool:
+        """Probe a service now. Return whether the checks begun after `since` confirm `leader`."""
+        is_confirmed = leader.passing == [leader.region]
+        for region in leader.checks:
+            pair = self.health.shared[service, region]
+            keys = {key for key in self._target_keys if self._split(key)[0] == pair}
+            self.probes.hurry(keys)
+            passing = self.probes.passing_since(keys, since)
+            agrees = passing is not None and bool(passing) == (region == leader.region)
+            # Where this node has no path, it can only go by the votes of others.
+            is_confirmed &= agrees or self.health.is_out_of_reach(pair)
+        return is_confirmed
 
     def _is_changing(self, key: Hashable) -> bool:
         pair, address = self._split(key)

@@ -27,10 +27,11 @@ from gslb.control.overrides.models import DRAINED, OVERRIDES, OverrideRequest, O
 from gslb.control.overrides.problems import forced_up, forgotten_overrides
 from gslb.control.plans.component import Plans
 from gslb.errors import ChangeRefused
-from gslb.health.overrides import FAILBACK, STATES, Override, Overrides, matches
+from gslb.health.overrides import FAILBACK, PAUSE_REMOVED, STATES, Override, Overrides, matches
 from gslb.model import Factor, OverrideTarget, RegionStatus, ServerKey, State
 from gslb.model.problems import Problem
 from gslb.model.steering import Claims
+from gslb.runtime.clock import has_rebooted
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
@@ -83,6 +84,11 @@ class OverrideControl(Component):
 
     def _restore(self, saved: JsonObject) -> None:
         self.overrides.restore(saved.get("overrides", ()), *self._context.clock.resume(saved))
+        if saved and has_rebooted(saved):
+            # Only the time of day could tell what is left of a pause, and it may have been set back.
+            for key, override in self.overrides.entries.items():
+                if override.pause_id:
+                    self.overrides.entries[key] = replace(override, expires_ms=1)
 
     # Changes
 
@@ -133,6 +139,17 @@ class OverrideControl(Component):
             self._release_holds_in(str(target), author)
         self._save()
         self._evaluate()  # the operator's override counts at once
+
+    def apply_pause(self, override: Override) -> None:
+        """Like `apply`, for a step of a pause that PauseApi has checked."""
+        try:
+            self.overrides.add(override, self._context.now_ms())
+        except ValueError as error:
+            raise ChangeRefused(str(error), 409, "service") from None
+        if override.action == PAUSE_REMOVED or not override.is_resuming:
+            self._emit_change(override, "")
+        self._save()
+        self._evaluate()
 
     def _release_holds_in(self, region: str, author: str) -> None:
         """End the holds of single services. A service's check often fails before its region does."""
@@ -259,8 +276,9 @@ class OverrideControl(Component):
         return self.overrides.merge_entries(member.get(OVERRIDES), now_ms, now_ms + member.ahead_ms)
 
     def report(self) -> Mapping[str, object]:
-        if self.overrides.entries != self._report_cache[0]:
-            self._report_cache = dict(self.overrides.entries), [*map(json_fields, self._shared())]
+        inputs = dict(self.overrides.entries), self.overrides.pauses(self._context.now_ms())
+        if inputs != self._report_cache[0]:
+            self._report_cache = inputs, [*map(json_fields, self._shared())]
         _, rows = self._report_cache
         return {OVERRIDES.name: rows} if rows else {}
 
@@ -273,6 +291,8 @@ class OverrideControl(Component):
         context = self._context
         now_ms = context.now_ms()
         for position, override in enumerate(self.overrides.newest_first()):
+            if override.pause_id and override.expires_ms <= now_ms:
+                continue  # it has expired at every node, so none needs its tombstone
             _, _, origin = override.stamp
             is_own = origin == context.node or matches(
                 override.parsed_target.region, context.region

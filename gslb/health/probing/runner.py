@@ -15,7 +15,7 @@ import math
 import random
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable, Collection, Hashable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Collection, Hashable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import NamedTuple
@@ -227,6 +227,17 @@ class ProbeRunner:
         for key, watch in self._watches.items():
             for ok, count in watch.results.items():
                 yield key, ok, count
+
+    def passing_since(self, keys: Iterable[Hashable], since: float) -> set[Hashable] | None:
+        """Return the keys whose last probe passed; None unless all those began after `since`."""
+        passing = set()
+        for key in keys:
+            group = self._watches[key].group
+            if group.last_result is None or group.ended_at - group.last_result.took_s < since:
+                return None
+            if group.last_result.ok:
+                passing.add(key)
+        return passing
 
     def undecided(self) -> Iterator[str]:
         """Yield the names of the targets that have no result yet, or whose state is changing."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Container, Hashable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from statistics import median_high
@@ -98,11 +98,11 @@ def past_overrides(
         active: The targets that have an override now.
     """
     overrides: list[PastOverride] = []
-    latest: dict[tuple[str, bool], int] = {}  # the index of each target's last state or weight
-    recorded_by: dict[tuple[str, bool], set[str]] = {}  # the nodes that have an event for it
+    latest: dict[Hashable, int] = {}  # the index of each target's last state, weight or pause
+    recorded_by: dict[Hashable, set[str]] = {}  # the nodes that have an event for it
     for event in sorted(events, key=lambda event: event.at):
         at_s = event.at
-        key = (event.subject, event.state.startswith("weight"))
+        key = (event.subject, event.state.startswith("weight"), event.state.startswith("pause"))
         override = PastOverride(
             target=event.subject,
             action=event.state,

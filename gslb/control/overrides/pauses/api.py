@@ -1,0 +1,133 @@
+"""The endpoints of `gslb pause`. Only edges answer, because only they may speak for all regions."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import replace
+
+from gslb.admin.handlers import Operations
+from gslb.control.cluster.members import Member, Members
+from gslb.control.overrides.component import OverrideControl
+from gslb.control.overrides.pauses.models import PAUSES, PausedNode, PauseRequest, PauseResponse
+from gslb.control.plans.component import Plans
+from gslb.control.problems.traffic.models import TRAFFIC, TrafficReport
+from gslb.errors import ChangeRefused, UnknownName
+from gslb.health.overrides import PAUSE, PAUSE_MAX_S, PAUSE_REMOVED, TEXT_MAX, Override
+from gslb.model import Service, service_key
+from gslb.model.balancing import Queue
+from gslb.runtime.component import Component
+from gslb.runtime.context import NodeContext
+
+
+class PauseApi(Component):
+    """Turns the steps of a pause into overrides, and collects the reports of the region nodes."""
+
+    def __init__(
+        self, context: NodeContext, plans: Plans, members: Members, control: OverrideControl
+    ) -> None:
+        self._context = context
+        self._plans = plans
+        self._members = members
+        self._control = control
+
+    def add_routes(self, api: Operations) -> None:
+        api.get("/pauses/{service}/{pause_id}", "Show the progress of a pause", self._progress)
+        api.change("POST", "/pauses", "Pause or resume a service", self._apply, self._preview)
+
+    def _service(self, name: str) -> Service:
+        if self._context.region:
+            raise ChangeRefused("only an edge can pause a service", 404, "service")
+        plan = self._plans.plan
+        services = {key: service for key, service in plan.services.items() if not service.home}
+        service = services.get(plan.service_of(name.lower()))
+        if service is None:
+            raise ChangeRefused(str(UnknownName("service", name, services)), 404, "service")
+        # One team's name must not stand for those of all teams.
+        if service.takes_claims and service.name != name:
+            raise ChangeRefused(f"only all of {service.name} can be paused", 400, "service")
+        return service
+
+    # Changes
+
+    def _preview(self, body: PauseRequest) -> PauseResponse:
+        self._next_override(body)
+        return self._progress(body.service, body.id)
+
+    def _apply(self, body: PauseRequest) -> PauseResponse:
+        if override := self._next_override(body):
+            self._control.apply_pause(override)
+        return self._progress(body.service, body.id)
+
+    def _next_override(self, body: PauseRequest) -> Override | None:
+        """Return the override after a step, or None if that changes nothing."""
+        overrides = self._control.overrides
+        now_ms = self._context.now_ms()
+        target = service_key(self._service(body.service).name, "*")
+        author = body.author[:TEXT_MAX] or "anonymous"
+        current = overrides.entries.get((target, body.id))
+        if current is None:
+            if body.action != "pause":
+                raise ChangeRefused(f"{self._context.node} doesn't know this pause", 404, "id")
+            self._check_start(target, now_ms)
+            return Override(
+                target=target,
+                action=PAUSE,
+                reason=body.reason,
+                author=author,
+                stamp=overrides.tick(now_ms),
+                expires_ms=now_ms + PAUSE_MAX_S * 1000,
+                since_ms=now_ms,
+                pause_id=body.id,
+            )
+        if body.action == "pause" or not current.is_active(now_ms):
+            return None
+        current = replace(current, stamp=overrides.tick(now_ms))
+        if body.action == "resume":
+            return None if current.is_resuming else replace(current, is_resuming=True)
+        return replace(current, action=PAUSE_REMOVED, author=author, since_ms=now_ms)
+
+    def _check_start(self, target: str, now_ms: int) -> None:
+        members = self._members
+        if not members.is_connected:
+            message = f"no Redis connects {members.node} with the regions, so it can't pause them"
+            raise ChangeRefused(message, 503, "service")
+        if not members.knows_enough(time.monotonic()):
+            message = f"{members.node} may not know all nodes yet: try again in a few seconds"
+            raise ChangeRefused(message, 503, "service")
+        for other in self._control.overrides.pauses(now_ms).values():
+            if other.target == target and other.is_active(now_ms):
+                left_s = (other.expires_ms - now_ms) / 1000
+                message = f"the service is already paused, for up to {left_s:.0f} s: {other.text}"
+                raise ChangeRefused(message, 409, "service")
+
+    # Progress
+
+    def _progress(self, service: str, pause_id: str) -> PauseResponse:
+        paused = self._service(service)
+        regions = (region.name for region in paused.regions)
+        return PauseResponse({name: self._nodes(name, paused.name, pause_id) for name in regions})
+
+    def _nodes(self, region: str, service: str, pause_id: str) -> dict[str, PausedNode] | None:
+        """Return the nodes of a region. A silent one may still serve, unless it was stopped."""
+        balancer = self._plans.config.balancers.get(region)
+        if balancer is None:
+            return None
+        now = time.monotonic()
+        queue_size = min((pool.queue or Queue()).size for pool in balancer.pools.values())
+        return {
+            member.node: PausedNode(
+                is_reporting=member.is_alive(now),
+                queue_full_in_s=_queue_full_in_s(member, service, queue_size),
+                progress=member.get(PAUSES).get(pause_id),
+            )
+            for member in self._members.known.values()
+            if member.region == region and (member.is_alive(now) or not member.has_left)
+        }
+
+
+def _queue_full_in_s(member: Member, service: str, queue_size: int) -> float | None:
+    traffic = member.get(TRAFFIC) or TrafficReport()
+    rates = [row.requests_per_s for row in traffic.services or () if row.service == service]
+    rates += [row.requests_per_s for row in traffic.forwarded if row.service == service]
+    rate = round(max(rates, default=0.0), 3)
+    return round(queue_size / rate, 1) if rate else None

@@ -1,0 +1,173 @@
+"""Applies the overrides of `gslb pause` at one node, and reports its progress to the edges."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping
+
+from gslb.balancer.routing.pool_services import PoolServices
+from gslb.common.events import emit
+from gslb.common.json_documents import json_fields
+from gslb.control.cluster.members import Members
+from gslb.control.health.server_monitor import ServerMonitor
+from gslb.control.health.service_monitor import ServiceMonitor
+from gslb.control.overrides.pauses.models import PAUSES
+from gslb.control.overrides.pauses.node_pause import NodePause
+from gslb.health.overrides import OVERRIDES_MAX, Override, Overrides
+from gslb.health.primaries import Primaries
+from gslb.model import Plan, Pool, Status
+from gslb.model.pauses import Pause
+from gslb.runtime.component import Component
+from gslb.runtime.context import NodeContext
+from gslb.runtime.messages import PauseProgress
+from gslb.runtime.publisher import Publisher
+
+# Failed checks are expected for this time after a pause, while the old primary restarts as a standby.
+GRACE_MS = 10_000
+REPORTED_S = 60.0  # how long after its expiry a pause stays in the node's report
+
+log = logging.getLogger("gslb.overrides")
+
+
+class PauseControl(Component):
+    """Decides which services are paused at this node, and tells the monitors to expect failures."""
+
+    def __init__(
+        self,
+        context: NodeContext,
+        publisher: Publisher,
+        members: Members,
+        overrides: Overrides,
+        servers: ServerMonitor,
+        services: ServiceMonitor,
+    ) -> None:
+        self._context = context
+        self._members = members
+        self._overrides = overrides
+        self._servers = servers
+        self._services = services
+        self._plan: Plan
+        self._pool_services: PoolServices | None = None  # built when a pause needs it
+        self._pauses: dict[str, NodePause] = {}  # by id, the oldest first
+        publisher.on(PauseProgress, self._record_progress)
+        publisher.on_lost(self._forget_worker)
+
+    def configure(self, plan: Plan) -> None:
+        self._plan = plan
+        self._pool_services = None
+
+    def _routing(self) -> PoolServices:
+        self._pool_services = self._pool_services or PoolServices(self._plan)
+        return self._pool_services
+
+    def _pools_of(self, service: str) -> list[Pool]:
+        """Return the pools of a service's routes, and the primaries that it may reach over TCP."""
+        balancer = self._plan.balancer
+        if balancer is None or service not in self._routing().local:
+            return []
+        return [
+            pool
+            for name, pool in balancer.pools.items()
+            if service in self._routing().by_pool[name]
+            or (pool.role and name in balancer.tcp_pools)
+        ]
+
+    def _running(self) -> dict[str, NodePause]:
+        return {key: pause for key, pause in self._pauses.items() if pause.outcome is None}
+
+    # Evaluation
+
+    def evaluate(self, status: Status, now: float) -> dict[str, Pause]:
+        """Return `Status.paused` for a Status that already has its servers and leaders."""
+        now_ms = self._context.now_ms()
+        overrides = self._overrides.pauses(now_ms)
+        disturbed = {
+            override.parsed_target.service
+            for override in overrides.values()
+            if override.is_active(now_ms)
+            or (override.is_resuming and now_ms - override.since_ms < GRACE_MS)
+        }
+        self._services.paused = disturbed
+        self._servers.paused = {pool.name for name in disturbed for pool in self._pools_of(name)}
+
+        for key, override in overrides.items():
+            if override.is_active(now_ms) and key not in self._pauses:
+                self._begin(key, override, now)
+        for pause in self._running().values():
+            self._advance(pause, status, now)
+        self._pauses = {
+            key: pause
+            for key, pause in list(self._pauses.items())[-OVERRIDES_MAX:]
+            if now < pause.expires_at + REPORTED_S
+        }
+        return {one.service: Pause(key, one.expires_at) for key, one in self._running().items()}
+
+    def _begin(self, key: str, override: Override, now: float) -> None:
+        service = override.parsed_target.service
+        balancer = self._plan.balancer
+        if balancer is None or service not in self._routing().local:
+            return
+        # Two edges may each have accepted a pause. Confirming one at a time lets one command run.
+        if any(other.service == service for other in self._running().values()):
+            return
+
+        # A TCP pool that has no primary now may well belong to another application.
+        pools = [
+            pool.name
+            for pool in self._pools_of(service)
+            if pool.role
+            if pool.name not in balancer.tcp_pools
+            or self._servers.primaries(pool) is not Primaries.NONE
+        ]
+        now_ms = self._context.now_ms()
+        expires_at = now + (override.expires_ms - now_ms) / 1000
+        self._pauses[key] = NodePause(override, now_ms, expires_at, pools)
+        log.info("new requests for %s wait: %s", service, override.text)
+
+    def _advance(self, pause: NodePause, status: Status, now: float) -> None:
+        pause.follow(self._overrides.entries.get(pause.override.key), now)
+        since = pause.command_ended_at
+        if pause.outcome is None and since is not None and self._has_primary(pause, status, since):
+            pause.outcome = "resumed"
+        if pause.outcome is not None:
+            text = f"the pause of {pause.service} has ended: {pause.outcome.replace('_', ' ')}"
+            level = logging.WARNING if now >= pause.expires_at else logging.INFO
+            emit(log, "pause", pause.service, pause.outcome, text, level=level)
+            self._members.own_changed.send()
+
+    def _has_primary(self, pause: NodePause, status: Status, since: float) -> bool:
+        """Whether `status` routes to exactly the primaries that checks found after the command.
+
+        Neither is enough alone. Because of `rise`, `fall` and the votes of other nodes, the Status
+        keeps the old primary for some time after the first check has found the new one.
+        """
+        leader = status.leaders.get(pause.service)
+        pools = [pool for pool in self._pools_of(pause.service) if pool.name in pause.primary_pools]
+        results = [self._servers.recheck_primary(pool, since) for pool in pools]
+        if leader is not None:
+            results.append(self._services.recheck_leader(pause.service, leader, since))
+        return all(results)
+
+    # Progress
+
+    def _record_progress(self, slot: int, progress: PauseProgress) -> None:
+        if pause := self._pauses.get(progress.id):
+            pause.counts[slot] = progress.counts
+            if pause.outcome is None:
+                self._members.own_changed.send()
+
+    def _forget_worker(self, slot: int) -> None:
+        for pause in self._running().values():
+            pause.counts.pop(slot, None)
+            pause.since_ms = self._context.now_ms()
+
+    def report(self) -> Mapping[str, object]:
+        if not self._pauses:
+            return {}
+        workers = len(self._context.scoreboard.workers)
+        old_workers = len(self._context.scoreboard.old_workers.rows())
+        reports = {
+            key: json_fields(pause.report(workers, old_workers))
+            for key, pause in self._pauses.items()
+        }
+        return {PAUSES.name: reports}

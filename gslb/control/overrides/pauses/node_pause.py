@@ -1,0 +1,74 @@
+"""The states of a pause at one region node.
+
+    pausing ──► paused ──► resuming ──► resumed
+       └──────────┴► expired   └► no_primary
+
+Requests wait in the first three. A node is `paused` once no worker has a request in flight, and
+`resuming` from the end of the operator's command until it has found the primary. It goes to the
+lower row when the time is up, and to `cancelled` if the override is removed early. A pause that has
+ended never begins again, whatever arrives later.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import dataclass, field
+
+from gslb.control.overrides.pauses.models import PauseReport, PauseState
+from gslb.health.overrides import PAUSE, Override
+from gslb.model.pauses import PauseCounts
+
+
+@dataclass(slots=True)
+class NodePause:
+    """One pause at one region node. Times that end in `_at` are on the monotonic clock.
+
+    Attributes:
+        override: The override as it first arrived.
+        since_ms: Since when the same processes have applied it.
+        primary_pools: The pools that must have a primary before the node resumes.
+        counts: The last totals of each worker, by slot.
+        command_ended_at: When the node learned that the command has ended.
+        outcome: The final state; None while requests wait.
+    """
+
+    override: Override
+    since_ms: int
+    expires_at: float
+    primary_pools: Collection[str]
+    counts: dict[int, PauseCounts] = field(default_factory=dict)
+    command_ended_at: float | None = None
+    outcome: PauseState | None = None
+
+    @property
+    def service(self) -> str:
+        return self.override.parsed_target.service
+
+    def follow(self, current: Override | None, now: float) -> None:
+        """Move on by the current override, which is None if the table has dropped it."""
+        if now >= self.expires_at:
+            self.outcome = "expired" if self.command_ended_at is None else "no_primary"
+        elif current is None or current.action != PAUSE:
+            self.outcome = "cancelled"
+        elif current.is_resuming and self.command_ended_at is None:
+            self.command_ended_at = now
+
+    def report(self, workers: int, old_workers: int) -> PauseReport:
+        """Return the progress of a node with these numbers of workers."""
+        counts = self.counts.values()
+        in_flight = sum(each.in_flight for each in counts)
+        state: PauseState = "pausing"
+        if self.command_ended_at is not None:
+            state = "resuming"
+        elif len(counts) == workers and not in_flight and not old_workers:
+            state = "paused"
+        return PauseReport(
+            state=self.outcome or state,
+            since_ms=self.since_ms,
+            in_flight=in_flight,
+            old_workers=old_workers,
+            waited=sum(each.waited for each in counts),
+            unanswered=sum(each.unanswered for each in counts),
+            failed=sum(each.failed for each in counts),
+            longest_wait_s=round(max((each.longest_wait_s for each in counts), default=0.0), 1),
+        )
