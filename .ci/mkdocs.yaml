@@ -89,6 +89,7 @@ nav:
           - Limits: reference/limits.md
           - TLS and certificates: reference/tls.md
           - TCP: reference/tcp.md
+          - Pausing a service: reference/pause.md
   - Concepts:
       - How gslb works: concepts/overview.md
       - Failover: concepts/failover.md

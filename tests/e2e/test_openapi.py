@@ -48,6 +48,7 @@ CHANGES = {
     "POST /v1/reload": ("/v1/reload?accept=clients-move", None),
     "POST /v1/rollback": ("/v1/rollback", None),
     "POST /v1/restart": None,
+    "POST /v1/pauses": None,  # only at an edge: see tests/simulation/test_pause.py
     "POST /v1/bundle": None,  # tests/simulation/test_apply.py has its dry run
 }
 
@@ -164,7 +165,7 @@ def test_a_dry_run_of_every_change_says_what_it_would_do_and_does_nothing(box, u
         path, body = change or (name.split()[1], None)
         method, mark, before = name.split()[0], "&" if "?" in path else "?", state(url)
         status, said = order(method, f"{path}{mark}dry_run=yes", body)
-        assert status == 200 or name == "POST /v1/bundle", (name, said)
+        assert status == 200 or name in {"POST /v1/bundle", "POST /v1/pauses"}, (name, said)
         assert state(url) == before, name
         if change is not None:  # the same without it does have an effect, so that it would be seen
             status, said = order(method, path, body)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import socket
+import subprocess
+from collections.abc import Callable
 from typing import Any
 
 import dns.message
@@ -23,6 +25,7 @@ SILENT_FAILOVER_S = 4.0  # the same if probes from 100 ms away have to time out
 SPREAD_S = 1.5  # a report or an override reaches the other nodes within this time
 STARTUP_S = 10.0  # a node raises some alerts only after it has run for this time
 RETURN_S = 5.0  # with the `rise` of `configure`, a region is up again within this time
+_REAL_WAIT = subprocess.Popen.wait
 
 
 # The configuration
@@ -116,6 +119,16 @@ def run_json(cluster: Cluster, *arguments: str, on: str = "edge-1") -> Any:
     result = cluster.gslb(*arguments, "--json", on=on)
     assert result.exit_code == 0, result.output
     return json.loads(result.stdout)
+
+
+def during_commands(work: Callable[[], object]) -> None:
+    """Call `work` while gslb waits for a child process, which itself takes no virtual time."""
+
+    def wait(process: subprocess.Popen[bytes], *_: object, **__: object) -> int:
+        work()
+        return _REAL_WAIT(process)
+
+    subprocess.Popen.wait = wait
 
 
 def node_report(cluster: Cluster, on: str = "edge-1") -> str:

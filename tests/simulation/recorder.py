@@ -41,7 +41,7 @@ from tests.simulation.certificate_authority import use_automatic_certificates
 from tests.simulation.cluster import Cluster, address, admin_url
 from tests.simulation.crowds import Crowd, locate_crowds, start_crowds
 from tests.simulation.dynamic_updates import CHALLENGE, ZONE, allow_updates, new_update
-from tests.simulation.helpers import exchange_dns, use_other_balancer
+from tests.simulation.helpers import during_commands, exchange_dns, use_other_balancer
 from tests.simulation.http_clients import request
 from tests.simulation.processes import UNIX_TIME_AT_START_S
 from tests.simulation.programs import HTTP_PORT
@@ -253,7 +253,6 @@ class Recorder:
         self._run("alerts silence", "error_rate")
         self._run("alerts unsilence", "error_rate")
         self._run("alerts silence", "latency --for 1d --reason test")
-        self._run("pause", f"shop.{ZONE} true")
         self._run("override force", "up virginia")
         self._run("drain --dry-run", "virginia")
         self._run("drain", "virginia --break-glass")
@@ -274,6 +273,8 @@ class Recorder:
         cluster.kill("virginia", "edge-2")
         cluster.wait(12)
         self._look()
+        during_commands(lambda: None)
+        self._run("pause", f"shop.{ZONE} --without virginia true")
 
     def _look(self) -> None:
         for command in ("status", "history", "alerts", "zone claims"):

@@ -51,7 +51,7 @@ class PauseReport:
     old_workers: Annotated[Count, doc("the workers from before a restart, which can't pause")]
     waited: Annotated[Count, doc("the requests that have had to wait")]
     unanswered: Annotated[Count, doc("the requests from during the pause without a response yet")]
-    failed: Annotated[Count, doc("those that got a 5xx status, or whose client has given up")]
+    failed: Annotated[Count, doc("those that got 429 or 5xx, or whose client has given up")]
     longest_wait_s: Quantity
 
 

@@ -1,0 +1,293 @@
+"""`gslb pause`. Its command is a real process, during which a test lets virtual time pass."""
+
+import asyncio
+import json
+import signal
+
+import pytest
+
+from gslb.admin.client import NodeRefused
+from gslb.runtime import clock as node_clock
+from tests.simulation.cluster import address
+from tests.simulation.config_edits import remove_redis, use_node_keys
+from tests.simulation.helpers import (
+    FAILOVER_S,
+    SPREAD_S,
+    STARTUP_S,
+    alert_at_once,
+    configure,
+    during_commands,
+    run_json,
+    skip_time,
+    start,
+    use_other_balancer,
+)
+from tests.simulation.processes import clock
+from tests.simulation.programs import HTTP_PORT
+from tests.simulation.trace import NEAREST
+
+REGIONS = ("dublin", "virginia")
+HEALTH = {"type": "http", "path": "/health"}
+# With this `fall`, the old primary is still up when the new one has risen.
+PRIMARY = {"type": "http", "path": "/primary", "expect": 200, "rise": 2, "fall": 6}
+FIRST = "1" * 16
+SECOND = "2" * 16
+
+
+@pytest.fixture
+def cluster(new_cluster):
+    cluster = new_cluster(servers_per_region=1)
+    configure(cluster, check=HEALTH)
+    return cluster
+
+
+def settle(cluster):
+    alert_at_once(cluster, "no_leader", "several_leaders", "servers_down", "service_down")
+    start(cluster)
+    cluster.wait(STARTUP_S)
+
+
+def add_primary_pool(cluster, *, is_tcp):
+    servers = [{"id": name, "host": address(name), "port": HTTP_PORT} for name in cluster.servers]
+    for region in REGIONS:
+        file = cluster.file(f"{region}.yaml")
+        file.add("balancer/pools/db", {"role": "primary", "servers": servers, "health": PRIMARY})
+        if is_tcp:
+            listener = {"address": "127.0.0.1:5433", "tcp": "db"}
+            file.update("balancer", listen=[*file.get("balancer/listen"), listener])
+        else:
+            write = {"match": {"path": "/write"}, "pool": "db"}
+            file.update("balancer", routes=[write, *file.get("balancer/routes")])
+
+
+def set_primary(cluster, primary):
+    """Without a primary, everything fails."""
+    for region in REGIONS:
+        server = cluster.servers[f"{region}-web-1"]
+        server.statuses["/primary"] = 200 if region == primary else 503
+        server.status = server.statuses["/health"] = 200 if primary else 500
+
+
+def send_request(region):
+    """Return a task, whose result is the response and the time of its arrival."""
+
+    async def send():
+        reader, writer = await asyncio.open_connection(address(f"{region}-a"), HTTP_PORT)
+        writer.write(f"GET /write HTTP/1.0\r\nHost: {NEAREST}\r\n\r\n".encode())
+        response = await reader.read()
+        writer.close()
+        return response.decode(), clock.elapsed_s
+
+    return asyncio.create_task(send())
+
+
+def pause(cluster, *options, during=lambda: None, command=("true",), exit_code=0):
+    during_commands(during)
+    result = cluster.gslb("pause", NEAREST, "--json", *options, "--", *command)
+    assert result.exit_code == exit_code, result.output
+    return json.loads(result.stdout) if result.stdout else result.output
+
+
+def step(cluster, action, pause_id=FIRST, on="edge-1"):
+    body = {"service": NEAREST, "id": pause_id, "action": action}
+    cluster.api("/pauses", method="POST", body=body, on=on)
+
+
+def is_paused(cluster, region="dublin"):
+    request = send_request(region)
+    cluster.wait(1)
+    return not request.done()
+
+
+@pytest.mark.parametrize("design", ["leader", "tcp", "writes"])
+def test_switchovers_fail_no_request_and_page_nobody(cluster, design):
+    if design == "leader":
+        configure(cluster, steering=["leader"], check=PRIMARY)
+    else:
+        add_primary_pool(cluster, is_tcp=design == "tcp")
+    use_node_keys(cluster)
+    set_primary(cluster, "dublin")
+    settle(cluster)
+    requests = []
+
+    def switch_slowly():
+        set_primary(cluster, None)
+        requests.extend(map(send_request, REGIONS))
+        cluster.wait(8)
+        assert f"pause {NEAREST}@* by" in cluster.output("status")
+        assert not cluster.problems()
+        asyncio.get_running_loop().call_later(3, set_primary, cluster, "virginia")
+
+    def switch_before_any_check_notices():
+        requests.extend(map(send_request, REGIONS))
+        set_primary(cluster, "dublin")
+
+    result = pause(cluster, during=switch_slowly)
+    assert (result["waited"], result["failed"]) == (2, 0)
+    assert 11 < result["longest_wait_s"] < 13
+    result = pause(cluster, during=switch_before_any_check_notices)
+    assert not result["failed"]
+
+    served_by = [request.result()[0].split()[-1] for request in requests]
+    if design != "tcp":
+        assert served_by == 2 * ["virginia-web-1"] + 2 * ["dublin-web-1"]
+    assert not cluster.trace.notifications
+    assert not cluster.logged("edge-1", "down")
+    assert not cluster.status().overrides
+    history = run_json(cluster, "history")["overrides"]
+    assert [override["action"] for override in history] == ["pause", "pause"]
+
+
+def test_the_command_runs_only_after_the_requests_in_flight(cluster):
+    configure(cluster)
+    cluster.file("dublin.yaml").update("balancer/pools/web", health={"type": "tcp"})
+    settle(cluster)
+    cluster.servers["dublin-web-1"].delay_s = 3
+    request = send_request("dublin")
+    cluster.wait(0.1)
+    pause(cluster, during=request.result)
+
+    cluster.servers["dublin-web-1"].delay_s = 12
+    send_request("dublin")
+    cluster.wait(0.1)
+    result = pause(cluster, during=pytest.fail, exit_code=1)
+    assert result["errors"] == ["dublin/a: 1 request still in flight after 10 s"]
+    assert not is_paused(cluster, "virginia")
+
+
+def test_the_service_resumes_however_the_command_ends(cluster, tmp_path):
+    add_primary_pool(cluster, is_tcp=True)
+    set_primary(cluster, "nowhere")  # the database of another application is broken
+    settle(cluster)
+    broken = tmp_path / "broken"
+    broken.touch(0o755)
+    for command, exit_code in (["sh", "-c", "exit 7"], 7), (["missing"], 2), ([str(broken)], 2):
+        pause(cluster, command=command, exit_code=exit_code)
+        assert not is_paused(cluster)
+
+    def terminate():
+        signal.raise_signal(signal.SIGTERM)
+
+    assert not pause(cluster, command=["sleep", "60"], during=terminate, exit_code=143)["errors"]
+    assert not is_paused(cluster)
+
+    asyncio.get_running_loop().call_later(0.05, signal.raise_signal, signal.SIGINT)
+    assert pause(cluster, during=pytest.fail, exit_code=1)["errors"] == ["interrupted"]
+    assert not is_paused(cluster)
+
+
+def test_expiry_is_an_error_and_failed_checks_count_again(cluster):
+    add_primary_pool(cluster, is_tcp=True)
+    set_primary(cluster, "dublin")
+    settle(cluster)
+    result = pause(cluster, during=lambda: set_primary(cluster, None), exit_code=1)
+    assert "dublin/a: the pause expired before its checks found one primary" in result["errors"]
+    cluster.until(lambda: cluster.logged("dublin", "web/dublin-web-1"), within_s=8)
+
+    result = pause(cluster, during=lambda: skip_time(cluster, 31), exit_code=1)
+    assert result["errors"] == ["the pause expired after 30 s, while the command was running"]
+
+
+def test_a_region_that_dies_in_a_pause_loses_its_clients(cluster):
+    settle(cluster)
+
+    def lose_dublin():
+        cluster.kill("dublin")
+        cluster.until(lambda: cluster.resolve() == ["virginia"], FAILOVER_S)
+
+    [error] = pause(cluster, during=lose_dublin, exit_code=1)["errors"]
+    assert error.startswith("dublin/a: no confirmation")
+    assert "--without dublin/a" in pause(cluster, during=pytest.fail, exit_code=2)
+    pause(cluster, "--without", "dublin")
+
+
+def test_servers_that_die_in_a_pause_are_marked_down(cluster):
+    settle(cluster)
+    step(cluster, "pause")
+    cluster.kill("dublin-web-1")
+    cluster.until(lambda: cluster.resolve() == ["virginia"], within_s=8)
+
+
+def test_a_restart_while_the_command_runs_is_an_error(cluster):
+    settle(cluster)
+
+    def restart():
+        cluster.kill("dublin")
+        cluster.start("dublin")
+
+    [error] = pause(cluster, during=restart, exit_code=1)["errors"]
+    assert error.startswith("dublin/a: it started or restarted")
+
+
+def test_nothing_extends_an_abandoned_pause(cluster):
+    settle(cluster)
+    step(cluster, "pause")
+    began_s = clock.elapsed_s
+    cluster.wait(10)
+    step(cluster, "pause")
+    cluster.wait(SPREAD_S)
+    cluster.kill("redis", *REGIONS)
+    for node in cluster.nodes.values():
+        node.host.clock_error_s = -3600
+    cluster.start("dublin")
+    cluster.wait(1)
+    request = send_request("dublin")
+
+    node_clock.boot_id = lambda: "the next boot"
+    cluster.start("virginia")
+    cluster.wait(1)
+    assert not is_paused(cluster, "virginia")
+
+    cluster.until(request.done, within_s=20)
+    _, answered_s = request.result()
+    assert answered_s - began_s == pytest.approx(30, abs=1)
+
+
+def test_operators_cannot_end_the_pauses_of_each_other(new_cluster):
+    cluster = new_cluster(edge_count=2, servers_per_region=1)
+    settle(cluster)
+    with cluster.partition("edge-2", "redis"):
+        step(cluster, "pause")
+        cluster.wait(SPREAD_S)
+        step(cluster, "pause", SECOND, on="edge-2")
+    cluster.until(lambda: len(cluster.status("dublin").overrides) == 2, within_s=8)
+    cluster.wait(SPREAD_S)
+    nodes = cluster.api(f"/pauses/{NEAREST}/{SECOND}")["regions"]["dublin"]
+    assert nodes["dublin/a"]["progress"] is None
+    step(cluster, "remove", SECOND, on="edge-2")
+    cluster.wait(SPREAD_S)
+    assert is_paused(cluster)
+    assert "already paused" in pause(cluster, exit_code=2)
+    with pytest.raises(NodeRefused, match="only an edge"):
+        step(cluster, "resume", on="dublin")
+
+    cluster.kill("edge-1")
+    step(cluster, "resume", on="edge-2")
+    assert not is_paused(cluster)
+
+
+def test_an_external_balancer_must_be_skipped(cluster):
+    use_other_balancer(cluster, "virginia")
+    settle(cluster)
+    assert "virginia has an external load balancer" in pause(cluster, exit_code=2)
+    assert not cluster.status().overrides  # the dry run has changed nothing
+    pause(cluster, "--without", "virginia")
+
+
+def test_a_small_queue_causes_a_warning(cluster):
+    cluster.file("dublin.yaml").update("balancer/pools/web", queue={"size": 10})
+    settle(cluster)
+    for _ in range(40):
+        send_request("dublin")
+        cluster.wait(0.25)
+    during_commands(lambda: None)
+    output = cluster.output("pause", NEAREST, "true")
+    assert "a queue of dublin/a may be full" in output
+    assert "a queue of virginia" not in output
+    assert output.endswith("0 requests waited, for up to 0.0 s; 0 failed\n")
+
+
+def test_nothing_is_paused_without_redis(cluster):
+    remove_redis(cluster)
+    start(cluster)
+    assert "no Redis connects edge-1" in pause(cluster, during=pytest.fail, exit_code=2)
