@@ -138,6 +138,21 @@ def test_switchovers_fail_no_request_and_page_nobody(cluster, design):
     assert [override["action"] for override in history] == ["pause", "pause"]
 
 
+@pytest.mark.parametrize(("restart_s", "wait_s"), [(4, 4), (60, 10)])
+def test_a_node_waits_some_time_for_its_standby(cluster, restart_s, wait_s):
+    add_primary_pool(cluster, is_tcp=False)
+    set_primary(cluster, "dublin")
+    settle(cluster)
+
+    def switch():
+        send_request("dublin")
+        set_primary(cluster, "virginia")
+        cluster.servers["dublin-web-1"].statuses["/health"] = 500
+        asyncio.get_running_loop().call_later(restart_s, set_primary, cluster, "virginia")
+
+    assert pause(cluster, during=switch)["longest_wait_s"] == pytest.approx(wait_s, abs=1)
+
+
 def test_the_command_runs_only_after_the_requests_in_flight(cluster):
     configure(cluster)
     cluster.file("dublin.yaml").update("balancer/pools/web", health={"type": "tcp"})

@@ -355,6 +355,13 @@ class ServerMonitor(Component):
         passing = self.probes.passing_since(keys - forced_down, since)
         return passing == up and self.primaries(pool) is Primaries.ONE
 
+    def recheck_servers(self, pool: Pool, since: float) -> bool:
+        """Probe a pool now. Return whether its servers in use pass checks begun after `since`."""
+        keys = self._watched.keys() & {str(ServerKey(pool.name, one.id)) for one in pool.servers}
+        in_use = keys - self._publisher.status.servers.keys()
+        self.probes.hurry(in_use)
+        return self.probes.passing_since(in_use, since) == in_use
+
     def fail_open(self) -> dict[str, bool]:
         """Return `Status.fail_open`, for the overrides of the last `evaluate`."""
         removed = {*self._overrides, *self._draining_servers}

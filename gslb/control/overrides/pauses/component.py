@@ -126,8 +126,7 @@ class PauseControl(Component):
 
     def _advance(self, pause: NodePause, status: Status, now: float) -> None:
         pause.follow(self._overrides.entries.get(pause.override.key), now)
-        since = pause.command_ended_at
-        if pause.outcome is None and since is not None and self._has_primary(pause, status, since):
+        if pause.outcome is None and self._may_resume(pause, status, now):
             pause.outcome = "resumed"
         if pause.outcome is not None:
             text = f"the pause of {pause.service} has ended: {pause.outcome.replace('_', ' ')}"
@@ -135,17 +134,29 @@ class PauseControl(Component):
             emit(log, "pause", pause.service, pause.outcome, text, level=level)
             self._members.own_changed.send()
 
-    def _has_primary(self, pause: NodePause, status: Status, since: float) -> bool:
+    def _may_resume(self, pause: NodePause, status: Status, now: float) -> bool:
         """Whether `status` routes to exactly the primaries that checks found after the command.
 
         Neither is enough alone. Because of `rise`, `fall` and the votes of other nodes, the Status
         keeps the old primary for some time after the first check has found the new one.
         """
+        since = pause.command_ended_at
+        if since is None:
+            return False
         leader = status.leaders.get(pause.service)
-        pools = [pool for pool in self._pools_of(pause.service) if pool.name in pause.primary_pools]
-        results = [self._servers.recheck_primary(pool, since) for pool in pools]
+        pools = self._pools_of(pause.service)
+        results = [
+            self._servers.recheck_primary(pool, since)
+            for pool in pools
+            if pool.name in pause.primary_pools
+        ]
         if leader is not None:
             results.append(self._services.recheck_leader(pause.service, leader, since))
+
+        # Local servers may read from the old primary, which is still restarting as a standby.
+        serves_here = leader is None or leader.region == self._context.region
+        if results and serves_here and pause.has_time_for_servers(now):
+            results += [self._servers.recheck_servers(one, since) for one in pools if not one.role]
         return all(results)
 
     # Progress

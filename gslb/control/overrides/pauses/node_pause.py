@@ -18,6 +18,9 @@ from gslb.control.overrides.pauses.models import PauseReport, PauseState
 from gslb.health.overrides import PAUSE, Override
 from gslb.model.pauses import PauseCounts
 
+SERVERS_WAIT_S = 10.0  # after the command; a standby that stays down must not hold all requests
+EXPIRY_MARGIN_S = 2.0  # that wait ends this early, so that it never makes a pause expire
+
 
 @dataclass(slots=True)
 class NodePause:
@@ -52,6 +55,11 @@ class NodePause:
             self.outcome = "cancelled"
         elif current.is_resuming and self.command_ended_at is None:
             self.command_ended_at = now
+
+    def has_time_for_servers(self, now: float) -> bool:
+        """Whether a resuming node may still wait for servers other than the primary."""
+        assert self.command_ended_at is not None
+        return now < min(self.command_ended_at + SERVERS_WAIT_S, self.expires_at - EXPIRY_MARGIN_S)
 
     def report(self, workers: int, old_workers: int) -> PauseReport:
         """Return the progress of a node with these numbers of workers."""
