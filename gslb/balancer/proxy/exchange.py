@@ -425,7 +425,9 @@ class HttpExchange(Request):
         self.request.clock_restarted()
 
     def met_pause(self, pause: PauseTally) -> None:
-        self.pause = pause
+        # A region that can't serve a request forwards it after its own pause, and has counted it.
+        if self.hop is None or not self.hop.is_unserved:
+            self.pause = pause
 
     def failed(self) -> None:
         """Count a failure for `gslb pause`, once."""

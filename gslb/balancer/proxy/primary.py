@@ -150,7 +150,8 @@ class PrimaryGate:
         pause = self._pauses.of(exchange)
         if pause is not None:
             exchange.met_pause(pause)
-            pause.waited += 1
+        if exchange.pause is not None and exchange.wait is None:
+            exchange.pause.waited += 1
         exchange.held(self._runtime.clock())
 
     def may_resume(self, exchange: HttpExchange) -> bool:

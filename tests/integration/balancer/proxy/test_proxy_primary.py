@@ -437,9 +437,12 @@ async def test_a_pause_reports_running_waiting_and_failed_requests(regions):
     await east.advance(7)
     assert (east.progress[-1].in_flight, east.progress[-1].unanswered) == (0, 1)
 
-    west.sees("west")
+    west.pause()
     east.sees("west")
+    await until(lambda: west.waiting)
+    west.sees("west")
     assert await waiting == 200
+    assert west.progress[-1].waited == 0
     await until(lambda: not east.progress[-1].unanswered)
     last = east.progress[-1]
     assert (last.waited, last.failed, last.longest_wait_s) == (2, 1, 7)
