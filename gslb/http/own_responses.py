@@ -111,6 +111,11 @@ def handed_back(error: bytes) -> bytes:
     return _with_status(error, MISDIRECTED)
 
 
+def is_own_error(data: bytes, head_end: int) -> bool:
+    """Whether a response comes from a node, and not from one of its servers."""
+    return _find_reason(data, 0, head_end) is not None
+
+
 def restored_error(data: bytes, head_end: int) -> bytes:
     """Undo `handed_back`. A response that is none of ERRORS stays as it is."""
     match = _find_reason(data, 0, head_end)

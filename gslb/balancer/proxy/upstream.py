@@ -33,7 +33,7 @@ from gslb.balancer.selection.load_report import FIELD
 from gslb.common.tasks import Contained, Recovering
 from gslb.errors import HttpError
 from gslb.http.chunked import ChunkedBody
-from gslb.http.own_responses import restored_error
+from gslb.http.own_responses import is_own_error, restored_error
 from gslb.http.proxy_protocol import ConnectionAddresses
 from gslb.http.region_hop import MISDIRECTED
 from gslb.http.request_head import CHUNKED
@@ -726,8 +726,11 @@ class Upstream(SocketReader, asyncio.Protocol):
 
     def _forward_head(self, request: ResponseReceiver, data: bytes, head: ResponseHead) -> None:
         """Forward a final head, unless the request is retried because of it."""
-        if head.status > 400 and request.retries_status(head.status):
-            return
+        if head.status > 400:
+            # A server can answer 421, too. Only that of a region proves the request to be unsent.
+            is_final = head.status == MISDIRECTED and not is_own_error(data, head.end)
+            if not is_final and request.retries_status(head.status):
+                return
 
         length = head.body_length(request.method == b"HEAD")
         self.reusable = not head.close and length != UNTIL_CLOSE

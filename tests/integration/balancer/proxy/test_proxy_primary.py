@@ -259,6 +259,14 @@ async def test_a_websocket_leaves_a_region_that_no_longer_leads(regions, websock
         await blog.close()
 
 
+@pytest.mark.rule(28)
+async def test_the_status_421_of_a_server_is_passed_on(regions):
+    east, west = await regions()
+    east.server.reply = b"HTTP/1.1 421 Misdirected Request\r\nContent-Length: 0\r\n\r\n"
+    assert await west.send() == 421
+    assert east.paths == ["/"]
+
+
 # Waiting
 
 
