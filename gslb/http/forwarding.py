@@ -70,6 +70,7 @@ class Peer:
         certificate: The certificate that it has presented.
         is_unserved: Whether the region that has forwarded the request has no server for it.
         service: The service whose route a forwarded request must get, if its Host doesn't tell.
+        has_waited: Whether a forwarded request has waited for a leader in the first region.
     """
 
     address: bytes
@@ -81,6 +82,7 @@ class Peer:
     certificate: ClientCertificate = NO_CERTIFICATE
     is_unserved: bool = False
     service: str = ""
+    has_waited: bool = False
 
 
 # Requests

@@ -12,6 +12,9 @@ moment, but keeps the client's sticky session.
 `;servers=none` after that means that the first region has no server for the request. The receiver
 then fails open, if it has to (see balancer/availability.py).
 
+`;waited=yes` after that means that the request has passed the first region's limits, and then waited
+for a leader. Such requests arrive in a burst, which the receiver's limits don't refuse.
+
 `;cert=…` before the signature is the digest of the fields with the client's certificate. Without
 it, the receiver removes them (see client_certificate.py).
 
@@ -45,11 +48,11 @@ MISDIRECTED = 421
 AGE_MAX_S = 60  # the clocks of regions may differ by this
 MAC_BYTES = 12
 # The groups are: all signed parameters, the time, the client's address, its scheme, the mark of a
-# session that stays, that of a region without servers, the digest of a certificate, the
-# service, and the signature.
+# session that stays, that of a region without servers, that of a wait, the digest of a certificate,
+# the service, and the signature.
 _match_value = re.compile(
     rb"(1;from=[A-Za-z0-9._-]{1,64};at=([0-9]{1,12});for=([0-9A-Fa-f.:]{2,45});proto=(https?)"
-    rb"(;session=stays)?(;servers=none)?(?:;cert=([0-9a-f]{32}))?"
+    rb"(;session=stays)?(;servers=none)?(;waited=yes)?(?:;cert=([0-9a-f]{32}))?"
     rb"(?:;service=([a-z0-9*._-]{1,253}))?);sig=([A-Za-z0-9_-]{16})"
 ).fullmatch
 _FROM_EDGE = b"1;from=%b;" % EDGE.encode()
@@ -68,6 +71,7 @@ class RegionHop(NamedTuple):
         certificate_digest: See ClientCertificate; b"" if it has presented none.
         is_unserved: The first region has no server for the request.
         service: The service whose route it must get; "" if its Host is a name of its service.
+        has_waited: It has waited for a leader in the first region.
     """
 
     address: bytes
@@ -77,6 +81,7 @@ class RegionHop(NamedTuple):
     certificate_digest: bytes = b""
     is_unserved: bool = False
     service: str = ""
+    has_waited: bool = False
 
 
 def sign(
@@ -104,6 +109,8 @@ def sign(
         parameters += b";session=stays"
     if client.is_unserved:
         parameters += b";servers=none"
+    if client.has_waited:
+        parameters += b";waited=yes"
     if client.certificate_digest:
         parameters += b";cert=" + client.certificate_digest
     if client.service:
@@ -147,15 +154,16 @@ def verify(
     ):
         return None
     for key in (secret, *old):
-        if hmac.compare_digest(match[9], _mac(match[1], method, host, target, key)):
+        if hmac.compare_digest(match[10], _mac(match[1], method, host, target, key)):
             return RegionHop(
                 match[3],
                 match[4],
                 keeps_session=bool(match[5]),
                 from_edge=value.startswith(_FROM_EDGE),
-                certificate_digest=match[7] or b"",
+                certificate_digest=match[8] or b"",
+                has_waited=bool(match[7]),
                 is_unserved=bool(match[6]),
-                service=(match[8] or b"").decode(),
+                service=(match[9] or b"").decode(),
             )
     return None
 

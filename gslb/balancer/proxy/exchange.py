@@ -180,6 +180,7 @@ class HttpExchange(Request):
     # These are for primary.py.
     wait: RequestWait | None = None  # once it has had to wait
     is_waiting = False
+    has_passed_limits = False  # before a wait
     pause: PauseTally | None = None  # that counts its outcome
     was_received_here = False  # by a server, before it left the region
 
@@ -222,6 +223,10 @@ class HttpExchange(Request):
     def is_from_region(self) -> bool:
         """Whether another region has forwarded it, or it claims so. It is not forwarded again."""
         return self.hop is not None and not self.hop.from_edge
+
+    @property
+    def has_waited_elsewhere(self) -> bool:
+        return self.hop is not None and self.hop.has_waited
 
     @property
     def is_unsent(self) -> bool:
@@ -408,6 +413,7 @@ class HttpExchange(Request):
         """Undo what the steps have decided, because they run again after the wait."""
         self.begin_wait(now)
         self.is_waiting = self.is_delay_excused = True
+        self.has_passed_limits |= not self.forwarded_to  # forwarding precedes the limits
         self.release()
         self.request.rerouted(self.original or self.request.message)
         self.original = self.local_message = b""
@@ -425,8 +431,7 @@ class HttpExchange(Request):
         self.request.clock_restarted()
 
     def met_pause(self, pause: PauseTally) -> None:
-        # A region that can't serve a request forwards it after its own pause, and has counted it.
-        if self.hop is None or not self.hop.is_unserved:
+        if not self.has_waited_elsewhere:  # that region counts it
             self.pause = pause
 
     def failed(self) -> None:

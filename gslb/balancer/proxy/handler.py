@@ -419,7 +419,8 @@ class RequestHandler:
     def _resume(self) -> None:
         self._shared.primary_gate.wait_ended(self.exchange)
         route = self._rules.find(self.exchange)
-        self._run_again(route, route.resumed_steps)
+        steps = route.resumed_steps if self.exchange.has_passed_limits else route.shedding_steps
+        self._run_again(route, steps)
 
     def _run_again(self, route: CompiledRoute, steps: Sequence[Step]) -> None:
         exchange = self.exchange

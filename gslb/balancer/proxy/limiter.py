@@ -259,7 +259,9 @@ class Limiter:
             key = exact_key or rate.key.of(exchange, route_id)
             # Not the start of the request: other workers may have counted later ones since then.
             wait_s = rate.counter.admit(key, runtime.clock(), runtime.wall_clock)
-            return self._refuse(name, rate.refusal(wait_s)) if wait_s else None
+            if not wait_s or exchange.has_waited_elsewhere:
+                return None
+            return self._refuse(name, rate.refusal(wait_s))
 
         return limit_rate
 
@@ -269,6 +271,8 @@ class Limiter:
         if exchange.is_signed_check or self._is_exempt(limiter.name, exchange.client):
             return None
         if not limiter.enter():
+            if exchange.has_waited_elsewhere:
+                return None
             refusal = Refusal(503, "concurrency_limited", _RETRY_AFTER_FIELD)
             return self._refuse(limiter.name, refusal)
         exchange.admitted_by(limiter)

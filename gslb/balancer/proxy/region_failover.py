@@ -288,6 +288,7 @@ class RegionFailover:
                 from_edge=client.from_edge,
                 is_unserved=client.is_unserved,
                 service=client.service,
+                has_waited=client.has_waited,
                 certificate=forwarded_certificate(head.specials, client.certificate_digest),
             )
         return None
@@ -338,7 +339,8 @@ class RegionFailover:
             return None
 
         self._count("proxied")
-        client = self._identify_client(exchange)._replace(is_unserved=True)
+        client = self._identify_client(exchange)
+        client = client._replace(is_unserved=True, has_waited=exchange.has_passed_limits)
         return Forward(pool, pool.state.pool.servers[0], self._sign(exchange, client, site))
 
     # Manual failback

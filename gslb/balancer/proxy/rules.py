@@ -285,7 +285,7 @@ class Rules:
         exchange.pool_chosen(self._sticky.choose_split_pool(split, exchange))
         if (forward := self._spillover.move(exchange)) is not None:
             return forward
-        if exchange.wait is not None:  # see `resumed_steps`
+        if exchange.has_passed_limits:  # see `resumed_steps`
             return None
         for step in pool_steps.get(exchange.pool.name, ()):
             if (verdict := step(exchange)) is not None:

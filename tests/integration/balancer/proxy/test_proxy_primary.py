@@ -367,6 +367,27 @@ async def test_a_request_waits_on_if_a_reload_renames_its_pool(regions):
     assert await request == 200
 
 
+async def test_the_limits_of_a_new_leader_admit_the_backlog_of_the_old_one(regions):
+    rate = {"rate": "5/h", "burst": 5, "apply": "all"}
+    east, west = await regions(limits={"rate": rate, "busy": {"concurrency": 1, "apply": "all"}})
+    east.sees()
+    requests = [await east.queue() for _ in range(5)]
+    west.sees("west")
+    assert await west.send() == 200
+    east.sees("west")
+    assert await asyncio.gather(*requests) == [200] * 5
+    assert await east.send() == "rate_limited"
+
+
+async def test_requests_that_are_handed_back_do_not_evade_the_limits(regions):
+    east, _ = await regions(limits={"rate": {"rate": "1/h", "burst": 1, "apply": "all"}})
+    east.sees("west")
+    requests = [await east.queue(), await east.queue()]
+    east.sees("east")
+    await east.advance(1)
+    assert await asyncio.gather(*requests) == [200, "rate_limited"]
+
+
 # Pools with a role
 
 
