@@ -54,6 +54,7 @@ _GRPC_STATUSES = {
 
 # The trailers of a response that can't be completed.
 BROKEN_OFF = b"grpc-status: %b\r\ngrpc-message: gslb: the response was truncated\r\n" % _UNAVAILABLE
+HEALTH_CHECK_PATH = b"/grpc.health.v1.Health/Check"
 
 
 def is_type(content_type: bytes) -> bool:

@@ -53,6 +53,7 @@ from gslb.http.forwarding import (
     request_head,
     switch_head,
 )
+from gslb.http.grpc import HEALTH_CHECK_PATH
 from gslb.http.listeners.http_server import CLOSED, internal_error
 from gslb.http.own_responses import ERRORS, HEALTH_AGENT, WELL_KNOWN
 from gslb.http.probe_token import has_token
@@ -61,6 +62,8 @@ from gslb.http.request_head import RequestHead
 from gslb.http.response_head import ResponseHead
 from gslb.model import BuiltinLimit, Server
 from gslb.model.routes import ErrorPage
+
+_CHECK_METHODS = frozenset({b"GET", b"HEAD", b"OPTIONS"})
 
 # These errors mean that a built-in limit of the pool was reached.
 _POOL_LIMITS = {
@@ -231,7 +234,10 @@ class RequestHandler:
         if hop is not None:
             if not exchange.has_invalid_signature:
                 connection.mark_forwarder()
-            if is_check(head.specials) and has_token(data, self._runtime.clients.probe_tokens):
+            # The token can be read on the network, so it must not take a write past a pause.
+            only_reads = head.method in _CHECK_METHODS or head.target == HEALTH_CHECK_PATH
+            is_marked = only_reads and is_check(head.specials)
+            if is_marked and has_token(data, self._runtime.clients.probe_tokens):
                 self.request.check_recognized()
                 if failover.has_signed_check(exchange):
                     exchange.signed_check_recognized()
@@ -380,7 +386,12 @@ class RequestHandler:
     def _wait_or_fail(self) -> bool:
         """Queue, fail open or fail a request without a server. Return whether it goes on here."""
         exchange = self.exchange
-        if not exchange.pool.state.holds_back:
+        state = exchange.pool.state
+        # If load could fail the check of a leader, all requests would wait for another one.
+        if exchange.is_signed_check and state.usable:
+            exchange.server_picked(min(state.candidates(), key=lambda one: state.active(one.id)))
+            return True
+        if not state.holds_back:
             return self.request.enqueue(exchange.pool)
         if self._shared.failover.is_last_resort(exchange):
             return self._fail_open()

@@ -259,7 +259,7 @@ class Limiter:
             key = exact_key or rate.key.of(exchange, route_id)
             # Not the start of the request: other workers may have counted later ones since then.
             wait_s = rate.counter.admit(key, runtime.clock(), runtime.wall_clock)
-            if not wait_s or exchange.has_waited_elsewhere:
+            if not wait_s or exchange.is_signed_check or exchange.has_waited_elsewhere:
                 return None
             return self._refuse(name, rate.refusal(wait_s))
 

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from gslb.health.check import CHECKS, Exchange, ProbeAction, ProbeReply, Result
+from gslb.http.grpc import HEALTH_CHECK_PATH
 
 if TYPE_CHECKING:
     from h2.connection import H2Connection
@@ -21,7 +22,7 @@ NAME_MAX = 256
 FRAMES_MAX = 64  # frames in an answer; servers send about seven
 FRAME_BYTES_MAX = 16_384  # RFC 9113 §4.2, since the check allows no more
 FRAME_HEAD_BYTES = 9
-PATH = "/grpc.health.v1.Health/Check"
+PATH = HEALTH_CHECK_PATH.decode()
 # Frame types.
 DATA = 0
 HEADERS = 1

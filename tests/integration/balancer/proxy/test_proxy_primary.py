@@ -15,6 +15,7 @@ from gslb.common.telemetry import MICROSECONDS, TIME_SUM
 from gslb.config.compile.plan import compile_plan
 from gslb.health.services.leadership import find_leader
 from gslb.http.probe_token import FIELD as TOKEN_FIELD
+from gslb.http.probe_token import check_signature
 from gslb.model import RegionStatus, State, Status, World
 from gslb.model.pauses import Pause
 from tests.support.config_files import loaded
@@ -204,6 +205,7 @@ async def test_a_check_is_served_at_once_but_a_forged_one_is_not(regions):
     for change in (west.pause, west.sees, lambda: west.sees("east")):
         change()
         assert await west.send("/check", method="GET", fields=check) == 200
+    assert await west.send("/write", fields=check) == "not_leader"
     assert west.paths == ["/check"] * 3
 
 
@@ -265,6 +267,20 @@ async def test_the_status_421_of_a_server_is_passed_on(regions):
     east.server.reply = b"HTTP/1.1 421 Misdirected Request\r\nContent-Length: 0\r\n\r\n"
     assert await west.send() == 421
     assert east.paths == ["/"]
+
+
+async def test_clients_cannot_crowd_out_the_check(regions):
+    limits = {"rate": {"rate": "1/h", "burst": 1, "apply": "all"}}
+    east, _ = await regions(stay_silent, {"max_connections": 1}, limits=limits)
+    request = east.send()
+    await until(lambda: east.paths)
+    east.running.proxy.runtime.clients.probe_tokens = (b"gslb-token",)
+    signature = check_signature(east.running.plan.session_secret, b"GET", APP, b"/primary")
+    fields = f"X-Gslb-Hop: check\r\n{TOKEN_FIELD}: gslb-token{signature.decode()}\r\n"
+    check = east.send("/primary", method="GET", fields=fields)
+    await until(lambda: check.done() or len(east.paths) == 2)
+    east.answer()
+    assert [await request, await check] == [200, 200]
 
 
 # Waiting
