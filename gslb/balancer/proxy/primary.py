@@ -35,6 +35,7 @@ class PrimaryGate:
 
     Attributes:
         leaders: The leading region of each service that has, or has had, one.
+        is_stale: The worker has been replaced, and will never learn of a new primary.
     """
 
     def __init__(self, runtime: Runtime, failover: RegionFailover, pauses: Pauses) -> None:
@@ -43,6 +44,7 @@ class PrimaryGate:
         self._pauses = pauses
         self._timers: dict[str, PrimaryTimer] = {}  # by service
         self.leaders: Mapping[str, str] = {}
+        self.is_stale = False
 
     def update(self, leaders: Mapping[str, Leadership]) -> None:
         """Apply `Status.leaders`."""
@@ -136,8 +138,11 @@ class PrimaryGate:
         for exchange in exchanges:
             if exchange.request.phase not in BEFORE_RESPONSE:
                 continue
-            if is_database_missing or (exchange.forwarded_to and self._awaits_service(exchange)):
+            waits_there = bool(exchange.forwarded_to) and self._awaits_service(exchange)
+            if is_database_missing or waits_there:
                 exchange.delay_excused()
+            if waits_there:
+                exchange.request.apply_route_timeout()
 
     # Requests that wait
 
@@ -156,6 +161,8 @@ class PrimaryGate:
 
     def may_resume(self, exchange: HttpExchange) -> bool:
         assert exchange.wait is not None
+        if self.is_stale:
+            return True
         return self._runtime.clock() >= exchange.wait.retry_at and not self._must_wait(exchange)
 
     def wait_ended(self, exchange: HttpExchange) -> None:

@@ -677,6 +677,7 @@ class Proxy:
         """
         self.runtime.draining = True
         self._handover = handover
+        self.primary_gate.is_stale = handover
         self._status_stale_at = min(self._status_stale_at, self.runtime.clock() + STATUS_STALE_S)
         self._tunnel_drain.stop(grace_s, self.runtime.clock())
         self._report_region()

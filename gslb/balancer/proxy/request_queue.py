@@ -95,7 +95,8 @@ class RequestQueue:
         self._waiting: deque[_QueueEntry] = deque()
         self._held: deque[Held] = deque()
         self._held_since = 0.0
-        self._backlog_s = 0.0  # how long requests were held, until the queue has emptied again
+        # How long requests were held. It is None once the servers have caught up.
+        self._backlog_s: float | None = None
         self._is_scheduled = False  # `serve` will be called
         self._is_handing_over = False  # free servers are left to other workers
         # The cells of shared memory are looked up by `configure`.
@@ -120,7 +121,7 @@ class RequestQueue:
         Servers that keep up with their load need up to ten seconds for the requests that were held
         for ten seconds. Neither those nor the ones behind them should time out meanwhile.
         """
-        return self._rule.timeout_s + self._backlog_s
+        return self._rule.timeout_s + (self._backlog_s or 0.0)
 
     @property
     def size(self) -> int:
@@ -178,7 +179,8 @@ class RequestQueue:
 
     def add(self, request: QueuedRequest) -> bool:
         """Add a request with its current `attempt`; False if the queue is full."""
-        if self._is_full():
+        is_open = self._state.pool.queue is not None or self._backlog_s is not None
+        if not is_open or self._is_full():
             self.count("full")
             return False
         now_us = int(self._runtime.clock() * MICROSECONDS)
@@ -210,12 +212,13 @@ class RequestQueue:
             with held.request.contained():
                 if all_of_them or held.may_resume():
                     resumed += 1
-                    self._backlog_s = max(self._backlog_s, self._runtime.clock() - self._held_since)
+                    held_s = self._runtime.clock() - self._held_since
+                    self._backlog_s = max(self._backlog_s or 0.0, held_s)
                     held.resume()
                 else:
                     self._held.append(held)
         if not self._waiting:
-            self._backlog_s = 0.0
+            self._backlog_s = None
         self._publish()
         return resumed
 

@@ -21,6 +21,7 @@ from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 from gslb.runtime.messages import PauseProgress
 from gslb.runtime.publisher import Publisher
+from gslb.steering.restrictions import follows_leader
 
 # Failed checks are expected for this time after a pause, while the old primary restarts as a standby.
 GRACE_MS = 10_000
@@ -144,6 +145,9 @@ class PauseControl(Component):
         if since is None:
             return False
         leader = status.leaders.get(pause.service)
+        service = self._plan.services.get(pause.service)
+        if leader is None and service is not None and follows_leader(service.chain):
+            return False  # no check passes, and this node can't check all regions
         pools = self._pools_of(pause.service)
         results = [
             self._servers.recheck_primary(pool, since)

@@ -404,6 +404,37 @@ async def test_requests_that_are_handed_back_do_not_evade_the_limits(regions):
     assert await asyncio.gather(*requests) == [200, "rate_limited"]
 
 
+async def test_a_replaced_worker_refuses_its_waiting_requests(regions):
+    east, _ = await regions()
+    east.sees()
+    request = await east.queue()
+    east.running.proxy.drain(3600, handover=True)
+    assert await request == "no_healthy_server"
+
+
+async def test_a_wait_in_the_other_region_is_no_timeout(regions):
+    east, west = await regions(timeouts={"first_byte": "10s"})
+    east.pause()
+    request = west.send()
+    await until(lambda: east.waiting)
+    west.pause()
+    await west.advance(20)
+    east.sees("east")
+    assert await request == 200
+
+
+async def test_held_requests_give_other_services_no_queue(regions):
+    east, _ = await regions(stay_silent, {"max_connections": 1})
+    east.sees()
+    held = await east.queue()
+    running = east.send(host=BLOG)
+    await until(lambda: east.paths)
+    assert await east.send(host=BLOG) == "queue_full"
+    east.answer()
+    assert await running == 200
+    held.cancel()
+
+
 # Pools with a role
 
 
