@@ -33,7 +33,6 @@ def region_notes(config: Config) -> Iterator[str]:
         notes = (
             *_note_listeners(config, name),
             *_note_servers(balancer),
-            *_note_missing_roles(balancer),
             *_note_redirects(balancer),
             *_note_paths(config, name),
             *_note_other_listeners(balancer),
@@ -156,20 +155,6 @@ def _note_servers(balancer: BalancerSection) -> Iterator[str]:
         detection_s = check.interval_s * (1 + (check.fall - 1) / 5) + check.timeout_s
         if detection_s > DETECTION_MAX_S:
             yield f"the pool {name} would detect a server failure after {detection_s:,.0f} s"
-
-
-def _note_missing_roles(balancer: BalancerSection) -> Iterator[str]:
-    """Note pools that seem to select a primary, but would fail open to a former one."""
-    tcp_pools = {listener.pool for listener in balancer.listen}
-    for name, pool in balancer.pools.items():
-        if pool.role or "panic" in pool.model_fields_set or not pool.can_detect_role:
-            continue
-        starts_down = pool.health is not None and pool.health.initial == "down"
-        if (starts_down or pool.close_on_down) and name not in tcp_pools:
-            yield (
-                f"the pool {name} may use servers that fail their check. If the check selects a "
-                "primary, set `role: primary`. Otherwise, `panic: all` removes this note"
-            )
 
 
 def _note_redirects(balancer: BalancerSection) -> Iterator[str]:

@@ -4,7 +4,6 @@ import pytest
 
 from gslb.config.compile.balancer import compile_balancer
 from gslb.config.compile.plan import compile_plan
-from gslb.config.validate.region_notes import region_notes
 from gslb.control.plans.pools import merge
 from gslb.model import Registration
 from tests.support.config_files import EAST, loaded, problems
@@ -44,12 +43,3 @@ def test_the_implied_settings_also_apply_to_a_registered_server(tmp_path):
 def test_contradictions_are_refused(tmp_path, lines, text):
     [problem] = problems(tmp_path, pool_with(ROLE, *lines))
     assert text in str(problem)
-
-
-@pytest.mark.parametrize(
-    ("lines", "has_note"),
-    [((CHECK,), True), ((CHECK, ROLE), False), ((CHECK, "panic: all"), False), ((), False)],
-)
-def test_a_pool_that_seems_to_select_a_primary_gets_a_note(tmp_path, lines, has_note):
-    config = loaded(tmp_path, pool_with("close_on_down: true", *lines))
-    assert any(ROLE in note for note in region_notes(config)) == has_note
