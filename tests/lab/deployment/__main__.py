@@ -3,25 +3,22 @@
 import argparse
 import contextlib
 import itertools
-import shutil
-import signal
 import statistics
 import sys
-import tempfile
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from pathlib import Path
 
 from rich import box
 from rich.table import Table
 
-from gslb.cli.terminal import escape, new_console
+from gslb.cli.terminal import new_console
 from tests.lab.deployment.clients import Clients
 from tests.lab.deployment.control import ControlServer
 from tests.lab.deployment.deployment import Deployment, log
 from tests.lab.deployment.monitor import Monitor
 from tests.lab.deployment.routine import STEPS, Routine, older_checkout
-from tests.lab.deployment.scenario import FAILURES, Scenario
+from tests.lab.deployment.runner import ignore_stop_signals, run_checks, working_folder
+from tests.lab.deployment.scenario import Scenario
 from tests.lab.deployment.sites import NAMES, Site, sites_named
 from tests.lab.deployment.small_hosts import SmallHosts
 from tests.lab.deployment.tutorial import Reader
@@ -42,7 +39,6 @@ PARTS = (
     "distant-redis",
 )
 TWO_HOSTS_PARTS = ("tutorial", "firewall", "ipv6", "power-off")
-STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 def parse_options() -> argparse.Namespace:
@@ -164,29 +160,6 @@ def two_host_checks(
         yield f"broken IPv6 in {sites[0].city}", partial(scenario.check_broken_ipv6, sites[0])
 
 
-def run_checks(deployment: Deployment, selected: Iterable[tuple[str, Callable[[], str]]]) -> bool:
-    """Prints the results, and returns whether all checks have passed."""
-    results = Table("check", "result", "remark", box=box.MARKDOWN)
-    has_passed = True
-    for title, check in selected:
-        log(f"== {title}")
-        try:
-            remark = check()
-        except FAILURES as error:
-            has_passed = False
-            results.add_row(title, "FAILED", escape(str(error).partition("\n")[0]))
-            log(f"FAILED: {error}")
-            log(deployment.run("gslb status --all", exit_codes=(0, 1, 2)))
-            if title == "tutorial":
-                break  # all others need a cluster that works
-        else:
-            results.add_row(title, "ok", remark)
-            log(f"ok: {remark}")
-
-    new_console(width=120).print(results)
-    return has_passed
-
-
 def run_scenario(deployment: Deployment, monitor: Monitor, options: argparse.Namespace) -> bool:
     scenario = Scenario(deployment, monitor)
     has_passed = run_checks(deployment, checks(scenario, deployment.sites, options))
@@ -210,32 +183,10 @@ def failover_table(scenario: Scenario) -> Table:
     return table
 
 
-def keep_logs(folder: Path) -> None:
-    target = ROOT / "build" / folder.name
-    target.mkdir(parents=True)
-    for path in folder.glob("*.log"):
-        shutil.copy(path, target)
-    log(f"The logs are in {target}")
-
-
-def ignore_stop_signals() -> None:
-    """A signal must not interrupt the cleanup."""
-    for number in STOP_SIGNALS:
-        signal.signal(number, signal.SIG_IGN)
-
-
-def stop(number: int, _frame: object) -> None:
-    ignore_stop_signals()
-    sys.exit(128 + number)
-
-
 def main() -> int:
     options = parse_options()
-    for number in STOP_SIGNALS:
-        signal.signal(number, stop)
     with contextlib.ExitStack() as stack:
-        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="deployment-")))
-        stack.callback(keep_logs, folder)
+        folder = stack.enter_context(working_folder())
         sites = sites_named(options.sites, shared_hosts=options.two_hosts)
         source = older_checkout(options.upgrade_from, folder / "old") if options.upgrades else ROOT
         deployment = Deployment(

@@ -88,7 +88,7 @@ class Clients:
         return [one for one in self.requests if one.started_s + one.duration_s >= time_s]
 
     def _run(self, site: Site) -> None:
-        resolvers = {source: _stub_resolver(site, source) for source in site.client_sources}
+        resolvers = {source: stub_resolver(site, source) for source in site.client_sources}
         # The threads of the pool inherit the namespace.
         with (
             inside(self._deployment.network.namespace(site.client)),
@@ -133,7 +133,7 @@ class Clients:
         return body.decode().strip(), waited_s
 
 
-def _stub_resolver(site: Site, source: str) -> dns.resolver.Resolver:
+def stub_resolver(site: Site, source: str) -> dns.resolver.Resolver:
     """The resolver of one client network, with its own cache."""
     resolver = dns.resolver.Resolver(configure=False)
     resolver.nameservers = [site.client_address]

@@ -315,8 +315,9 @@ class Deployment:
     def _power_off_host(self, host: str) -> None:
         self.hosts.power_off(host)
         # The application shares only the network with a host that has systemd.
-        if f"{host}.www" in self.network.running:
-            self.network.stop(f"{host}.www")
+        for name in list(self.network.running):
+            if name.startswith(f"{host}."):
+                self.network.stop(name)
         self.network.reset_host(host)
 
     def power_on(self, site: Site) -> None:

@@ -70,22 +70,7 @@ class Reader:
     def set_up(self, webhook_url: str, sites: Sequence[Site]) -> None:
         """Follows the page until all hosts run, with these sites."""
         deployment = self._deployment
-        options = []
-        for site in sites:
-            edge, region = (
-                f"{address},{ipv6_of(address)}" if deployment.dual_stack else address
-                for address in (site.edge_address, site.region_address)
-            )
-            options.append(f'--edge {edge} --region "{site.city}" {region} 127.0.0.1:8000')
-        init = HOST_OPTIONS.sub(" ".join(options), step_with("gslb init").command)
-        init = ALERTS.sub(f"--alerts {webhook_url}", init)
-        self.follow([Step(init), step_with("cd ")])
-
-        if not deployment.is_small:  # otherwise the default depends on the cores of this machine
-            self._edit("gslb.yaml", "\nedge:\n", "\nedge:\n  workers: 2\n")
-            for site in sites:
-                self._edit(f"{site.name}.yaml", "\nbalancer:\n", "\nbalancer:\n  workers: 2\n")
-
+        self.describe(webhook_url, sites, sites)
         if deployment.has_systemd:
             self.follow(step_with("http.server").at(site) for site in sites)
             self.follow([step_with("gslb hosts install")])
@@ -94,6 +79,27 @@ class Reader:
             deployment.start_application(site)
         for host in deployment.nodes:
             deployment.hosts.power_on(host)
+
+    def describe(self, webhook_url: str, sites: Sequence[Site], regions: Sequence[Site]) -> None:
+        """Writes the configuration, and delegates the name. Each of the `sites` has an edge."""
+        deployment = self._deployment
+        options = []
+        for site in sites:
+            edge, region = (
+                f"{address},{ipv6_of(address)}" if deployment.dual_stack else address
+                for address in (site.edge_address, site.region_address)
+            )
+            options.append(f"--edge {edge}")
+            if site in regions:
+                options.append(f'--region "{site.city}" {region} 127.0.0.1:8000')
+        init = HOST_OPTIONS.sub(" ".join(options), step_with("gslb init").command)
+        init = ALERTS.sub(f"--alerts {webhook_url}", init)
+        self.follow([Step(init), step_with("cd ")])
+
+        if not deployment.is_small:  # otherwise the default depends on the cores of this machine
+            self._edit("gslb.yaml", "\nedge:\n", "\nedge:\n  workers: 2\n")
+            for site in regions:
+                self._edit(f"{site.name}.yaml", "\nbalancer:\n", "\nbalancer:\n  workers: 2\n")
 
     def _type(self, step: Step) -> None:
         if step.command.startswith("gslb init"):
