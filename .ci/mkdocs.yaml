@@ -66,7 +66,7 @@ nav:
           - Migrate a domain: howto/migration.md
           - Come from nginx, HAProxy or Traefik: howto/coming-from.md
           - Run behind a load balancer: howto/behind-a-balancer.md
-          - Follow a database primary: howto/leader.md
+          - One primary database: howto/leader.md
       - Contribute: repository/CONTRIBUTING.md
   - Reference:
       - Configuration: reference/configuration.md

@@ -27,6 +27,7 @@ from gslb.cli.main import cli
 from gslb.cli.node import _explain_offline
 from gslb.config.schema.alerts import RulesSection
 from tests.support.json_schema import schema_errors
+from tests.support.primary_designs import DESIGNS, apply_design
 
 ROOT = Path(__file__).resolve().parents[3]
 PAGES = sorted(
@@ -178,6 +179,20 @@ def test_the_configuration_in_the_readme_is_a_whole_cluster_of_20_lines(tmp_path
         # the command would ask a running demo
         explained = _explain_offline(tmp_path, "www.example.com", client)
         assert [row.name for row in explained.regions if row.selected] == [region]
+
+
+@pytest.mark.parametrize("design", DESIGNS)
+def test_a_design_for_one_primary_fits_the_cluster_of_the_tutorial(
+    design: str, tmp_path: Path
+) -> None:
+    [init] = (line for where, line in GSLB if "/tutorial.md" in where and line.startswith("init"))
+    with contextlib.chdir(tmp_path):
+        created = CliRunner().invoke(cli, init)
+    assert created.exit_code == 0, created.output
+    apply_design(design, tmp_path / "my-cluster")
+    checked = CliRunner().invoke(cli, ["check", "--config", str(tmp_path / "my-cluster/config")])
+    assert checked.exit_code == 0, checked.output
+    assert "warning" not in checked.output.lower()
 
 
 # Examples in Python
