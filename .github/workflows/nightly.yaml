@@ -12,7 +12,7 @@ permissions:
 jobs:
   all-checks:
     runs-on: ubuntu-24.04
-    timeout-minutes: 150
+    timeout-minutes: 200
     # The tests use the programs of Debian 12, and need root for network namespaces, mounts and cgroups. They put the
     # upper layers of overlay mounts in /tmp, which therefore must not be on the container's own overlay.
     container:
@@ -38,6 +38,7 @@ jobs:
       - run: .ci/run
       - run: make -C tests/lab guards
       - run: make simulate SIMULATE=--load
+      - run: make -C tests/lab primary
 
   audit:
     runs-on: ubuntu-24.04

@@ -10,7 +10,7 @@ export PATH := $(PATH):/usr/sbin:/sbin
 unexport PYTHONDONTWRITEBYTECODE
 
 .NOTPARALLEL:
-.PHONY: help .venv fresh guards image screenshots cluster clients drill-report attack combinations differential failover-load deployment apps paths testssl acme-faults kubernetes fuzz fuzz-codec fuzz-udp soak newest oldest
+.PHONY: help .venv fresh guards image screenshots cluster clients drill-report attack combinations differential failover-load deployment primary apps paths testssl acme-faults kubernetes fuzz fuzz-codec fuzz-udp soak newest oldest
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' tests/lab/Makefile | sed -E 's/:[^#]*## */\t/' | expand -t 18
@@ -23,6 +23,12 @@ help:  ## list the targets
 	rm -rf .cache/kubernetes
 	micromamba create --quiet --yes --prefix $(ROOT)/.cache/kubernetes --channel conda-forge --file .ci/kubernetes.txt
 	@touch .cache/kubernetes/.installed
+
+# The Django of Debian 12 has no CONN_HEALTH_CHECKS.
+../../.cache/django/.installed: deployment/primary/requirements.txt | .venv
+	rm -rf .cache/django
+	$(BIN)/python -m pip --quiet install --target .cache/django --requirement tests/lab/$<
+	@touch .cache/django/.installed
 
 fresh:  ## run `make demo` and `make test` as an ordinary user on a new, minimal Debian; FRESH=--help lists the options
 	.ci/apt mmdebstrap:mmdebstrap
@@ -75,6 +81,12 @@ deployment: .venv  ## run the tutorial's cluster on three continents through los
 	.ci/apt ip:iproute2 nft:nftables systemd-analyze:systemd redis-server:redis-server nsd:nsd unbound:unbound \
 		pebble:pebble dig:bind9-dnsutils curl:curl
 	exec $(BIN)/python -m tests.lab.deployment $(DEPLOYMENT)
+
+primary: .venv ../../.cache/django/.installed  ## move the primary database of Django under load, in that deployment; PRIMARY=--help lists the options
+	.ci/apt ip:iproute2 nft:nftables systemd-analyze:systemd redis-server:redis-server nsd:nsd unbound:unbound \
+		pebble:pebble dig:bind9-dnsutils curl:curl chromium:chromium etcd:etcd-server \
+		/usr/share/doc/postgresql:postgresql patroni:patroni /usr/lib/python3/dist-packages/etcd:python3-etcd
+	exec $(BIN)/python -m tests.lab.deployment.primary $(PRIMARY)
 
 apps: .venv  ## run git, S3, Django, etcd, a browser and databases behind gslb; APPS="--only git" runs some
 	.ci/apt ip:iproute2 curl:curl git:git lighttpd:lighttpd etcd:etcd-server etcdctl:etcd-client chromium:chromium \
