@@ -341,7 +341,7 @@ class RequestHandler:
         elif isinstance(verdict, OwnResponse):
             self._respond(verdict)
         elif isinstance(verdict, Wait):
-            self._wait()
+            self.hold()
         else:
             self._send_to_region(verdict)
 
@@ -410,7 +410,7 @@ class RequestHandler:
 
     # Waiting for a primary
 
-    def _wait(self) -> None:
+    def hold(self) -> None:
         """Hold the request in its pool's queue. See primary.py."""
         request = self.request
         exchange = self.exchange
@@ -461,7 +461,7 @@ class RequestHandler:
         request.begin_wait()
         request.release_server()
         if exchange.is_unsent:
-            self._wait()
+            self.hold()
         else:
             self.fail("upstream_closed")
 
@@ -569,7 +569,7 @@ class RequestHandler:
         request = self.request
         pool = request.pool
         if self._shared.primary_gate.waits_after(reason, self.exchange):
-            self._wait()
+            self.hold()
             return
 
         # Count the error for the pool, even if another region ends up serving the request.

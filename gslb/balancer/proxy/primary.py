@@ -22,7 +22,7 @@ from collections.abc import Iterable, Mapping
 from gslb.balancer.primary_wait import PrimaryTimer, lacks_leader
 from gslb.balancer.proxy.exchange import Forward, HttpExchange, Unserved, Wait
 from gslb.balancer.proxy.pauses import Pauses
-from gslb.balancer.proxy.phases import BEFORE_RESPONSE
+from gslb.balancer.proxy.phases import BEFORE_RESPONSE, QUEUED
 from gslb.balancer.proxy.region_failover import UNSENT, RegionFailover
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.model import BuiltinLimit, Leadership
@@ -105,6 +105,12 @@ class PrimaryGate:
         leader = self._leader_of(exchange)
         destination = exchange.forwarded_to or self._runtime.balancer.region
         return leader is not None and leader != destination
+
+    def recalls(self, exchange: HttpExchange) -> bool:
+        """Whether a request that waits for a free slot should wait for its service instead."""
+        if exchange.request.phase != QUEUED or exchange.is_waiting or exchange.awaits_slot:
+            return False
+        return exchange.is_unsent and self._awaits_service(exchange)
 
     def waits_after(self, reason: str, exchange: HttpExchange) -> bool:
         """Decide whether a request waits instead of getting this error, and schedule its retry."""

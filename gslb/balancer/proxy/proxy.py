@@ -435,18 +435,19 @@ class Proxy:
         self._rules.is_shedding = self.guard.restricts_clients or may_leave
 
     def _routed_connections(self) -> list[Connection]:
-        """Return the connections with a tunnel or a request for a pool, except health checks."""
-        return [
+        """Return the connections with a client's tunnel or request for a pool, oldest first."""
+        routed = [
             connection
             for connection in self.connections
             if connection.phase in (BUSY, TUNNEL)
             and connection.handler.exchange.pool is not None
             and not connection.request.is_check
         ]
+        return sorted(routed, key=lambda connection: connection.request.number)
 
     def _leave_standbys(self) -> None:
         """Call back the requests for a region that no longer leads, and end its tunnels."""
-        for connection in sorted(self._routed_connections(), key=lambda each: each.request.number):
+        for connection in self._routed_connections():
             with connection.contained():
                 if not self.primary_gate.is_at_standby(connection.handler.exchange):
                     continue
@@ -454,6 +455,13 @@ class Proxy:
                     connection.handler.leave_standby()
                 elif connection.phase == TUNNEL and not connection.tunnel.is_leaving:
                     self._tunnel_drain.begin_close(connection.tunnel, self.runtime.clock())
+
+    def _recall_queued(self) -> None:
+        """Hold queued requests, too. Otherwise busy servers would never become quiet for a pause."""
+        for connection in self._routed_connections():
+            with connection.contained():
+                if self.primary_gate.recalls(connection.handler.exchange):
+                    connection.handler.hold()
 
     def _sweep_waits(self) -> None:
         """Resume the requests whose wait for a primary is over, and account for the others."""
@@ -463,6 +471,7 @@ class Proxy:
         tcp_pools = self.runtime.balancer.tcp_pools
         is_database_missing = any(self.pools[name].awaits_primary for name in tcp_pools)
         if is_database_missing or self.primary_gate.has_waits:
+            self._recall_queued()
             exchanges = [each.handler.exchange for each in self._routed_connections()]
             self.primary_gate.excuse(exchanges, is_database_missing=is_database_missing)
             self._pauses.report(exchanges)

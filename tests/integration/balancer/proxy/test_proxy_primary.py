@@ -525,6 +525,22 @@ async def test_a_pause_reports_running_waiting_and_failed_requests(regions):
     assert west.paths == ["/waited"]
 
 
+async def test_a_pause_does_not_wait_for_the_queue_to_empty(regions):
+    east, _ = await regions(stay_silent, {"max_connections": 1}, {"queue": {"size": 1}})
+    running = east.send("/running")
+    await until(lambda: east.paths)
+    queued = await east.queue("/queued")
+    east.pause()
+    east.answer()
+    assert await running == 200
+    await east.advance(10)
+    assert (east.progress[-1].in_flight, east.paths) == (0, ["/running"])
+    east.sees("east")
+    await until(lambda: "/queued" in east.paths)
+    east.answer()
+    assert await queued == 200
+
+
 async def test_a_pause_expires_without_control(regions):
     east, _ = await regions()
     east.pause()
