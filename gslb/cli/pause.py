@@ -219,6 +219,8 @@ class ClusterPause:
                 return []
             self._show_progress("waiting for the requests in flight at", busy)
             errors = [f"{name}: {why}" for name, why in busy.items()]
+            if any(report.old_workers for report in self._reports().values()):
+                break  # they may stay for an hour, and clients wait meanwhile
         return errors
 
     def resume(self) -> list[str]:

@@ -323,16 +323,19 @@ class TcpSession:
                 return False
 
         def may_resume() -> bool:
-            return self._has_client_left() or (clock() >= wait.retry_at and not pool.awaits_primary)
+            return self._is_wait_futile() or (clock() >= wait.retry_at and not pool.awaits_primary)
 
         resumed = asyncio.Event()
         if not pool.hold(Held(self, self.attempt, may_resume, resumed.set)):
             self._forwarder.limit_log.reached(BuiltinLimit.QUEUE_SIZE, pool=self.pool_name)
             return False
         await resumed.wait()
-        return not self._has_client_left()
+        return not self._is_wait_futile()
 
-    def _has_client_left(self) -> bool:
+    def _is_wait_futile(self) -> bool:
+        """Whether the client has left, or this worker is ending and may never see the next primary."""
+        if self._pool.runtime.draining:
+            return True
         poll = select.poll()
         poll.register(self._client, select.POLLRDHUP)
         return bool(poll.poll(0))

@@ -712,3 +712,13 @@ async def test_waiting_connections_are_limited_in_number_and_time(start, server)
     assert await reader.read() == b""
     writer.close()
     surplus_writer.close()
+
+
+async def test_a_replaced_worker_closes_its_waiting_connections(start, free_port):
+    running = await start(replace(pool_of([free_port]), role="primary"))
+    primary_is(running, None)
+    reader, writer = await connect(running)
+    await until(lambda: running.count("gslb_http_queue_waiting"))
+    running.proxy.drain(3600, handover=True)
+    assert await asyncio.wait_for(reader.read(), 30) == b""
+    writer.close()
