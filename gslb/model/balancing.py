@@ -416,7 +416,7 @@ class Timeouts:
             "how long requests wait after a `leader` service or a pool with `role: primary` has "
             "lost its primary; 0s: not at all; see docs/howto/leader.md"
         ),
-    ] = 40.0  # Patroni needs up to `ttl` (30 s) and `loop_wait` (10 s)
+    ] = 50.0  # Patroni needs up to `ttl` (30 s) and `loop_wait` (10 s), and then has to promote
     worker_shutdown_s: Annotated[
         LongTime,
         doc(

@@ -17,7 +17,7 @@ from tests.simulation.trace import LEADER, Arrival, KnownLeader, Trace, Visit
 
 POLL_S = 0.1
 VISIT_INTERVAL_S = 1.0
-PATIENCE_S = 45.0  # more than `timeouts.primary`
+PATIENCE_S = 55.0  # more than `timeouts.primary`
 # A node's leader is noted only every POLL_S, and a request may be on its way to the server.
 ON_ITS_WAY_S = 2 * POLL_S
 BEGAN = re.compile(r"\r\nbegan: *([\d.]+)", re.IGNORECASE)

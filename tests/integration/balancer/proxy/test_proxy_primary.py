@@ -293,7 +293,7 @@ async def test_a_request_waits_in_both_regions_and_is_rewritten_once(regions, si
     east.sees()
     west.sees()
     request = await east.queue(body=b"x" * size)
-    await east.advance(39)
+    await east.advance(49)
     east.sees("west")
     await until(lambda: west.waiting)
     west.sees("west")
@@ -305,7 +305,7 @@ async def test_a_request_waits_in_both_regions_and_is_rewritten_once(regions, si
 async def test_a_broken_check_delays_requests_once(regions, caplog):
     east, _ = await regions()
     east.sees()
-    await east.advance(30)
+    await east.advance(40)
     east.sees()
     request = await east.queue()
     assert await east.send(host=BLOG) == 200
@@ -443,7 +443,7 @@ async def test_a_request_outlasts_a_primary_that_stops_before_its_check_notices(
     await east.server.stop()
     request = await east.queue(host=BLOG)
     east.sees("east", servers=DOWN)
-    await east.advance(39)
+    await east.advance(49)
     await east.server.start(east.server.port)
     east.sees("east")
     assert await request == 200
@@ -457,7 +457,7 @@ async def test_a_connect_to_a_silent_primary_ends_when_it_is_down(regions):
         await until(lambda: east.running.count("gslb_http_upstream_connections_total", pool="web"))
         east.sees("east", servers=DOWN)
         await until(lambda: east.waiting)
-        await east.advance(40)
+        await east.advance(50)
         assert [await request, await east.send()] == ["no_healthy_server"] * 2
 
 

@@ -28,7 +28,7 @@ settings.configure(
             "PORT": os.environ["DATABASE_PORT"],
             "CONN_MAX_AGE": 600,
             "CONN_HEALTH_CHECKS": True,
-            "OPTIONS": {"connect_timeout": 45, "tcp_user_timeout": 10_000},
+            "OPTIONS": {"connect_timeout": 55, "tcp_user_timeout": 10_000},
         }
     },
     INSTALLED_APPS=[f"django.contrib.{name}" for name in ("auth", "contenttypes", "sessions")],

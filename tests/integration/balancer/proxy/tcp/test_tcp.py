@@ -708,7 +708,7 @@ async def test_waiting_connections_are_limited_in_number_and_time(start, server)
 
     reader, writer = await connect(running)
     await until(lambda: running.count("gslb_http_queue_waiting"))
-    running.proxy.runtime.clock = lambda: time.monotonic() + 40
+    running.proxy.runtime.clock = lambda: time.monotonic() + 50
     assert await reader.read() == b""
     writer.close()
     surplus_writer.close()
