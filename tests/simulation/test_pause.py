@@ -186,7 +186,7 @@ def test_the_service_resumes_however_the_command_ends(cluster, tmp_path):
     assert not pause(cluster, command=["sleep", "60"], during=terminate, exit_code=143)["errors"]
     assert not is_paused(cluster)
 
-    asyncio.get_running_loop().call_later(0.05, signal.raise_signal, signal.SIGINT)
+    asyncio.get_running_loop().call_later(0.05, terminate)
     assert pause(cluster, during=pytest.fail, exit_code=1)["errors"] == ["interrupted"]
     assert not is_paused(cluster)
 
