@@ -77,7 +77,7 @@ from gslb.http.http2.codec import Http2Codec
 from gslb.http.http2.frames import PREFACE
 from gslb.http.http2.multiplexer import PART_BYTES_MAX
 from gslb.http.http2.request_layout import write_request
-from gslb.http.own_responses import handed_back, restored_error
+from gslb.http.own_responses import handed_back, is_own_error, restored_error
 from gslb.http.probe_token import check_signature, has_token
 from gslb.http.proxy_protocol import V2_BODY_BYTES_MAX, ProxyHeader
 from gslb.http.region_hop import verify
@@ -183,6 +183,7 @@ def read_response(data: bytes) -> None:
     if head is None:
         return
     restored_error(handed_back(head.data), head.end)
+    is_own_error(head.data, head.end)
     cookie_set_by(data, b"session")
     with_cookie(data, b"Set-Cookie: a=b\r\n", 1)
     if head.status == 101:

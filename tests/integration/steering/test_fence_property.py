@@ -266,6 +266,7 @@ def check_region(random, cluster, proxy):
                 host=host,
                 path=b"/",
                 hop=None,
+                is_from_region=False,
                 was_turned_back=False,
                 route=route,
                 original=message,
