@@ -36,7 +36,7 @@ from gslb.balancer.proxy.phases import BEFORE_RESPONSE, COLLECTING, HELD, STREAM
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.primary import PrimaryGate
 from gslb.balancer.proxy.region_failover import UNSENT, RegionFailover, may_be_sent_again
-from gslb.balancer.proxy.region_retry import RegionRetries
+from gslb.balancer.proxy.region_retry import SAFE_METHODS, RegionRetries
 from gslb.balancer.proxy.reports.outcome_reporter import ERROR_LABELS, is_server_failure
 from gslb.balancer.proxy.request_meter import RequestMeter
 from gslb.balancer.proxy.request_queue import Held
@@ -62,8 +62,6 @@ from gslb.http.request_head import RequestHead
 from gslb.http.response_head import ResponseHead
 from gslb.model import BuiltinLimit, Server
 from gslb.model.routes import ErrorPage
-
-_CHECK_METHODS = frozenset({b"GET", b"HEAD", b"OPTIONS"})
 
 # These errors mean that a built-in limit of the pool was reached.
 _POOL_LIMITS = {
@@ -235,7 +233,7 @@ class RequestHandler:
             if not exchange.has_invalid_signature:
                 connection.mark_forwarder()
             # The token can be read on the network, so it must not take a write past a pause.
-            only_reads = head.method in _CHECK_METHODS or head.target == HEALTH_CHECK_PATH
+            only_reads = head.method in SAFE_METHODS or head.target == HEALTH_CHECK_PATH
             is_marked = only_reads and is_check(head.specials)
             if is_marked and has_token(data, self._runtime.clients.probe_tokens):
                 self.request.check_recognized()
