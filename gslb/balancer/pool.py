@@ -75,10 +75,12 @@ class PoolState:
         report: Like `observe`.
         holds_back: The pool fails open, so sessions must not find its servers. See
             `ProxyPool.failing_open`.
+        has_queue: Whether requests wait for full servers. That needs one with `max_connections`.
     """
 
     inflight: InflightCounters = ALONE
     holds_back = False
+    has_queue = False
     observe: Callable[[str, float, bool, float], None] | None
     report: Callable[[str, LoadReport, float], None] | None
 
@@ -215,6 +217,8 @@ class PoolState:
                     self._picker.started(server)
 
         self.pool = pool
+        has_limit = any(server.max_connections for server in pool.servers)
+        self.has_queue = has_limit and pool.queue is not None
         self._states = states
         self._breakers = own_breakers
         self._servers_by_id = {server.id: server for server in (*pool.servers, *usable)}
@@ -400,9 +404,7 @@ class PoolState:
     def has_trusted(self, tried: Collection[str]) -> bool:
         """Whether a usable server is neither tried nor a suspect. With a queue, it may be full."""
         others = (
-            self._free_servers
-            if self.pool.queue is None
-            else (*self._free_servers, *self._full_servers)
+            (*self._free_servers, *self._full_servers) if self.has_queue else self._free_servers
         )
         return any(
             server_id not in tried and server_id not in self._suspects for server_id in others
@@ -482,6 +484,15 @@ class PoolState:
             return True
         server = self._servers_by_id.get(server_id)
         return server is not None and server.max_connections > 0 and self._is_full(server)
+
+    def spills(self, server_id: str) -> bool:
+        """Whether a session's request goes to another server, because it can't wait for its own."""
+        return server_id in self._suspended if self.has_queue else self.full(server_id)
+
+    def awaited_server(self, server_id: str) -> Server | None:
+        """Like `own_server`, for a queued request, from which no server is held back."""
+        usable = self._free_servers.get(server_id) or self._full_servers.get(server_id)
+        return usable or self.own_server(server_id)
 
     def only(self, server_id: str) -> Server | None:
         """Return a specific server, for a request that no other server can handle.

@@ -22,6 +22,7 @@ ACTIVE = 7  # active requests; written at least once a second
 # The load that the server reports, in millionths plus one; 0 if it reports none.
 CPU = 8
 MEMORY = 9
+QUEUE_RANK = 10  # of the sessions that wait for it: see proxy/request_queue.py
 # The remaining cells are a histogram of response times. Each covers four buckets of TIMES.
 TIMES_FIRST = SERVER_CELLS - len(SERVER_TIMES) - 1
 _LOAD_UNIT = 1_000_000
@@ -64,6 +65,7 @@ def clear_loads(cells: Cells, slots: Mapping[str, int]) -> None:
     for key, first in slots.items():
         if "/" in key.partition("\t")[0]:  # a server, not a metric
             write_load(cells, first, 0, NO_LOAD)
+            cells[first + QUEUE_RANK] = 0
 
 
 @dataclass(frozen=True, slots=True)

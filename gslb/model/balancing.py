@@ -240,7 +240,7 @@ class Queue:
         int, Ge(1), Le(100_000), doc("the maximum number of waiting requests, on the whole node")
     ] = 1_000
     timeout_s: Annotated[ShortTime, doc("a request without a server after this time gets 503")] = (
-        5.0
+        30.0
     )
 
 

@@ -18,7 +18,6 @@ HOST, MOST, WORKERS, ASKED = "www.example.com", 3, 2, 24
 def test_two_workers_share_the_places_of_a_server(sandbox):
     west = sandbox.file("eu-west.yaml")
     west.set("balancer/workers", WORKERS)
-    west.add("balancer/pools/web/queue", {"size": 50, "timeout": "20s"})
     only_first_server(sandbox, max_connections=MOST)
     url = f"http://127.0.0.1:{sandbox.ports['8101']}/"
     with faulty_servers(sandbox.ports["9001"]) as (server,), running(sandbox.cluster(), "eu-west"):

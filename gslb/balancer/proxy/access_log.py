@@ -35,7 +35,7 @@ def log_response(
     ):
         details = Details(exchange.request_id, region_retry=exchange.retried_as)
         if retries is not None:
-            retry_s = retries.tried_at - request.started
+            retry_s = request.tried_at - request.started
             details = details._replace(tries=len(retries.tried), retry_seconds=retry_s)
         if log.lines.has_variables:
             details = log.lines.with_variables(details, exchange.variables())

@@ -440,12 +440,17 @@ class Connection(ClientSide):
         """End the request after LEAVE_S, because its client has left or has half-closed.
 
         The two look the same. nginx ends the request at once. The delay lets servers get the
-        requests of clients that send and close ("fire and forget").
+        requests of clients that send and close ("fire and forget"). A request that has been queued
+        for a while is none of these, and ends at once.
 
         A client that pipelines often half-closes after its last request, so it gets all its
         responses. If it has really left, its host resets the connection at the first of them.
         """
         if self._uses_pipelining() and not self.socket.take_error():
+            return
+        if self.handler.client_left():
+            self.request.begin_wait()  # no server must get it before the connection is lost
+            self.abort()
             return
 
         self.deadline = self.runtime.now + LEAVE_S

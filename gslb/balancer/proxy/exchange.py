@@ -158,6 +158,9 @@ class HttpExchange(Request):
     coding = ""  # the content coding that the client accepts, if the route compresses
     compressible = False  # whether the response is of a kind that is compressed
 
+    queued_at: float | None = None  # when it began to wait for a free server, until it `gave_up`
+    was_dropped = False  # from the queue, because its client has left
+
     # The request holds these until `release`.
     concurrency: tuple[ConcurrencyLimiter, ...] = ()
 
@@ -338,6 +341,14 @@ class HttpExchange(Request):
     def server_picked(self, server: Server | None) -> None:
         self.server = server
 
+    def queued(self, now: float) -> None:
+        self.queued_at = now
+
+    def gave_up(self, *, is_dropped: bool) -> None:
+        """Note that its client has left, after the request was `queued`."""
+        self.queued_at = None
+        self.was_dropped = is_dropped
+
     # The body
 
     def held_back(self, unfinished: UnfinishedRequest) -> None:
@@ -369,6 +380,7 @@ class HttpExchange(Request):
 
     def forwarded(self, decision: Forward) -> None:
         self.forwarded_to = decision.server.id
+        self.queued_at = None
         self.may_turn_back = decision.may_turn_back
         self.was_received_here = not self.is_unsent
         self.original = self.original or self.request.message
@@ -419,7 +431,7 @@ class HttpExchange(Request):
         self.original = self.local_message = b""
         self.forwarded_to = self.reason = ""
         self.is_moved = self.may_turn_back = self.has_failed_open = False
-        self.server = self.lookup = None
+        self.server = self.lookup = self.queued_at = None
         self.session = NONE
 
     def resumed(self) -> None:

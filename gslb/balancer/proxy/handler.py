@@ -32,13 +32,13 @@ from gslb.balancer.proxy.exchange import (
     Verdict,
     Wait,
 )
-from gslb.balancer.proxy.phases import BEFORE_RESPONSE, COLLECTING, HELD, STREAMING, WAITING
+from gslb.balancer.proxy.phases import BEFORE_RESPONSE, COLLECTING, HELD, QUEUED, STREAMING, WAITING
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.primary import PrimaryGate
 from gslb.balancer.proxy.region_failover import UNSENT, RegionFailover, may_be_sent_again
-from gslb.balancer.proxy.region_retry import SAFE_METHODS, RegionRetries
+from gslb.balancer.proxy.region_retry import OVERLOAD_ERRORS, SAFE_METHODS, RegionRetries
 from gslb.balancer.proxy.reports.outcome_reporter import ERROR_LABELS, is_server_failure
-from gslb.balancer.proxy.request_meter import RequestMeter
+from gslb.balancer.proxy.request_meter import RequestMeter, network_of
 from gslb.balancer.proxy.request_queue import Held
 from gslb.balancer.proxy.resources import ResourceGuard
 from gslb.balancer.proxy.rules import Rules
@@ -69,6 +69,13 @@ _POOL_LIMITS = {
     "queue_full": BuiltinLimit.QUEUE_SIZE,
     "queue_timeout": BuiltinLimit.QUEUE_TIMEOUT,
 }
+
+# A client that closes its side at once may still want its request to be served (`Connection.leave`).
+# One that has waited this long in the queue has given up.
+DROP_AFTER_S = 0.5
+# If a client leaves while a server has its request, the queue is to blame if it took this share of
+# the time. Otherwise the request may be a long poll.
+QUEUED_SHARE = 0.25
 
 
 class SharedComponents(NamedTuple):
@@ -390,7 +397,7 @@ class RequestHandler:
             exchange.server_picked(min(state.candidates(), key=lambda one: state.active(one.id)))
             return True
         if not state.holds_back:
-            return self.request.enqueue(exchange.pool)
+            return self._enqueue()
         if self._shared.failover.is_last_resort(exchange):
             return self._fail_open()
         self.request.pool_chosen(exchange.pool)
@@ -404,7 +411,37 @@ class RequestHandler:
         stays = exchange.hop is not None and exchange.hop.keeps_session
         with exchange.pool.failing_open():
             self._shared.sticky.pick(exchange, STAYS if stays else MOVES)
-        return exchange.server is not None or self.request.enqueue(exchange.pool)
+        return exchange.server is not None or self._enqueue()
+
+    # Waiting for a free server
+
+    def _enqueue(self) -> bool:
+        exchange = self.exchange
+        if not self.request.enqueue(exchange.pool, exchange.session.server):
+            return False
+        assert exchange.pool.queue is not None
+        exchange.pool.queue.client_waits(network_of(exchange.address))
+        exchange.queued(self._runtime.clock())
+        return True
+
+    def client_left(self) -> bool:
+        """Note that the client has closed its side. Return whether to drop the request at once."""
+        exchange = self.exchange
+        request = self.request
+        if exchange.queued_at is None or request.phase not in BEFORE_RESPONSE:
+            return False
+        waited_s = self._runtime.clock() - exchange.queued_at
+        is_queued = request.phase == QUEUED
+        if is_queued or request.tried_at - exchange.queued_at >= QUEUED_SHARE * waited_s:
+            self._waited_in_vain()
+        exchange.gave_up(is_dropped=is_queued and waited_s >= DROP_AFTER_S)
+        return exchange.was_dropped
+
+    def _waited_in_vain(self) -> None:
+        exchange = self.exchange
+        if exchange.queued_at is not None and exchange.pool.queue is not None:
+            waited_s = self._runtime.clock() - exchange.queued_at
+            exchange.pool.queue.client_gave_up(network_of(exchange.address), waited_s)
 
     # Waiting for a primary
 
@@ -578,6 +615,9 @@ class RequestHandler:
             client = self._connection.client_address().decode()
             self._runtime.limit_log.reached(_POOL_LIMITS[reason], pool=pool.name, client=client)
 
+        if reason == "queue_timeout":
+            self._waited_in_vain()
+
         # Another region can take the request only while all of it is still in memory.
         if self._shared.failover.pools and request.message and self._try_elsewhere(reason, pool):
             return
@@ -664,6 +704,14 @@ class RequestHandler:
         if exchange.may_turn_back and may_be_sent_again(reason, request):
             self._turn_back()
             return True
+
+        if reason in OVERLOAD_ERRORS:
+            forward = self._shared.region_retries.divert(exchange)
+            if forward is not None:
+                exchange.failed_here(reason)
+                self._meter.passed_on(exchange)
+                self._send_to_region(forward)
+            return forward is not None
 
         if failover.applies(reason, request):
             exchange.failed_here(reason)
@@ -881,6 +929,7 @@ class RequestHandler:
         """Count and log an incomplete response once the connection has closed, and free the handler."""
         if self.request.private is not None:
             self.request.private.close()
+        self.client_left()
         self._meter.closed(self.exchange)
         if self.request.phase in BEFORE_RESPONSE:
             self.exchange.failed()

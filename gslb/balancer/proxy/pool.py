@@ -63,11 +63,12 @@ class ProxyPool:
 
     Attributes:
         pick: Chooses the server for a new request. See `bind_pick`.
+        is_taken: Whether a request can't have the server of its session at once.
         started: Counts a request for a server.
         ended: Stops counting it.
         connections: The connections to each server, by its id.
         key: The part of a request that the algorithm hashes, if it hashes one.
-        queue: None unless one is configured, or requests wait. It slows down `pick`.
+        queue: None unless the pool `has_queue`, or requests wait. It slows down `pick`.
         recorder: Records the results of requests, if the pool uses them.
         loads: The last load report of each server, and when it came.
         servers: The cells that count the requests of each server.
@@ -93,6 +94,7 @@ class ProxyPool:
         "ended",
         "errors",
         "inflight",
+        "is_taken",
         "key",
         "loads",
         "name",
@@ -219,7 +221,7 @@ class ProxyPool:
         self.bind_pick()
 
     def _choose_queue(self) -> None:
-        is_needed = self.state.pool.queue is not None or self._queue.size
+        is_needed = self.state.has_queue or self._queue.size
         self.queue = self._queue if is_needed else None
         self.bind_pick()
 
@@ -262,7 +264,7 @@ class ProxyPool:
         return sum(self.cells[cell] for cell in self.classes.values())
 
     def bind_pick(self) -> None:
-        """Choose the functions behind `pick` and `ended`.
+        """Choose the functions behind `pick`, `is_taken` and `ended`.
 
         Binding them in advance saves several tests for every request. Nothing else may set these
         attributes.
@@ -276,26 +278,28 @@ class ProxyPool:
 
         if queue is None:
             self.pick = pick
+            self.is_taken = self.state.full
             self.ended = self.state.ended
         else:
             queue.pick_server = pick
             self.pick = queue.pick
+            self.is_taken = queue.is_taken
             self.ended = queue.ended
         if self.state.holds_back:
             self.pick = _no_server
 
-    def enqueue(self, request: QueuedRequest) -> tuple[float, str]:
-        """Add a request to the pool's queue, because no server has a free slot.
+    def enqueue(self, request: QueuedRequest, server: Server | None) -> tuple[float, str]:
+        """Queue a request until the `server` of its session, or else any, has a free slot.
 
         Returns:
             How many seconds the request may wait, and an empty string. If it can't wait, 0.0 and a
             reason from `own_responses.ERRORS`.
         """
-        if not self.state.usable_servers:
+        if server is None and not self.state.usable_servers:
             return 0.0, "no_healthy_server"
         if self.queue is None:
             return 0.0, "servers_full"
-        if not self.queue.add(request):
+        if not self.queue.add(request, server):
             return 0.0, "queue_full"
         return self.queue.timeout_s, ""
 

@@ -36,6 +36,8 @@ from gslb.http.response_head import ResponseHead, bad_response
 from gslb.model import BuiltinLimit, Plan, Server, ServicePool, Spillover
 
 SAFE_METHODS = frozenset({b"GET", b"HEAD", b"OPTIONS"})  # RFC 9110 §9.2.1
+# These errors mean that the pool has more requests than it can serve. See `RegionRetries.divert`.
+OVERLOAD_ERRORS = frozenset({"queue_full", "queue_timeout", "servers_overloaded"})
 _TIMER_ERROR_S = 0.01
 _SET_COOKIE = re.compile(rb"\nset-cookie:([^;\n]*)", re.IGNORECASE)
 
@@ -116,6 +118,28 @@ class RegionRetries:
         budget.withdraw(sources, now)
         exchange.region_retry_began("hedge" if is_hedge else "retry")
         RegionRetry(exchange, self._connector, end).send(forward)
+
+    def divert(self, exchange: HttpExchange) -> Forward | None:
+        """Forward a request of any method that the pool refuses with one of OVERLOAD_ERRORS.
+
+        With `spillover: outage`, that is allowed only while the pool moves clients anyway.
+        """
+        request = exchange.request
+        # Other regions are no way around a pause, or around the limit for one client.
+        if exchange.is_waiting or exchange.awaits_slot or request.is_check:
+            return None
+        if exchange.forwarded_to or exchange.was_turned_back or not exchange.is_unsent:
+            return None
+        if request.private is not None or self._sticky.session_in(exchange.pool, exchange) != b"":
+            return None
+
+        key = self._meter.key_of(exchange)
+        spillover = self._meter.spillover_of(exchange)
+        is_moving = bool(spillover.destinations) and not spillover.is_trial
+        if not is_moving and key.service not in self._services:
+            return None
+        forward = self._failover.move(exchange, key.service, spillover, keeps_session=True)
+        return None if forward is None else forward._replace(may_turn_back=False)
 
     def _is_safe(self, exchange: HttpExchange) -> bool:
         """Whether a request may be sent twice, and could be answered by any region."""

@@ -215,8 +215,10 @@ class RequestMeter:
             self._tally_of(exchange).add_passed_on(network_of(exchange.address), exchange.target)
 
     def closed(self, exchange: HttpExchange) -> None:
-        """Count a failure if the client has left while its request was slow."""
-        if self.count_if_slow(exchange) and exchange.request.phase in BEFORE_RESPONSE:
+        """Count a failure if the client has left while its request was slow, or in the queue."""
+        is_slow = self.count_if_slow(exchange) and exchange.request.phase in BEFORE_RESPONSE
+        was_dropped = exchange.was_dropped and not exchange.is_delay_excused
+        if is_slow or (was_dropped and _is_counted(exchange)):
             self.failed(exchange)
             self._tally_of(exchange).add_abandoned(network_of(exchange.address))
 

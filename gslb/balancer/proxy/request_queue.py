@@ -4,10 +4,14 @@ Each worker has one queue for each pool. The waiting time is limited, and so is 
 requests in the queues of all workers. At most `workers - 1` more may wait, as in
 `selection/inflight.py`.
 
-The order is first come, first served across all workers: each publishes in shared memory when its
-first request came. When a request ends, its worker serves its own queue, unless an older request
-waits elsewhere. Then it wakes that worker and leaves the server to it. If the other worker hangs,
-or can't use this server, the server stays unused for at most HANDOVER_S.
+A queue consists of *lines*: a common one, and one for each server that sticky sessions wait for. So
+a slow server holds up only its own sessions.
+
+queue_order.py decides whether the oldest or the newest request goes first. That order holds across
+all workers: each publishes in shared memory the *rank* of the next request of each line, and the
+lowest rank wins. When a request ends, its worker serves its own queue, unless a lower rank waits
+elsewhere. Then it wakes that worker and leaves the server to it. If the other worker hangs, or
+can't use this server, the server stays unused for at most HANDOVER_S.
 
 Requests that wait for a primary (primary.py) are *held*. They count towards the same size, and keep
 their order. But others may pass them, because a pool can also serve services that have one.
@@ -15,13 +19,18 @@ their order. But others may pass them, because a pool can also serve services th
 
 from __future__ import annotations
 
+import heapq
+import logging
 from collections import deque
 from collections.abc import Callable, Collection
 from typing import NamedTuple, Protocol
 
 from gslb.balancer.pool import PoolState
 from gslb.balancer.proxy.runtime import Runtime
+from gslb.balancer.queue_order import QueueOrder
 from gslb.balancer.selection.inflight import InflightCounters
+from gslb.balancer.server_stats import QUEUE_RANK, ServerCells
+from gslb.common.logs import is_repeat
 from gslb.common.tasks import Contained
 from gslb.common.telemetry import MICROSECONDS, Cells, Counters
 from gslb.model import Queue, Server
@@ -29,6 +38,14 @@ from gslb.model import Queue, Server
 # Requests that came to different workers within this time may be served in any order.
 ORDER_US = 2_000
 HANDOVER_S = 0.004  # a server that was left to another worker is taken back after this time
+RECOUNT_S = 0.01  # a full queue looks for cancelled requests at most this often
+
+# A rank is the time at which a request was queued. While the newest goes first, that time is
+# subtracted from this number, which exceeds twice any time. A rank of 0 stands for an empty line.
+_LIFO_RANK = 1 << 52
+_COMMON = ""  # names the common line, in place of a server's id
+
+log = logging.getLogger("gslb.worker")
 
 
 class Pick(Protocol):
@@ -61,7 +78,8 @@ class QueuedRequest(Waiter, Protocol):
 
     key: bytes | None
 
-    def leave_queue(self, server: Server) -> None: ...
+    def leave_queue(self, server: Server | None) -> None: ...
+    def successor(self) -> Server | None: ...
 
 
 class _QueueEntry(NamedTuple):
@@ -71,13 +89,17 @@ class _QueueEntry(NamedTuple):
     attempt: int
     queued_us: int  # when it was added, in monotonic microseconds
 
+    @property
+    def is_waiting(self) -> bool:
+        return self.request.attempt == self.attempt
+
 
 class RequestQueue:
     """Holds the requests of one pool in one worker until a server has a free slot.
 
     A pool with a queue uses `pick` and `ended` in place of the methods of its `PoolState`. If
     `pick` returns no server, the request is queued with `add`. When its turn comes, the queue calls
-    its `leave_queue` method with a server.
+    its `leave_queue` method with a server, or with None if the pool has lost all its servers.
 
     Args:
         state: The state of the pool.
@@ -92,7 +114,10 @@ class RequestQueue:
         self._state = state
         self._inflight = inflight
         self._runtime = runtime
-        self._waiting: deque[_QueueEntry] = deque()
+        self._order = QueueOrder()
+        self._lines: dict[str, deque[_QueueEntry]] = {}  # by server id; oldest first, never empty
+        self._entries = 0  # in all lines
+        self._recounted_at = 0.0
         self._held: deque[Held] = deque()
         self._held_since = 0.0
         # How long requests were held. It is None once the servers have caught up.
@@ -103,11 +128,13 @@ class RequestQueue:
         self._cells: Cells
         self._result_cells: dict[str, int] = {}
         self._size_cell: int | None = None
-        self._oldest_cell: int | None = None
+        self._common_rank_cell: int | None = None
+        self._lifo_cell: int | None = None
+        self._server_cells = ServerCells("", {})
 
     def __len__(self) -> int:
         self.remove_cancelled()
-        return len(self._waiting)
+        return self._entries
 
     @property
     def _rule(self) -> Queue:
@@ -126,13 +153,14 @@ class RequestQueue:
     @property
     def size(self) -> int:
         """The number of entries, including held ones and those that have just stopped waiting."""
-        return len(self._waiting) + len(self._held)
+        return self._entries + len(self._held)
 
     def remove_cancelled(self) -> None:
         """Remove the requests that no longer wait, for example because their client has left."""
-        self._waiting = deque(
-            entry for entry in self._waiting if entry.request.attempt == entry.attempt
-        )
+        for name, line in tuple(self._lines.items()):
+            self._lines[name] = deque(entry for entry in line if entry.is_waiting)
+            self._entries -= len(line) - len(self._lines[name])
+            self._update_rank(name)
 
     def configure(self, counters: Counters) -> None:
         name = self._state.pool.name
@@ -142,54 +170,87 @@ class RequestQueue:
             for result in ("served", "timeout", "full")
         }
         self._size_cell = counters.own("gslb_http_queue_waiting", pool=name)
-        self._oldest_cell = counters.own("gslb_http_queue_oldest", pool=name)
+        self._common_rank_cell = counters.own("gslb_http_queue_rank", pool=name)
+        self._lifo_cell = counters.own("gslb_http_queue_lifo_age", pool=name)
+        self._server_cells = ServerCells(name, counters.slots)
+        self._update_rank(_COMMON)
         self._publish()
 
     def _publish(self) -> None:
-        """Show the other workers how many requests wait here, and since when."""
+        """Show the other workers how many requests wait here, and whether their clients give up."""
         if self._size_cell is not None:
             self._inflight.set(self._size_cell, self.size)
-        if self._oldest_cell is not None:
-            oldest_us = self._waiting[0].queued_us if self._waiting else 0
-            self._inflight.set(self._oldest_cell, oldest_us)
+        if self._lifo_cell is not None:
+            age_s = self._order.lifo_age_s(self._runtime.clock())
+            self._inflight.set(self._lifo_cell, int(age_s * MICROSECONDS))
 
     def _is_full(self) -> bool:
         """Whether the queues of all workers together have reached their size."""
         others = self._inflight.sum_others(self._size_cell) if self._size_cell is not None else 0
         room = self._rule.size - others - len(self._held)
-        # The second test is exact but slower, because it first removes cancelled requests.
-        return len(self._waiting) >= room and len(self) >= room
-
-    def _oldest_elsewhere(self) -> int:
-        """Return when the oldest request of the other workers came, in µs; 0 if none waits."""
-        return self._inflight.least_other(self._oldest_cell) if self._oldest_cell is not None else 0
+        if self._entries < room:
+            return False
+        # Counting exactly takes long, and an overloaded worker refuses many requests.
+        now = self._runtime.clock()
+        if now - self._recounted_at >= RECOUNT_S:
+            self._recounted_at = now
+            self.remove_cancelled()
+        return self._entries >= room
 
     def count(self, result: str) -> None:
         """Count a request by how its wait ended, or that the queue was full."""
         self._cells[self._result_cells[result]] += 1
 
+    # New requests
+
     def pick(
         self, key: bytes | int | None, now: float, tried: Collection[str] = ()
     ) -> Server | None:
         """Pick a server for a new request, or return None if earlier requests are waiting."""
-        oldest = self._oldest_elsewhere()
-        if (oldest and oldest + ORDER_US < now * MICROSECONDS) or self._first_waiting() is not None:
+        if self._has_earlier(_COMMON, now):
             return None
-        return self.pick_server(key, now, tried)
+        server = self.pick_server(key, now, tried)
+        if server is not None and self._state.pool.sticky and self._has_earlier(server.id, now):
+            return None
+        return server
 
-    def add(self, request: QueuedRequest) -> bool:
-        """Add a request with its current `attempt`; False if the queue is full."""
-        is_open = self._state.pool.queue is not None or self._backlog_s is not None
+    def is_taken(self, server_id: str) -> bool:
+        """Whether the server of a session is full, or earlier requests are waiting for it."""
+        now = self._runtime.clock()
+        return (
+            self._state.full(server_id)
+            or self._has_earlier(server_id, now)
+            or self._has_earlier(_COMMON, now)
+        )
+
+    def _has_earlier(self, name: str, now: float) -> bool:
+        """Whether a line of any worker has requests that a new one must not pass."""
+        if name in self._lines and self._update_rank(name):
+            return True
+        return 0 < self._rank_elsewhere(name) < now * MICROSECONDS - ORDER_US
+
+    def add(self, request: QueuedRequest, server: Server | None = None) -> bool:
+        """Add a request with its current `attempt`; False if the queue is full.
+
+        `server` is that of its sticky session, if it has one.
+        """
+        is_open = self._state.has_queue or self._backlog_s is not None
         if not is_open or self._is_full():
             self.count("full")
             return False
+        name = _COMMON if server is None else server.id
         now_us = int(self._runtime.clock() * MICROSECONDS)
-        self._waiting.append(_QueueEntry(request, request.attempt, now_us))
+        line = self._lines.setdefault(name, deque())
+        line.append(_QueueEntry(request, request.attempt, now_us))
+        self._entries += 1
+        self._update_rank(name)
         self._publish()
-        if len(self._waiting) == 1:
+        if len(line) == 1:
             # Another worker may have freed a server just before it could see this request.
             self._serve_soon()
         return True
+
+    # Requests that wait for a primary
 
     def hold(self, held: Held) -> bool:
         """Add a request that waits for a primary; False if the queue is full."""
@@ -217,15 +278,74 @@ class RequestQueue:
                     held.resume()
                 else:
                     self._held.append(held)
-        if not self._waiting:
+        if not self._lines:
             self._backlog_s = None
         self._publish()
         return resumed
 
+    # The order
+
+    def client_waits(self, network: int) -> None:
+        """See `QueueOrder.queued`."""
+        self._order.queued(network)
+
+    def client_gave_up(self, network: int, waited_s: float) -> None:
+        """See `QueueOrder.gave_up`."""
+        now = self._runtime.clock()
+        name = self._state.pool.name
+        was_lifo = self._lifo_age_us() > 0
+        self._order.gave_up(network, waited_s, now)
+        self._publish()
+        if not was_lifo and self._order.lifo_age_s(now) and not is_repeat("lifo", name):
+            log.warning(
+                "pool %s: serving the newest queued requests first",
+                name,
+                extra={"reason": f"requests are abandoned or time out after {waited_s:.1f} s"},
+            )
+
+    def _lifo_age_us(self) -> int:
+        """Return the highest `QueueOrder.lifo_age_s` of all workers, so that they agree."""
+        return self._inflight.highest(self._lifo_cell) if self._lifo_cell is not None else 0
+
+    def _update_rank(self, name: str) -> int:
+        """Publish and return the rank of a line. Both of its ends are waiting afterwards."""
+        line = self._lines.get(name)
+        for end in (0, -1):
+            while line and not line[end].is_waiting:
+                del line[end]
+                self._entries -= 1
+
+        if not line:
+            self._lines.pop(name, None)
+            rank = 0
+        elif line[0].queued_us + self._lifo_age_us() > self._runtime.clock() * MICROSECONDS:
+            rank = _LIFO_RANK - line[-1].queued_us
+        else:
+            rank = line[0].queued_us
+
+        if (cell := self._rank_cell(name)) is not None:
+            self._inflight.set(cell, rank)
+        return rank
+
+    def _rank_cell(self, name: str) -> int | None:
+        if name == _COMMON:
+            return self._common_rank_cell
+        first = self._server_cells[name]
+        return first + QUEUE_RANK if first else None
+
+    def _rank_elsewhere(self, name: str) -> int:
+        """Return the lowest rank of a line in the other workers; 0 if no request waits there."""
+        cell = self._rank_cell(name)
+        return self._inflight.least_other(cell) if cell is not None else 0
+
+    # Free servers
+
     def ended(self, server: Server) -> None:
         """End a request to `server`. The next request in a queue may get its slot."""
         self._state.ended(server)
-        if self._waiting or self._oldest_elsewhere():
+        if self._state.pool.sticky:
+            self._wake_next_worker(server.id)
+        if self._lines or self._rank_elsewhere(_COMMON):
             self._serve_soon()  # not at once: the request that ended is still being finished
 
     def _serve_soon(self) -> None:
@@ -234,53 +354,78 @@ class RequestQueue:
             self._runtime.loop.call_soon(self.serve)
 
     def serve(self, *, in_order: bool = True) -> None:
-        """Send waiting requests to servers with free slots, and wake workers with older requests.
+        """Send waiting requests to servers with free slots, and wake workers with lower ranks.
 
         Args:
-            in_order: Leave the servers to the workers whose requests are older.
+            in_order: Leave the servers to the workers whose ranks are lower.
         """
         self._is_scheduled = False
-        has_room = True
-        while has_room and (request := self._first_waiting()) is not None:
-            oldest = self._oldest_elsewhere()
-            if in_order and oldest and oldest + ORDER_US < self._waiting[0].queued_us:
-                self._begin_handover()
-                break
-            with request.contained():
-                server = self.pick_server(request.key, self._runtime.clock())
-                if server is None:
-                    has_room = False
-                else:
-                    self._waiting.popleft()
-                    self.count("served")
-                    request.leave_queue(server)
+        turns = sorted((self._update_rank(name), name) for name in tuple(self._lines))
+        while turns:
+            _, name = heapq.heappop(turns)
+            if self._serve_next(name, in_order=in_order):
+                heapq.heappush(turns, (self._update_rank(name), name))
         self._publish()
-        if has_room:
-            self._wake_oldest_worker()
+        if _COMMON not in self._lines:  # some servers may still be free
+            self._wake_next_worker(_COMMON)
 
-    def _wake_oldest_worker(self) -> None:
-        """Wake the other worker that has the oldest waiting request, if there is one."""
-        oldest = self._oldest_elsewhere()
-        if oldest and self._oldest_cell is not None:
-            worker = self._inflight.find_other(self._oldest_cell, oldest)
-            if worker is not None:
-                self._runtime.wake(worker)
+    def _serve_next(self, name: str, *, in_order: bool) -> bool:
+        """End the wait of the next request of a line. Return False if there is none, or it stays."""
+        rank = self._update_rank(name)
+        if not rank:
+            return False
+        line = self._lines[name]
+        request = line[0 if rank == line[0].queued_us else -1].request
+        with request.contained():
+            own = self._state.awaited_server(name)
+            if own is None and not self._state.usable_servers:
+                request.leave_queue(None)
+                return True
+            server = self._server_for(request, own, rank if in_order else 0)
+            if server is None:
+                return False
+            self.count("served")
+            request.leave_queue(server)
+        return True
 
-    def _begin_handover(self) -> None:
-        """Leave free servers to other workers, and take those still free after HANDOVER_S."""
+    def _server_for(self, request: QueuedRequest, own: Server | None, rank: int) -> Server | None:
+        """Return a free server that no lower rank waits for. A session takes only its `own`."""
+        if own is not None:
+            is_full = self._state.full(own.id)
+            waits = is_full or self._hands_over(_COMMON, rank) or self._hands_over(own.id, rank)
+            return None if waits else own
+        if self._hands_over(_COMMON, rank):
+            return None
+
+        now = self._runtime.clock()
+        taken: set[str] = set()
+        server = request.successor() or self.pick_server(request.key, now)
+        while server is not None and self._hands_over(server.id, rank):
+            taken.add(server.id)
+            server = self.pick_server(request.key, now, taken)
+        return server
+
+    def _hands_over(self, name: str, rank: int) -> bool:
+        """Leave free servers to another worker, if its line has a lower rank. Return whether it has.
+
+        Those that are still free after HANDOVER_S are taken back.
+        """
+        if not 0 < self._rank_elsewhere(name) < rank - ORDER_US:
+            return False
+        self._wake_next_worker(name)
         if not self._is_handing_over:
             self._is_handing_over = True
             self._runtime.loop.call_later(HANDOVER_S, self._end_handover)
+        return True
 
     def _end_handover(self) -> None:
         self._is_handing_over = False
         self.serve(in_order=False)
 
-    def _first_waiting(self) -> QueuedRequest | None:
-        """Return the first request that still waits, and remove those before it."""
-        while self._waiting:
-            request, attempt, _ = self._waiting[0]
-            if request.attempt == attempt:
-                return request
-            self._waiting.popleft()
-        return None
+    def _wake_next_worker(self, name: str) -> None:
+        """Wake the other worker whose line has the lowest rank, if there is one."""
+        rank = self._rank_elsewhere(name)
+        if rank and (cell := self._rank_cell(name)) is not None:
+            worker = self._inflight.find_other(cell, rank)
+            if worker is not None:
+                self._runtime.wake(worker)

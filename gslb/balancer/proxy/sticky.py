@@ -136,7 +136,7 @@ class StickySessions:
         settled = self._settled.get((pool, line))
         if settled is not None and self._runtime.wall_s < settled.until:
             server = pool.state.session_server(settled.server_id)
-            if server is not None and not pool.state.full(server.id):
+            if server is not None and not pool.is_taken(server.id):
                 message = message[: found.start()] + settled.forwarded + message[found.end() :]
                 exchange.session_resumed(settled.session, server, message)
                 return
@@ -213,11 +213,13 @@ class StickySessions:
         if session.away is not None or session.unknown:
             return
 
-        # If the session's server is full, its successor takes this one request.
         server = session.server
-        if server is None and session.spill:
-            server = self.successor(exchange)
-        exchange.server_picked(server or pool.pick(exchange.key, self._runtime.clock()))
+        if server is None:
+            successor = self.successor(exchange) if session.spill else None
+            server = successor or pool.pick(exchange.key, self._runtime.clock())
+        elif pool.queue is not None and pool.is_taken(server.id):
+            server = None  # the request is queued for it
+        exchange.server_picked(server)
 
         # Tell the other workers of a new or changed session.
         if isinstance(stickiness, StickTable) and stickiness.has_unsent:

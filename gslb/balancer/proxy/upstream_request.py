@@ -102,7 +102,8 @@ class UpstreamRequest:
         inspects_response: Even a plain response head must be parsed.
         is_check: It is a health check. These come every second, and would distort the metrics.
         started: When the request was dispatched, in monotonic seconds.
-        collected_s: How long its body was buffered before that.
+        tried_at: When its current try started. A server isn't blamed for the wait before that.
+        collected_s: How long its body was buffered before it was dispatched.
         connected_at: When a request last got a connection that it had to wait for.
         deadline: When the current `phase` times out.
         deadlines: The timeouts that apply: those of the balancer, unless the route has its own.
@@ -143,6 +144,7 @@ class UpstreamRequest:
         "send_head",
         "server",
         "started",
+        "tried_at",
         "upstream",
         "writer",
     )
@@ -175,7 +177,7 @@ class UpstreamRequest:
         self.phase = READY
         self.server: Server | None = None
         self.upstream: Upstream | None = None
-        self.started = 0.0
+        self.started = self.tried_at = 0.0
         self.deadline = 0.0
         self.begin(0)
 
@@ -210,7 +212,7 @@ class UpstreamRequest:
     def route_found(self, deadlines: Deadlines) -> None:
         """Start the request's clock, just before the steps of its route run."""
         self.deadlines = deadlines
-        self.started = self.runtime.clock()
+        self.started = self.tried_at = self.runtime.clock()
 
     def edited(self, message: bytes) -> None:
         """Replace the message, before it is sent."""
@@ -273,9 +275,7 @@ class UpstreamRequest:
             # Few pools have a recorder. It gets no start time if the client has set the pace,
             # because the duration then says nothing about the server.
             if pool.recorder is not None:
-                pool.recorder.answered(
-                    server, status_line, 0.0 if self.is_paced else self._tried_at
-                )
+                pool.recorder.answered(server, status_line, 0.0 if self.is_paced else self.tried_at)
 
         if self.retries is not None:
             self.retries.answered()
@@ -327,9 +327,7 @@ class UpstreamRequest:
 
     def clock_restarted(self) -> None:
         """Leave the time so far out of the duration, which alerts and breakers judge."""
-        self.started = self.runtime.clock()
-        if self.retries is not None:
-            self.retries.clock_restarted()
+        self.started = self.tried_at = self.runtime.clock()
 
     def wait_ended(self) -> None:
         """End the wait of `queued_until`. The request is dispatched next."""
@@ -405,25 +403,34 @@ class UpstreamRequest:
 
     # Waiting for a server
 
-    def enqueue(self, pool: ProxyPool) -> bool:
-        """Queue or fail the request because all servers are full. Return whether it waits."""
+    def enqueue(self, pool: ProxyPool, server: Server | None = None) -> bool:
+        """Queue or fail the request: see `ProxyPool.enqueue`. Return whether it waits."""
         self.pool = pool
         self.attempt += 1
-        wait_s, reason = pool.enqueue(self)
+        wait_s, reason = pool.enqueue(self, server)
         if reason:
             self.fail(reason)
             return False
 
         self.phase = QUEUED
-        self.deadline = self.runtime.clock() + wait_s
+        self.deadline = self.runtime.clock() + min(
+            wait_s, self.deadlines.timeouts.total_s or wait_s
+        )
         if self.retries is not None:
             self.deadline = min(self.deadline, self.retries.deadline)
         self._pause_until_connected()
         return True
 
-    def leave_queue(self, server: Server) -> None:
-        """Send a queued request to the server that has become free."""
+    def successor(self) -> Server | None:
+        """Return the server that takes over the request's sticky session, if it has one."""
+        return self._handler.successor(())
+
+    def leave_queue(self, server: Server | None) -> None:
+        """Send a queued request to the server that has become free; None if all are down."""
         self.attempt += 1
+        if server is None:
+            self.fail("no_healthy_server")
+            return
         if self.retries is not None:
             self.retries.add(server)
         self.try_next(self.pool, server)  # type: ignore[arg-type]  # set by `enqueue`
@@ -433,6 +440,7 @@ class UpstreamRequest:
 
         Connections that have closed meanwhile are skipped: each would count as a lost request.
         """
+        self.tried_at = self.runtime.clock()
         upstream = self.private.take(pool, server) if self.private is not None else None
         if upstream is None:
             # This is called only for its side effect of discarding closed connections.
@@ -604,7 +612,7 @@ class UpstreamRequest:
         if pool is not None and server is not None:
             pool.answered(_INFORMATIONAL, self.runtime.clock() - self.started, self.host, server.id)
             if pool.recorder is not None:
-                pool.recorder.answered(server, data, self._tried_at)
+                pool.recorder.answered(server, data, self.tried_at)
 
     # When a try fails
 
@@ -619,11 +627,6 @@ class UpstreamRequest:
         return (
             bool(self.message) and not self.body_left and self.method in IDEMPOTENT and not is_login
         )
-
-    @property
-    def _tried_at(self) -> float:
-        """When the current try started, in monotonic seconds."""
-        return self.retries.tried_at if self.retries is not None else self.started
 
     def upstream_lost(self, stale: bool, unread: bool) -> None:
         """Handle a connection that the server has closed before a complete response head.
@@ -895,7 +898,7 @@ class UpstreamRequest:
                 pool.lost(server.id, fault)
                 self.count_failure(reason)
             if pool.recorder is not None:
-                pool.recorder.ended(server, reason, self._tried_at)
+                pool.recorder.ended(server, reason, self.tried_at)
             pool.ended(server)
             self.server = None
 
@@ -940,7 +943,6 @@ class RequestRetries:
 
     Attributes:
         lost_at: The ids of the servers that got the request and did not answer.
-        tried_at: When the last try started.
         unread: The last server has exited without reading the request.
         was_received: A server may have processed one of the failed tries.
     """
@@ -952,7 +954,6 @@ class RequestRetries:
         "_request",
         "_state",
         "lost_at",
-        "tried_at",
         "unread",
         "was_received",
     )
@@ -960,14 +961,13 @@ class RequestRetries:
     def __init__(
         self, request: UpstreamRequest, pool: ProxyPool, first: Server, successor: Successor
     ) -> None:
-        deadline = request.started + request.deadlines.timeouts.first_byte_s
+        deadline = request.tried_at + request.deadlines.timeouts.first_byte_s
         self._request = request
         self._pool = pool
         self._state = RetryState(pool.state.pool.retries, deadline, first, successor)
         self._refusals = 0
         self._is_refundable = False  # whether the current try was taken from the budget
         self.lost_at: frozenset[str] = frozenset()
-        self.tried_at = request.started
         self.unread = False
         self.was_received = False
 
@@ -1085,9 +1085,6 @@ class RequestRetries:
         self.unread = unread
         self.was_received |= not unread
 
-    def clock_restarted(self) -> None:
-        self.tried_at = self._request.started
-
     def add_loss(self) -> None:
         """Note that the current server got the request and did not answer."""
         if self._request.server is not None:
@@ -1096,13 +1093,11 @@ class RequestRetries:
     def add(self, server: Server) -> None:
         """Note that the next try starts now at `server`, after a wait in the queue."""
         self._state.add_try(server)
-        self.tried_at = self._request.runtime.clock()
 
     def _start_try(self, attempt: int, server: Server) -> None:
         """Make the next try, unless the client is gone or the deadline has passed."""
         if self._request.attempt == attempt:
             with self._request.contained():
-                self.tried_at = self._request.runtime.clock()
                 self._request.try_next(self._pool, server)
 
     def _retry_after_backoff(self, attempt: int, reason: str) -> None:

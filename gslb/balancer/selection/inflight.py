@@ -58,6 +58,13 @@ class InflightCounters:
             total += cells[cell]
         return total
 
+    def highest(self, cell: int) -> int:
+        """Return the highest value of this cell in all workers, including this one."""
+        highest = self._cells[cell]
+        for cells in self._others:
+            highest = max(highest, cells[cell])
+        return highest
+
     def least_other(self, cell: int) -> int:
         """Return the lowest non-zero value of this cell in the other workers, or 0."""
         least = 0

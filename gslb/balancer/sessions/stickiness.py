@@ -64,7 +64,7 @@ class SessionLookup:
     Attributes:
         server: The session's server; None if one has to be picked.
         session: The session for a new cookie, if it has changed.
-        spill: The session's server is full, so only this request goes to another server.
+        spill: Only this request goes to another server. See `PoolState.spills`.
         away: The session, if it may live in another region. No other field is set then.
         unknown: The hash of a key that has to be looked up. No other field is set then.
     """
@@ -276,8 +276,8 @@ class CookieStickiness:
 
     @staticmethod
     def _result_for(server: Server, session: Session | None, state: PoolState) -> SessionLookup:
-        """Return the result for `server`, or SPILL if that server is full."""
-        return SPILL if state.full(server.id) else SessionLookup(server, session)
+        """Return the result for `server`, or SPILL if the request can't have it."""
+        return SPILL if state.spills(server.id) else SessionLookup(server, session)
 
 
 class LearnedCookie(CookieStickiness):
@@ -429,7 +429,7 @@ class StickTable:
 
         if guest != STAYS:
             self._record_use(key_hash, server.id, now)
-        if state.full(server.id):
+        if state.spills(server.id):
             return SPILL
 
         # Send our own cookie if the client lacks it, as after an upgrade, or if it has changed.

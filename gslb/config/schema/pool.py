@@ -131,6 +131,12 @@ class ServerSection(Section):
         )
 
 
+def _parse_queue(value: object) -> object:
+    if value is False:
+        return None
+    return {} if value is True or value is None else value
+
+
 def _parse_health(value: Any, info: ValidationInfo) -> HealthCheck | None:
     if value == "none":
         return None
@@ -312,8 +318,17 @@ class PoolSection(Section):
             "everywhere"
         ),
     )
-    queue: Queue | None = Field(
-        None, description="where requests wait while all servers are full; default: 503"
+    queue: Annotated[
+        Queue | None,
+        BeforeValidator(_parse_queue),
+        WrittenAs(Queue, bool),
+        Hint("mapping, or `false`"),
+    ] = Field(
+        Queue(),
+        description=(
+            "where requests wait for servers that are at their `max_connections`; `false`: they "
+            "go to another region, or get 503"
+        ),
     )
     slow_start: SlowStart | None = Field(
         None,

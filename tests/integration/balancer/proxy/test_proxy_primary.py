@@ -424,7 +424,7 @@ async def test_a_wait_in_the_other_region_is_no_timeout(regions):
 
 
 async def test_held_requests_give_other_services_no_queue(regions):
-    east, _ = await regions(stay_silent, {"max_connections": 1})
+    east, _ = await regions(stay_silent, {"max_connections": 1}, {"queue": False})
     east.sees()
     held = await east.queue()
     running = east.send(host=BLOG)

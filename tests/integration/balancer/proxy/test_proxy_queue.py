@@ -276,7 +276,7 @@ async def test_a_worker_that_hangs_does_not_keep_the_others_from_its_servers(sta
         plan_of(replace(pool_of([server], max_connections=1), queue=Queue(20, 5.0)))
     )
     hung = array("q", bytes(8 * len(running.counters.cells)))
-    hung[running.counters.index("gslb_http_queue_oldest", pool="web")] = 1  # µs: nothing is older
+    hung[running.counters.index("gslb_http_queue_rank", pool="web")] = 1  # µs: nothing is older
     running.proxy.pools["web"].inflight._others = (hung,)
     woken = []
     running.proxy.runtime.wake = woken.append

@@ -1,0 +1,60 @@
+"""Decides whether the oldest or the newest request of a queue gets the next free server.
+
+Normally it is the oldest. But in a lasting overload, the wait grows until it equals the patience of
+the clients. Each server then starts a request whose client is about to leave, and nobody gets an
+answer. Serving the newest request first avoids this (adaptive LIFO; Maurer: Fail at Scale, 2015).
+
+For example, servers answer 10 requests a second and get 20, from clients that wait 4 s. As soon as
+these begin to give up, 10 requests a second are answered at once, and the other 10 are abandoned
+without having cost any work. A request that is still there after 6 s has a more patient client, and
+goes first. So those who give up quickly, on purpose or not, can't starve the others.
+"""
+
+from __future__ import annotations
+
+import math
+
+from gslb.health.passive_checks import NETWORKS_MIN
+
+# The order is reversed if this share of the last client networks has given up. A single network
+# suffices only if there are hardly any others, as in a load test.
+GIVE_UP_SHARE = 0.25
+RECENT_NETWORKS = round(NETWORKS_MIN / GIVE_UP_SHARE)
+LIFO_S = 3.0  # it stays reversed for this long after the last of them
+
+# A request goes first again once it has waited this many times as long as those that gave up.
+PATIENCE_FACTOR = 1.5
+LIFO_AGE_MIN_S = 2.0  # a younger request may still be queued although its client has left
+
+
+class QueueOrder:
+    """Watches the clients of one queue in one worker. A network is given by its `client_unit`."""
+
+    def __init__(self) -> None:
+        # The last event of each network: after how long it gave up, or None if it queued a request.
+        self._patience_s: dict[int, float | None] = {}
+        self._lifo_until = -math.inf
+        self._lifo_age_s = 0.0
+
+    def lifo_age_s(self, now: float) -> float:
+        """Return the age below which requests are served newest first; 0 if none are."""
+        return self._lifo_age_s if now < self._lifo_until else 0.0
+
+    def queued(self, network: int) -> None:
+        """Note that a request has to wait."""
+        self._record(network, None)
+
+    def gave_up(self, network: int, waited_s: float, now: float) -> None:
+        """Note that a request has waited in vain, until its client left or its timeout expired."""
+        self._record(network, waited_s)
+        waits_s = [wait_s for wait_s in self._patience_s.values() if wait_s is not None]
+        if len(waits_s) >= GIVE_UP_SHARE * len(self._patience_s):
+            self._lifo_until = now + LIFO_S
+            self._lifo_age_s = max(LIFO_AGE_MIN_S, PATIENCE_FACTOR * max(waits_s))
+
+    def _record(self, network: int, patience_s: float | None) -> None:
+        recent = self._patience_s
+        recent.pop(network, None)
+        recent[network] = patience_s
+        if len(recent) > RECENT_NETWORKS:
+            del recent[next(iter(recent))]
