@@ -1,4 +1,4 @@
-"""All servers of a pool are at `max_connections`, and it has no queue."""
+"""All servers of a pool are at `max_connections`, and it has no queue, or that refuses requests."""
 
 from __future__ import annotations
 
@@ -8,7 +8,16 @@ from dataclasses import replace
 import pytest
 
 from gslb.balancer import retry_policy
-from gslb.model import Queue, RequestLogRule, Retries, Status
+from gslb.model import (
+    Destination,
+    PoolSpillover,
+    Queue,
+    RequestLogRule,
+    Retries,
+    ServicePool,
+    Spillover,
+    Status,
+)
 from tests.support.proxy_harness import OK, parsed, plan_of, pool_of, read_head, talk, until
 from tests.support.region_failover_plans import BOTH_UP, region_plan
 
@@ -116,3 +125,39 @@ async def test_another_region_takes_the_request_or_says_that_it_is_full_too(star
         assert (reply.status, reply.getheader("X-Gslb-Error")) == wanted
     busy.release.set()
     await asyncio.gather(*held_requests)
+
+
+TO_US_EAST = {"us-east": Destination()}
+
+
+@pytest.mark.parametrize(
+    ("setting", "spillover", "error"),
+    [
+        (Spillover.OFF, PoolSpillover(), "queue_timeout"),
+        (Spillover.OUTAGE, PoolSpillover(), "queue_timeout"),
+        (Spillover.OUTAGE, PoolSpillover(destinations=TO_US_EAST, is_trial=True), "queue_timeout"),
+        (Spillover.OUTAGE, PoolSpillover(destinations=TO_US_EAST), None),
+        (
+            Spillover.OUTAGE,
+            PoolSpillover(destinations={"us-east": Destination(0)}),
+            "queue_timeout",
+        ),
+        (Spillover.ALWAYS, PoolSpillover(), None),
+    ],
+)
+async def test_a_write_that_the_queue_refuses_leaves_only_as_spillover(
+    start, backend, setting, spillover, error
+):
+    busy = Busy()
+    server = await backend(busy)
+    other = await start(region_plan("us-east", [await backend()], {"eu-west": 1}))
+    pool = replace(pool_of([server], max_connections=1), queue=Queue(timeout_s=0.1))
+    here = await start(
+        region_plan("eu-west", [], {"us-east": other.port}, pool=pool, spillover=setting),
+        Status(regions=BOTH_UP, pool_spillover={ServicePool("www.example.com", "web"): spillover}),
+    )
+    held_request = await hold(here, server)
+    reply = parsed(await talk(here.port, GET.replace(b"GET", b"POST") % b""))
+    assert reply.getheader("X-Gslb-Error") == error
+    busy.release.set()
+    await held_request

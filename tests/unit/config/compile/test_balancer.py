@@ -173,3 +173,11 @@ def test_priority_and_the_queue_are_what_the_file_says(tmp_path):
     web = balancer(tmp_path, {"west.yaml": text}).pools["web"]
     assert [server.priority for server in web.servers] == [1, 0]
     assert web.queue == Queue(7, 2.0)
+
+
+@pytest.mark.parametrize(
+    ("line", "queue"), [("", Queue()), ("queue: true", Queue()), ("queue: false", None)]
+)
+def test_only_false_switches_the_queue_off(tmp_path, line, queue):
+    text = changed("west.yaml", "attempts: 3}", f"attempts: 3}}\n      {line}")
+    assert balancer(tmp_path, {"west.yaml": text}).pools["web"].queue == queue
