@@ -98,7 +98,7 @@ def test_begin_resets_all_that_belongs_to_one_request():
         "attempt",
     }
     bound_methods = {"fail", "response_head", "send_head"}
-    of_a_try = {"_connecting", "deadline", "phase", "server", "started", "upstream"}
+    of_a_try = {"_connecting", "deadline", "phase", "server", "started", "tried_at", "upstream"}
     own = set(UpstreamRequest.__slots__) - of_connection - bound_methods - of_a_try
 
     request = new_request()
