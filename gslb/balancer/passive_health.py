@@ -141,7 +141,7 @@ class PassiveHealth:
     ) -> None:
         load = 0
         for sample in samples:
-            if sample.group.served is not Served.BY_NODE:
+            if sample.group.served not in {Served.BY_NODE, Served.BY_SERVER}:
                 self.windows[sample.group].add(sample, now)
             if sample.group.served in _SERVED_HERE:
                 load += sample.load

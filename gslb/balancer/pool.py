@@ -88,6 +88,7 @@ class PoolState:
         self.pool = pool
         self._states: Mapping[str, State] = {}
         self._fail_open: Mapping[str, bool] = {}
+        self._overloaded: Mapping[str, bool] = {}
         self._servers_by_id: Mapping[str, Server] = {}
         # These servers are kept out of use only by a breaker.
         self._suspended: Collection[str] = ()
@@ -101,8 +102,8 @@ class PoolState:
         self._eligible = EligibleServers((), 0, 0, panic=False)
         self._active: dict[str, int] = {}
 
-        # Each usable server is either in `_full_servers`, if it has reached `max_connections`, or
-        # in `_free_servers`.
+        # Each usable server is either in `_full_servers`, if it has reached `max_connections` or
+        # is overloaded, or in `_free_servers`.
         self._full_servers: dict[str, Server] = {}
         # This maps each suspect to the time of its next test. See `suspect`.
         self._suspects: dict[str, float] = {}
@@ -121,6 +122,7 @@ class PoolState:
         breakers: Mapping[str, BreakerState] | None = None,
         now: float = 0.0,
         fail_open: Mapping[str, bool] | None = None,
+        overloaded: Mapping[str, bool] | None = None,
     ) -> None:
         """Apply a new Plan or Status. Do nothing if neither changes this pool.
 
@@ -130,14 +132,17 @@ class PoolState:
             breakers: `Status.breakers`.
             now: The time, on the clock of `pick` and `sweep`.
             fail_open: `Status.fail_open`.
+            overloaded: `Status.overloaded`.
         """
         states = of_pool(pool.name, servers)
         own_breakers = of_pool(pool.name, breakers or {})
         own_fail_open = of_pool(pool.name, fail_open or {})
-        known = self._states, self._breakers, self._fail_open
-        if pool is self.pool and (states, own_breakers, own_fail_open) == known:
+        own_overloaded = of_pool(pool.name, overloaded or {})
+        known = self._states, self._breakers, self._fail_open, self._overloaded
+        if pool is self.pool and (states, own_breakers, own_fail_open, own_overloaded) == known:
             return
         self._fail_open = own_fail_open
+        self._overloaded = own_overloaded
 
         # Once control has changed the breaker of a server, its decision replaces our own.
         for server_id in list(self._tripped):
@@ -248,6 +253,7 @@ class PoolState:
             server.id: server
             for server in usable
             if 0 < server.max_connections <= self._active.get(server.id, 0)
+            or server.id in self._overloaded
         }
         self._free_servers = OrderedDict(
             (server.id, server) for server in usable if server.id not in self._full_servers
@@ -458,7 +464,7 @@ class PoolState:
         full = 0 < server.max_connections <= active
         if full and server_id in self._free_servers:
             self._full_servers[server_id] = self._free_servers.pop(server_id)
-        elif not full and server_id in self._full_servers:
+        elif not full and server_id in self._full_servers and server_id not in self._overloaded:
             self._free_servers[server_id] = self._full_servers.pop(server_id)
 
     # Sessions
@@ -479,7 +485,7 @@ class PoolState:
         return None if server_id in self._suspended else self.session_server(server_id)
 
     def full(self, server_id: str) -> bool:
-        """Whether the server is at max_connections, or its breaker is open."""
+        """Whether the server is at max_connections or overloaded, or its breaker is open."""
         if server_id in self._full_servers or server_id in self._suspended:
             return True
         server = self._servers_by_id.get(server_id)
@@ -534,6 +540,11 @@ class PoolState:
     def usable(self) -> int:
         """How many servers may get requests, including full ones, unless they are held back."""
         return 0 if self.holds_back else len(self._free_servers) + len(self._full_servers)
+
+    @property
+    def is_overloaded(self) -> bool:
+        """Whether all usable servers are in `Status.overloaded`."""
+        return not self._free_servers and self._full_servers.keys() <= self._overloaded.keys()
 
     @property
     def usable_servers(self) -> tuple[Server, ...]:

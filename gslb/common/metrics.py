@@ -213,6 +213,7 @@ UPSTREAM_ERRORS = (
     "no_server",
     "tls",
     "servers_full",
+    "servers_overloaded",
     "queue_full",
     "queue_timeout",
 )

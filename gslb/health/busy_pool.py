@@ -53,6 +53,7 @@ class BusyPool:
         *,
         passed: bool,
         has_replied: bool,
+        is_working: bool = False,
     ) -> None:
         """Record the result of a server's check.
 
@@ -63,6 +64,7 @@ class BusyPool:
             now: The time on the monotonic clock.
             passed: Whether the check has passed.
             has_replied: Whether it has got a reply, even a wrong one.
+            is_working: Whether it answers clients that have left: see load_shedding.py.
         """
         server = self._servers.setdefault(name, _Server(answers))
         if answers > server.answers:
@@ -71,7 +73,7 @@ class BusyPool:
         if timeout_share >= SLOW_SHARE:
             server.waited_at = now
 
-        is_answering = now - server.answered_at < ANSWER_S
+        is_answering = is_working or now - server.answered_at < ANSWER_S
         is_evidence = is_answering if passed else has_replied
         self._busy.discard(name)
         self._not_busy.discard(name)

@@ -56,6 +56,7 @@ class Served(Enum):
     RETRIED = auto()  # in another region, by a retry or a hedge; it is counted as HERE, too
     # HERE and AS_GUEST for all pools of a service, with gslb's own responses. Steering ignores this.
     BY_NODE = auto()
+    BY_SERVER = auto()  # by one server whose checks time out; only for load_shedding.py
 
 
 class RequestGroup(NamedTuple):
@@ -65,12 +66,14 @@ class RequestGroup(NamedTuple):
         service: "" if it is unknown which of the pool's services they are for.
         pool: The pool to which they were routed in this region.
         region: The other region that has served them, if one has.
+        server: The id of the server, for BY_SERVER.
     """
 
     service: str
     pool: str
     served: Served = Served.HERE
     region: str = ""
+    server: str | None = None
 
     @property
     def key(self) -> ServicePool:

@@ -115,6 +115,13 @@ class HealthCheck:
             "`down` after `rise`"
         ),
     ] = "unknown"
+    shed_load: Annotated[
+        bool,
+        doc(
+            "send a server no new requests while its checks time out and its clients give up: see "
+            "health.md#load-shedding"
+        ),
+    ] = True
 
     def uses_other_port(self, server: Server) -> bool:
         """Whether the check goes to another port of the server than its requests do."""

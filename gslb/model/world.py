@@ -216,6 +216,9 @@ class Status:
             own. The one that served last is at the end.
         spillover_key: That of the Plan, for the steering engine.
         paused: The services whose new requests wait at this region node, because of `gslb pause`.
+        timing_out: The servers that have requests, and whose last check has timed out. Workers
+            report whether their clients give up. It has the form of `fail_open`.
+        overloaded: The servers that count as full (health/load_shedding.py), in the same form.
     """
 
     generation: int = 0
@@ -240,6 +243,8 @@ class Status:
     held: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     spillover_key: int = field(default=0, repr=False)
     paused: Mapping[str, Pause] = field(default_factory=dict)
+    timing_out: Mapping[str, bool] = field(default_factory=dict)
+    overloaded: Mapping[str, bool] = field(default_factory=dict)
 
     def claims_for(self, name: str, service: str) -> Claims:
         """Return the claims for a name of a service, or else those for the service's own name."""

@@ -149,6 +149,8 @@ class StatusEvaluator:
             regions=regions,
             servers=components.servers.evaluate(overrides.servers()),
             fail_open={} if drain_reason else components.servers.fail_open(),
+            timing_out=components.servers.timing_out(),
+            overloaded=components.servers.overloaded(),
             services=services,
             stale=components.regions.health.stale,
             draining=bool(drain_reason),

@@ -79,7 +79,7 @@ class Publisher:
         # The values and packets that have yet to be sent to the supervisor, by name.
         self._for_supervisor: dict[str, object] = {}
         self._peers: dict[int, WorkerLink] = {}
-        self._receivers: dict[type, Callable[[int, Any], None]] = {}  # by the kind of message
+        self._receivers: dict[type, list[Callable[[int, Any], None]]] = {}  # by kind of message
         self._disconnect_callbacks: list[Callable[[int], None]] = []
         self._greeting_sources: list[Callable[[], Iterable[Message]]] = []
 
@@ -95,7 +95,7 @@ class Publisher:
 
     def on(self, kind: type[M], receive: Callable[[int, M], None]) -> None:
         """Call `receive` with the slot and the message whenever a worker sends this kind."""
-        self._receivers[kind] = receive
+        self._receivers.setdefault(kind, []).append(receive)
 
     def on_lost(self, lost: Callable[[int], None]) -> None:
         """Call `lost` with the slot whenever the link to a worker ends."""
@@ -142,8 +142,8 @@ class Publisher:
     def _receive(self, slot: int, message: Message) -> None:
         if isinstance(message, Hello):
             self._greet(slot, message.has)
-        elif type(message) in self._receivers:
-            self._receivers[type(message)](slot, message)
+        for receive in self._receivers.get(type(message), ()):
+            receive(slot, message)
 
     # To all workers
 

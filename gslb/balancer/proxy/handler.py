@@ -327,6 +327,7 @@ class RequestHandler:
         if unfinished is not None and self.request.phase == COLLECTING:
             unfinished.expire()
         elif upstream is None or upstream.phase != HELD:  # a response that is held was in time
+            self._meter.gave_up(self.exchange, self.request.server)
             self.request.expire()
 
     # What the steps have decided
@@ -903,6 +904,7 @@ class RequestHandler:
         """
         exchange = self.exchange
         if server is not None:
+            self._meter.gave_up(exchange, server)
             status = exchange.sent_status  # only a tunnel has one yet
             if not status and upstream is not None and self.request.phase == STREAMING:
                 status = int(upstream.status_line[9:12])

@@ -7,6 +7,7 @@ from bisect import bisect_left
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 
+from gslb.balancer.availability import of_pool
 from gslb.balancer.pool import PoolState
 from gslb.balancer.primary_wait import PrimaryTimer
 from gslb.balancer.proxy.reports.outcome_reporter import OutcomeRecorder, OutcomeReporter
@@ -76,6 +77,7 @@ class ProxyPool:
         active: The requests that have a server. The proxy's sweep counts them.
         try_deadline: The deadline of a try that starts now. The proxy's sweep sets it.
         servers_to_close: See `PoolState.servers_to_close`. The proxy keeps it up to date.
+        timing_out: The ids of its servers in `Status.timing_out`.
     """
 
     __slots__ = (
@@ -112,6 +114,7 @@ class ProxyPool:
         "started",
         "state",
         "stickiness",
+        "timing_out",
         "try_deadline",
     )
 
@@ -138,6 +141,7 @@ class ProxyPool:
         self.active = 0
         self.try_deadline = 0.0
         self.servers_to_close: Collection[str] = ()
+        self.timing_out: Collection[str] = ()
 
         # The cells of these servers may hold a load, which `publish_loads` has to overwrite.
         self._published_servers: set[str] = set()
@@ -215,7 +219,10 @@ class ProxyPool:
 
     def update_status(self, pool: Pool, status: Status, now: float) -> None:
         """Apply a new Status."""
-        self.state.update(pool, status.servers, status.breakers, now, status.fail_open)
+        self.state.update(
+            pool, status.servers, status.breakers, now, status.fail_open, status.overloaded
+        )
+        self.timing_out = of_pool(pool.name, status.timing_out)
         lacks_primary = pool.role == "primary" and not self.state.usable
         self._primary_timer.observe(now, is_missing=lacks_primary)
         self.bind_pick()
@@ -298,7 +305,7 @@ class ProxyPool:
         if server is None and not self.state.usable_servers:
             return 0.0, "no_healthy_server"
         if self.queue is None:
-            return 0.0, "servers_full"
+            return 0.0, "servers_overloaded" if self.state.is_overloaded else "servers_full"
         if not self.queue.add(request, server):
             return 0.0, "queue_full"
         return self.queue.timeout_s, ""

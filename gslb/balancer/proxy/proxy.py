@@ -234,7 +234,7 @@ class Proxy:
                 pool.update_status(pool.state.pool, status, now)
             self.reporter.update(status.breakers)
 
-        self.meter.pool_spillover = status.pool_spillover
+        self.meter.update(status)
         self.spillover.update(status.spillover_key)
         self.sticky.session_share = status.session_share
         self.failover.swap(world, self._region_pools, self._counters(world.plan))

@@ -17,14 +17,14 @@ from functools import lru_cache
 from http import HTTPStatus
 
 from gslb.balancer.proxy.exchange import HttpExchange
-from gslb.balancer.proxy.phases import BEFORE_RESPONSE, CONNECTING
+from gslb.balancer.proxy.phases import BEFORE_RESPONSE, CONNECTING, WAITING
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.reports.outcome_reporter import is_server_failure
 from gslb.balancer.proxy.service_cells import HOST_MAX
 from gslb.balancer.routing.pool_services import PoolServices
 from gslb.health.passive_checks import RequestCounts, RequestGroup, RequestSample, Served, VoteTally
 from gslb.http.client_address import NOBODY, parse_address
-from gslb.model import Plan, PoolSpillover, ServicePool
+from gslb.model import Plan, PoolSpillover, Server, ServicePool, Status
 from gslb.steering.hashing import client_unit
 
 # A session may leave after this many failures in a row. A worker counts them for SESSIONS_MAX.
@@ -58,7 +58,7 @@ class RequestMeter:
         workers: How many the node has.
 
     Attributes:
-        pool_spillover: `Status.pool_spillover`. The proxy keeps it up to date.
+        pool_spillover: `Status.pool_spillover`.
     """
 
     def __init__(
@@ -81,6 +81,10 @@ class RequestMeter:
         region = plan.regions.get(plan.balancer.region)
         self._capacity = region.capacity if region is not None else 0.0
 
+    def update(self, status: Status) -> None:
+        self.pool_spillover = status.pool_spillover
+        self._tallies_here.clear()  # it depends on `Status.timing_out`
+
     def take(self) -> tuple[RequestSample, ...]:
         """Return the outcomes since the last call."""
         allowance = max(NETWORK_LOAD_MIN, NETWORK_LOAD_SHARE * self._capacity / self._workers)
@@ -88,6 +92,9 @@ class RequestMeter:
         samples = []
         delivered = defaultdict[str, list[VoteTally]](list)
         for group, tally in self._tallies.items():
+            if group.served is Served.BY_SERVER:
+                samples.append(tally.sample(group))
+                continue
             if group.served is not Served.BY_NODE:
                 samples.append(tally.sample(group, allowances))
             if not group.region:
@@ -125,6 +132,8 @@ class RequestMeter:
 
     def _count_response(self, exchange: HttpExchange, head: bytes) -> None:
         """Count a response that is no error of its server."""
+        if by_server := self._tally_of_server(exchange, exchange.request.server):
+            by_server.add_good(network_of(exchange.address), b"")
         if self._session_failures and exchange.request.pool is exchange.pool:
             self._session_failures.pop(self._session_of(exchange), None)
         if self.count_if_slow(exchange):
@@ -198,6 +207,8 @@ class RequestMeter:
         """
         if has_failed:
             self._count_failure(exchange, is_seen=False)
+        else:
+            self.gave_up(exchange, exchange.request.server)
         group = RequestGroup(*self.key_of(exchange), Served.RETRIED, region)
         self._tallies[group].add_good(network_of(exchange.address), b"")
 
@@ -221,6 +232,12 @@ class RequestMeter:
         if is_slow or (was_dropped and _is_counted(exchange)):
             self.failed(exchange)
             self._tally_of(exchange).add_abandoned(network_of(exchange.address))
+
+    def gave_up(self, exchange: HttpExchange, server: Server | None) -> None:
+        """Count a try whose response nobody waits for any more, after however short a time."""
+        tally = self._tally_of_server(exchange, server)
+        if tally and exchange.request.phase == WAITING and not exchange.request.body_left:
+            tally.add_failure(network_of(exchange.address), b"")
 
     def count_if_slow(self, exchange: HttpExchange) -> bool:
         """Count a request once if it has waited too long for its head. Return whether it has."""
@@ -299,9 +316,19 @@ class RequestMeter:
             return self._tallies[RequestGroup(*key, Served.AS_GUEST)]
 
         tally = self._tallies[RequestGroup(*key)]
-        if len(exchange.host) <= HOST_MAX:
+        # The hot path uses this cache, and has no time to count for a server.
+        if len(exchange.host) <= HOST_MAX and not exchange.pool.timing_out:
             self._tallies_here[exchange.pool, exchange.host] = tally
         return tally
+
+    def _tally_of_server(self, exchange: HttpExchange, server: Server | None) -> VoteTally | None:
+        """Return the tally of a request's server, which has one only while its checks time out."""
+        if server is None or not _is_counted(exchange):
+            return None
+        pool = exchange.pool
+        if exchange.request.pool is not pool or server.id not in pool.timing_out:
+            return None
+        return self._tallies[RequestGroup("", pool.name, Served.BY_SERVER, server=server.id)]
 
     # Sticky sessions
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from gslb.balancer.availability import of_pool
 from gslb.balancer.routing.pool_services import PoolServices
@@ -31,6 +31,7 @@ from gslb.control.health.responses import (
 from gslb.health.busy_pool import BusyPool
 from gslb.health.check import ProbeResult
 from gslb.health.checks.http import HttpCheck
+from gslb.health.load_shedding import LoadShedder
 from gslb.health.primaries import Primaries, count_primaries
 from gslb.health.probing.prober import uses_tcp
 from gslb.health.probing.probes import ProbeTarget
@@ -44,11 +45,14 @@ from gslb.model.problems import Problem
 from gslb.model.server_address import network_host, unix_path
 from gslb.model.units import host_port
 from gslb.runtime.component import Component, NodeSnapshot
+from gslb.runtime.messages import RequestSamples
 from gslb.runtime.publisher import Publisher
 
 LOGGED_MAX = 50  # state changes that are logged at a time; one line counts the rest
 FAST_INTERVAL_DIVISOR = 5  # a server's fast interval is its interval divided by this
 FAST_MIN_S = 0.3  # the shortest fast interval
+TIMEOUT_SHARE = 0.95  # a check that fails after this share of its timeout has timed out
+OVERLOAD_REASON = "its checks time out, and its clients give up"
 
 log = logging.getLogger("gslb.control")
 
@@ -72,6 +76,8 @@ class WatchedServer:
         at: The time of the last check on the monotonic clock.
         was_refused: Whether it was too busy for the last check. The next one follows soon, because
             only a check that gets into its queue shows that it isn't failing them on purpose.
+        shedder: Decides whether it is overloaded.
+        is_timing_out: See `Status.timing_out`.
     """
 
     tracker: Tracker
@@ -87,6 +93,8 @@ class WatchedServer:
     reason: str = "not checked yet"
     at: float | None = None
     was_refused: bool = False
+    shedder: LoadShedder = field(default_factory=LoadShedder)
+    is_timing_out: bool = False
 
     @property
     def state(self) -> State:
@@ -138,6 +146,7 @@ class ServerMonitor(Component):
         self._balancer: Balancer | None = None
         self._state_changes = StateChanges()
         self.paused: Collection[str] = ()  # the pools that may lack a database: see PauseControl
+        publisher.on(RequestSamples, self._record_requests)
 
     def restore(self, saved: SavedServers, *, is_recent: bool) -> None:
         """Continue with the `saved_state` of the last run. Call this before `configure`.
@@ -254,6 +263,7 @@ class ServerMonitor(Component):
         watched.has_passed |= probe.ok
         has_connected = probe.round_trip_s is not None
         watched.accepts = has_connected or not watched.is_checked_directly
+        self._record_duration(str(key), probe, now)
         if self._is_expected(str(key), probe):
             watched.reason = f"{probe.reason}; ignored because of a pause"
             return
@@ -272,6 +282,38 @@ class ServerMonitor(Component):
         # A primary that has yet to reach `rise` must not appear as a standby meanwhile.
         if watched.liveness is not None and not watched.tracker.recovering:
             watched.liveness.observe(probe.excerpt is not None, now)
+
+    def _record_duration(self, key: str, probe: ProbeResult, now: float) -> None:
+        """Tell a server's LoadShedder whether a check has timed out."""
+        watched = self._watched[key]
+        may_shed = watched.health.shed_load and not watched.is_strict
+        is_late = probe.took_s >= TIMEOUT_SHARE * watched.health.timeout_s
+        has_timed_out = may_shed and is_late and not probe.ok
+        # Reports slow down the workers, which a server that is dead for days must not do.
+        watched.is_timing_out = has_timed_out and self._stats_of(ServerKey.parse(key)).active > 0
+
+        was_overloaded = watched.shedder.is_overloaded
+        watched.shedder.record_check(now, has_timed_out=has_timed_out)
+        if was_overloaded and not watched.shedder.is_overloaded:
+            text = f"server {key} no longer counts as overloaded"
+            emit(log, "overload", key, "ended", text, level=logging.INFO, reason=probe.reason)
+
+    def _record_requests(self, _slot: int, message: RequestSamples) -> None:
+        for sample in message.samples:
+            if sample.group.server is None:
+                continue
+            key = str(ServerKey(sample.group.pool, sample.group.server))
+            if key not in self._watched or self._is_forced_up(key):
+                continue
+            shedder = self._watched[key].shedder
+            was_overloaded = shedder.is_overloaded
+            shedder.record_requests(sample, time.monotonic())
+            if shedder.is_overloaded and not was_overloaded:
+                text = f"server {key} is overloaded, and gets no new requests"
+                emit(log, "overload", key, "began", text, reason=OVERLOAD_REASON)
+
+    def _is_forced_up(self, key: str) -> bool:
+        return key in self._overrides and self._overrides[key][0] is State.UP
 
     def _is_expected(self, key: str, probe: ProbeResult) -> bool:
         """Return whether to ignore a failed check because the server's service is paused."""
@@ -292,7 +334,19 @@ class ServerMonitor(Component):
         answers = stats.answers - stats.errors
         timeout_share = probe.took_s / watched.health.timeout_s
         has_replied = probe.excerpt is not None
-        busy.record(server, answers, timeout_share, now, passed=probe.ok, has_replied=has_replied)
+        # A server that has died accepts no connection, whatever it did before.
+        is_working = probe.may_be_overload and not has_replied and watched.shedder.is_working(now)
+        busy.record(
+            server,
+            answers,
+            timeout_share,
+            now,
+            passed=probe.ok,
+            has_replied=has_replied,
+            is_working=is_working,
+        )
+        if is_working and watched.shedder.is_overloaded:
+            return True  # also if the others have recovered sooner
         if probe.ok or watched.is_strict or not busy.excuses(server):
             return False
         if not is_repeat("busy_pool", pool):
@@ -305,7 +359,9 @@ class ServerMonitor(Component):
         watched = self._watched[str(key)]
         if watched.liveness is not None and watched.liveness.changing:
             return True
-        return watched.at is None or watched.was_refused or watched.tracker.changing
+        if watched.at is None or watched.shedder.is_recovering(watched.at):
+            return True
+        return watched.was_refused or watched.tracker.changing
 
     # Evaluation
 
@@ -373,6 +429,18 @@ class ServerMonitor(Component):
             and watched.accepts
             and not watched.is_strict
             and key not in removed
+        }
+
+    def timing_out(self) -> dict[str, bool]:
+        """Return `Status.timing_out`."""
+        return {key: True for key, watched in self._watched.items() if watched.is_timing_out}
+
+    def overloaded(self) -> dict[str, bool]:
+        """Return `Status.overloaded`, for the overrides of the last `evaluate`."""
+        return {
+            key: True
+            for key, watched in self._watched.items()
+            if watched.shedder.is_overloaded and not self._is_forced_up(key)
         }
 
     def report(self) -> JsonObject:
@@ -497,7 +565,10 @@ class ServerMonitor(Component):
             age_s = round(now - watched.at, 3) if watched.at is not None else None
             since = max(watched.tracker.since, watched.liveness.since if watched.liveness else 0.0)
             since_s = round(now - since, 1) if since else None
-            rows[key] = MonitoredServer(watched.displayed_state, watched.reason, age_s, since_s)
+            reason = watched.reason
+            if watched.shedder.is_overloaded and watched.state is State.UP:
+                reason = f"overloaded, so it gets no new requests: {OVERLOAD_REASON}"
+            rows[key] = MonitoredServer(watched.displayed_state, reason, age_s, since_s)
         for key in self._draining_servers:
             if rows[key].state is not State.DOWN:
                 reason = "in maintenance: no new requests"

@@ -23,6 +23,7 @@ EXCLUDED = {
     "listen.tls.certificates.passphrase_file": "it only matters while the key is read",
     "pools.tls.passphrase_file": "it only matters while the key is read",
     "pools.health.port": "it changes where the prober connects, and nothing about a request",
+    "pools.health.shed_load": "it only makes servers count as full, and needs an overload",
     "pools.discover": "it only adds servers, and needs a resolver or Kubernetes",
     "pools.scaling": "it only adds and removes servers, and needs a driver",
 }

@@ -66,6 +66,7 @@ ERROR_LABELS = {
     "no_healthy_server": "no_server",
     "tls_failed": "tls",
     "servers_full": "servers_full",
+    "servers_overloaded": "servers_overloaded",
     "queue_full": "queue_full",
     "queue_timeout": "queue_timeout",
 }

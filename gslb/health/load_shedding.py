@@ -1,0 +1,107 @@
+"""Keeps new requests from a server that only works for clients that have left.
+
+Most servers queue requests without a limit, and don't notice that a client has gone. Once the queue
+is longer than clients wait, every request fails, and still makes it longer. For example, a server
+can answer 5 requests a second and gets 10, from clients that wait for 10 s:
+
+     2 s  Its checks begin to time out. From now on, the workers report on its requests.
+    20 s  Requests have waited for 10 s, and their clients give up.
+    25 s  Nearly all clients of the last 5 s have given up. It is overloaded, and gets no requests.
+    50 s  It has worked off its queue, answers two checks in time, and gets requests again.
+
+From 20 s on, it looks like a server that hangs, because its responses go to closed connections. Only
+the beginning differs. A server that hangs stops answering first, and its clients give up later. This
+one still answered when they began to give up. Only then is it taken to be working, so that it stays up.
+"""
+
+from __future__ import annotations
+
+import math
+
+from gslb.health.busy_pool import ANSWER_S
+from gslb.health.passive_checks import NETWORKS_MIN, PRECISE_VOTES, RequestSample, SampleWindow
+
+TIMEOUTS_MIN = 3  # checks in a row
+RISE = 2  # checks in a row that end in time
+WINDOW_S = 5.0  # or less, if that has PRECISE_VOTES
+OVERLOADED_SHARE = 0.9
+# Some clients always leave early. This many leave only because of the queue.
+BACKLOG_SHARE = 1 / 3
+# Shedding ends at the latest this long after the last request did. The server may have begun to hang
+# meanwhile, and must go down. Or only its check hangs, which must not keep its clients out for good.
+SILENCE_MAX_S = 60.0
+SCORE_INTERVAL_S = 0.5  # every worker sends samples, and a score for each would take too long
+
+
+class LoadShedder:
+    """Decides whether one server is overloaded. Times are monotonic seconds.
+
+    Attributes:
+        is_overloaded: Whether it must get no new requests.
+        timeouts: How many of its last checks have timed out in a row.
+    """
+
+    def __init__(self) -> None:
+        self.is_overloaded = False
+        self.timeouts = 0
+        self._checks_in_time = 0
+        self._window: SampleWindow | None = None  # most servers never need one
+        self._sampled_at = -math.inf
+        self._scored_at = -math.inf
+        self._answered_at = -math.inf
+        self._working_until = -math.inf
+        self._recovering_until = -math.inf
+
+    def record_check(self, now: float, *, has_timed_out: bool) -> None:
+        """Count a check. Even one that fails shows that the queue is gone, if it ends in time."""
+        if has_timed_out:
+            self.timeouts += 1
+            self._checks_in_time = 0
+        else:
+            self.timeouts = 0
+            self._checks_in_time += 1
+            self._window = None
+
+        if not self.is_overloaded:
+            return
+        if not has_timed_out:
+            self._recovering_until = now + WINDOW_S
+        if self._checks_in_time >= RISE or now - self._sampled_at >= SILENCE_MAX_S:
+            self.is_overloaded = False
+            self._working_until = -math.inf
+
+    def record_requests(self, sample: RequestSample, now: float) -> None:
+        """Count a worker's sample, in which the requests that were given up are the failures."""
+        if not self.timeouts:
+            return
+        self._sampled_at = now
+        if self.is_overloaded:
+            return
+
+        if sample.counts.requests > sample.counts.failed:
+            self._answered_at = now
+        self._window = self._window or SampleWindow()
+        self._window.add(sample, now)
+        if now - self._scored_at >= SCORE_INTERVAL_S:
+            self._scored_at = now
+            self._decide(self._window, now)
+
+    def _decide(self, window: SampleWindow, now: float) -> None:
+        window.expire(now)
+        score = window.score(now, since=now - WINDOW_S, enough=PRECISE_VOTES)
+        if score.failed_networks < NETWORKS_MIN:
+            return
+        if score.failed >= BACKLOG_SHARE and now - self._answered_at < ANSWER_S:
+            self._working_until = now + WINDOW_S
+        if score.failed >= OVERLOADED_SHARE and self.timeouts >= TIMEOUTS_MIN:
+            self.is_overloaded = True
+            if self.is_working(now):
+                self._working_until = math.inf
+
+    def is_working(self, now: float) -> bool:
+        """Whether it is taken to answer requests, although their clients are no longer there."""
+        return now < self._working_until
+
+    def is_recovering(self, now: float) -> bool:
+        """Whether to check it often: it is about to get requests again, and may soon have too many."""
+        return now < self._recovering_until
