@@ -142,6 +142,7 @@ class PoolCounters:
     lost: Sequence[int]
     took_us: Sequence[int]
     client_errors: Sequence[int]  # responses with a 4xx status
+    active: int = 0  # the running requests of all its servers
 
     def aligned(self, newer: PoolCounters) -> PoolCounters:
         """Return this snapshot for the servers of `newer`. An added server has no difference."""
@@ -196,4 +197,5 @@ def pool_counters(rows: Sequence[Cells], firsts: Mapping[str, int]) -> PoolCount
         lost=column(LOST),
         took_us=column(TOOK_US),
         client_errors=column(CLIENT_ERRORS),
+        active=sum(column(ACTIVE)),
     )

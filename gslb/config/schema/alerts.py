@@ -335,6 +335,10 @@ class RulesSection(Section):
     latency: LatencyRule = Field(
         LatencyRule(for_s=60.0, level="page"), description="the responses of a pool take too long"
     )
+    pool_overloaded: AlertRule = Field(
+        AlertRule(for_s=30.0, keep_s=60.0),
+        description="a pool gets more requests than its servers can answer",
+    )
     # After a restart, a node needs half a minute to detect the slow server again.
     server_slow: AlertRule = Field(
         AlertRule(for_s=300.0, keep_s=60.0),

@@ -14,10 +14,12 @@ from dataclasses import replace
 from functools import cache, partial
 from operator import sub
 
+from gslb.balancer.availability import eligible, of_pool
 from gslb.balancer.failed_requests import NEARLY_ALL, FailedRequest, common_path
 from gslb.balancer.passive_health import MEASURED_S, PassiveHealth, summed_by
 from gslb.balancer.routing.pool_services import services_of_pools
 from gslb.balancer.server_stats import PoolCounters
+from gslb.control.health.problems.overload import LoadStep, PoolOverload
 from gslb.control.health.problems.pools import (
     current_failures,
     dominant_client,
@@ -110,6 +112,7 @@ class TrafficMonitor(Component):
         # The time of the worker's message, the kind of request, and the count.
         self._failures = deque[tuple[float, FailedRequest, int]](maxlen=KINDS_MAX)
         self._faults: dict[tuple[str, str], ServerFault] = {}
+        self._overloads: dict[str, PoolOverload] = {}  # by pool
         self._problems: list[Problem] = []
         # By their kind: when errors began, in Unix seconds.
         self._errors_since: dict[str, dict[ServicePool, int]] = {}
@@ -160,7 +163,43 @@ class TrafficMonitor(Component):
         retained = {key: fault for key, fault in self._faults.items() if fault.server in not_closed}
         self._faults = retained | current
         self._problems = list(problems_of(balancer.region, self._faults.values()))
+        self._problems += self._find_overloads(now)
         self._report = self._build_report(old, new, now)
+
+    def _find_overloads(self, now: float) -> Iterator[Problem]:
+        previous = self._overloads
+        self._overloads = {}
+        for name, load in self._pool_loads(now):
+            if name not in previous and not load.is_saturated:
+                continue
+            overload = previous.get(name) or PoolOverload(load)
+            overload.update(load)
+            if not overload.is_over:
+                self._overloads[name] = overload
+            if problem := overload.problem(self._context.region, name):
+                yield problem
+
+    def _pool_loads(self, now: float) -> Iterator[tuple[str, LoadStep]]:
+        """Yield the last step of each HTTP pool that has recent requests."""
+        balancer = self._plans.plan.balancer
+        assert balancer is not None
+        status = self._publisher.status
+        http_pools = balancer.pools.keys() - balancer.tcp_pools
+        for name, counts in self._passive_health.delivered_by_pool(now - COMPARE_S).items():
+            counters = [sample[name] for sample in self._samples if name in sample]
+            if name not in http_pools or len(counters) <= 1:
+                continue
+            states = of_pool(name, status.servers)
+            fail_open = of_pool(name, status.fail_open)
+            load = LoadStep(
+                counters,
+                COMPARE_S,
+                counts.requests,
+                servers=eligible(balancer.pools[name], states, {}, (), fail_open).servers,
+                timing_out=of_pool(name, status.timing_out),
+                overloaded=of_pool(name, status.overloaded).keys() - states.keys(),
+            )
+            yield name, load
 
     def _find_faults(
         self, step: int, old: TrafficSample, new: TrafficSample, now: float

@@ -24,6 +24,7 @@ _REGION_COMMANDS = {
     "several_leaders": "servers",
     "capacity_short": "servers",
     "error_rate": "servers",
+    "pool_overloaded": "servers",
     "latency": "servers",
     "scaling_suspended": "servers scaling",
 }

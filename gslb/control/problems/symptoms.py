@@ -17,6 +17,7 @@ REGION_DOWN_SYMPTOMS = frozenset(
         "address_down",
         "error_rate",
         "latency",
+        "pool_overloaded",
         "capacity_short",
         "node_unreachable",
         "servers_down",
@@ -26,7 +27,9 @@ REGION_DOWN_SYMPTOMS = frozenset(
         "host_overloaded",
     }
 )
-_REGION_DOWN_REASONS = frozenset({"servers_down", "node_missing", "host_overloaded"})
+_REGION_DOWN_REASONS = frozenset(
+    {"servers_down", "node_missing", "host_overloaded", "pool_overloaded"}
+)
 # What a node sees when it is too slow itself. If only overloaded nodes report it, it is a symptom.
 SEEN_WHEN_OVERLOADED = frozenset(
     {
@@ -93,6 +96,8 @@ def link_symptoms(
     def possible_causes(symptom: ClusterProblem) -> Iterator[Key]:
         if symptom.rule in REGION_DOWN_SYMPTOMS and (site := site_of(symptom.component)) in regions:
             yield "region_down", site
+        if symptom.rule in {"error_rate", "latency"}:
+            yield "pool_overloaded", symptom.component
         yield from indexed.get((symptom.rule, *_PART.findall(symptom.component)), ())
         # An overload explains workers that are behind, but no crash.
         is_behind = symptom.rule == "process_failed" and symptom.component.endswith(" workers")

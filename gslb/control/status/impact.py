@@ -35,7 +35,7 @@ _NO_ERRORS = "The measured error rate is normal"
 _NO_REQUESTS = "There are no recent requests"
 _ALL_PASS = f"All health checks pass. {_NO_REQUESTS}"
 # The problems that the measured impact describes, with newer figures.
-_MEASURED_RULES = frozenset({"region_degraded", "error_rate", "latency"})
+_MEASURED_RULES = frozenset({"region_degraded", "error_rate", "latency", "pool_overloaded"})
 # The statement with which the text of a problem begins. Quotations are kept whole.
 _STATEMENT = re.compile(r'(?:"[^"]*"|[^":;]|[:;](?! [^"]))*')
 # Any other first word of a problem may be a name, which must keep its case.
