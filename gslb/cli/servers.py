@@ -228,7 +228,7 @@ def _print_servers(responses: Responses[ServerList]) -> None:
         for server in response.servers:
             rows.add_row(
                 f"  {escape(_name(server))}",
-                render.state(server.state),
+                "[yellow]overloaded[/]" if server.overloaded else render.state(server.state),
                 escape(server.status),
                 escape(_address(server)),
                 str(server.weight),

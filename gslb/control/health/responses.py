@@ -117,6 +117,7 @@ class MonitoredServer:
     since_s: Annotated[
         float | None, doc("the time since the checks last changed its state, if they have")
     ] = None
+    overloaded: Annotated[bool, doc("whether load shedding keeps new requests from it")] = False
 
 
 @dataclass(frozen=True, slots=True)

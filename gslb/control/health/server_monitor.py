@@ -561,14 +561,18 @@ class ServerMonitor(Component):
         """Return the state of every server, without the overrides."""
         now = time.monotonic()
         rows = dict.fromkeys(self._unchecked_servers, MonitoredServer(State.UP, "not checked"))
+        overloaded = self.overloaded()
         for key, watched in self._watched.items():
             age_s = round(now - watched.at, 3) if watched.at is not None else None
             since = max(watched.tracker.since, watched.liveness.since if watched.liveness else 0.0)
             since_s = round(now - since, 1) if since else None
             reason = watched.reason
-            if watched.shedder.is_overloaded and watched.state is State.UP:
+            is_overloaded = key in overloaded and watched.state is State.UP
+            if is_overloaded:
                 reason = f"overloaded, so it gets no new requests: {OVERLOAD_REASON}"
-            rows[key] = MonitoredServer(watched.displayed_state, reason, age_s, since_s)
+            rows[key] = MonitoredServer(
+                watched.displayed_state, reason, age_s, since_s, is_overloaded
+            )
         for key in self._draining_servers:
             if rows[key].state is not State.DOWN:
                 reason = "in maintenance: no new requests"

@@ -293,6 +293,20 @@ GUARDS = [
     ),
     Guard(
         19,
+        "gslb/health/load_shedding.py",
+        "score.failed_networks < NETWORKS_MIN",
+        "False",
+        "tests/unit/health/test_load_shedding.py",
+    ),
+    Guard(
+        19,
+        "gslb/health/load_shedding.py",
+        "self._working_until = math.inf",
+        "pass",
+        "tests/simulation/test_load_shedding.py -k stay_up",
+    ),
+    Guard(
+        19,
         "gslb/health/busy_pool.py",
         "and len(self._busy) > len(self._not_busy)",
         "and False",

@@ -444,6 +444,7 @@ class ServerRegistry(Component):
             origin=listing.origin,
             state=str(health.state) if health else unused_state,
             reason=health.reason if health else listing.note,
+            overloaded=health is not None and health.overloaded,
             check_age_s=health.age_s if health else None,
             since_s=health.since_s if health else None,
             declared=listing.declared,

@@ -45,6 +45,7 @@ class ServerDetails(ServerSettings):
     origin: ServerOrigin
     state: Annotated[str, doc("up, standby, unknown, draining, down, inactive or unused")]
     reason: Annotated[str, doc("the reason for the state")]
+    overloaded: Annotated[bool, doc("whether load shedding keeps new requests from it")] = False
     check_age_s: Annotated[float | None, doc("the time since its last health check")]
     since_s: Annotated[float | None, doc("how long it has been in this state")]
     declared: Annotated[ServerSettings | None, doc("its settings in the configuration")]
