@@ -323,9 +323,10 @@ class PassiveHealth:
             dns_weight = 1.0
         is_trial = controller.phase is Phase.TRYING
         kept = controller.weight if _forwards(scope, controller) else dns_weight
+        score = self._score_to_report(key, scope, now)
         return PoolSpillover(
-            score=_in_steps(controller.reported_score.bad),
-            failed=_in_steps(controller.reported_score.failed),
+            score=_in_steps(score.bad),
+            failed=_in_steps(score.failed),
             weight=kept if is_trial else round(kept, 2),
             dns_weight=dns_weight,
             cause=controller.cause,
@@ -334,6 +335,19 @@ class PassiveHealth:
             trial_networks=controller.trial_networks,
             destinations=destinations,
         )
+
+    def _score_to_report(self, key: ServicePool, scope: _Scope, now: float) -> Score:
+        """Return what the clients of other regions should expect of a pool.
+
+        All requests to an idle standby may be those of a scanner. If it reported their errors, a
+        failing region wouldn't even try it. Without forwarding, there is no trial to rely on.
+        """
+        score = self.controllers[key].reported_score
+        here = self.windows.get(RequestGroup(*key))
+        if not (here and score.failed and scope.can_forward):
+            return score
+        votes = here.all_votes(now, -math.inf, PRECISE_VOTES)
+        return Score() if self._paths[key].is_idle(votes) else score
 
     def _is_major(self, key: ServicePool, now: float) -> bool:
         """Whether a pool has got at least MAJOR_SHARE of the requests for its service."""

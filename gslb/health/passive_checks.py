@@ -427,8 +427,17 @@ class PathHistory:
         if len(balances) > PATHS_MAX:
             del balances[next(iter(balances))]
 
-    def _has_never_worked(self, path: bytes) -> bool:
+    def has_never_worked(self, path: bytes) -> bool:
         return bool(path) and self._balances.get(path, 0) < WORKING_BALANCE
+
+    def is_idle(self, votes: Iterable[Vote]) -> bool:
+        """Whether a pool has hardly any clients, apart from those that only ask for broken URLs."""
+        clients = {
+            vote.network
+            for vote in votes
+            if vote.requests != vote.failed_at_once or not self.has_never_worked(vote.failed_path)
+        }
+        return len(clients) < NETWORKS_MIN
 
     def always_bad(self, votes: Collection[Vote]) -> frozenset[bytes]:
         """Return the slowest and the most failing one of the paths that have never worked.
@@ -443,9 +452,9 @@ class PathHistory:
         for vote in votes:
             if vote.requests > vote.bad:
                 good[vote.good_path] += (vote.requests - vote.bad) / requests[vote.network]
-            if vote.slow and self._has_never_worked(vote.slow_path):
+            if vote.slow and self.has_never_worked(vote.slow_path):
                 slow[vote.slow_path] += vote.slow / requests[vote.network]
-            if vote.failed_at_once and self._has_never_worked(vote.failed_path):
+            if vote.failed_at_once and self.has_never_worked(vote.failed_path):
                 failing[vote.failed_path] += vote.failed_at_once / requests[vote.network]
 
         worst = {max(kind, key=kind.__getitem__) for kind in (slow, failing) if kind}

@@ -236,6 +236,16 @@ def test_an_idle_region_that_is_no_better_gets_only_a_trial(new_cluster, status)
     assert served_by(requests) == {"mumbai"}
 
 
+def test_a_scanner_at_an_idle_region_does_not_delay_the_move(new_cluster):
+    cluster = prepare(new_cluster)
+    for name in cluster.topology.servers:
+        cluster.servers[name].statuses["/old"] = 500
+    scanner = Crowd("virginia", 3, from_s=0, networks=6, paths=("/old",), is_measured=False)
+    visit(cluster, scanner, Crowd("dublin", 15, from_s=0))
+    set_servers(cluster, "dublin", status=500)
+    assert moved_share([each for each in after(cluster, MOVE_S) if each.is_measured]) > 0.8
+
+
 def test_the_usual_4xx_responses_do_not_fail_a_trial(new_cluster):
     cluster = prepare(new_cluster)
     for name in cluster.topology.servers:

@@ -36,6 +36,7 @@ def sample(group, requests, *, fails):
 def run(passive_health, cluster, seconds=20, other_requests=0):
     """Let the pool fail every request, and the other region serve all that it gets."""
     shares = {}
+    passive_health.add(1, [sample(RequestGroup(*KEY), 5, fails=False)], 1.0, 0)
     for second in range(1, seconds + 1):
         samples = [
             sample(RequestGroup(*KEY), 20, fails=True),
@@ -114,3 +115,18 @@ def test_nothing_is_left_of_a_pool_without_requests(passive_health):
         {},
         {},
     )
+
+
+@pytest.mark.parametrize(
+    ("paths", "clients", "is_reported"),
+    [([b"/a"], 0, False), ([b"/a", b"/b"], 1, False), ([b"/a", b"/b"], 5, True), ([b"/"], 0, True)],
+    ids=["a scanner", "and a monitor", "and clients", "a URL that has worked"],
+)
+def test_an_idle_pool_does_not_report_broken_urls(passive_health, paths, clients, is_reported):
+    group = RequestGroup(*KEY)
+    passive_health.add(1, [sample(group, 1, fails=False)] * 5, 1.0, 0)
+    tally = VoteTally()
+    for network, path in enumerate(paths * 20, start=100):
+        tally.add_failure(network, path)
+    passive_health.add(1, [tally.sample(group), sample(group, clients, fails=False)], 1.0, 1)
+    assert (KEY in passive_health.update(ClusterEvidence(UP), 1)) is is_reported
