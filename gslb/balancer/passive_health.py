@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from gslb.balancer.routing.pool_services import PoolServices
 from gslb.balancer.self_report import checked_capacity
+from gslb.health.hang import HangDetector
 from gslb.health.passive_checks import (
     COUNTED_S,
     NETWORKS_MIN,
@@ -118,6 +119,7 @@ class PassiveHealth:
         self.controllers: dict[ServicePool, SpilloverController] = {}
         self.spills: dict[ServicePool, Spill] = {}
         self._paths = defaultdict[ServicePool, PathHistory](PathHistory)
+        self._hangs = defaultdict[ServicePool, HangDetector](HangDetector)
         # By worker: when its last messages came, with their load and duration.
         self._loads: dict[int, deque[tuple[float, int, float]]] = {}
         # By service and pool, and when they were counted: see `_is_major`.
@@ -162,7 +164,21 @@ class PassiveHealth:
         return {key: RequestCounts.sum(counts) for key, counts in by_key.items()}
 
     def delivered_by_pool(self, since: float) -> dict[str, RequestCounts]:
-        return summed_by(lambda key: key.pool, self.delivered(since))
+        """Like `delivered`, for alerts: the slow requests of a pool that hangs count as failed."""
+        delivered = self.delivered(since)
+        for key in self.hanging():
+            counts = delivered[key]
+            # A sum would count those twice that have timed out since.
+            delivered[key] = counts._replace(failed=max(counts.failed, counts.slow))
+        return summed_by(lambda key: key.pool, delivered)
+
+    def hanging(self) -> set[ServicePool]:
+        """Return the services and pools whose servers hang. See health/hang.py."""
+        return {
+            group.key
+            for group, window in self.windows.items()
+            if window.is_hanging and group.served in _SERVED_HERE
+        }
 
     def is_slow(self, key: ServicePool, now: float) -> bool:
         """Whether many clients of a pool wait too long."""
@@ -233,6 +249,7 @@ class PassiveHealth:
         }
         for key in self._paths.keys() - self.controllers.keys():
             del self._paths[key]
+            self._hangs.pop(key, None)
 
         load = self._load(cluster, now)
         pool_spillover = {}
@@ -241,6 +258,7 @@ class PassiveHealth:
             own = windows[key]
             here = own.get(RequestGroup(*key)) or SampleWindow()
             self._ignore_always_bad_paths(key, here, own.values(), now)
+            self._hangs[key].update(here, own.values(), self._paths[key], now)
             if controller.rest(here, load, now):
                 continue
             scope = self._scope_of(key)

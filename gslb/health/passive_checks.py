@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict, deque
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 from itertools import chain, islice
@@ -136,6 +136,8 @@ class RequestSample(NamedTuple):
         load: Like `counts.requests`, but with a limit for each network; 0 without a `capacity`.
         votes: Those of all networks, or of an even selection of them.
         networks_per_vote: 1, or more for a selection.
+        overdue: The requests that have just become overdue (health/hang.py), as the failures of
+            separate votes. Each stands for `networks_per_vote`, too.
     """
 
     group: RequestGroup
@@ -143,6 +145,7 @@ class RequestSample(NamedTuple):
     load: int
     votes: tuple[Vote, ...]
     networks_per_vote: int = 1
+    overdue: tuple[Vote, ...] = ()
 
 
 class _NetworkTally:
@@ -186,12 +189,13 @@ class VoteTally:
     time. The methods take the `client_unit` of a request's client, and the request's target.
     """
 
-    __slots__ = ("_failed", "_networks", "_passed_on")
+    __slots__ = ("_failed", "_networks", "_overdue", "_passed_on")
 
     def __init__(self) -> None:
         self._networks = defaultdict[int, _NetworkTally](_NetworkTally)
         self._failed = 0  # the failures that clients have seen
         self._passed_on = 0
+        self._overdue: dict[int, Vote] = {}
 
     def add_good(self, network: int, target: bytes) -> None:
         """Count a response that has begun in time, and is no error. This is on the hot path."""
@@ -206,6 +210,13 @@ class VoteTally:
         tally.bad += 1
         tally.slow += 1
         tally.slow_target = target
+
+    def add_overdue(self, network: int, target: bytes) -> None:
+        """Note that a request is still unanswered long after `add_slow` has counted it."""
+        earlier = self._overdue[network].failed if network in self._overdue else 0
+        self._overdue[network] = Vote(
+            network, 0, 0, 0, earlier + 1, failed_path=path_prefix(target)
+        )
 
     def add_failure(self, network: int, target: bytes, *, is_seen: bool = True) -> None:
         """Count a failed request. One that its client doesn't see as such only votes as failed."""
@@ -273,7 +284,9 @@ class VoteTally:
 
         networks = self._networks
         votes = tuple(networks[network].vote(network) for network in _selection(networks))
-        return RequestSample(group, counts, round(load), votes, _stride(networks))
+        stride = _stride(networks)
+        overdue = tuple(islice(self._overdue.values(), 0, stride * SAMPLED_MAX, stride))
+        return RequestSample(group, counts, round(load), votes, stride, overdue)
 
 
 def _selection(networks: Collection[int]) -> Iterable[int]:
@@ -469,14 +482,16 @@ class SampleWindow:
 
     Attributes:
         ignored_paths: Their bad requests have no votes. See `PathHistory.always_bad`.
+        is_hanging: Whether its slow requests vote as failed. See health/hang.py.
         networks_per_vote: That of the last sample.
     """
 
     def __init__(self) -> None:
         self.ignored_paths: frozenset[bytes] = frozenset()
+        self.is_hanging = False
         self.networks_per_vote = 1
         self._counts: deque[tuple[float, RequestCounts]] = deque()
-        self._votes: deque[tuple[float, tuple[Vote, ...]]] = deque()
+        self._votes: deque[tuple[float, RequestSample]] = deque()
         self._vote_count = 0
 
     def __bool__(self) -> bool:
@@ -485,7 +500,7 @@ class SampleWindow:
     def add(self, sample: RequestSample, now: float) -> None:
         self.networks_per_vote = sample.networks_per_vote
         self._counts.append((now, sample.counts))
-        self._votes.append((now, sample.votes))
+        self._votes.append((now, sample))
         self._vote_count += len(sample.votes)
 
     def expire(self, now: float) -> None:
@@ -493,7 +508,8 @@ class SampleWindow:
         while self._counts and self._counts[0][0] <= now - COUNTED_S:
             self._counts.popleft()
         while self._votes:
-            at, votes = self._votes[0]
+            at, sample = self._votes[0]
+            votes = sample.votes
             is_surplus = self._vote_count - len(votes) >= PRECISE_VOTES and at <= now - RECENT_S
             if not is_surplus and at > now - VOTES_S:
                 return
@@ -537,11 +553,26 @@ class SampleWindow:
         Samples that arrived at or before `since` never count.
         """
         votes: list[Vote] = []
-        for at, sampled in reversed(self._votes):
-            if at <= since or (at <= now - RECENT_S and len(votes) >= enough):
-                break
-            votes += sampled
+        for sample in self.samples(now, since, enough):
+            votes += sample.votes
+        if self.is_hanging:
+            return [_with_slow_as_failed(vote, self.ignored_paths) for vote in votes]
         return votes
+
+    def samples(self, now: float, since: float, enough: int) -> Iterator[RequestSample]:
+        """Yield the samples that have `all_votes`, newest first."""
+        count = 0
+        for at, sample in reversed(self._votes):
+            if at <= since or (at <= now - RECENT_S and count >= enough):
+                return
+            count += len(sample.votes)
+            yield sample
+
+
+def _with_slow_as_failed(vote: Vote, ignored_paths: Collection[bytes]) -> Vote:
+    """Return a vote in which a request fails when it becomes slow, and not again when it ends."""
+    slow = 0 if vote.slow_path in ignored_paths else vote.slow
+    return vote._replace(failed=vote.failed_at_once + slow, abandoned=0)
 
 
 def _without_paths(vote: Vote, paths: Collection[bytes]) -> Vote:

@@ -388,11 +388,13 @@ class SpilloverController:
             self._keep_all("no request could be forwarded")
             return
 
+        # It takes longer than SETTLE_S to see that the requests hang in another region, too.
+        settle_s = TRIAL_S if evidence.here.is_hanging else SETTLE_S
         # In a quiet pool, a trial waits for requests for as long as the fault lasts.
         for name in self.destinations.keys() & votes.keys():
             moved = Score.of(votes[name])
             if moved.networks >= TRIED_NETWORKS_MIN:
-                self._judge_destination(name, moved, now, was_reached=name in reached)
+                self._judge_destination(name, moved, settle_s, now, was_reached=name in reached)
         if not self.destinations:
             self._keep_all("the forwarded requests were no more successful")
 
@@ -403,7 +405,9 @@ class SpilloverController:
         elif not self.trial_networks:
             self.trial_networks = frozenset(networks)
 
-    def _judge_destination(self, name: str, moved: Score, now: float, *, was_reached: bool) -> None:
+    def _judge_destination(
+        self, name: str, moved: Score, settle_s: float, now: float, *, was_reached: bool
+    ) -> None:
         """Let a region win or lose the trial, if the score of our clients there is clear enough."""
         before = self._before
         other = self._others[name]
@@ -418,7 +422,7 @@ class SpilloverController:
 
         errors = CUT_ERRORS if is_overdue else TRIAL_ERRORS
         is_better = _exceeds(before, moved, errors) and not _fails_more(moved, before)
-        has_settled = _has_passed(SETTLE_S, self._began_at, now)
+        has_settled = _has_passed(settle_s, self._began_at, now)
         if is_better or (has_settled and _exceeds(before.failures, moved.failures, errors)):
             self.phase = Phase.MOVING
             other.known = Score()  # an earlier trial is refuted

@@ -189,6 +189,8 @@ class HttpExchange(Request):
 
     is_slow = False  # the RequestMeter has counted it as slow
     is_delay_excused = False  # it never will, because the request has waited for a primary
+    is_overdue = False  # see health/hang.py
+    has_failed_session = False  # it is among the failures of its sticky session
 
     # These are for the access log. The metrics also need `sent_status`.
     log_target = b""  # empty if the request isn't logged
@@ -456,6 +458,12 @@ class HttpExchange(Request):
 
     def became_slow(self) -> None:
         self.is_slow = True
+
+    def became_overdue(self) -> None:
+        self.is_overdue = True
+
+    def session_failed(self) -> None:
+        self.has_failed_session = True
 
     def cookie_set(self, session_id: bytes) -> None:
         self.cookie_session = session_id

@@ -642,6 +642,8 @@ class Proxy:
             exchange = connection.handler.exchange
             if exchange.is_delay_excused and exchange.request.phase == QUEUED:
                 exchange.delay_excused()  # the backlog of a wait for a primary is part of that wait
+            if exchange.is_slow:
+                self.meter.count_if_overdue(exchange)
             return self.meter.count_if_slow(exchange)
         except Exception:
             with connection.contained():

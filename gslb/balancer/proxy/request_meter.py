@@ -22,6 +22,7 @@ from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.reports.outcome_reporter import is_server_failure
 from gslb.balancer.proxy.service_cells import HOST_MAX
 from gslb.balancer.routing.pool_services import PoolServices
+from gslb.health.hang import OVERDUE_FACTOR
 from gslb.health.passive_checks import RequestCounts, RequestGroup, RequestSample, Served, VoteTally
 from gslb.http.client_address import NOBODY, parse_address
 from gslb.model import Plan, PoolSpillover, Server, ServicePool, Status
@@ -189,8 +190,7 @@ class RequestMeter:
         if not _is_counted(exchange):
             return
         self._count_failure(exchange, is_seen=True)
-        if self.spillover_of(exchange).destinations and not exchange.forwarded_to:
-            self._count_session_failure(self._session_of(exchange))
+        self._count_session_failure(exchange)
 
     def _count_failure(self, exchange: HttpExchange, *, is_seen: bool) -> None:
         tally = self._tally_of(exchange)
@@ -247,6 +247,15 @@ class RequestMeter:
             self._tally_of(exchange).add_slow(network, exchange.target)
         return exchange.is_slow
 
+    def count_if_overdue(self, exchange: HttpExchange) -> None:
+        """Note once that a slow request is still unanswered. Control decides what that means."""
+        if exchange.is_overdue or not self._is_late(exchange, OVERDUE_FACTOR):
+            return
+        exchange.became_overdue()
+        self._tally_of(exchange).add_overdue(network_of(exchange.address), exchange.target)
+        if self.spillover_of(exchange).is_outage:
+            self._count_session_failure(exchange)
+
     def count_connection(self, pool: ProxyPool, address: bytes, *, has_server: bool) -> None:
         """Count a connection to a TCP listener. Nothing is known about what happens on it."""
         tally = self._tallies[RequestGroup("", pool.name)]
@@ -256,13 +265,13 @@ class RequestMeter:
         else:
             tally.add_failure(network, b"")
 
-    def _is_late(self, exchange: HttpExchange) -> bool:
+    def _is_late(self, exchange: HttpExchange, factor: int = 1) -> bool:
         request = exchange.request
         if request.phase not in BEFORE_RESPONSE or request.body_left or exchange.is_delay_excused:
             return False
 
         now = self._clock()
-        slow_s = exchange.route.deadlines.timeouts.slow_s
+        slow_s = factor * exchange.route.deadlines.timeouts.slow_s
         if now - request.completed_at <= slow_s:
             return False
 
@@ -339,9 +348,13 @@ class RequestMeter:
         """
         return self._session_failures.get(session, 0) >= SESSION_FAILURES
 
-    def _count_session_failure(self, session: bytes) -> None:
+    def _count_session_failure(self, exchange: HttpExchange) -> None:
+        if exchange.forwarded_to or not self.spillover_of(exchange).destinations:
+            return
         failures = self._session_failures
-        if session:
+        session = self._session_of(exchange)
+        if session and not exchange.has_failed_session:
+            exchange.session_failed()
             failures[session] = failures.pop(session, 0) + 1
         if len(failures) > SESSIONS_MAX:
             del failures[next(iter(failures))]

@@ -16,6 +16,7 @@ from gslb.balancer.passive_health import ClusterEvidence, PassiveHealth
 from gslb.common.events import emit
 from gslb.common.text import counted, some_names
 from gslb.control.cluster.members import Members
+from gslb.control.health.problems.pools import HANG_HINT
 from gslb.control.health.problems.spillover import moving_pools
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.health.responses import SpilloverRow, SpilloverSection
@@ -138,6 +139,8 @@ class SpilloverMonitor(Component):
         clients = f"clients of {key.label}"
         controller = self.passive_health.controllers.get(key)
         reason = controller.reason if controller is not None else "it has no requests any more"
+        if key in self.passive_health.hanging():
+            reason += f"; {HANG_HINT}"
         level = logging.INFO
         if controller is None or controller.phase is Phase.KEEPING:
             state = "kept"

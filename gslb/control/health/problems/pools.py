@@ -12,6 +12,7 @@ from gslb.config.schema.alerts import RulesSection
 from gslb.control.health.problems.servers import BAD_MIN
 from gslb.control.problems.traffic.models import RequestStatistics, TrafficSummary
 from gslb.control.problems.traffic.summary import PERCENTILES
+from gslb.health.hang import OVERDUE_FACTOR
 from gslb.health.passive_checks import COUNTED_S, RequestCounts, has_few_sources
 from gslb.model import ServicePool, Spillover
 from gslb.model.problems import Problem
@@ -33,6 +34,7 @@ RECENT_S = 20.0
 NOT_NOW = "in the last minute, but not right now"
 LATENCY_RATE_MIN = 1.0  # requests a second; with fewer, a batch job decides the percentile
 
+HANG_HINT = f"most requests have no response after {OVERDUE_FACTOR} times timeouts.slow"
 SPILLOVER_HINTS = {
     Spillover.OFF: "with `spillover: off`, no clients are moved",
     Spillover.OUTAGE: "with `spillover: outage`, only failures move clients, and slowness doesn't",
@@ -70,6 +72,8 @@ def failing_pools(
             text += f", nearly all of them {source}"
         if fault := common_fault(pool):
             text += f"; {fault}"
+        elif any(key.pool == pool for key in passive_health.hanging()):
+            text += f"; {HANG_HINT}"
         elif counts.slow >= NEARLY_ALL * counts.failed:
             hint = SPILLOVER_HINTS[passive_health.spillover_of(pool)]
             text += f"; requests wait longer than timeouts.slow; {hint}"

@@ -1,0 +1,81 @@
+"""When the requests for which clients are still waiting count as failed."""
+
+import math
+
+import pytest
+
+from gslb.health.hang import QUICK_UPDATES_MAX, HangDetector
+from gslb.health.passive_checks import PathHistory, RequestGroup, SampleWindow, VoteTally
+
+ALL = range(20)
+
+
+class Pool:
+    def __init__(self):
+        self.window = SampleWindow()
+        self.paths = PathHistory()
+        self.detector = HangDetector()
+        self.now = 0
+
+    def run(self, seconds, *, good=(), slow=(), overdue=(), timed_out=(), path=b"/"):
+        """Repeat a second with requests from these networks. Return the error rate for spillover."""
+        tally = VoteTally()
+        for network in good:
+            tally.add_good(network, b"/")
+        for network in slow:
+            tally.add_slow(network, path)
+        for network in overdue:
+            tally.add_overdue(network, path)
+        for network in timed_out:
+            tally.turn_failed(network, path, was_slow=True)
+        sample = tally.sample(RequestGroup("www", "web"))
+        for _ in range(seconds):
+            self.now += 1
+            self.window.add(sample, self.now)
+            self.paths.add(sample.votes)
+            self.detector.update(self.window, [self.window], self.paths, self.now)
+        return self.window.score(self.now).failed
+
+
+@pytest.fixture
+def pool():
+    pool = Pool()
+    pool.run(30, good=ALL)
+    return pool
+
+
+def test_slow_requests_fail_for_as_long_as_most_become_overdue(pool):
+    assert pool.run(8, slow=ALL) == 0
+    assert pool.run(2, slow=ALL, overdue=ALL) == 1
+    assert pool.run(QUICK_UPDATES_MAX, slow=ALL, overdue=ALL) == 1
+    assert pool.window.counts(0).failed == 0
+    assert pool.run(2, slow=ALL) == 0
+
+
+def test_a_request_does_not_fail_again_when_it_times_out(pool):
+    pool.run(2, slow=ALL, overdue=ALL)
+    pool.run(2, timed_out=ALL)
+    assert sum(vote.failed for vote in pool.window.votes_on_failures(pool.now, -math.inf)) == 40
+
+
+@pytest.mark.rule(24)
+@pytest.mark.parametrize(
+    "requests",
+    [
+        {"good": ALL[8:], "slow": ALL[:8], "overdue": ALL[:8]},
+        {"slow": range(2000), "overdue": range(2000, 2400)},
+        {"slow": [*ALL, *[0] * 500], "overdue": [0] * 500},
+        {"slow": ALL, "overdue": ALL, "path": b"/poll"},
+    ],
+    ids=["a minority", "a minority in a busy pool", "one client", "long polls"],
+)
+def test_these_overdue_requests_are_only_slow(pool, requests):
+    assert pool.run(5, **requests) == 0
+
+
+@pytest.mark.rule(24)
+def test_long_polls_may_share_their_url_with_quick_requests():
+    pool = Pool()
+    pool.run(2, good=ALL[:5])
+    pool.run(8, good=ALL[:5], slow=ALL[5:])
+    assert pool.run(5, good=ALL[:5], slow=ALL[5:], overdue=ALL[5:]) == 0
