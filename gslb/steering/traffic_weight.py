@@ -35,6 +35,7 @@ HEALTH_STEPS = 20  # there are few, because each new weight clears the cache of 
 # With `spillover: outage`, health counts only below this healthy fraction, so that a rolling
 # deployment moves nobody.
 OUTAGE_BELOW = 0.5
+DEPLOYMENT_S = 60.0  # see `LostTargets`
 
 _NO_SPILLOVER = "spillover: off"
 _NO_OUTAGE = "at least half of the servers are healthy"
@@ -59,6 +60,31 @@ class WeightEvidence(NamedTuple):
 
 
 _NOTHING_WRONG = WeightEvidence()
+
+
+class LostTargets:
+    """Finds the regions with another balancer that have lacked half of their targets for DEPLOYMENT_S.
+
+    Exactly half is a tie. It is first taken for a rolling deployment, and then for an outage, because
+    nothing shows whether the other half copes. A region with our own proxy sees that in its requests.
+
+    Attributes:
+        lasting: Their healthy fractions. A tie is rounded down, so all are below OUTAGE_BELOW.
+    """
+
+    def __init__(self) -> None:
+        self.lasting: dict[str, float] = {}
+        self._since: dict[str, float] = {}
+
+    def update(self, healthy: Mapping[str, float], now: float) -> None:
+        self._since = {
+            name: self._since.get(name, now) for name in healthy if healthy[name] <= OUTAGE_BELOW
+        }
+        self.lasting = {
+            name: min(healthy[name], math.nextafter(OUTAGE_BELOW, 0.0))
+            for name, since in self._since.items()
+            if now - since >= DEPLOYMENT_S
+        }
 
 
 def health_factor(healthy: float) -> float:

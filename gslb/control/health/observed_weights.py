@@ -9,14 +9,19 @@ from gslb.health.observed_weight import Cause, ObservedWeight
 from gslb.health.region_reports import passive_health_factor
 from gslb.health.region_view import RegionHealth
 from gslb.model import Factor, Plan, RegionStatus, Spillover, State, TrafficWeight
-from gslb.steering.traffic_weight import OUTAGE_BELOW, WeightEvidence
+from gslb.steering.traffic_weight import OUTAGE_BELOW, LostTargets, WeightEvidence
 
 
 class ObservedWeights:
-    """The part of RegionMonitor that collects the inputs of steering/traffic_weight.py."""
+    """The part of RegionMonitor that collects the inputs of steering/traffic_weight.py.
+
+    Attributes:
+        lost_targets: Follows the regions with another balancer.
+    """
 
     def __init__(self, health: RegionHealth) -> None:
         self._health = health
+        self.lost_targets = LostTargets()
         self._weights: dict[str, ObservedWeight] = {}
         self._external: Collection[str] = ()
         # The regions of services without spillover. A lower weight wouldn't reduce their load, so
@@ -68,11 +73,14 @@ class ObservedWeights:
         """
         health = self._health
         healthy = dict.fromkeys(statuses, 1.0) | health.healthy
+        external = {}
         up = set[str]()
         # An isolated observer knows nothing about other regions, whatever their last states were.
         if not health.isolated:
-            healthy |= {name: targets[name] for name in self._external if name in targets}
+            external = {name: targets[name] for name in self._external if name in targets}
             up = {name for name, status in statuses.items() if status.state is State.UP}
+        self.lost_targets.update(external, now)
+        healthy |= external | self.lost_targets.lasting
         fine = {
             name for name in up if healthy[name] >= OUTAGE_BELOW and self._weights[name].is_fine
         }

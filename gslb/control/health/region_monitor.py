@@ -31,6 +31,7 @@ from gslb.control.health.problems.regions import (
     cluster_capacity_short,
     held_regions,
     missing_evidence,
+    targets_short,
     unconfirmed_regions,
 )
 from gslb.control.health.problems.restrictions import fences_down
@@ -489,6 +490,7 @@ class RegionMonitor(Component):
             name: region for name, region in snapshot.plan.regions.items() if name not in self.new
         }
         yield from cluster_capacity_short(installed, status, threshold)
+        yield from targets_short(self._weights.lost_targets.lasting, status, threshold)
         yield from address_problems(self.addresses.health, ignored=self.new)
         yield from self._unserved.update(services, status, self.new, snapshot.now)
         if not snapshot.is_starting:

@@ -20,6 +20,7 @@ from gslb.model import (
 from gslb.model.steering import RegionClaim
 from gslb.steering.engine import steering_key
 from gslb.steering.traffic_weight import (
+    LostTargets,
     WeightEvidence,
     health_factor,
     traffic_weight_of,
@@ -123,3 +124,14 @@ def test_cached_answers_stay_valid_while_only_forwarding_changes():
 def test_the_lowest_health_factor_says_that_it_is_a_minimum():
     health = status_with(WeightEvidence(0.0)).regions["eu"].traffic_weight.health
     assert str(health) == "5 % (the minimum while it is up; 0 % healthy)"
+
+
+def test_half_of_the_targets_are_an_outage_after_a_minute_without_a_break():
+    lost = LostTargets()
+    for now, healthy in ((0, 0.5), (50, 0.75), (55, 0.5), (114, 0.5)):
+        lost.update({"eu": healthy}, now)
+        assert not lost.lasting
+    lost.update({"eu": 0.5}, 115)
+    assert totals(status_with(WeightEvidence(lost.lasting["eu"]))) == [0.65, 0.65, 1]
+    lost.update({"eu": 0.75}, 116)
+    assert not lost.lasting

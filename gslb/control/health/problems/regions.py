@@ -75,6 +75,16 @@ def unconfirmed_regions(names: Collection[str]) -> Iterator[Problem]:
         yield Problem("mass_failure", "hosts", text)
 
 
+def targets_short(
+    healthy: Mapping[str, float], status: Status, threshold: float
+) -> Iterator[Problem]:
+    """Page for `LostTargets.lasting`. No `error_rate` would tell if the clients of these regions fail."""
+    for name, region in status.regions.items():
+        if region.state is State.UP and healthy.get(name, 1.0) < threshold:
+            text = f"only {healthy[name]:.0%} of the targets of {name} are up"
+            yield Problem("capacity_short", name, text, "page")
+
+
 def cluster_capacity_short(
     regions: Mapping[str, Region], status: Status, threshold: float
 ) -> Iterator[Problem]:
