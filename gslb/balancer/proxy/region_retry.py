@@ -11,7 +11,6 @@ retries succeed, too. docs/concepts/outcomes.md#retries-in-another-region has th
 
 from __future__ import annotations
 
-import re
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable
 from http import HTTPStatus
@@ -39,7 +38,6 @@ SAFE_METHODS = frozenset({b"GET", b"HEAD", b"OPTIONS"})  # RFC 9110 §9.2.1
 # These errors mean that the pool has more requests than it can serve. See `RegionRetries.divert`.
 OVERLOAD_ERRORS = frozenset({"queue_full", "queue_timeout", "servers_overloaded"})
 _TIMER_ERROR_S = 0.01
-_SET_COOKIE = re.compile(rb"\nset-cookie:([^;\n]*)", re.IGNORECASE)
 
 # Is called once, with the copy if its response may replace the local one. Returns whether it does.
 OnEnd = Callable[[HttpExchange, UpstreamRequest | None], bool]
@@ -178,7 +176,6 @@ class RegionRetry:
         self._runtime = exchange.request.runtime
         self._end = end
         self._request = exchange.request
-        self._cookies = exchange.header(b"cookie")
         self._timeout_s = exchange.route.deadlines.timeouts.slow_s
         self._timer = self._runtime.loop.call_later(self._timeout_s, self._expire)
 
@@ -198,8 +195,7 @@ class RegionRetry:
         # A redirect or a 4xx status may only mean that the other region doesn't know the client.
         is_success = head.status < HTTPStatus.MULTIPLE_CHOICES
         is_good = is_success or head.status == HTTPStatus.NOT_MODIFIED
-        replaces_cookie = self._cookies is not None and _sets_other(data[: head.end], self._cookies)
-        self._runtime.loop.call_soon(self._finish, is_good and not replaces_cookie)
+        self._runtime.loop.call_soon(self._finish, is_good)
         return False
 
     def fail(self, reason: str) -> None:
@@ -249,12 +245,6 @@ class RegionRetry:
 
     def passes_on_region_error(self) -> bool:
         return False
-
-
-def _sets_other(head: bytes, cookies: bytes) -> bool:
-    """Whether a response does more than renew the request's cookies, and so may replace a login."""
-    known = {pair.strip() for pair in cookies.split(b";")}
-    return any(pair.strip() not in known for pair in _SET_COOKIE.findall(head))
 
 
 class _WithoutInterim(ResponseWriter):

@@ -115,9 +115,9 @@ async def test_the_client_gets_the_response_of_the_other_region(two, tmp_path):
     assert (line["status"], line["server"], line["region_retry"]) == (200, "us-east", "retry")
 
 
-async def test_the_other_region_may_renew_a_cookie(two, backend):
-    renewed = response(200, b"there", b"Set-Cookie: id=1; Max-Age=60\r\n")
-    regions = await two(there=await backend(reply=renewed))
+async def test_the_other_region_may_change_a_cookie(two, backend):
+    changed = response(200, b"there", b"Set-Cookie: id=2; Max-Age=60\r\n")
+    regions = await two(there=await backend(reply=changed))
     raw = await talk(regions.here.port, with_field(b"Cookie: theme=dark; id=1"))
     assert raw.endswith(b"\r\n\r\nthere")
 
@@ -129,20 +129,19 @@ async def test_a_large_response_is_streamed(two, backend):
 
 
 @pytest.mark.parametrize(
-    ("reply", "request_"),
+    "reply",
     [
-        (response(500, b"there"), GET),
-        (response(302, b"log in"), GET),
-        (response(404, b"unknown"), GET),
-        (b"HTTP/1.1 103 Early\r\nLink: </a>\r\n\r\n" + response(404, b"unknown"), GET),
-        (response(200, b"a stranger", b"Set-Cookie: id=2\r\n"), with_field(b"Cookie: id=1")),
-        (b"nonsense\r\n\r\n", GET),
+        response(500, b"there"),
+        response(302, b"log in"),
+        response(404, b"unknown"),
+        b"HTTP/1.1 103 Early\r\nLink: </a>\r\n\r\n" + response(404, b"unknown"),
+        b"nonsense\r\n\r\n",
     ],
-    ids=["error", "redirect", "refusal", "interim", "new login", "invalid"],
+    ids=["error", "redirect", "refusal", "interim", "invalid"],
 )
-async def test_otherwise_it_gets_the_local_error(two, backend, reply, request_):
+async def test_otherwise_it_gets_the_local_error(two, backend, reply):
     regions = await two(there=await backend(reply=reply))
-    raw = await talk(regions.here.port, request_)
+    raw = await talk(regions.here.port, GET)
     assert raw.startswith(b"HTTP/1.1 500 ")
     assert raw.endswith(b"\r\n\r\nhere")
     assert regions.count("retry_lost") == 1
