@@ -11,7 +11,13 @@ from __future__ import annotations
 import math
 from collections.abc import Hashable, Iterable
 
-from gslb.health.passive_checks import PRECISE_VOTES, RequestSample, SampleWindow, Score
+from gslb.health.passive_checks import (
+    PRECISE_VOTES,
+    PathHistory,
+    RequestSample,
+    SampleWindow,
+    Score,
+)
 
 # A retry costs one token. Time adds tokens up to TOKENS_BASE, and successes up to TOKENS_MAX.
 TOKENS_BASE = 10.0
@@ -44,12 +50,15 @@ class RegionRetryBudget:
         self._refilled_at = math.inf
         self._losses: dict[Hashable, tuple[int, float]] = {}  # in a row, and the last retry's time
         self._samples = SampleWindow()
+        self._paths = PathHistory()
         self._slow_until = -math.inf
 
     def observe(self, sample: RequestSample, now: float) -> None:
         """Take the worker's outcomes of the last second. Control's verdict would come seconds later."""
         self._samples.add(sample, now)
         self._samples.expire(now)
+        self._paths.add(sample.votes)
+        self._samples.ignored_paths = self._paths.usually_bad()
         if not sample.counts.slow:
             return
         votes = self._samples.votes(now, now - SLOW_WINDOW_S, PRECISE_VOTES)
@@ -60,6 +69,10 @@ class RegionRetryBudget:
     def is_slow(self, now: float) -> bool:
         """Whether the pool is slow as a whole, so that its slow requests may be hedged."""
         return now < self._slow_until
+
+    def is_always_slow(self, path: bytes) -> bool:
+        """Whether a hedge would only double the work, as for a report or a long poll."""
+        return path in self._samples.ignored_paths
 
     def allows(self, sources: Iterable[Hashable], now: float) -> bool:
         refilled = self._tokens + TOKENS_PER_S * max(0.0, now - self._refilled_at)

@@ -443,6 +443,12 @@ class PathHistory:
     def has_never_worked(self, path: bytes) -> bool:
         return bool(path) and self._balances.get(path, 0) < WORKING_BALANCE
 
+    def usually_bad(self) -> frozenset[bytes]:
+        """Return all paths that have never worked, and have clearly more bad votes than good ones."""
+        return frozenset(
+            path for path, balance in self._balances.items() if balance <= -WORKING_BALANCE
+        )
+
     def is_idle(self, votes: Iterable[Vote]) -> bool:
         """Whether a pool has hardly any clients, apart from those that only ask for broken URLs."""
         clients = {

@@ -203,6 +203,19 @@ def test_requests_that_are_retried_count_as_served_but_the_fault_is_reported(new
     assert cluster.notified("error_rate") == []
 
 
+def test_a_url_that_is_always_slow_is_not_hedged_during_spillover(new_cluster):
+    cluster = prepare(new_cluster, service=ALWAYS)
+    cluster.file("dublin.yaml").update("", capacity=5)
+    for region in cluster.topology.regions:
+        set_servers(cluster, region, delay_s=4)
+    visit(cluster)
+    cluster.wait(5)
+    hedges = partial(cluster.metric, 'gslb_region_retries_total{result="hedge_lost"}', on="dublin")
+    while_learning = hedges()
+    assert 0 < moved_share(after(cluster, 0)) < 1
+    assert hedges() == while_learning
+
+
 def test_fences_and_drains_hold(new_cluster):
     cluster = prepare(new_cluster, region_count=3, redis=True)
     steering = [{"fence": {"countries": {"IE": ["dublin"]}}}, "nearest"]

@@ -99,7 +99,10 @@ class RegionRetries:
         budget = self._budgets[key]
         if is_hedge and not spillover.destinations and not budget.is_slow(now):
             return
-        sources = network_of(exchange.address), path_prefix(exchange.target)
+        path = path_prefix(exchange.target)
+        if is_hedge and budget.is_always_slow(path):
+            return
+        sources = network_of(exchange.address), path
         if not budget.allows(sources, now):
             self._runtime.limit_log.reached(BuiltinLimit.REGION_RETRY_BUDGET, pool=key.pool)
             return

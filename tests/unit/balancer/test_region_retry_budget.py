@@ -68,3 +68,17 @@ def test_hedges_need_a_pool_that_is_slow_as_a_whole(slow, good, is_slow):
     budget = RegionRetryBudget()
     budget.observe(tally.sample(RequestGroup("www", "web")), 0.0)
     assert (budget.is_slow(1.0), budget.is_slow(INCIDENT_S)) == (is_slow, False)
+
+
+@pytest.mark.parametrize("was_quick", [True, False])
+def test_urls_that_are_always_slow_are_not_hedged_and_start_no_hedging(was_quick):
+    budget = RegionRetryBudget()
+    for now in (0, 10):
+        tally = VoteTally()
+        add = tally.add_good if was_quick and not now else tally.add_slow
+        for network, path in enumerate([b"/report", b"/poll"] * 5):
+            add(network, path)
+        budget.observe(tally.sample(RequestGroup("www", "web")), now)
+    assert budget.is_slow(10) is was_quick
+    assert budget.is_always_slow(b"/report") is budget.is_always_slow(b"/poll") is not was_quick
+    assert not budget.is_always_slow(b"/new")
