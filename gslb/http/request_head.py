@@ -122,6 +122,10 @@ REQUEST_SPECIAL = (
 _CONNECTION_LOGIN = rb"uthorization:[ \t]*+(?:nego|ntlm)"
 is_connection_login = re.compile(rb"\n(?i:a" + _CONNECTION_LOGIN + rb")").search
 
+_METHOD_OVERRIDE = re.compile(
+    rb"\nx-(?:http-method-override|http-method|method-override):([^\r]*)", re.IGNORECASE
+)
+
 # Together, these match a field line whose name isn't special. The second needs a look-ahead.
 _ORDINARY, _ORDINARY_CAREFUL = ordinary_field(
     REQUEST_SPECIAL, b"cefhkptux", rb"(?!(?i:" + _CONNECTION_LOGIN + rb"))"
@@ -538,3 +542,9 @@ def _expects_continue(value: bytes | None, minor: int) -> bool:
     if value.lower() != b"100-continue":
         raise bad_request("bad_expect", "the expectation can't be met", 417)
     return True
+
+
+def method_overrides(message: bytes) -> set[bytes]:
+    """Return the methods that a request asks its application to use in place of its own."""
+    head, _, _ = message.partition(b"\r\n\r\n")
+    return {method.strip().upper() for method in _METHOD_OVERRIDE.findall(head)}

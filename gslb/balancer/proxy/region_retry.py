@@ -31,6 +31,7 @@ from gslb.common.tasks import Contained
 from gslb.common.telemetry import Counters
 from gslb.health.passive_checks import RequestSample, Served
 from gslb.http.paths import path_prefix
+from gslb.http.request_head import method_overrides
 from gslb.http.response_head import ResponseHead, bad_response
 from gslb.model import BuiltinLimit, Plan, Server, ServicePool, Spillover
 
@@ -151,6 +152,7 @@ class RegionRetries:
         return (
             not (exchange.region_retry or has_left or exchange.has_failed_open or is_suspect)
             and exchange.method in SAFE_METHODS
+            and not method_overrides(request.message)
             and exchange.route.config.region_retry
             and request.repeatable
             and not (request.is_check or exchange.upgrade or exchange.wants_event_stream)

@@ -31,7 +31,7 @@ from gslb.http import grpc
 from gslb.http.forwarding import Peer
 from gslb.http.proxy_protocol import ConnectionAddresses
 from gslb.http.region_hop import MISDIRECTED
-from gslb.http.request_head import is_connection_login
+from gslb.http.request_head import is_connection_login, method_overrides
 from gslb.http.response_head import ResponseHead, is_connection_challenge
 from gslb.model import BuiltinLimit, Server
 
@@ -624,9 +624,8 @@ class UpstreamRequest:
         be asked for a password.
         """
         is_login = self.private is not None and is_connection_login(self.message)
-        return (
-            bool(self.message) and not self.body_left and self.method in IDEMPOTENT and not is_login
-        )
+        is_idempotent = self.method in IDEMPOTENT and method_overrides(self.message) <= IDEMPOTENT
+        return bool(self.message) and not self.body_left and is_idempotent and not is_login
 
     def upstream_lost(self, stale: bool, unread: bool) -> None:
         """Handle a connection that the server has closed before a complete response head.

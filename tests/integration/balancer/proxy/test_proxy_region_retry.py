@@ -273,8 +273,19 @@ async def test_client_and_server_may_speak_http2(two, backend, reply, expected):
         ({}, with_field(b"Content-Length: 0").replace(b"GET", b"DELETE")),
         ({}, with_field(b"Accept: text/event-stream")),
         ({}, with_field(b"X-Gslb-Hop: forged")),
+        ({}, with_field(b"X-HTTP-Method-Override: DELETE")),
     ],
-    ids=["outage", "off", "redirect", "route", "POST", "DELETE", "events", "second hop"],
+    ids=[
+        "outage",
+        "off",
+        "redirect",
+        "route",
+        "POST",
+        "DELETE",
+        "events",
+        "second hop",
+        "override",
+    ],
 )
 async def test_these_requests_are_never_sent_twice(two, options, request_):
     regions = await two(**options)
@@ -307,6 +318,22 @@ async def test_a_request_that_may_have_killed_a_server_stays_in_its_region(two, 
     assert await regions.get() == (500, b"here")
     assert len(tries) == 2
     assert not regions.there.heads
+
+
+@pytest.mark.parametrize(
+    ("field", "tries"),
+    [
+        (b"X-HTTP-Method-Override: POST", 1),
+        (b"x-http-method: MERGE", 1),
+        (b"X-Method-Override: PATCH", 1),
+        (b"X-Method-Override: delete", 2),
+    ],
+)
+async def test_a_local_retry_needs_an_override_to_be_idempotent(two, backend, field, tries):
+    servers = [await backend(reply=ERROR) for _ in range(2)]
+    regions = await two(pool=pool_of(servers, retries=Retries(2, frozenset({"500"}))))
+    assert await regions.get(with_field(field)) == (500, b"here")
+    assert sum(len(server.heads) for server in servers) == tries
 
 
 async def test_a_url_that_is_broken_everywhere_gets_few_retries(two, backend, caplog):
