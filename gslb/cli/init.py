@@ -22,10 +22,12 @@ from gslb.tools.delegation.parent_records import delegation_records, parent_zone
 from gslb.tools.init import folder, redis_files
 from gslb.tools.init.host_folders import CONFIG, HOSTS, SECRETS
 from gslb.tools.init.layout import (
+    UNKNOWN,
     ClusterLayout,
     Host,
     NewRegion,
     Site,
+    limit_for_concurrency,
     parse_acme_directory,
     parse_addresses,
     parse_domain,
@@ -118,6 +120,14 @@ host_options = together(
     help="The path at which a healthy server responds with 200 to 399.",
 )
 @click.option(
+    "--concurrency",
+    default=UNKNOWN,
+    show_default=True,
+    metavar="NUMBER",
+    help="How many requests one server handles at once, such as its workers times their threads. "
+    "Its max_connections is set a little higher.",
+)
+@click.option(
     "--spillover",
     type=click.Choice([value.value for value in Spillover]),
     default=Spillover.OUTAGE.value,
@@ -156,6 +166,7 @@ def init(  # noqa: PLR0913 - the options of the command
     regions: Sequence[tuple[str, str, str]],
     balancers: Sequence[tuple[str, str]],
     health_path: str,
+    concurrency: str,
     spillover: str,
     alerts: str,
     agree_to_terms: bool,
@@ -177,6 +188,7 @@ def init(  # noqa: PLR0913 - the options of the command
     layout = ClusterLayout(
         domain="",
         health_path=parse_health_path(health_path),
+        max_connections=limit_for_concurrency(concurrency),
         spillover=Spillover(spillover),
         email=parse_email(email),
         acme_directory=parse_acme_directory(acme_directory),
@@ -250,6 +262,8 @@ def _ask_questions(layout: ClusterLayout, *, has_agreed: bool) -> None:
 
     _explain("")
     layout.health_path = _ask("Path for health checks", parse_health_path, layout.health_path)
+    if layout.max_connections is None and any(one.servers for one in layout.regions.values()):
+        layout.max_connections = _ask_for_limit()
     if len(layout.regions) > 1:
         layout.spillover = _ask_for_spillover(layout.spillover)
     if layout.receiver is None:
@@ -261,6 +275,14 @@ def _ask_questions(layout: ClusterLayout, *, has_agreed: bool) -> None:
             raise GslbError("nothing was written: without your consent, there are no certificates")
         layout.email = _ask("Mail address for the authority (optional)", parse_email, layout.email)
     _explain("")
+
+
+def _ask_for_limit() -> int | None:
+    _explain(
+        "\ngslb can protect your servers from overload, by queueing the requests that they have no "
+        "room for.\nA server with 4 workers of 2 threads each handles 8 requests at once."
+    )
+    return _ask("How many requests does one server handle at once?", limit_for_concurrency, UNKNOWN)
 
 
 def _ask_for_spillover(default: Spillover) -> Spillover:

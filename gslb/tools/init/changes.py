@@ -57,6 +57,9 @@ def current_layout(folder: ClusterFolder) -> ClusterLayout:
     checks = [pool.health.check for pool in pools if pool.health]
     checks += [region.check for region in config.regions.values() if region.check]
     layout.health_path = next((one.path for one in checks if isinstance(one, HttpCheck)), "/")
+    limits = {server.max_connections for pool in pools for server in pool.servers}
+    if len(limits) == 1:
+        layout.max_connections = limits.pop() or None
 
     # Rules that differ between regions need a decision, so `gslb apply` asks about those.
     for key in ("allow", "deny"):

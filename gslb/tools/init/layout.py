@@ -7,6 +7,7 @@ get into files and paths.
 from __future__ import annotations
 
 import ipaddress
+import math
 import re
 from dataclasses import dataclass, field
 from typing import Any
@@ -27,6 +28,10 @@ from gslb.tools.delegation.parent_records import parent_zone
 
 HTTP_PORTS = (80, 443)
 DOMAIN_MAX = 190  # leaves room for _acme-challenge and the name of a region
+CONCURRENCY_MAX = 100_000
+# With a limit a little above its concurrency, a server has its next request at hand when it ends one.
+LIMIT_PER_CONCURRENCY = 1.25
+UNKNOWN = "don't know"
 
 _is_region_name = re.compile(r"[a-z](?:[a-z0-9-]{0,38}[a-z0-9])?").fullmatch
 # These are the names of gslb.yaml, of a service, of the name servers and of the edges.
@@ -89,6 +94,7 @@ class ClusterLayout:
         regions: The regions, by name.
         access: The networks in `allow` and `deny` for new regions, by key.
         health_path: The path that health checks request.
+        max_connections: That of each server, or None for no limit.
         spillover: That of the services.
         email: The contact for the certificate authority, or "".
         acme_directory: The URL of the certificate authority, or "" for the default.
@@ -100,6 +106,7 @@ class ClusterLayout:
     regions: dict[str, NewRegion] = field(default_factory=dict)
     access: dict[str, tuple[str, ...]] = field(default_factory=dict)
     health_path: str = "/"
+    max_connections: int | None = None
     spillover: Spillover = Spillover.OUTAGE
     email: str = ""
     acme_directory: str = ""
@@ -247,6 +254,17 @@ def parse_health_path(text: str) -> str:
         return HttpCheck(path=text).path
     except ValueError as error:
         raise GslbError(str(error)) from None
+
+
+def limit_for_concurrency(text: str) -> int | None:
+    """Parse how many requests a server handles at once, and return its `max_connections`."""
+    if text.lower() in {"", "?", UNKNOWN, "dont know"}:
+        return None
+    if not re.fullmatch(r"[0-9]{1,6}", text) or not 0 < int(text) <= CONCURRENCY_MAX:
+        raise GslbError(
+            f'{text!r} is not a number of requests: write 1 to {CONCURRENCY_MAX}, or "{UNKNOWN}"'
+        )
+    return math.ceil(LIMIT_PER_CONCURRENCY * int(text))
 
 
 def parse_email(text: str) -> str:

@@ -168,6 +168,7 @@ def _region_lines(layout: ClusterLayout, region: NewRegion) -> list[str]:
             f'    - {{address: "{host}:443", tls: {{certificates: auto}}, http2: true}}',
             f'    - {{address: "{host}:80", redirect_to_https: true}}',
         ]
+    limit = f", max_connections: {layout.max_connections}" if layout.max_connections else ""
     return [
         *lines,
         *(
@@ -177,8 +178,12 @@ def _region_lines(layout: ClusterLayout, region: NewRegion) -> list[str]:
         "  pools:\t# without `routes`, the only pool gets all requests",
         "    web:",
         f"      health: {{{check}, host: {flow(layout.domain)}}}",
-        "      servers:",
-        *(f"        - {{host: {flow(host)}, port: {port}}}" for host, port in region.servers),
+        "      servers:"
+        + ("\t# beyond max_connections, requests wait in a queue" if limit else ""),
+        *(
+            f"        - {{host: {flow(host)}, port: {port}{limit}}}"
+            for host, port in region.servers
+        ),
     ]
 
 

@@ -33,7 +33,8 @@ def original(tmp_path_factory):
     directory = tmp_path_factory.mktemp("hosts")
     gslb(
         f"init {directory} --domain app.example.com --edge 192.0.2.53 --edge 198.51.100.53 "
-        "--region Oslo 192.0.2.80 a:1 --region Rome 198.51.100.80 a:1 --health-path /up --agree-to-terms"
+        "--region Oslo 192.0.2.80 a:1 --region Rome 198.51.100.80 a:1 --health-path /up "
+        "--concurrency 8 --agree-to-terms"
     )
     main = ConfigFile(directory / MAIN)
     main.replace_text(
@@ -63,6 +64,7 @@ def test_a_new_region_joins_the_services_that_have_all_others():
     assert "serves a.app.example.com, b.app.example.com, app.example.com." in output
     assert "paris  80/tcp, 443/tcp for everyone" in output
     assert "path: /up" in Path("config/paris.yaml").read_text()
+    assert "max_connections: 10" in Path("config/paris.yaml").read_text()
     assert units("paris") == ["gslb-region@paris"]
     assert "gslb drain paris" in gslb("hosts remove paris")
     assert snapshot() == before

@@ -137,11 +137,11 @@ def test_questions_give_the_same_configuration_and_are_repeated_after_a_mistake(
         *("192.0.2.53", "192.0.2.53", "198.51.100.53", ""),
         *("Frankfort", "Frankfurt", "n", "192.0.2.80", "10.0.0.1", "10.0.0.1:8000 10.0.0.2:8000"),
         *("New York", "y", "198.51.100.80", ""),
-        *("", "", "ops", "", "y", ""),
+        *("", "many", "Don't know", "", "ops", "", "y", ""),
     ]
     result = gslb("init", answers="\n".join(answers) + "\n")
     assert result.exit_code == 0, result.output
-    assert result.stderr.count("Error: ") == 5
+    assert result.stderr.count("Error: ") == 6
     assert "ns2.app.example.com. 3600 IN A  198.51.100.53" in result.stdout
 
     def without_keys(directory):
@@ -158,9 +158,18 @@ def test_the_answer_about_spillover_is_written_with_its_meaning(here):
     assert "#   outage: once 20 % of the requests" in (here / "config/gslb.yaml").read_text()
 
 
+@pytest.mark.parametrize(("answer", "limit"), [("", 0), ("2", 3), ("40", 50)])
+def test_servers_get_a_limit_a_little_above_their_concurrency(here, answer, limit):
+    region = ("Paris", "n", "192.0.2.80", "a:1 b:1", "")
+    answers = ("app.example.com", "192.0.2.53", "", *region, "", answer, "")
+    assert gslb("init --agree-to-terms", answers="\n".join(answers) + "\n").exit_code == 0
+    pool = load(here / "config", environment=None).balancers["paris"].pools["web"]
+    assert [server.max_connections for server in pool.servers] == [limit, limit]
+
+
 @pytest.mark.parametrize("consent", ["\n", "n\n", ""], ids=["Enter", "no", "end of input"])
 def test_nothing_is_written_without_consent(here, consent):
-    answers = "app.example.com\n192.0.2.53\n\nParis\nn\n192.0.2.80\na:1\n\n\n\n"
+    answers = "app.example.com\n192.0.2.53\n\nParis\nn\n192.0.2.80\na:1\n\n\n\n\n"
     result = gslb("init", answers=answers + consent)
     assert "Do you agree to the terms of Let's Encrypt" in result.stderr
     assert (result.exit_code != 0, list(here.iterdir())) == (True, [])
@@ -291,6 +300,7 @@ def test_odd_but_valid_values_are_written_literally(here):
         ("198.51.100.80", "192.0.2.80", "is the address of frankfurt"),
         ("198.51.100.80", "app.example.com", "nothing was written: targets[0]"),
         ("--agree-to-terms", "--health-path '/\nb: c'", "is not a path"),
+        ("--agree-to-terms", "--concurrency 0", "is not a number of requests"),
         ("--agree-to-terms", "--email 'a@b\nc: d'", "is not a mail address"),
         ("--agree-to-terms", "--acme-directory http://ca.example", "not an HTTPS URL"),
     ],
