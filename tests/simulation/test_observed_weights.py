@@ -271,3 +271,21 @@ def test_failed_targets_move_nobody_without_spillover_or_with_a_manual_failback(
     new_cluster, settings
 ):
     assert clients_of_dublin(with_one_of_three_targets(new_cluster, **settings)) == 1
+
+
+def test_the_loss_of_half_of_the_targets_moves_clients_and_pages_after_a_minute(new_cluster):
+    cluster = new_cluster()
+    configure(cluster)
+    use_other_balancer(cluster, "dublin", *map(address, cluster.topology.servers_of("dublin")))
+    use_other_balancer(cluster, "virginia")
+    start(cluster)
+    cluster.kill("dublin-web-2")
+    cluster.wait(55)
+    assert (clients_of_dublin(cluster), cluster.notified("capacity_short")) == (1, [])
+    cluster.wait(30)
+    assert 0.5 <= clients_of_dublin(cluster) <= 0.8
+    assert [one.rule for one in cluster.trace.notifications if one.level == "page"] == [
+        "capacity_short"
+    ]
+    cluster.start("dublin-web-2")
+    cluster.until(lambda: dublin(cluster).weight == 1, RETURN_S)

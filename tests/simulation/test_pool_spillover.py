@@ -437,6 +437,39 @@ def test_a_region_in_which_every_client_has_a_session_is_left_too(new_cluster):
     assert error_rate(after(cluster, 35)) < 0.06
 
 
+@pytest.fixture
+def patient_clients(monkeypatch):
+    monkeypatch.setattr("tests.simulation.crowds.PATIENCE_S", 300)
+
+
+@pytest.mark.usefixtures("patient_clients")
+@pytest.mark.parametrize("is_sticky", [False, True])
+def test_a_region_that_hangs_is_left_although_its_clients_keep_waiting(new_cluster, is_sticky):
+    cluster = prepare(new_cluster)
+    share_cookie_key(cluster)
+    for region in cluster.topology.regions:
+        cluster.file(f"{region}.yaml").update("balancer/pools/web", sticky={"by": "cookie"})
+    visit(cluster, Crowd("dublin", 10, from_s=0, networks=20, keeps_cookies=is_sticky))
+    cluster.wait(15)
+    set_servers(cluster, "dublin", delay_s=1000)
+    assert len(after(cluster, 45)) > 70  # of about 100; those that hang aren't in the trace
+    assert cluster.logged("dublin", "most requests have no response after 5 times timeouts.slow")
+
+
+@pytest.mark.usefixtures("patient_clients")
+@pytest.mark.rule(20)
+def test_an_application_that_hangs_everywhere_pages_and_gets_only_a_trial(new_cluster):
+    cluster = prepare(new_cluster)
+    visit(cluster, Crowd("dublin", 10, from_s=0))
+    cluster.wait(15)
+    for region in cluster.topology.regions:
+        set_servers(cluster, region, delay_s=1000)
+    cluster.wait(65)
+    assert cluster.logged("dublin", "the forwarded requests were no more successful")
+    assert not cluster.logged("dublin", "spill over to other regions")
+    assert ("error_rate", "page") in {(one.rule, one.level) for one in cluster.trace.notifications}
+
+
 def test_a_request_with_a_forged_hop_field_has_no_vote(new_cluster):
     cluster = prepare(new_cluster, service=ALWAYS)
     start(cluster)

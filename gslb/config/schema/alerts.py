@@ -382,8 +382,8 @@ class RulesSection(Section):
     capacity_short: CapacityRule = Field(
         CapacityRule(for_s=15.0),
         description=(
-            "too little capacity is left: of a region's servers, or of all regions together, "
-            "which pages"
+            "too little capacity is left: of a region's servers or targets, or of all regions "
+            "together. The last two page"
         ),
     )
     flapping: AlertRule = Field(

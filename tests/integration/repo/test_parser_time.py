@@ -54,6 +54,7 @@ NOT_DRIVEN = {
     "gslb.edge.dns.wire.address_set": "it writes our own addresses",
     "gslb.health.passive_checks.VoteTally.add_failure": "it keeps what it is given",
     "gslb.health.passive_checks.VoteTally.add_slow": "it keeps what it is given",
+    "gslb.health.passive_checks.VoteTally.add_overdue": "it keeps what it is given",
     "gslb.health.passive_checks.VoteTally.add_good": "it keeps what it is given",
     "gslb.health.passive_checks.VoteTally.add_passed_on": "it keeps what it is given",
     "gslb.health.passive_checks.VoteTally.turn_failed": "it keeps what it is given",

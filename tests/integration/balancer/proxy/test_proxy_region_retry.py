@@ -331,7 +331,9 @@ async def test_a_request_that_may_have_killed_a_server_stays_in_its_region(two, 
 )
 async def test_a_local_retry_needs_an_override_to_be_idempotent(two, backend, field, tries):
     servers = [await backend(reply=ERROR) for _ in range(2)]
-    regions = await two(pool=pool_of(servers, retries=Retries(2, frozenset({"500"}))))
+    regions = await two(
+        pool=pool_of(servers, retries=Retries(2, frozenset({"status"}), statuses=frozenset({500})))
+    )
     assert await regions.get(with_field(field)) == (500, b"here")
     assert sum(len(server.heads) for server in servers) == tries
 
