@@ -82,7 +82,13 @@ from gslb.http.probe_token import check_signature, has_token
 from gslb.http.proxy_protocol import V2_BODY_BYTES_MAX, ProxyHeader
 from gslb.http.region_hop import verify
 from gslb.http.request import Request
-from gslb.http.request_head import CHUNKED, HEAD_BYTES_MAX, PLAIN_REQUEST, parse_request
+from gslb.http.request_head import (
+    CHUNKED,
+    HEAD_BYTES_MAX,
+    PLAIN_REQUEST,
+    method_overrides,
+    parse_request,
+)
 from gslb.http.response_head import PLAIN_RESPONSE, RESPONSE_HEAD_BYTES_MAX, parse_response
 from gslb.http.tls.client_hello import offers_tls_1_3
 from gslb.http.variables import HeaderTemplate, RequestVariables
@@ -156,6 +162,7 @@ def read_request(data: bytes) -> None:
     forwarded_certificate(head.specials, b"digest")
     peer = Peer(b"192.0.2.1", trusted=True)
     sent = request_head(data, head, peer, b"host", b"id", upgrades(head, frozenset({b"websocket"})))
+    method_overrides(data)
     REWRITE.apply(without_cookie(sent, b"session"), head.target)
     escaped(data)
     variables = RequestVariables(request, has_tls=False, request_id=b"id", region="eu")

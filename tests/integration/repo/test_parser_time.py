@@ -52,6 +52,8 @@ NOT_DRIVEN = {
     "gslb.edge.dns.query_cache.QueryCache.add": "it copies parts of what parse_query has read",
     "gslb.edge.dns.wire.RRset.with_owner": "it keeps what it is given",
     "gslb.edge.dns.wire.address_set": "it writes our own addresses",
+    "gslb.balancer.region_retry_budget.RegionRetryBudget.is_always_slow": "it looks up a short path",
+    "gslb.health.passive_checks.PathHistory.has_never_worked": "it looks up a short path",
     "gslb.health.passive_checks.VoteTally.add_failure": "it keeps what it is given",
     "gslb.health.passive_checks.VoteTally.add_slow": "it keeps what it is given",
     "gslb.health.passive_checks.VoteTally.add_overdue": "it keeps what it is given",
