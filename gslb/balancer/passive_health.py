@@ -173,11 +173,14 @@ class PassiveHealth:
         return summed_by(lambda key: key.pool, delivered)
 
     def hanging(self) -> set[ServicePool]:
-        """Return the services and pools whose servers hang. See health/hang.py."""
+        """Return the services and pools whose servers hang. See health/hang.py.
+
+        Guests don't count, because one client with a forged field may be the only one.
+        """
         return {
             group.key
             for group, window in self.windows.items()
-            if window.is_hanging and group.served in _SERVED_HERE
+            if window.is_hanging and group.served is Served.HERE
         }
 
     def is_slow(self, key: ServicePool, now: float) -> bool:

@@ -16,10 +16,9 @@ import math
 
 from gslb.health.passive_checks import NETWORKS_MIN
 
-# The order is reversed if this share of the last client networks has given up. A single network
-# suffices only if there are hardly any others, as in a load test.
-GIVE_UP_SHARE = 0.25
-RECENT_NETWORKS = round(NETWORKS_MIN / GIVE_UP_SHARE)
+# The order is reversed if NETWORKS_MIN of the last client networks have given up. Fewer suffice only
+# if they are the majority, as in a load test.
+RECENT_NETWORKS = 20
 LIFO_S = 3.0  # it stays reversed for this long after the last of them
 
 # A request goes first again once it has waited this many times as long as those that gave up.
@@ -48,7 +47,7 @@ class QueueOrder:
         """Note that a request has waited in vain, until its client left or its timeout expired."""
         self._record(network, waited_s)
         waits_s = [wait_s for wait_s in self._patience_s.values() if wait_s is not None]
-        if len(waits_s) >= GIVE_UP_SHARE * len(self._patience_s):
+        if len(waits_s) >= NETWORKS_MIN or 2 * len(waits_s) > len(self._patience_s):
             self._lifo_until = now + LIFO_S
             self._lifo_age_s = max(LIFO_AGE_MIN_S, PATIENCE_FACTOR * max(waits_s))
 

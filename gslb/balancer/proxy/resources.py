@@ -154,8 +154,10 @@ class ResourceGuard:
         for client, count in Counter(candidate.client for candidate in suspicious).items():
             if self._is_most_of(pool, count):
                 self._restricted[client, pool.name] = now + RESTRICTED_S
-        if stalled and not pool.free_slots:
-            wanted = _headroom(pool) + (len(pool.queue) if pool.queue is not None else 0)
+        # Sticky sessions may be queued for one server while others have free slots.
+        queued = len(pool.queue) if pool.queue is not None else 0
+        if stalled and (queued or not pool.free_slots):
+            wanted = _headroom(pool) + queued
             for candidate in eviction_order(stalled)[:wanted]:
                 self._evict(candidate.work, BuiltinLimit.SERVER_SLOTS, pool=pool.name)
 

@@ -22,7 +22,9 @@ def test_the_order_is_reversed_while_five_networks_give_up():
 
 
 def test_four_networks_cannot_reverse_it_with_any_number_of_requests():
-    order = with_waiting_users()
+    order = QueueOrder()
+    for network in USERS[:4]:
+        order.queued(network)
     for number in range(1000):
         order.gave_up(number % 4, 5, 10)
     assert order.lifo_age_s(10) == 0
