@@ -14,7 +14,7 @@ from h2.settings import SettingCodes
 from gslb.balancer.proxy.phases import QUEUED
 from gslb.http.listeners.handshakes import Handshakes
 from gslb.http.listeners.http_server import BUSY, LINGERING
-from gslb.model import Queue, Timeouts
+from gslb.model import Queue, Sticky, Timeouts
 from tests.support.certificates import Authority
 from tests.support.http2_client import Http2Client
 from tests.support.proxy_harness import (
@@ -232,6 +232,19 @@ async def test_stalled_uploads_are_closed_only_if_the_pool_is_full(start, backen
     with contextlib.suppress(ConnectionResetError):
         assert await oldest.read() == b""
     await until(lambda: pool.free_slots == 1)
+
+
+async def test_a_stalled_upload_makes_room_for_a_session_that_waits(
+    start, backend, send, status_of
+):
+    servers = [await backend(serve) for _ in range(3)]
+    pool = pool_of(servers, max_connections=1)
+    pool = replace(pool, buffer=False, queue=Queue(), sticky=Sticky(by="host"))
+    running = await start(plan_of(pool))
+    await send(running.port, HEAVY, POST % 2)
+    await until(lambda: any(server.heads for server in servers))
+    assert await status_of(running.port, OTHER) == 200
+    assert sorted(len(server.heads) for server in servers) == [0, 0, 2]
 
 
 async def test_slow_requests_in_a_full_pool_are_not_closed(start, backend, send):
