@@ -510,6 +510,11 @@ class PoolState:
             return None
         return server
 
+    @property
+    def has_free_slot(self) -> bool:
+        """Whether a server that is no suspect has room, counting the requests of all workers."""
+        return any(map(self.only, self._free_servers))
+
     def others(self, tried: Collection[str]) -> list[Server]:
         """Return the untried servers with a free slot, for a session whose own is unavailable."""
         skip = self._with_suspects(tried)

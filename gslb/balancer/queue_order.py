@@ -13,6 +13,7 @@ goes first. So those who give up quickly, on purpose or not, can't starve the ot
 from __future__ import annotations
 
 import math
+from typing import NamedTuple
 
 from gslb.health.passive_checks import NETWORKS_MIN
 
@@ -26,12 +27,16 @@ PATIENCE_FACTOR = 1.5
 LIFO_AGE_MIN_S = 2.0  # a younger request may still be queued although its client has left
 
 
+class _GiveUp(NamedTuple):
+    at: float
+    waited_s: float
+
+
 class QueueOrder:
     """Watches the clients of one queue in one worker. A network is given by its `client_unit`."""
 
     def __init__(self) -> None:
-        # The last event of each network: after how long it gave up, or None if it queued a request.
-        self._patience_s: dict[int, float | None] = {}
+        self._recent: dict[int, _GiveUp | None] = {}  # by network; None if it just waits
         self._lifo_until = -math.inf
         self._lifo_age_s = 0.0
 
@@ -39,21 +44,22 @@ class QueueOrder:
         """Return the age below which requests are served newest first; 0 if none are."""
         return self._lifo_age_s if now < self._lifo_until else 0.0
 
-    def queued(self, network: int) -> None:
-        """Note that a request has to wait."""
-        self._record(network, None)
+    def queued(self, network: int, now: float) -> None:
+        """Note that a request has to wait. It may be the retry of one that was just given up."""
+        last = self._recent.get(network)
+        self._record(network, last if last is not None and now - last.at < LIFO_S else None)
 
     def gave_up(self, network: int, waited_s: float, now: float) -> None:
         """Note that a request has waited in vain, until its client left or its timeout expired."""
-        self._record(network, waited_s)
-        waits_s = [wait_s for wait_s in self._patience_s.values() if wait_s is not None]
-        if len(waits_s) >= NETWORKS_MIN or 2 * len(waits_s) > len(self._patience_s):
+        self._record(network, _GiveUp(now, waited_s))
+        waits_s = [last.waited_s for last in self._recent.values() if last is not None]
+        if len(waits_s) >= NETWORKS_MIN or 2 * len(waits_s) > len(self._recent):
             self._lifo_until = now + LIFO_S
             self._lifo_age_s = max(LIFO_AGE_MIN_S, PATIENCE_FACTOR * max(waits_s))
 
-    def _record(self, network: int, patience_s: float | None) -> None:
-        recent = self._patience_s
+    def _record(self, network: int, give_up: _GiveUp | None) -> None:
+        recent = self._recent
         recent.pop(network, None)
-        recent[network] = patience_s
+        recent[network] = give_up
         if len(recent) > RECENT_NETWORKS:
             del recent[next(iter(recent))]

@@ -251,6 +251,11 @@ class RequestMeter:
         """Note once that a slow request is still unanswered. Control decides what that means."""
         if exchange.is_overdue or not self._is_late(exchange, OVERDUE_FACTOR):
             return
+        # A queue that moves is no hang, however long it is.
+        queue = exchange.pool.queue if exchange.queued_at is not None else None
+        moved_since = self._clock() - OVERDUE_FACTOR * exchange.route.deadlines.timeouts.slow_s
+        if queue is not None and queue.served_at > moved_since:
+            return
         exchange.became_overdue()
         self._tally_of(exchange).add_overdue(network_of(exchange.address), exchange.target)
         if self.spillover_of(exchange).is_outage:

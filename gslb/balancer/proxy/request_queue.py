@@ -5,7 +5,7 @@ requests in the queues of all workers. At most `workers - 1` more may wait, as i
 `selection/inflight.py`.
 
 A queue consists of *lines*: a common one, and one for each server that sticky sessions wait for. So
-a slow server holds up only its own sessions.
+a slow server holds up only its own sessions, unless they fill the whole queue.
 
 queue_order.py decides whether the oldest or the newest request goes first. That order holds across
 all workers: each publishes in shared memory the *rank* of the next request of each line, and the
@@ -109,6 +109,7 @@ class RequestQueue:
 
     # Picks a server for the first request in the queue. `ProxyPool.bind_pick` sets it.
     pick_server: Pick
+    served_at = 0.0  # when a request last got a server
 
     def __init__(self, state: PoolState, inflight: InflightCounters, runtime: Runtime) -> None:
         self._state = state
@@ -163,6 +164,8 @@ class RequestQueue:
             self._update_rank(name)
 
     def configure(self, counters: Counters) -> None:
+        for line in self._lines:  # a server that is removed keeps its cells, and may return
+            self._publish_rank(line, 0)
         name = self._state.pool.name
         self._cells = counters.cells
         self._result_cells = {
@@ -173,7 +176,8 @@ class RequestQueue:
         self._common_rank_cell = counters.own("gslb_http_queue_rank", pool=name)
         self._lifo_cell = counters.own("gslb_http_queue_lifo_age", pool=name)
         self._server_cells = ServerCells(name, counters.slots)
-        self._update_rank(_COMMON)
+        for line in (_COMMON, *self._lines):
+            self._update_rank(line)
         self._publish()
 
     def _publish(self) -> None:
@@ -227,7 +231,7 @@ class RequestQueue:
         """Whether a line of any worker has requests that a new one must not pass."""
         if name in self._lines and self._update_rank(name):
             return True
-        return 0 < self._rank_elsewhere(name) < now * MICROSECONDS - ORDER_US
+        return self._is_behind(name, int(now * MICROSECONDS))
 
     def add(self, request: QueuedRequest, server: Server | None = None) -> bool:
         """Add a request with its current `attempt`; False if the queue is full.
@@ -287,7 +291,7 @@ class RequestQueue:
 
     def client_waits(self, network: int) -> None:
         """See `QueueOrder.queued`."""
-        self._order.queued(network)
+        self._order.queued(network, self._runtime.clock())
 
     def client_gave_up(self, network: int, waited_s: float) -> None:
         """See `QueueOrder.gave_up`."""
@@ -323,9 +327,12 @@ class RequestQueue:
         else:
             rank = line[0].queued_us
 
+        self._publish_rank(name, rank)
+        return rank
+
+    def _publish_rank(self, name: str, rank: int) -> None:
         if (cell := self._rank_cell(name)) is not None:
             self._inflight.set(cell, rank)
-        return rank
 
     def _rank_cell(self, name: str) -> int | None:
         if name == _COMMON:
@@ -359,15 +366,26 @@ class RequestQueue:
         Args:
             in_order: Leave the servers to the workers whose ranks are lower.
         """
+        names = {name for name in self._lines if not self._is_blocked(name)}
+        if self._is_scheduled:
+            names.add(_COMMON)
         self._is_scheduled = False
-        turns = sorted((self._update_rank(name), name) for name in tuple(self._lines))
+
+        turns = sorted((self._update_rank(name), name) for name in names)
         while turns:
             _, name = heapq.heappop(turns)
             if self._serve_next(name, in_order=in_order):
                 heapq.heappush(turns, (self._update_rank(name), name))
         self._publish()
-        if _COMMON not in self._lines:  # some servers may still be free
-            self._wake_next_worker(_COMMON)
+
+        # Pass on the slots that may be left. A wake-up serves all pools, so one without a reason
+        # would make two workers wake each other forever.
+        for name in names - self._lines.keys():
+            self._wake_next_worker(name)
+
+    def _is_blocked(self, name: str) -> bool:
+        """Whether the server of a line is full. Most are, and this is faster than ranking them."""
+        return self._state.full(name) and self._state.awaited_server(name) is not None
 
     def _serve_next(self, name: str, *, in_order: bool) -> bool:
         """End the wait of the next request of a line. Return False if there is none, or it stays."""
@@ -385,6 +403,7 @@ class RequestQueue:
             if server is None:
                 return False
             self.count("served")
+            self.served_at = self._runtime.clock()
             request.leave_queue(server)
         return True
 
@@ -394,7 +413,9 @@ class RequestQueue:
             is_full = self._state.full(own.id)
             waits = is_full or self._hands_over(_COMMON, rank) or self._hands_over(own.id, rank)
             return None if waits else own
-        if self._hands_over(_COMMON, rank):
+        if self._is_behind(_COMMON, rank):
+            if self._state.has_free_slot:
+                self._hands_over(_COMMON, rank)
             return None
 
         now = self._runtime.clock()
@@ -405,12 +426,15 @@ class RequestQueue:
             server = self.pick_server(request.key, now, taken)
         return server
 
+    def _is_behind(self, name: str, rank: int) -> bool:
+        return 0 < self._rank_elsewhere(name) < rank - ORDER_US
+
     def _hands_over(self, name: str, rank: int) -> bool:
         """Leave free servers to another worker, if its line has a lower rank. Return whether it has.
 
         Those that are still free after HANDOVER_S are taken back.
         """
-        if not 0 < self._rank_elsewhere(name) < rank - ORDER_US:
+        if not self._is_behind(name, rank):
             return False
         self._wake_next_worker(name)
         if not self._is_handing_over:

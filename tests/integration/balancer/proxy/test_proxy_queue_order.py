@@ -201,6 +201,35 @@ async def test_the_wait_ends_when_the_last_server_goes_down(node_with):
     assert (await client.fields())["x-gslb-error"] == "no_healthy_server"
 
 
+@pytest.mark.parametrize("is_moving", [False, True])
+async def test_a_long_wait_suggests_a_hang_only_if_the_queue_stands_still(node_with, is_moving):
+    node = await node_with()
+    proxy = node.workers[0].proxy
+    proxy._loads_due = float("inf")
+    proxy.meter._clock = proxy.runtime.clock
+    for path in "abc":
+        await node.send(path)
+    node.now += 6
+    await until(lambda: proxy.runtime.now == node.now)
+    if is_moving:
+        await node.serve(1)
+    node.now += 6
+    await until(lambda: proxy.runtime.now == node.now)
+    overdue = sum(vote.failed for sample in proxy.meter.take() for vote in sample.overdue)
+    assert overdue == (0 if is_moving else 3)
+
+
+@pytest.mark.parametrize("workers", [(0, 0), (0, 0, 1)], ids=["empty", "behind the other"])
+async def test_a_wake_up_for_another_pool_is_not_passed_on(node_with, workers):
+    node = await node_with()
+    for worker in workers:
+        await node.send("a", worker)
+    woken = []
+    node.workers[1].proxy.runtime.wake = woken.append
+    node.workers[1].proxy.serve_queues()
+    assert woken == []
+
+
 # Sticky sessions
 
 
