@@ -8,12 +8,13 @@ from __future__ import annotations
 import math
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from gslb.balancer.routing.pool_services import PoolServices
 from gslb.balancer.self_report import checked_capacity
 from gslb.health.hang import HangDetector
+from gslb.health.full_pool import NOTICED_S, is_full
 from gslb.health.passive_checks import (
     COUNTED_S,
     NETWORKS_MIN,
@@ -62,12 +63,14 @@ class ClusterEvidence:
         reports: What each other region reports about its pools.
         round_trips_s: To each region that it probes.
         nodes: How many nodes its own region has.
+        saturated: Its own pools in which no server can begin another request now.
     """
 
     status: Status
     reports: RegionReports = field(default_factory=dict)
     round_trips_s: Mapping[str, float] = field(default_factory=dict)
     nodes: int = 1
+    saturated: Collection[str] = ()
 
 
 class Spill(NamedTuple):
@@ -112,12 +115,15 @@ class PassiveHealth:
 
     Attributes:
         spills: Those that move clients, other than for a trial, or retry many requests elsewhere.
+        full_regions: `Status.full_regions`.
     """
 
     def __init__(self) -> None:
         self.windows = defaultdict[RequestGroup, SampleWindow](SampleWindow)
         self.controllers: dict[ServicePool, SpilloverController] = {}
         self.spills: dict[ServicePool, Spill] = {}
+        self.full_regions: dict[ServicePool, frozenset[str]] = {}
+        self._saturated_updates: dict[str, int] = {}  # in a row, by pool
         self._paths = defaultdict[ServicePool, PathHistory](PathHistory)
         self._hangs = defaultdict[ServicePool, HangDetector](HangDetector)
         # By worker: when its last messages came, with their load and duration.
@@ -257,6 +263,7 @@ class PassiveHealth:
         load = self._load(cluster, now)
         pool_spillover = {}
         self.spills = {}
+        self.full_regions = self._find_full_regions(cluster)
         for key, controller in self.controllers.items():
             own = windows[key]
             here = own.get(RequestGroup(*key)) or SampleWindow()
@@ -269,6 +276,7 @@ class PassiveHealth:
                 here,
                 moved={group.region: own[group] for group in own if group.served is Served.MOVED},
                 others=self._reported_scores(key, scope, cluster),
+                full=self.full_regions.get(key, ()),
                 load=load,
                 dns_ttl_s=0.0 if _forwards(scope, controller) else scope.ttl_s,
                 needs_outage=scope.spillover is not Spillover.ALWAYS,
@@ -284,7 +292,35 @@ class PassiveHealth:
                     }
             if (spill := _measure_spill(controller, spillover.dns_weight, own, now)) is not None:
                 self.spills[key] = spill
+
+        full_pools = self._find_full_pools(cluster.saturated, now)
+        for key in self.controllers:
+            if key.pool in full_pools:
+                pool_spillover[key] = replace(
+                    pool_spillover.get(key, PoolSpillover()), is_full=True
+                )
         return pool_spillover
+
+    def _find_full_pools(self, saturated: Iterable[str], now: float) -> set[str]:
+        previous = self._saturated_updates
+        self._saturated_updates = {pool: previous.get(pool, 0) + 1 for pool in saturated}
+        return {
+            pool
+            for pool, updates in self._saturated_updates.items()
+            if is_full(updates, self.votes_of_pool(pool, now - NOTICED_S, now))
+        }
+
+    def _find_full_regions(self, cluster: ClusterEvidence) -> dict[ServicePool, frozenset[str]]:
+        full = defaultdict[ServicePool, frozenset[str]](frozenset)
+        for region, by_service in cluster.reports.items():
+            if not any(report.is_full for reports in by_service.values() for report in reports):
+                continue  # there may be thousands of services
+            for key in self.controllers:
+                scope = self._scope_of(key)
+                reports = self._counterparts(key.pool, scope, region, cluster)
+                if region in scope.regions and any(report.is_full for report in reports):
+                    full[key] |= {region}
+        return dict(full)
 
     def _ignore_always_bad_paths(
         self, key: ServicePool, here: SampleWindow, windows: Iterable[SampleWindow], now: float

@@ -50,6 +50,7 @@ class PoolReport(NamedTuple):
     cause: Annotated[SpilloverCause, FromText(SpilloverCause)]
     failed: Fraction
     is_outage: Annotated[bool, Strict()]
+    is_full: Annotated[bool, Strict()] = False
 
 
 # By region and service.
@@ -97,11 +98,13 @@ def pool_reports(weights: Mapping[ServicePool, PoolSpillover]) -> list[PoolRepor
             cause=own.cause,
             failed=own.failed,
             is_outage=own.is_outage,
+            is_full=own.is_full,
         )
         for key, own in weights.items()
         if key.service
     ]
-    return sorted(reports, key=lambda row: (row.dns_weight, row.weight, -row.score))[:POOLS_MAX]
+    reports.sort(key=lambda row: (row.dns_weight, row.weight, not row.is_full, -row.score))
+    return reports[:POOLS_MAX]
 
 
 def for_probes(reports: Iterable[PoolReport]) -> list[PoolReport]:
@@ -134,6 +137,7 @@ def mean_of_nodes(by_node: Sequence[Iterable[PoolReport]]) -> dict[str, list[Poo
             cause=min(rows, key=lambda row: row.weight).cause,
             failed=sum(row.failed for row in rows) / count,
             is_outage=any(row.is_outage for row in rows),
+            is_full=2 * sum(row.is_full for row in rows) >= count,
         )
         by_service.setdefault(key.service, []).append(mean)
     return by_service

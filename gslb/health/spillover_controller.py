@@ -102,6 +102,7 @@ DNS_RESERVE = 0.2
 DNS_STEP = 0.25
 DNS_ONLY_STEP = 0.1  # also the lowest weight: some clients must stay, or no recovery would show
 
+_NO_ROOM = Score(bad=1.0, failed=1.0)  # in a full region, each further request is one too many
 _RECOVERED = "it is no longer worse than the other regions"
 
 
@@ -121,6 +122,7 @@ class PoolEvidence:
         here: The results of those that it serves itself.
         moved: The results of those that the controller has moved, by region.
         others: The regions that may take them, each with the score that it reports for its own.
+        full: Those of them that have no room now (health/full_pool.py).
         load: The region's load as a share of its `capacity`; 0 without one.
         dns_ttl_s: 0 if the node can forward them. Otherwise, how long DNS takes to move them.
         needs_outage: Whether the service has `spillover: outage`, and not `always`.
@@ -129,6 +131,7 @@ class PoolEvidence:
     here: SampleWindow
     moved: Mapping[str, SampleWindow] = field(default_factory=dict)
     others: Mapping[str, Score] = field(default_factory=dict)
+    full: Collection[str] = ()
     load: float = 0.0
     dns_ttl_s: float = 0.0
     needs_outage: bool = False
@@ -280,7 +283,7 @@ class SpilloverController:
         """
         expected = {}
         for name, other in self._others.items():
-            scores = [evidence.others[name]]
+            scores = [_NO_ROOM if name in evidence.full else evidence.others[name]]
             if self.phase is Phase.MOVING and name in evidence.moved:
                 since = max(self._began_at, now - DESTINATION_S)
                 moved = evidence.moved[name].score(now, since, votes)
@@ -380,7 +383,7 @@ class SpilloverController:
         is_overdue = _has_passed(TRIAL_S, self._began_at, now)
         if (
             is_overdue
-            and not reached
+            and not (reached or evidence.full)
             and self.is_outage
             and self.score.failed >= FAILED_MIN_FOR_DNS
         ):
@@ -491,7 +494,8 @@ class SpilloverController:
                 other.weight = min(1.0, other.weight + RISE_PER_S * elapsed_s)
             elif _has_passed(STEP_S, other.cut_at, now):
                 recent = window.score(now, max(other.cut_at, now - DESTINATION_S))
-                if adds_failures or recent.bad_networks >= TRIED_NETWORKS_MIN:
+                is_full = name in evidence.full
+                if is_full or adds_failures or recent.bad_networks >= TRIED_NETWORKS_MIN:
                     cut = max(DESTINATION_CUT_MIN, recent.failed - best)
                     other.weight *= 1.0 - min(CUT_MAX, cut)
                     other.cut_at = now

@@ -212,6 +212,7 @@ class Status:
         fail_open: The servers that only their checks keep out, and that get requests if no other
             can (balancer/availability.py), by ``pool/server id``. All values are true.
         pool_spillover: The pools of this node that have failed or slow requests, or spill over.
+        full_regions: For the pools of this node, the other regions that have no room for spillover.
         held: By service, the regions that are held for manual failback, also a region node's
             own. The one that served last is at the end.
         spillover_key: That of the Plan, for the steering engine.
@@ -240,6 +241,7 @@ class Status:
     claims: Mapping[str, Claims] = field(default_factory=dict)
     fail_open: Mapping[str, bool] = field(default_factory=dict)
     pool_spillover: Mapping[ServicePool, PoolSpillover] = field(default_factory=dict)
+    full_regions: Mapping[ServicePool, frozenset[str]] = field(default_factory=dict)
     held: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     spillover_key: int = field(default=0, repr=False)
     paused: Mapping[str, Pause] = field(default_factory=dict)

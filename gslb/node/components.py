@@ -269,7 +269,9 @@ class Components:
         self.leaders = LeaderMonitor(context, plans, self.regions.health, self.services)
         self.servers = ServerMonitor(publisher, probe, self._server_stats)
         self.capacity = CapacityMonitor(plans)
-        self.spillover = SpilloverMonitor(context, plans, publisher, self.regions, self.members)
+        self.spillover = SpilloverMonitor(
+            context, plans, publisher, self.regions, self.servers, self.members
+        )
         self.breakers = BreakerControl(restarts, publisher, self.evidence_changed.send)
         self._name_servers = NameServerMonitor(
             context, plans, self.members, lambda: self.regions.health.isolated, probe

@@ -53,6 +53,7 @@ from gslb.model import (
     Region,
     RegionFailoverRule,
     Server,
+    ServicePool,
     State,
     Status,
     World,
@@ -569,7 +570,8 @@ class RegionFailover:
     ) -> Forward | None:
         """Forward a request to the best region that takes its client as spillover, if there is one.
 
-        Unlike with `decide`, this region could still serve the request.
+        Unlike with `decide`, this region could still serve the request. So it never goes to a region
+        that is full.
 
         Args:
             exchange: The request.
@@ -594,10 +596,12 @@ class RegionFailover:
         status = self._world.status
         key = status.spillover_key
         destinations = spillover.destinations or dict.fromkeys(regions, Destination())
+        full = status.full_regions.get(ServicePool(service, exchange.pool.name), ())
         with_room = (
             name
             for name, destination in destinations.items()
-            if not spills_over(destination.weight, name, unit, key)
+            if name not in full
+            and not spills_over(destination.weight, name, unit, key)
             and excess(traffic_weight_of(settings, name, status), name, unit, key) is None
         )
         here = self._runtime.balancer.region

@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
-from gslb.balancer.availability import of_pool
+from gslb.balancer.availability import eligible, of_pool
 from gslb.balancer.routing.pool_services import PoolServices
 from gslb.balancer.self_report import has_servers, healthy_capacity, reported_state
 from gslb.balancer.server_stats import NOTHING, ServerStats
@@ -39,7 +39,7 @@ from gslb.health.probing.runner import SendProbe
 from gslb.health.region_reports import HEALTHY, REGION, REGION_STATE
 from gslb.health.tracker import Tracker, server_state
 from gslb.http.request import host_name
-from gslb.model import Balancer, HealthCheck, Plan, Pool, Server, Spillover, State
+from gslb.model import Balancer, HealthCheck, Plan, Pool, Server, Spillover, State, Status
 from gslb.model.identifiers import ServerKey
 from gslb.model.problems import Problem
 from gslb.model.server_address import network_host, unix_path
@@ -78,6 +78,7 @@ class WatchedServer:
             only a check that gets into its queue shows that it isn't failing them on purpose.
         shedder: Decides whether it is overloaded.
         is_timing_out: See `Status.timing_out`.
+        has_timed_out: Whether its last check has.
     """
 
     tracker: Tracker
@@ -95,6 +96,7 @@ class WatchedServer:
     was_refused: bool = False
     shedder: LoadShedder = field(default_factory=LoadShedder)
     is_timing_out: bool = False
+    has_timed_out: bool = False
 
     @property
     def state(self) -> State:
@@ -261,6 +263,7 @@ class ServerMonitor(Component):
         watched = self._watched[str(key)]
         watched.at = now
         watched.has_passed |= probe.ok
+        watched.has_timed_out = probe.may_be_overload and probe.excerpt is None
         has_connected = probe.round_trip_s is not None
         watched.accepts = has_connected or not watched.is_checked_directly
         self._record_duration(str(key), probe, now)
@@ -393,6 +396,24 @@ class ServerMonitor(Component):
         if key in self._roles and check_state is State.DOWN and forced is State.DRAINING:
             return State.DOWN
         return server_state(check_state, maintenance=maintenance, forced=forced)
+
+    def saturated_pools(self, status: Status) -> list[str]:
+        """Return the pools in which none of the servers in use can begin another request now."""
+        saturated = []
+        for name, pool in self._balancer.pools.items() if self._balancer else ():
+            states, breakers = of_pool(name, status.servers), of_pool(name, status.breakers)
+            servers = eligible(pool, states, breakers).servers
+            if servers and not any(self._has_room(pool, server) for server in servers):
+                saturated.append(name)
+        return saturated
+
+    def _has_room(self, pool: Pool, server: Server) -> bool:
+        key = ServerKey(pool.name, server.id)
+        # Without a limit, the queue is inside the server, and only a check that waits there shows it.
+        watched = self._watched.get(str(key))
+        if watched is not None and (watched.has_timed_out or watched.was_refused):
+            return False
+        return not 0 < server.max_connections <= self._stats_of(key).active
 
     def primaries(self, pool: Pool) -> Primaries:
         """Return how many primaries a pool with a role has, by its checks and the overrides."""

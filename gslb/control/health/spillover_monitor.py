@@ -14,12 +14,14 @@ from dataclasses import replace
 
 from gslb.balancer.passive_health import ClusterEvidence, PassiveHealth
 from gslb.common.events import emit
+from gslb.common.logs import is_repeat
 from gslb.common.text import counted, some_names
 from gslb.control.cluster.members import Members
 from gslb.control.health.problems.pools import HANG_HINT
 from gslb.control.health.problems.spillover import moving_pools
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.health.responses import SpilloverRow, SpilloverSection
+from gslb.control.health.server_monitor import ServerMonitor
 from gslb.control.plans.component import Plans
 from gslb.health.client_errors import DeliveredVotes
 from gslb.health.region_reports import POOLS, pool_reports
@@ -52,11 +54,13 @@ class SpilloverMonitor(Component):
         plans: Plans,
         publisher: Publisher,
         regions: RegionMonitor,
+        servers: ServerMonitor,
         members: Members,
     ) -> None:
         self._region = context.region
         self._plans = plans
         self._regions = regions
+        self._servers = servers
         self._members = members
         self.passive_health = PassiveHealth()
         self.delivered = DeliveredVotes()
@@ -91,14 +95,18 @@ class SpilloverMonitor(Component):
             nodes = self._members.of_region(self._region, now)
             serving = 1 + sum(not node.has_left for node in nodes)
             reports = self._regions.health.pool_reports
-            cluster = ClusterEvidence(status, reports, self._regions.round_trips_s(), serving)
+            round_trips_s = self._regions.round_trips_s()
+            saturated = self._servers.saturated_pools(status)
+            cluster = ClusterEvidence(status, reports, round_trips_s, serving, saturated)
             old = self.report()
             self._pool_spillover = self.passive_health.update(cluster, now)
             self._log_changes()
             self._log_spillover()
+            self._log_full_pools()
             if self.report() != old:
                 self._members.own_changed.send()
-        return replace(status, pool_spillover=self._pool_spillover)
+        full_regions = self.passive_health.full_regions
+        return replace(status, pool_spillover=self._pool_spillover, full_regions=full_regions)
 
     def report(self) -> Mapping[str, object]:
         reports = pool_reports(self._pool_spillover)
@@ -119,6 +127,13 @@ class SpilloverMonitor(Component):
             text = f"spillover from {region} has ended"
             emit(log, "spillover", region, "ended", text, level=logging.INFO)
         self._has_spillover = bool(moving)
+
+    def _log_full_pools(self) -> None:
+        for pool in sorted({key.pool for key, own in self._pool_spillover.items() if own.is_full}):
+            if not is_repeat("full_pool", pool):
+                text = f"pool {pool}: full, so it gets no spillover from other regions"
+                reason = "all its servers are occupied, and requests are slow or fail"
+                emit(log, "pool", pool, "full", text, reason=reason)
 
     def _log_changes(self) -> None:
         """Emit an event when a trial or a move begins or ends, and when DNS follows."""
