@@ -4,6 +4,7 @@ It is lowered for two reasons, and then rises one step at a time. The first make
 factor of steering/traffic_weight.py, and the second the passive health factor.
 
 - The region was down. Its caches are cold, so all its clients at once might take it down again.
+  The steps take a minute, or 6 s while its clients fail where they are.
 - The region has another balancer, which sends no self-report, and its probes have become slow.
   That is the only sign of an overload. Without this rule, the probes would soon time out, and all
   its clients would move on to overload the next region.
@@ -18,14 +19,17 @@ import math
 from dataclasses import dataclass
 from enum import Enum, auto
 
+from gslb.health.outage import RELAPSE_S
 from gslb.model import RegionStatus, State
 
 WEIGHTS = (0.1, 0.25, 0.4, 0.55, 0.7, 0.85, 1.0)
 RISE_S = 10.0  # between two steps up, so that a return takes a minute
+FAST_RISE_S = 1.0  # regions report on their requests this often
 CUT_S = 5.0  # between two steps down
-# After a shorter outage, most clients still have the region's address, and a gradual return would
+# After a shorter outage, many clients still have the region's address, and a gradual return would
 # move more of them than the outage did.
-AWAY_MIN_S = 3.0
+AWAY_MIN_S = 10.0
+RELAPSE_AWAY_MIN_S = 3.0  # or else a region that restarts quickly could crash again and again
 # A probe is slow if it takes this much longer than usual, and the network doesn't explain it.
 SLOW_S = 0.25
 # Clients move after so many slow probes in a row, which lost packets rarely cause, and after this
@@ -71,13 +75,18 @@ class ObservedWeight:
     Attributes:
         was_up: Whether the region has had clients. A new one gets them all at once.
         cause: Why the weight is lowered, or None if it isn't.
+        returns_fast: Whether this slow start has taken a step early.
     """
 
     was_up: bool = False
     cause: Cause | None = None
+    returns_fast: bool = False
     _step: int = _FULL  # an index of WEIGHTS
     _changed_at: float = -math.inf
     _away_since: float | None = None
+    _was_away: bool = False  # for RELAPSE_AWAY_MIN_S, and hasn't been up since
+    _returned_at: float = -math.inf
+    _has_relapsed: bool = False
     _usual_s: float = math.inf
     _delay_s: float = 0.0  # how much longer than usual the last passed probe took
     _passed_at: float = 0.0
@@ -128,6 +137,7 @@ class ObservedWeight:
         is_failing: bool,
         other_is_up: bool,
         other_is_fine: bool,
+        other_is_worse: bool = False,
     ) -> None:
         """Take the next step, if one is due.
 
@@ -138,15 +148,15 @@ class ObservedWeight:
                 DOWN may be left over from an isolation of this observer.
             other_is_up: Whether its clients have another region to go to.
             other_is_fine: Whether such a region shows no sign of overload.
+            other_is_worse: Whether requests fail in such a region, but not in this one.
         """
         is_up = status.state is State.UP
         self.was_up |= is_up
-        if not (self.was_up and is_failing and other_is_up):
-            self._away_since = None
-        elif self._away_since is None:
-            self._away_since = now
-
-        is_away = self._away_since is not None and now - self._away_since >= AWAY_MIN_S
+        away_s = self._time_outage(
+            now, is_up=is_up, has_lost_clients=self.was_up and is_failing and other_is_up
+        )
+        is_away = away_s >= (RELAPSE_AWAY_MIN_S if self._has_relapsed else AWAY_MIN_S)
+        may_rise_fast = other_is_worse and not self._has_relapsed and not self._slow_probes
         is_overloaded = (
             self._slow_probes >= SLOW_PROBES_MIN and now - self._slow_since >= SLOW_MIN_S
         )
@@ -158,8 +168,27 @@ class ObservedWeight:
         elif is_up and other_is_fine and is_overloaded:
             if now - self._changed_at >= CUT_S:
                 self._move_to(max(0, self._step - 1), Cause.OVERLOADED, now)
+        elif self.cause is Cause.RETURNING and may_rise_fast:
+            if now - self._changed_at >= FAST_RISE_S:
+                self.returns_fast = True
+                self._move_to(self._step + 1, self.cause, now)
         elif self.cause is not None and now - self._changed_at >= RISE_S:
             self._move_to(self._step + 1, self.cause, now)
+
+    def _time_outage(self, now: float, *, is_up: bool, has_lost_clients: bool) -> float:
+        """Return for how long the region has been without its clients, and notice a relapse."""
+        if is_up and self._was_away:
+            self._was_away = False
+            self._returned_at = now
+        if not has_lost_clients:
+            self._away_since = None
+            return 0.0
+        if self._away_since is None:
+            self._away_since = now
+            self._has_relapsed = now - self._returned_at < RELAPSE_S
+            self.returns_fast = False
+        self._was_away |= now - self._away_since >= RELAPSE_AWAY_MIN_S
+        return now - self._away_since
 
     def _move_to(self, step: int, cause: Cause | None, now: float) -> None:
         self._step = step

@@ -20,6 +20,8 @@ from gslb.health.passive_checks import (
 # some seconds costs less than that, and so does an error rate below this one.
 OUTAGE_ERROR_RATE = 0.2
 OUTAGE_S = 10.0
+# If a region fails again so soon after its clients have returned, their load may be the cause.
+RELAPSE_S = 120.0
 
 
 class OutageDetector:

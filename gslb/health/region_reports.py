@@ -19,7 +19,7 @@ from gslb.common.report_fields import (
     declare_field,
 )
 from gslb.health.quorum import SelfReportState
-from gslb.health.spillover_controller import DNS_ONLY_STEP
+from gslb.health.spillover_controller import DNS_ONLY_STEP, MARGIN
 from gslb.model import Factor, PoolSpillover, ServicePool, SpilloverCause, State, TrafficWeight
 from gslb.model.keys import FromText
 from gslb.model.regions import REGIONS_MAX
@@ -155,6 +155,17 @@ def passive_health_factor(reports: Iterable[PoolReport]) -> TrafficWeight | None
         dns_passive_health=max(worst.dns_weight, DNS_ONLY_STEP),
         is_outage=worst.is_outage,
     )
+
+
+def is_worse(there: Iterable[PoolReport], here: Iterable[PoolReport]) -> bool:
+    """Whether one region is full or fails requests, while another does well, by their reports."""
+    failing = [1.0 if row.is_full else row.score for row in there if _is_failing(row)]
+    # Cold caches make requests slow before they fail.
+    return bool(failing) and not any(_is_failing(row) or row.score >= max(failing) for row in here)
+
+
+def _is_failing(report: PoolReport) -> bool:
+    return report.is_full or report.failed >= MARGIN
 
 
 class Voter(Protocol):

@@ -19,6 +19,10 @@ can't forward.
 While it moves clients, the weight falls by a factor and rises by a constant, as TCP's congestion
 window does (Chiu, Jain: Analysis of the increase and decrease algorithms for congestion avoidance,
 1989). Under overload, it thereby stays just below what the pool can serve, which nobody has to know.
+
+A slow return protects a pool that has just recovered, but it is free only while its clients are served
+elsewhere. If they fail there, as writes do at a read-only standby, they return in 10 s instead of 100.
+Should the pool then fail again, that was too fast for it, and the next return is slow.
 """
 
 from __future__ import annotations
@@ -29,8 +33,9 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from functools import partial
+from itertools import chain
 
-from gslb.health.outage import OutageDetector
+from gslb.health.outage import RELAPSE_S, OutageDetector
 from gslb.health.passive_checks import (
     NETWORKS_MIN,
     PRECISE_VOTES,
@@ -72,6 +77,7 @@ CUT_GROWTH = 1.3
 CUTS_MAX = 6  # they stop growing after so many, at about a half
 CUT_MAX = 0.75
 RISE_PER_S = 0.01
+FAST_RISE_PER_S = 0.1
 # A fault is over if the last votes show less than OVER_PART of it. There must be enough of them that
 # it would have caused OVER_BAD_VOTES, and at least RECOVERED_VOTES: few requests stay during a fault.
 RECOVERED_VOTES = 10
@@ -175,6 +181,7 @@ class SpilloverController:
         cause: Why the weight is below 1.
         reason: The evidence for the last cut, or why all clients are kept again.
         is_outage: Whether the fault has been an outage at some time since clients began to leave.
+        returns_fast: Whether a fast return has begun since the last cut.
         trial_size: About how many client networks the last trial set out to forward.
         trial_networks: Once a trial has enough networks, these. No further ones join it.
         cannot_forward: No request of the last trial has reached another region, for example because
@@ -190,6 +197,7 @@ class SpilloverController:
         self.cause = SpilloverCause.ERRORS
         self.reason = ""
         self.is_outage = False
+        self.returns_fast = False
         self.trial_size = 0
         self.trial_networks: frozenset[int] = frozenset()
         self.cannot_forward = False
@@ -203,6 +211,8 @@ class SpilloverController:
         self._cuts = 0  # in a row
         self._cut_at = -math.inf
         self._held_at = -math.inf  # when the weight last couldn't rise
+        self._rose_fast_at = -math.inf
+        self._has_relapsed = False
         self._recent_weights: deque[tuple[float, float]] = deque()
 
     @property
@@ -270,6 +280,8 @@ class SpilloverController:
         self.weight = 1.0
         self._worse_since = math.inf
         self._cuts = 0
+        self.returns_fast = False
+        self._has_relapsed = False
 
     # Comparing
 
@@ -436,42 +448,75 @@ class SpilloverController:
     # MOVING
 
     def _adjust_weight(self, evidence: PoolEvidence, elapsed_s: float, now: float) -> None:
+        """Cut the weight, raise it, or hold it. The first rule that applies decides."""
         may_cut = _has_passed(STEP_S + evidence.dns_ttl_s, self._cut_at, now)
+        may_rise = evidence.load < RELAXED_LOAD
         if evidence.load > 1.0:
             if may_cut:
-                self.cause = SpilloverCause.CAPACITY
-                self.reason = f"the region was at {evidence.load:.0%} of its capacity"
-                self.is_outage = False
-                self._cut(1.0 - 1.0 / evidence.load, now)
-            return
+                self._cut_for_capacity(evidence.load, now)
+        elif may_cut and (fault := self._find_lasting_fault(evidence, now)):
+            self._cut_for_fault(fault, self._expected(evidence, now), now)
+        elif may_rise and self._should_return_fast(evidence, now):
+            self._rise_fast(elapsed_s, now)
+        elif may_rise and not self._find_worse(evidence, CUT_ERRORS, now):
+            self._rise_slowly(elapsed_s, now)
+        else:
+            self._held_at = now
 
+    def _find_lasting_fault(self, evidence: PoolEvidence, now: float) -> Score | None:
         # Results from before the last cut has had its effect must not lead to another one.
-        since = self._cut_at + evidence.dns_ttl_s
-        expected = self._expected(evidence, now)
+        worse = self._find_worse(evidence, CUT_ERRORS, now, self._cut_at + evidence.dns_ttl_s)
+        return None if worse is None or _is_fading(worse, evidence) else worse
+
+    def _cut_for_capacity(self, load: float, now: float) -> None:
+        self.cause = SpilloverCause.CAPACITY
+        self.reason = f"the region was at {load:.0%} of its capacity"
+        self.is_outage = False
+        self._cut(1.0 - 1.0 / load, now)
+
+    def _cut_for_fault(self, fault: Score, expected: Mapping[str, Score], now: float) -> None:
+        self._explain(fault, expected)
         best = min(score.bad for score in expected.values())
-        worse = self._find_worse(evidence, CUT_ERRORS, now, since) if may_cut else None
-        if worse is not None and not _is_fading(worse, evidence):
-            self._explain(worse, expected)
-            gain = max(_gain(worse, other) for other in expected.values())
-            growing = min(gain, CUT_MIN * CUT_GROWTH**self._cuts)
-            self._cut(max(CUT_MIN, growing, worse.failed - best), now)
-            self._cuts = min(CUTS_MAX, self._cuts + 1)
-        elif evidence.load < RELAXED_LOAD and not self._find_worse(evidence, CUT_ERRORS, now):
-            self._cuts = 0
-            self.weight += RISE_PER_S * elapsed_s
-            if self.weight >= 1.0:
-                self._keep_all(_RECOVERED)
-            elif self.cause is not SpilloverCause.CAPACITY and _has_passed(
-                RETURN_S, self._held_at, now
-            ):
-                self.cause = SpilloverCause.RETURNING
-                self.reason = _RECOVERED
-            return
-        self._held_at = now
+        gain = max(_gain(fault, other) for other in expected.values())
+        growing = min(gain, CUT_MIN * CUT_GROWTH**self._cuts)
+        self._cut(max(CUT_MIN, growing, fault.failed - best), now)
+        self._cuts = min(CUTS_MAX, self._cuts + 1)
 
     def _cut(self, cut: float, now: float) -> None:
         self.weight *= 1.0 - min(CUT_MAX, cut)
-        self._cut_at = now
+        self._cut_at = self._held_at = now
+        self.returns_fast = False
+        self._has_relapsed |= now - self._rose_fast_at < RELAPSE_S
+
+    def _should_return_fast(self, evidence: PoolEvidence, now: float) -> bool:
+        """Whether the moved clients fail where they are, and would no longer fail here."""
+        if self._has_relapsed or self.cause is SpilloverCause.CAPACITY or not self._before.bad:
+            return False
+        since = max(self._began_at, now - DESTINATION_S)
+        votes = (window.votes(now, since, PRECISE_VOTES) for window in evidence.moved.values())
+        there = Score.of(chain.from_iterable(votes)).failures
+        # This takes the same evidence as the start of a trial, so it is as hard to forge.
+        fails_there = _is_worse_than_expected(there, Score(), START_ERRORS, NETWORKS_MIN)
+        return fails_there and _has_recovered(self._before, evidence.here, there)
+
+    def _rise_fast(self, elapsed_s: float, now: float) -> None:
+        self.returns_fast = True
+        self._rose_fast_at = now
+        self.cause = SpilloverCause.RETURNING
+        self.reason = "it has recovered, and the forwarded requests fail"
+        self._rise(FAST_RISE_PER_S * elapsed_s)
+
+    def _rise_slowly(self, elapsed_s: float, now: float) -> None:
+        if self.cause is not SpilloverCause.CAPACITY and _has_passed(RETURN_S, self._held_at, now):
+            self.cause = SpilloverCause.RETURNING
+            self.reason = _RECOVERED
+        self._rise(RISE_PER_S * elapsed_s)
+
+    def _rise(self, rise: float) -> None:
+        self._cuts = 0
+        self.weight += rise
+        if self.weight >= 1.0:
+            self._keep_all(_RECOVERED)
 
     def _adjust_destinations(self, evidence: PoolEvidence, elapsed_s: float, now: float) -> None:
         """Send fewer clients to a region that does badly, and more again when it does well."""
@@ -592,6 +637,20 @@ def _is_over(fault: Score, evidence: PoolEvidence) -> bool:
     enough = max(RECOVERED_VOTES, math.ceil(OVER_BAD_VOTES / fault.bad))
     latest = evidence.against_us(evidence.here.latest_score(enough))
     return latest.bad < OVER_PART * fault.bad
+
+
+def _has_recovered(fault: Score, here: SampleWindow, there: Score) -> bool:
+    """Like `_is_over`, for clients that fail `there`, and so can't wait for RECOVERED_VOTES.
+
+    The last votes may all be those of one busy client, so older ones are added until NETWORKS_MIN
+    networks have had only good requests.
+    """
+    enough = math.ceil(OVER_BAD_VOTES / fault.bad)
+    for votes in range(enough, enough + RECENT_VOTES):
+        latest = here.latest_score(votes)
+        if latest.networks - latest.bad_networks >= NETWORKS_MIN:
+            return latest.bad < OVER_PART * fault.bad and latest.failed < there.failed
+    return False
 
 
 def _is_fading(fault: Score, evidence: PoolEvidence) -> bool:

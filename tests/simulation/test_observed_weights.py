@@ -60,7 +60,7 @@ def wait_for(cluster, state, within_s=RETURN_S):
 
 def outage(cluster, host="dublin", then="up"):
     cluster.kill(host)
-    cluster.wait(10)
+    cluster.wait(15)
     cluster.start(host)
     wait_for(cluster, then)
 
@@ -125,7 +125,7 @@ def test_an_edge_remembers_across_a_restart_that_a_region_is_not_new(new_cluster
     cluster.wait(5)
     cluster.stop("edge-1")
     cluster.start("edge-1")
-    cluster.wait(10)
+    cluster.wait(15)
     cluster.start("dublin")
     wait_for(cluster, "up")
     assert dublin(cluster).weight < 1

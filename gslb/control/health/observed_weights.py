@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Collection, Mapping
 
+from gslb.common.events import emit
 from gslb.health.check import ProbeResult
 from gslb.health.observed_weight import Cause, ObservedWeight
-from gslb.health.region_reports import passive_health_factor
+from gslb.health.region_reports import is_worse, passive_health_factor
 from gslb.health.region_view import RegionHealth
 from gslb.model import Factor, Plan, RegionStatus, Spillover, State, TrafficWeight
 from gslb.steering.traffic_weight import OUTAGE_BELOW, LostTargets, WeightEvidence
+
+log = logging.getLogger("gslb.control")
 
 
 class ObservedWeights:
@@ -29,19 +33,21 @@ class ObservedWeights:
         self._unrelieved: set[str] = set()
         # For each region, the others to which one of its services may spill over.
         self._alternatives: dict[str, set[str]] = {}
+        self._regions_by_service: dict[str, frozenset[str]] = {}  # of those with spillover
 
     def configure(self, plan: Plan, external: Collection[str]) -> None:
         """Follow the regions of RegionHealth. Those in `external` have another balancer."""
         names = self._health.names
         self._external = set(external)
-        groups = set[frozenset[str]]()
+        self._regions_by_service = {}
         self._unrelieved = set()
         for service in plan.services.values():
             regions = frozenset(region.name for region in service.regions)
             if service.spillover is Spillover.OFF:
                 self._unrelieved |= regions
             else:
-                groups.add(regions)
+                self._regions_by_service[service.name] = regions
+        groups = set(self._regions_by_service.values())
         self._weights = {name: self._weights.get(name) or ObservedWeight() for name in names}
         self._alternatives = {
             name: {other for group in groups if name in group for other in group} - {name}
@@ -90,13 +96,21 @@ class ObservedWeights:
         for name, status in statuses.items():
             observed = self._weights[name]
             observed.was_up |= name in health.restored
+            was_fast = observed.returns_fast
+            is_returning = observed.cause is Cause.RETURNING and name in up
+            worse = self._find_worse_alternative(name, up) if is_returning else None
             observed.update(
                 status,
                 now,
                 is_failing=self._is_failing(name, status),
                 other_is_up=not up.isdisjoint(self._alternatives[name]),
                 other_is_fine=not fine.isdisjoint(self._alternatives[name]),
+                other_is_worse=worse is not None,
             )
+            if observed.returns_fast and not was_fast:
+                text = f"region {name} gets a shorter slow start"
+                reason = f"{worse} is full, or fails requests"
+                emit(log, "traffic", name, "returning", text, level=logging.INFO, reason=reason)
             by_probes = TrafficWeight(
                 passive_health=Factor(observed.weight, "slow checks"),
                 dns_passive_health=observed.weight,
@@ -115,6 +129,21 @@ class ObservedWeights:
                 },
             )
         return evidence
+
+    def _find_worse_alternative(self, name: str, up: set[str]) -> str | None:
+        """Return a region that may have clients of this one, and serves them worse than it would."""
+        reports = self._health.pool_reports
+        here = [row for rows in reports.get(name, {}).values() for row in rows]
+        for other in sorted(up & self._alternatives[name]):
+            there = (
+                row
+                for service, rows in reports.get(other, {}).items()
+                if name in self._regions_by_service.get(service, ())
+                for row in rows
+            )
+            if is_worse(there, here):
+                return other
+        return None
 
     def _is_failing(self, name: str, status: RegionStatus) -> bool:
         """Return whether a region is down by health, and hasn't begun to recover."""

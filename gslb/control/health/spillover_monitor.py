@@ -69,6 +69,7 @@ class SpilloverMonitor(Component):
         # The phase and the share for DNS that were last logged, unless all clients are kept.
         self._logged: dict[ServicePool, tuple[Phase, float]] = {}
         self._has_spillover = False
+        self._returning_fast: set[str] = set()  # the pools for which that was logged
         publisher.on(RequestSamples, self._receive)
 
     def configure(self, plan: Plan) -> None:
@@ -103,6 +104,7 @@ class SpilloverMonitor(Component):
             self._log_changes()
             self._log_spillover()
             self._log_full_pools()
+            self._log_fast_returns()
             if self.report() != old:
                 self._members.own_changed.send()
         full_regions = self.passive_health.full_regions
@@ -134,6 +136,14 @@ class SpilloverMonitor(Component):
                 text = f"pool {pool}: full, so it gets no spillover from other regions"
                 reason = "all its servers are occupied, and requests are slow or fail"
                 emit(log, "pool", pool, "full", text, reason=reason)
+
+    def _log_fast_returns(self) -> None:
+        controllers = self.passive_health.controllers
+        reasons = {key.pool: one.reason for key, one in controllers.items() if one.returns_fast}
+        for pool in sorted(reasons.keys() - self._returning_fast):
+            text = f"pool {pool}: its clients return quickly"
+            emit(log, "pool", pool, "returning", text, level=logging.INFO, reason=reasons[pool])
+        self._returning_fast = set(reasons)
 
     def _log_changes(self) -> None:
         """Emit an event when a trial or a move begins or ends, and when DNS follows."""

@@ -5,7 +5,7 @@ import pytest
 from gslb.balancer.passive_health import ClusterEvidence, PassiveHealth
 from gslb.config.compile.plan import compile_plan
 from gslb.health.passive_checks import VOTES_S, RequestGroup, Served, VoteTally
-from gslb.health.region_reports import PoolReport
+from gslb.health.region_reports import PoolReport, pool_reports
 from gslb.model import RegionStatus, ServicePool, SpilloverCause, State, Status
 from tests.support.config_files import loaded
 from tests.support.traffic_weights import traffic_weight_with
@@ -49,8 +49,8 @@ def run(passive_health, cluster, seconds=20, other_requests=0):
     return shares[KEY]
 
 
-def reporting(pool, score=0.0, share=1.0):
-    report = PoolReport(WWW, pool, score, share, 1.0, SpilloverCause.ERRORS, score, False)
+def reporting(pool, score=0.0, share=1.0, *, is_full=False):
+    report = PoolReport(WWW, pool, score, share, 1.0, SpilloverCause.ERRORS, score, False, is_full)
     return ClusterEvidence(UP, {"east": {WWW: [report]}}, round_trips_s={"east": 0.1})
 
 
@@ -84,6 +84,36 @@ def test_nobody_moves_without_a_region_that_takes_clients(passive_health, status
 @pytest.mark.parametrize(("other_requests", "dns_weight"), [(0, 0.25), (500, 1.0)])
 def test_dns_does_not_follow_a_minor_pool(passive_health, other_requests, dns_weight):
     assert run(passive_health, ClusterEvidence(UP), 90, other_requests).dns_weight == dns_weight
+
+
+@pytest.mark.parametrize(("pool", "full"), [("web", {KEY: {"east"}}), ("polls", {})])
+def test_workers_learn_of_a_full_region_although_nothing_fails_here(passive_health, pool, full):
+    passive_health.add(1, [sample(RequestGroup(*KEY), 20, fails=False)], 1.0, 1)
+    passive_health.update(reporting(pool, is_full=True), 1)
+    assert passive_health.full_regions == full
+
+
+@pytest.mark.parametrize("served", [Served.HERE, Served.AS_GUEST])
+@pytest.mark.parametrize(
+    ("saturated", "failing", "is_full"),
+    [
+        pytest.param([1, 1, 1], 10, True, id="most requests are still quick"),
+        pytest.param([1, 1, 1], 0, False, id="well used"),
+        pytest.param([1, 1, 1], 4, False, id="only a stranger waits"),
+        pytest.param([0, 0, 0], 20, False, id="errors"),
+        pytest.param([1, 1, 0, 1, 1], 10, False, id="bursts"),
+        pytest.param([1, 1, 1, 0], 10, False, id="room again"),
+    ],
+)
+def test_a_pool_is_full_if_it_stays_saturated_and_clients_notice(
+    passive_health, served, saturated, failing, is_full
+):
+    group = RequestGroup(*KEY, served)
+    samples = [sample(group, 20, fails=False), sample(group, failing, fails=True)]
+    for second, count in enumerate(saturated):
+        passive_health.add(1, samples, 1.0, second)
+        spillover = passive_health.update(ClusterEvidence(UP, saturated=["web"] * count), second)
+    assert any(report.is_full for report in pool_reports(spillover)) is is_full
 
 
 def test_the_reported_share_is_measured(passive_health):

@@ -120,17 +120,50 @@ def test_slow_probes_in_quick_succession_move_nobody():
 @pytest.mark.parametrize(
     ("periods", "other_is_up", "weight"),
     [
-        ([(1, UP), (4, DOWN), (1, UP)], True, 0.1),
-        ([(1, UP), (4, DOWN), (10, UP)], True, 0.25),
-        ([(1, UP), (4, DOWN), (60, RegionStatus(State.DRAINING)), (1, UP)], True, 0.1),
+        ([(1, UP), (11, DOWN), (1, UP)], True, 0.1),
+        ([(1, UP), (10, DOWN), (1, UP)], True, 1.0),
+        ([(1, UP), (6, DOWN), (30, UP), (6, DOWN), (1, UP)], True, 0.1),
+        ([(1, UP), (6, DOWN), (130, UP), (6, DOWN), (1, UP)], True, 1.0),
+        ([(1, UP), (11, DOWN), (10, UP)], True, 0.25),
+        ([(1, UP), (11, DOWN), (60, RegionStatus(State.DRAINING)), (1, UP)], True, 0.1),
         ([(1, UP), (3, DOWN), (1, UP), (3, DOWN), (1, UP)], True, 1.0),
         ([(60, DOWN), (1, UP)], True, 1.0),
-        ([(1, UP), (4, DOWN), (1, RegionStatus(State.UP, forced=True))], True, 1.0),
-        ([(1, UP), (4, DOWN), (1, UP)], False, 1.0),
+        ([(1, UP), (11, DOWN), (1, RegionStatus(State.UP, forced=True))], True, 1.0),
+        ([(1, UP), (11, DOWN), (1, UP)], False, 1.0),
     ],
-    ids=["outage", "later", "drained", "short outages", "new", "forced up", "the last one"],
+    ids=[
+        "outage",
+        "restart",
+        "relapse",
+        "two restarts",
+        "later",
+        "drained",
+        "short outages",
+        "new",
+        "forced up",
+        "the last one",
+    ],
 )
 def test_clients_return_gradually_after_an_outage(periods, other_is_up, weight):
+    assert weight_after(periods, other_is_up=other_is_up) == weight
+
+
+@pytest.mark.parametrize(
+    ("periods", "weight"),
+    [
+        ([(1, UP), (11, DOWN), (3, UP)], 0.55),
+        ([(1, UP), (11, DOWN), (6, UP)], 1.0),
+        ([(1, UP), (11, DOWN), (60, RegionStatus(State.DRAINING))], 0.1),
+        ([(1, UP), (11, DOWN), (30, UP), (200, DOWN), (6, UP)], 0.1),
+        ([(1, UP), (11, DOWN), (130, UP), (11, DOWN), (6, UP)], 1.0),
+    ],
+    ids=["3 s", "6 s", "held by failback", "relapse", "another outage"],
+)
+def test_the_slow_start_is_short_while_clients_fail_elsewhere(periods, weight):
+    assert weight_after(periods, other_is_worse=True) == weight
+
+
+def weight_after(periods, *, other_is_up=True, other_is_worse=False):
     observed = ObservedWeight()
     statuses = [status for seconds, status in periods for _ in range(seconds)]
     for now, status in enumerate(statuses, 100):
@@ -140,5 +173,6 @@ def test_clients_return_gradually_after_an_outage(periods, other_is_up, weight):
             is_failing=status is DOWN,
             other_is_up=other_is_up or status is DOWN,
             other_is_fine=True,
+            other_is_worse=other_is_worse,
         )
-    assert observed.weight == weight
+    return observed.weight

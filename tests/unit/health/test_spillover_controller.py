@@ -6,7 +6,7 @@ from itertools import pairwise
 
 import pytest
 
-from gslb.health.outage import OUTAGE_S
+from gslb.health.outage import OUTAGE_S, RELAPSE_S
 from gslb.health.passive_checks import (
     RequestCounts,
     RequestGroup,
@@ -443,6 +443,56 @@ def test_clients_return_by_a_point_a_second():
     script = Script().move(FAILED)
     before = script.controller.weight
     assert script.run(1, GOOD).weight == pytest.approx(before + 0.01)
+
+
+def rise(script, here, there, **evidence):
+    """Return by how many points the weight rises in the next second."""
+    before = script.controller.weight
+    return round(100 * (script.run(1, here, {"b": there}, **evidence).weight - before))
+
+
+WRITES_FAIL = votes(20, of=200)
+
+
+@pytest.mark.parametrize(
+    ("here", "there", "is_fast"),
+    [
+        pytest.param(GOOD, WRITES_FAIL, True, id="read-only standby"),
+        pytest.param(GOOD, SLOW, False, id="only slow there"),
+        pytest.param(GOOD, votes(4, of=4), False, id="only a stranger there"),
+        pytest.param(GOOD, votes(8), False, id="scanners there"),
+        pytest.param(votes(0, of=4) * 5, WRITES_FAIL, False, id="only a stranger here"),
+        pytest.param(votes(6), WRITES_FAIL, False, id="still worse here"),
+        pytest.param(SLOW, WRITES_FAIL, False, id="may still hang here"),
+    ],
+)
+def test_clients_return_fast_if_they_fail_there_but_not_here(here, there, is_fast):
+    script = Script().move(FAILED)
+    assert (rise(script, here, there, needs_outage=True) == 10) is is_fast
+
+
+def test_no_client_returns_fast_to_a_region_at_its_capacity():
+    assert rise(Script().move(FAILED), GOOD, WRITES_FAIL, load=0.97) == 0
+
+
+@pytest.mark.parametrize(("healthy_s", "points"), [(10, 1), (int(RELAPSE_S) + 10, 10)])
+def test_the_return_after_a_relapse_is_slow(healthy_s, points):
+    script = Script().move(FAILED)
+    assert script.run(healthy_s, GOOD, {"b": WRITES_FAIL}).phase is Phase.KEEPING
+    script.move(FAILED).run(int(RELAPSE_S), FAILED, {"b": GOOD})
+    assert rise(script, GOOD, WRITES_FAIL) == points
+
+
+def test_a_full_region_is_not_tried():
+    assert list(Script(b=0.0, c=0.0).run(5, FAILED, full={"b"}).destinations) == ["c"]
+
+
+def test_a_destination_that_was_full_gets_fewer_clients_afterwards():
+    script = Script().move(FAILED)
+    before = script.controller.weight
+    controller = script.run(3, FAILED, {"b": GOOD}, full={"b"})
+    assert controller.weight >= before
+    assert controller.destinations["b"] == pytest.approx(0.64)
 
 
 def test_clients_are_shown_as_returning_once_the_share_has_risen_for_a_while():
