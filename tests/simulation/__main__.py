@@ -23,6 +23,9 @@ def parse_arguments() -> argparse.Namespace:
         help="play load scenarios by name, SEED or KIND:SEED (see the README); or all named",
     )
     parser.add_argument(
+        "--recovery", nargs="+", type=int, metavar="SEED", help="compare the default with `off`"
+    )
+    parser.add_argument(
         "--spillover", choices=("off", "outage", "always"), help="replace a load's own setting"
     )
     parser.add_argument("--table", action="store_true", help="print a load's requests over time")

@@ -80,18 +80,27 @@ def _apply(cluster: Cluster, change: Change) -> None:
     cluster.trace.commands.append(Command(at_s, clock.elapsed_s, "edge-1", (*arguments,), *outcome))
 
 
-def use_finite_servers(cluster: Cluster) -> None:
-    """Give each region the capacity CAPACITY_PER_S, before its servers start."""
-    workers = WORKERS_PER_REGION // cluster.topology.servers_per_region
-    for name in cluster.topology.servers:
-        cluster.servers[name] = cluster.add(name, partial(FiniteServer, workers=workers))
+def use_finite_servers(
+    cluster: Cluster, workers: dict[str, int] | None = None, *, has_max_connections: bool = False
+) -> None:
+    """Give each region its workers, or the capacity CAPACITY_PER_S, before its servers start."""
+    topology = cluster.topology
+    for region in topology.regions:
+        each = (workers[region] if workers else WORKERS_PER_REGION) // topology.servers_per_region
+        for name in topology.servers_of(region):
+            cluster.servers[name] = cluster.add(name, partial(FiniteServer, workers=each))
+        if has_max_connections:
+            file = cluster.file(f"{region}.yaml")
+            servers = file.get()["balancer"]["pools"]["web"]["servers"]
+            limited = [{**server, "max_connections": each + 1} for server in servers]
+            file.update("balancer/pools/web", servers=limited)
 
 
 def _configure(scenario: LoadScenario, cluster: Cluster) -> None:
     regions = cluster.topology.regions
     service = {"regions": regions, "steering": [scenario.steering], "spillover": scenario.spillover}
     cluster.file("gslb.yaml").set("services", {NEAREST: service})
-    use_finite_servers(cluster)
+    use_finite_servers(cluster, scenario.workers, has_max_connections=scenario.has_max_connections)
     locate_crowds(cluster)
     if not scenario.has_redis:
         remove_redis(cluster)
@@ -113,6 +122,7 @@ def _set_condition(
         server.slow_share = condition.slow_share
         server.is_read_only = region in scenario.read_only
         server.is_cold = condition.is_cold
+        server.queues_without_limit = scenario.queues_without_limit
     is_killed = {name: number < condition.lost_servers for number, name in enumerate(servers)}
     for name in servers if scenario.is_external else cluster.topology.nodes_of(region):
         is_killed[name] = condition.is_dead or is_killed.get(name, False)

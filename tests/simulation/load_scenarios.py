@@ -93,6 +93,9 @@ class LoadScenario:
         is_external: Whether each region's servers play a load balancer other than gslb.
             Such a region declares its `capacity`.
         read_only: The regions that fail all writes.
+        workers: Those of each region, instead of WORKERS_PER_REGION.
+        queues_without_limit: See FiniteServer.
+        has_max_connections: Whether each server is limited to one request more than it has workers.
         weight: The weight of the first region, which an override sets before the first phase.
         checks_share: Whether the first region's share is compared with what it serves at the end.
         is_healthy: Whether nothing happens that is worth a trial, a move or a page.
@@ -104,6 +107,9 @@ class LoadScenario:
     steering: str = "nearest"
     spillover: str = "always"
     read_only: tuple[str, ...] = ()
+    workers: dict[str, int] | None = None
+    queues_without_limit: bool = False
+    has_max_connections: bool = False
     weight: float = 1.0
     checks_share: bool = False
     is_healthy: bool = False
@@ -119,6 +125,8 @@ class LoadScenario:
             f"{topology.region_count} regions {nodes}",
             "logins" if any(crowd.has_logins for crowd in self.crowds) else "",
             "a read-only standby" if self.read_only else "",
+            " + ".join(map(str, self.workers.values())) + " workers" if self.workers else "",
+            "max_connections" if self.has_max_connections else "",
             f"weight {self.weight:.0%}" if self.weight < 1 else "",
             f"{self.crowds[0].networks} networks" if self.checks_share else "",
             "Redis" if self.has_redis else "no Redis",

@@ -220,6 +220,7 @@ class FiniteServer(Server):
         slow_share: The share of them that take SLOW_PAGE_S longer.
         is_read_only: Whether every POST but the login gets 500.
         is_cold: Whether it starts with an empty cache, which fills with the requests it serves.
+        queues_without_limit: Whether it refuses nothing, and also works for clients that have left.
     """
 
     def __init__(self, host: Host, workers: int) -> None:
@@ -228,6 +229,7 @@ class FiniteServer(Server):
         self.slow_share = 0.0
         self.is_read_only = False
         self.is_cold = False
+        self.queues_without_limit = False
         self._workers = workers
         self._queue_max = round(workers * QUEUE_S / COST_S)
 
@@ -248,7 +250,7 @@ class FiniteServer(Server):
             self._respond(transport, 200, POLL_S)
         elif path.startswith(BROKEN_PATH) or (self.is_read_only and method == "POST"):
             self._respond(transport, 500)
-        elif len(self._queue) >= self._queue_max:
+        elif len(self._queue) >= self._queue_max and not self.queues_without_limit:
             self._respond(transport, 503)
         else:
             self._queue.append((path, transport))
@@ -259,7 +261,7 @@ class FiniteServer(Server):
             path, transport = self._queue.popleft()
             if path in self.statuses:
                 self._respond(transport, self.statuses[path])
-            elif not transport.is_closing():
+            elif self.queues_without_limit or not transport.is_closing():
                 self._idle_workers -= 1
                 asyncio.get_running_loop().call_later(self._cost_s(), self._finish, transport)
 

@@ -25,6 +25,7 @@ from tests.simulation.load_scenarios import (
     generate_untidy,
 )
 from tests.simulation.outcomes import summary, table
+from tests.simulation.recoveries import compare, generate_recovery
 from tests.simulation.scenario import FAULTS, LARGE, Action, Scenario, generate
 from tests.simulation.simulation import simulate
 from tests.simulation.trace import Trace
@@ -106,6 +107,13 @@ def load_scenarios(name: str, spillover: str | None) -> list[LoadScenario]:
     return [replace(runs[0], spillover=spillover, phases=phases, is_healthy=False)]
 
 
+def print_details(trace: Trace, options: argparse.Namespace) -> None:
+    if options.log:
+        print("\n".join(trace.log))
+    if options.table:
+        print("\n".join(table(trace.requests)))
+
+
 def report_load(name: str, options: argparse.Namespace) -> bool:
     """Play the runs of a load scenario, print their figures, and return whether one has failed."""
     traces = {}
@@ -116,10 +124,7 @@ def report_load(name: str, options: argparse.Namespace) -> bool:
         violated = load_violations(scenario, trace)
         if len(traces) == len(SPILLOVERS):
             violated += incident_violations(scenario, traces)
-        if options.log:
-            print("\n".join(trace.log))
-        if options.table:
-            print("\n".join(table(trace.requests)))
+        print_details(trace, options)
         verdict = "FAILED" if violated else "ok"
         print(f"--load {name}: {scenario}, played in {real_clock() - started_s:.0f} s: {verdict}")
         for phase in scenario.phases:
@@ -129,8 +134,24 @@ def report_load(name: str, options: argparse.Namespace) -> bool:
     return has_failed
 
 
+def report_recovery(seed: int, options: argparse.Namespace) -> bool:
+    """Compare the two runs of an incident, and return whether the default has missed its aim."""
+    off, default = generate_recovery(seed)
+    traces = {scenario.spillover: run(scenario) for scenario in (off, default)}
+    for trace in traces.values():
+        print_details(trace, options)
+    exceptions = [text for trace in traces.values() for text in trace.exceptions[:1]]
+    failures = compare(traces)
+    has_failed = bool(exceptions) or not all(each.is_within_aim for each in failures)
+    print(f"--recovery {seed}: {default.phases[0].name}, {default}")
+    print(f"    {', '.join(map(str, failures))}: {'FAILED' if has_failed else 'ok'}", *exceptions)
+    return has_failed
+
+
 def search(options: argparse.Namespace) -> int:
     """Play the scenarios that the options ask for, and return the exit code."""
+    if options.recovery:
+        return max(report_recovery(seed, options) for seed in options.recovery)
     if options.load is not None:
         return max(report_load(name, options) for name in options.load or NAMED)
     count = 0
