@@ -492,12 +492,13 @@ class SpilloverController:
         """Whether the moved clients fail where they are, and would no longer fail here."""
         if self._has_relapsed or self.cause is SpilloverCause.CAPACITY or not self._before.bad:
             return False
-        since = max(self._began_at, now - DESTINATION_S)
-        votes = (window.votes(now, since, PRECISE_VOTES) for window in evidence.moved.values())
+        votes = (one.votes(now, self._began_at, PRECISE_VOTES) for one in evidence.moved.values())
         there = Score.of(chain.from_iterable(votes)).failures
         # This takes the same evidence as the start of a trial, so it is as hard to forge.
         fails_there = _is_worse_than_expected(there, Score(), START_ERRORS, NETWORKS_MIN)
-        return fails_there and _has_recovered(self._before, evidence.here, there)
+        # That evidence fades as the clients return, which must not stop them halfway.
+        is_urgent = fails_there or self.returns_fast
+        return is_urgent and _has_recovered(self._before, evidence.here, there)
 
     def _rise_fast(self, elapsed_s: float, now: float) -> None:
         self.returns_fast = True
@@ -524,6 +525,9 @@ class SpilloverController:
         best = min(self.score.bad, *(score.bad for score in expected.values()))
         limit = min(best + MUCH_WORSE, max(SATURATED, self.score.bad - MUCH_WORSE))
         places = (self.score, *expected.values())
+        # Clients that a destination had no room for must not leave after the fault has ended.
+        is_well = evidence.against_us(self.score).bad < MARGIN
+        rise = 0.0 if is_well and self.cause is SpilloverCause.RETURNING else RISE_PER_S * elapsed_s
         for name, other in self._others.items():
             there = expected[name]
             window = evidence.moved.get(name, SampleWindow())
@@ -536,7 +540,7 @@ class SpilloverController:
                 place is there or place.failed >= MARGIN for place in places
             )
             if is_only_way_out or (there.bad < limit and not adds_failures):
-                other.weight = min(1.0, other.weight + RISE_PER_S * elapsed_s)
+                other.weight = min(1.0, other.weight + rise)
             elif _has_passed(STEP_S, other.cut_at, now):
                 recent = window.score(now, max(other.cut_at, now - DESTINATION_S))
                 is_full = name in evidence.full
@@ -649,7 +653,7 @@ def _has_recovered(fault: Score, here: SampleWindow, there: Score) -> bool:
     for votes in range(enough, enough + RECENT_VOTES):
         latest = here.latest_score(votes)
         if latest.networks - latest.bad_networks >= NETWORKS_MIN:
-            return latest.bad < OVER_PART * fault.bad and latest.failed < there.failed
+            return latest.bad < OVER_PART * fault.bad and latest.failed <= there.failed
     return False
 
 

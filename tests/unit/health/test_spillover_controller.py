@@ -471,6 +471,18 @@ def test_clients_return_fast_if_they_fail_there_but_not_here(here, there, is_fas
     assert (rise(script, here, there, needs_outage=True) == 10) is is_fast
 
 
+def test_a_fast_return_goes_on_when_few_clients_are_left_to_fail_there():
+    script = Script().move(FAILED)
+    assert [rise(script, GOOD, there) for there in (WRITES_FAIL, votes(1))] == [10, 10]
+
+
+def test_a_destination_gets_no_further_clients_while_they_return():
+    script = Script().move(FAILED)
+    script.run(10, FAILED, full={"b"})
+    before = script.run(int(RETURN_S), GOOD).destinations["b"]
+    assert script.run(3, GOOD).destinations["b"] == before < 1.0
+
+
 def test_no_client_returns_fast_to_a_region_at_its_capacity():
     assert rise(Script().move(FAILED), GOOD, WRITES_FAIL, load=0.97) == 0
 
