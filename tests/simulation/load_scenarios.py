@@ -426,7 +426,7 @@ def generate_factors(seed: int) -> LoadScenario:
     phases = []
     at_s = FAULT_S
     for lost in range(1, 1 + (4 if "slow start" in factors else lost_in_the_end)):
-        until_s = at_s + (12 if lost == 4 else chance.uniform(1, 6))
+        until_s = at_s + (16 if lost == 4 else chance.uniform(1, 6))
         conditions = {primary: Condition(lost_servers=lost)}
         phases.append(Phase(f"{lost} lost", at_s, until_s, conditions, aim=1, reaction_s=0))
         at_s = until_s

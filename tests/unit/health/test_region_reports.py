@@ -9,6 +9,7 @@ from gslb.health.region_reports import (
     POOLS_BYTES_MAX,
     PoolReport,
     for_probes,
+    is_worse,
     mean_of_nodes,
     pool_reports,
 )
@@ -34,6 +35,35 @@ def test_a_trial_and_an_unknown_service_are_not_reported_as_moves():
         ServicePool("", "web"): PoolSpillover(0.5, weight=0.1),
     }
     assert [(report.service, report.weight) for report in pool_reports(weights)] == [("www", 1.0)]
+
+
+def report(score=0.0, failed=0.0, *, is_full=False):
+    return PoolReport("www", "web", score, 1.0, 1.0, SpilloverCause.ERRORS, failed, False, is_full)
+
+
+def test_a_pool_of_the_previous_version_is_not_full():
+    assert POOLS.parse([["www", "web", 0.0, 1.0, 1.0, "errors", 0.0, False]]) == (report(),)
+
+
+@pytest.mark.parametrize(("others", "is_full"), [(1, True), (2, False)])
+def test_a_region_is_full_if_half_of_its_nodes_are(others, is_full):
+    [mean] = mean_of_nodes([[report(is_full=True)]] + [[]] * others)["www"]
+    assert mean.is_full is is_full
+
+
+@pytest.mark.parametrize(
+    ("there", "here", "expected"),
+    [
+        pytest.param(report(is_full=True), report(0.3), True, id="full"),
+        pytest.param(report(0.1, 0.1), report(), True, id="writes fail"),
+        pytest.param(report(0.3, 0.02), report(), False, id="slow pages"),
+        pytest.param(report(0.1, 0.1), report(0.3), False, id="cold here"),
+        pytest.param(report(0.5, 0.5), report(0.1, 0.1), False, id="errors here"),
+        pytest.param(report(is_full=True), report(is_full=True), False, id="both full"),
+    ],
+)
+def test_another_region_is_worse_only_while_this_one_does_well(there, here, expected):
+    assert is_worse([there], [here]) is expected
 
 
 def test_one_node_of_a_region_moves_only_its_part_of_the_clients():

@@ -163,6 +163,14 @@ async def test_a_region_of_weight_0_gets_no_retries(two):
     assert not regions.there.heads
 
 
+async def test_a_full_region_gets_no_retries(two):
+    regions = await two()
+    full = {ServicePool("www.example.com", "web"): frozenset({"us-east"})}
+    regions.here.proxy.swap(World(regions.here.plan, Status(regions=BOTH_UP, full_regions=full)))
+    assert await regions.get() == (500, b"here")
+    assert not regions.there.heads
+
+
 async def test_a_copy_may_fail_after_its_client_has_left(start, backend, caplog):
     other = await backend(hang)
     options = {"spillover": Spillover.ALWAYS, "timeouts": PATIENT}
