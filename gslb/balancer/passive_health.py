@@ -12,13 +12,14 @@ from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from gslb.balancer.routing.pool_services import PoolServices
-from gslb.balancer.self_report import checked_capacity
+from gslb.balancer.self_report import checked_capacity, has_servers
 from gslb.health.hang import HangDetector
 from gslb.health.full_pool import NOTICED_S, is_full
 from gslb.health.passive_checks import (
     COUNTED_S,
     NETWORKS_MIN,
     PRECISE_VOTES,
+    RECENT_S,
     RECENT_VOTES,
     PathHistory,
     RequestCounts,
@@ -124,6 +125,7 @@ class PassiveHealth:
         self.spills: dict[ServicePool, Spill] = {}
         self.full_regions: dict[ServicePool, frozenset[str]] = {}
         self._saturated_updates: dict[str, int] = {}  # in a row, by pool
+        self._has_servers = True
         self._paths = defaultdict[ServicePool, PathHistory](PathHistory)
         self._hangs = defaultdict[ServicePool, HangDetector](HangDetector)
         # By worker: when its last messages came, with their load and duration.
@@ -242,6 +244,7 @@ class PassiveHealth:
 
     def update(self, cluster: ClusterEvidence, now: float) -> dict[ServicePool, PoolSpillover]:
         """Run all controllers, and return `Status.pool_spillover`."""
+        self._forget_outage(cluster.status, now)
         windows = defaultdict[ServicePool, dict[RequestGroup, SampleWindow]](dict)
         for group, window in list(self.windows.items()):
             window.expire(now)
@@ -300,6 +303,17 @@ class PassiveHealth:
                     pool_spillover.get(key, PoolSpillover()), is_full=True
                 )
         return pool_spillover
+
+    def _forget_outage(self, status: Status, now: float) -> None:
+        """When the region has servers again, forget the failures with which it had lost them.
+
+        They are still the latest votes, and the few clients of a slow start take long to replace them.
+        """
+        had_servers, self._has_servers = self._has_servers, has_servers(self._balancer, status)
+        if self._has_servers and not had_servers:
+            for group, window in self.windows.items():
+                if group.served is Served.HERE:
+                    window.forget_votes(until=now - RECENT_S)
 
     def _find_full_pools(self, saturated: Iterable[str], now: float) -> set[str]:
         previous = self._saturated_updates

@@ -522,6 +522,12 @@ class SampleWindow:
             self._votes.popleft()
             self._vote_count -= len(votes)
 
+    def forget_votes(self, until: float) -> None:
+        """Forget the votes up to a time, because what they have judged has changed."""
+        while self._votes and self._votes[0][0] <= until:
+            _, votes = self._votes.popleft()
+            self._vote_count -= len(votes)
+
     def counts(self, since: float) -> RequestCounts:
         """Return the requests in the samples that arrived after a time, within COUNTED_S."""
         return RequestCounts.sum(counts for at, counts in self._counts if at > since)

@@ -78,7 +78,7 @@ class WatchedServer:
             only a check that gets into its queue shows that it isn't failing them on purpose.
         shedder: Decides whether it is overloaded.
         is_timing_out: See `Status.timing_out`.
-        has_timed_out: Whether its last check has.
+        has_timed_out: Whether its last check has, whatever `shed_load` is.
     """
 
     tracker: Tracker

@@ -16,9 +16,13 @@ UP = Status(regions={"east": RegionStatus(State.UP)})
 
 
 @pytest.fixture
-def passive_health(tmp_path):
+def plan(tmp_path):
+    return compile_plan(loaded(tmp_path), generation=1, region="west", geo=None)
+
+
+@pytest.fixture
+def passive_health(plan):
     passive_health = PassiveHealth()
-    plan = compile_plan(loaded(tmp_path), generation=1, region="west", geo=None)
     passive_health.configure(plan, pools={"east": ["web", "polls"]})
     return passive_health
 
@@ -114,6 +118,14 @@ def test_a_pool_is_full_if_it_stays_saturated_and_clients_notice(
         passive_health.add(1, samples, 1.0, second)
         spillover = passive_health.update(ClusterEvidence(UP, saturated=["web"] * count), second)
     assert any(report.is_full for report in pool_reports(spillover)) is is_full
+
+
+def test_a_region_that_has_servers_again_does_not_report_their_loss(passive_health, plan):
+    down = {f"web/{server.id}": State.DOWN for server in plan.balancer.pools["web"].servers}
+    passive_health.add(1, [sample(RequestGroup(*KEY), 20, fails=False)], 1.0, 0)
+    passive_health.add(1, [sample(RequestGroup(*KEY), 20, fails=True)], 1.0, 1)
+    assert passive_health.update(ClusterEvidence(Status(servers=down)), 20)[KEY].failed == 1.0
+    assert passive_health.update(ClusterEvidence(UP), 21) == {}
 
 
 def test_the_reported_share_is_measured(passive_health):
