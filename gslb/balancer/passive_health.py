@@ -13,8 +13,8 @@ from typing import NamedTuple
 
 from gslb.balancer.routing.pool_services import PoolServices
 from gslb.balancer.self_report import checked_capacity, has_servers
-from gslb.health.hang import HangDetector
 from gslb.health.full_pool import NOTICED_S, is_full
+from gslb.health.hang import HangDetector
 from gslb.health.passive_checks import (
     COUNTED_S,
     NETWORKS_MIN,

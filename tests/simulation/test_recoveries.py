@@ -1,0 +1,41 @@
+"""Clients stay in another region only while that serves them. recoveries.py has the incidents."""
+
+from dataclasses import asdict, replace
+
+from tests.simulation.load import play_load
+from tests.simulation.outcomes import between, moved_share
+from tests.simulation.recoveries import compare, generate_recovery
+from tests.simulation.search import run
+
+
+def shortened(scenario, recovery_s):
+    fault, repaired = scenario.phases
+    return replace(scenario, phases=(fault, replace(repaired, until_s=fault.until_s + recovery_s)))
+
+
+def play(new_cluster, scenario):
+    cluster = new_cluster(scenario.seed, **asdict(scenario.topology))
+    play_load(scenario, cluster)
+    return cluster
+
+
+def test_a_slow_start_does_not_keep_clients_in_a_full_region(new_cluster):
+    off, default = (shortened(each, 30) for each in generate_recovery(13))
+    without = run(off)  # in a child process, because a process has only one cluster
+    cluster = play(new_cluster, default)
+    failures = compare({"off": without, "outage": cluster.trace})
+    assert [each for each in failures if not each.is_within_aim] == []
+    assert cluster.logged("edge-1", "region dublin gets a shorter slow start")
+
+
+def test_clients_soon_leave_a_read_only_standby(new_cluster):
+    _, default = generate_recovery(23)
+    cluster = play(new_cluster, shortened(default, 50))
+    assert cluster.logged("dublin-a", "pool web: its clients return quickly")
+    assert moved_share(between(cluster.trace.requests, default.phases[0].until_s + 40)) == 0
+
+
+def test_a_pool_with_max_connections_is_full_once_spillover_overloads_it(new_cluster):
+    _, default = generate_recovery(36)  # a surge in dublin
+    cluster = play(new_cluster, shortened(default, 1))
+    assert cluster.logged("virginia-a", "pool web: full")
