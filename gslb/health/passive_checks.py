@@ -519,14 +519,16 @@ class SampleWindow:
             is_surplus = self._vote_count - len(votes) >= PRECISE_VOTES and at <= now - RECENT_S
             if not is_surplus and at > now - VOTES_S:
                 return
-            self._votes.popleft()
-            self._vote_count -= len(votes)
+            self._forget_oldest()
 
     def forget_votes(self, until: float) -> None:
         """Forget the votes up to a time, because what they have judged has changed."""
         while self._votes and self._votes[0][0] <= until:
-            _, votes = self._votes.popleft()
-            self._vote_count -= len(votes)
+            self._forget_oldest()
+
+    def _forget_oldest(self) -> None:
+        _, sample = self._votes.popleft()
+        self._vote_count -= len(sample.votes)
 
     def counts(self, since: float) -> RequestCounts:
         """Return the requests in the samples that arrived after a time, within COUNTED_S."""

@@ -78,7 +78,7 @@ class WatchedServer:
             only a check that gets into its queue shows that it isn't failing them on purpose.
         shedder: Decides whether it is overloaded.
         is_timing_out: See `Status.timing_out`.
-        has_timed_out: Whether its last check has, whatever `shed_load` is.
+        has_timed_out: Whether its last check has timed out.
     """
 
     tracker: Tracker
@@ -263,7 +263,6 @@ class ServerMonitor(Component):
         watched = self._watched[str(key)]
         watched.at = now
         watched.has_passed |= probe.ok
-        watched.has_timed_out = probe.may_be_overload and probe.excerpt is None
         has_connected = probe.round_trip_s is not None
         watched.accepts = has_connected or not watched.is_checked_directly
         self._record_duration(str(key), probe, now)
@@ -291,12 +290,14 @@ class ServerMonitor(Component):
         watched = self._watched[key]
         may_shed = watched.health.shed_load and not watched.is_strict
         is_late = probe.took_s >= TIMEOUT_SHARE * watched.health.timeout_s
-        has_timed_out = may_shed and is_late and not probe.ok
+        watched.has_timed_out = is_late and not probe.ok
         # Reports slow down the workers, which a server that is dead for days must not do.
-        watched.is_timing_out = has_timed_out and self._stats_of(ServerKey.parse(key)).active > 0
+        watched.is_timing_out = (
+            watched.has_timed_out and self._stats_of(ServerKey.parse(key)).active > 0
+        )
 
         was_overloaded = watched.shedder.is_overloaded
-        watched.shedder.record_check(now, has_timed_out=has_timed_out)
+        watched.shedder.record_check(now, has_timed_out=may_shed and watched.has_timed_out)
         if was_overloaded and not watched.shedder.is_overloaded:
             text = f"server {key} no longer counts as overloaded"
             emit(log, "overload", key, "ended", text, level=logging.INFO, reason=probe.reason)

@@ -226,3 +226,13 @@ def test_a_busy_pool_is_scored_by_its_last_seconds_and_a_quiet_one_by_minutes():
     assert quiet.score(99).bad_networks == 10
     quiet.expire(90 + VOTES_S)
     assert not quiet
+
+
+def test_a_window_that_has_forgotten_its_votes_keeps_as_many_as_before():
+    window = SampleWindow()
+    for second in range(20):
+        window.add(sample(good=range(50)), second)
+        if second == 10:
+            window.forget_votes(until=second)
+        window.expire(second)
+    assert len(window.all_votes(20, -1, PRECISE_VOTES)) == PRECISE_VOTES
