@@ -17,7 +17,7 @@ from collections.abc import Sequence
 
 from gslb.balancer.proxy.bodies.uploads import remove_chunking
 from gslb.balancer.proxy.client_side import CLIENT_LEFT, ClientSide
-from gslb.balancer.proxy.handler import RequestHandler, SharedComponents
+from gslb.balancer.proxy.handler import DROP_AFTER_S, RequestHandler, SharedComponents
 from gslb.balancer.proxy.phases import COLLECTING, STREAMING
 from gslb.common.tasks import Recovering
 from gslb.errors import HttpError
@@ -411,9 +411,10 @@ class Connection(ClientSide):
     def eof_received(self) -> bool:
         """Handle the client's half-close, and return whether the connection stays open.
 
-        With TLS, this is a close_notify. Unlike a FIN, it doesn't suggest that the client has left,
-        so the response may take any time. A client that leaves closes its socket, too, and the
-        proxy's sweep looks for that on paused connections.
+        With TLS, this is a close_notify. Right after the request, it doesn't suggest that the
+        client has left, so the response may take any time. The proxy's sweep then looks for a closed
+        socket. But a client that has waited for a response has given up. aiohttp, for example,
+        keeps its socket open until it gets our close_notify.
         """
         if self.phase == DEFERRED:
             # The EOF is read again when the request has started.
@@ -429,7 +430,9 @@ class Connection(ClientSide):
                 self.abort()  # our close_notify would make an early response look complete
             return False
 
-        if is_close_notify or self._has_pipelined:
+        waited_s = self.runtime.clock() - self.request.completed_at
+        has_given_up = self.request.phase != STREAMING and waited_s >= DROP_AFTER_S
+        if (is_close_notify and not has_given_up) or self._has_pipelined:
             self.socket.pause(PIPELINED)
             self.request.became_last()
         else:

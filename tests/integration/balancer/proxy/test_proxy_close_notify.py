@@ -1,6 +1,7 @@
 """A client's close_notify ends only its own direction (RFC 8446 §6.1)."""
 
 import asyncio
+import contextlib
 import socket
 import ssl
 from dataclasses import replace
@@ -121,3 +122,21 @@ async def test_a_truncated_response_gets_no_close_notify(connect, cause):
         client.sock.shutdown(socket.SHUT_WR)
     with pytest.raises(AssertionError, match="without close_notify"):
         await client.read(ALL)
+
+
+async def test_a_client_that_has_waited_gives_up_with_close_notify(connect):
+    has_waited = asyncio.Event()
+    is_cancelled = asyncio.Event()
+
+    async def hangs(backend, reader, writer):
+        await read_head(reader)
+        asyncio.get_running_loop().call_later(2.0, has_waited.set)
+        with contextlib.suppress(ConnectionError):
+            await reader.read()
+        is_cancelled.set()
+
+    client = await connect(hangs)
+    await client.send(client.encrypt(GET))
+    await has_waited.wait()
+    await client.send(client.close_notify())
+    await asyncio.wait_for(is_cancelled.wait(), 30)
