@@ -39,6 +39,7 @@ jobs:
       - run: make -C tests/lab guards
       - run: make simulate SIMULATE=--load
       - run: make -C tests/lab primary
+      - run: make -C tests/lab overload
 
   audit:
     runs-on: ubuntu-24.04

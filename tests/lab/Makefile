@@ -10,7 +10,7 @@ export PATH := $(PATH):/usr/sbin:/sbin
 unexport PYTHONDONTWRITEBYTECODE
 
 .NOTPARALLEL:
-.PHONY: help .venv fresh guards image screenshots cluster clients drill-report attack combinations differential failover-load deployment primary apps paths testssl acme-faults kubernetes fuzz fuzz-codec fuzz-udp soak newest oldest
+.PHONY: help .venv fresh guards image screenshots cluster clients overload drill-report attack combinations differential failover-load deployment primary apps paths testssl acme-faults kubernetes fuzz fuzz-codec fuzz-udp soak newest oldest
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' tests/lab/Makefile | sed -E 's/:[^#]*## */\t/' | expand -t 18
@@ -54,6 +54,10 @@ clients: .venv  ## measure when clients of a failed region are served again, wit
 	.ci/apt ip:iproute2 nft:nftables nginx:nginx unbound:unbound curl:curl go:golang-go java:default-jdk-headless \
 		chromium:chromium firefox-esr:firefox-esr certutil:libnss3-tools dig:bind9-dnsutils gdnsd:gdnsd
 	$(BIN)/python -m tests.lab.bench.clients $(CLIENTS)
+
+overload: .venv  ## overload gunicorn, Node and nginx behind gslb and HAProxy, with and without a limit; OVERLOAD=--help lists the options
+	.ci/apt ip:iproute2 haproxy:haproxy nginx:nginx node:nodejs /usr/lib/python3/dist-packages/gunicorn:python3-gunicorn
+	exec $(BIN)/python -m tests.lab.bench.overload $(OVERLOAD)
 
 drill-report: .venv  ## run each drill RUNS times, until one fails; KINDS="kill delay" runs some
 	.ci/apt redis-server:redis-server
