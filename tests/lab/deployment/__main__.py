@@ -12,6 +12,7 @@ from rich import box
 from rich.table import Table
 
 from gslb.cli.terminal import new_console
+from tests.lab.deployment.application import WORKERS
 from tests.lab.deployment.clients import Clients
 from tests.lab.deployment.control import ControlServer
 from tests.lab.deployment.deployment import Deployment, log
@@ -35,6 +36,7 @@ PARTS = (
     "slow",
     "errors",
     "neighbour",
+    "overload",
     "sessions",
     "distant-redis",
 )
@@ -50,7 +52,11 @@ def parse_options() -> argparse.Namespace:
     add("--runs", type=int, default=3, help="of each power-off and kill (default: 3)")
     add("--loss-minutes", type=float, default=30, help="a third is at 3 %% loss (default: 30)")
     add("--cut-seconds", type=float, default=60, help="of each cut (default: 60)")
-    add("--spillover", choices=("outage", "always"), help="of the service (default: that of init)")
+    add(
+        "--spillover",
+        choices=("off", "outage", "always"),
+        help="of the service (default: that of init)",
+    )
     add("--upgrade-from", metavar="COMMIT", help="for the step upgrade (default: the last release)")
     add = parser.add_mutually_exclusive_group().add_argument
     add(
@@ -147,6 +153,10 @@ def load_checks(
         yield f"30 % errors in {sites[0].city}", scenario.check_failing_region
     if "neighbour" in parts and len(sites) > 2:
         yield f"overloaded neighbour in {sites[1].city}", scenario.check_overloaded_neighbour
+    if "overload" in parts:
+        for limit in (WORKERS * 5 // 4, 0):  # the later parts have no limit
+            title = f"overload with max_connections: {limit}"
+            yield title, partial(scenario.check_failover_into_overload, limit)
 
 
 def two_host_checks(

@@ -1,7 +1,8 @@
 """A web server with a limited capacity: `python application.py CITY FAULT_FILE`. Each response names the city.
 
 A request for WORK_PATH occupies one of its workers. Other requests, such as health checks, wait in the same queue, but
-take no time. If the queue is full, the response is 503.
+take no time. If the queue is full, the response is 503. A request for PAGE_PATH takes longer, and doesn't count towards
+that limit: any number of them wait, as in gunicorn, even after their clients have left.
 
 FAULT_FILE has a delay in seconds and a percentage of errors, such as `8 0`. Both apply only to WORK_PATH.
 """
@@ -15,8 +16,10 @@ from aiohttp import web
 
 PORT = 8000
 WORK_PATH = "/?work=1"  # the tutorial's server ignores the query
+PAGE_PATH = "/page"
 BROKEN_PATH = "/broken"  # always gets a 500
 CAPACITY_PER_S = 50
+PAGES_PER_S = 20
 WORKERS = 8
 QUEUE_MAX = 2 * CAPACITY_PER_S  # two seconds of work
 
@@ -33,6 +36,10 @@ class Application:
             return web.Response(status=503, text=self._text)
         if request.path == BROKEN_PATH:
             return web.Response(status=500, text=self._text)
+        if request.path == PAGE_PATH:
+            async with self._workers:
+                await asyncio.sleep(WORKERS / PAGES_PER_S)
+            return web.Response(text=self._text)
         is_work = request.path_qs == WORK_PATH
         self._unfinished += 1
         async with self._workers:

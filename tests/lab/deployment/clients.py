@@ -37,11 +37,24 @@ class Request:
     served_by: str = ""
     failure: str = ""
     is_slow: bool = False  # it was served, but the response began after SLOW_S
+    source: str | None = None
+    method: str = "GET"
 
 
 def error_rate(requests: Sequence[Request]) -> float:
     assert requests, "there were no requests"
     return sum(bool(request.failure) for request in requests) / len(requests)
+
+
+def lost_logins(requests: Sequence[Request]) -> int:
+    """How often a client changes regions, which logs it out if each region has its own sessions."""
+    last_city: dict[str | None, str] = {}
+    changes = 0
+    for request in requests:
+        if request.served_by:
+            changes += request.served_by != last_city.get(request.source, request.site.city)
+            last_city[request.source] = request.served_by
+    return changes
 
 
 def summary(requests: Sequence[Request]) -> str:
@@ -67,9 +80,17 @@ class Clients:
         requests: The requests that have finished.
     """
 
-    def __init__(self, deployment: Deployment, rates: Mapping[Site, float]) -> None:
+    def __init__(
+        self,
+        deployment: Deployment,
+        rates: Mapping[Site, float],
+        path: str = WORK_PATH,
+        write_share: float = 0,
+    ) -> None:
         self.rates = rates
         self.requests: list[Request] = []
+        self._path = path
+        self._write_share = write_share
         self._deployment = deployment
         self._tls = ssl.create_default_context(cafile=deployment.folder / "root.pem")
         self._stopped = threading.Event()
@@ -103,28 +124,30 @@ class Clients:
 
     def _request(self, site: Site, source: str, resolver: dns.resolver.Resolver) -> None:
         started_s = time.monotonic()
+        method = "POST" if random.random() < self._write_share else "GET"
         address = "its resolver"
         served_by = failure = ""
         waited_s = 0.0
         try:
             address = resolver.resolve(DOMAIN, "A")[0].address
-            served_by, waited_s = self._get(source, address)
+            served_by, waited_s = self._send(method, source, address)
         except (OSError, http.client.HTTPException) as error:
             failure = f"{error!r} at {address}"  # the text of a timeout tells its step
         except dns.exception.DNSException as error:
             failure = f"{type(error).__name__} at {address}"
         duration_s = time.monotonic() - started_s
+        is_slow = waited_s > SLOW_S
         self.requests.append(
-            Request(site, started_s, duration_s, served_by, failure, waited_s > SLOW_S)
+            Request(site, started_s, duration_s, served_by, failure, is_slow, source, method)
         )
 
-    def _get(self, source: str, address: str) -> tuple[str, float]:
+    def _send(self, method: str, source: str, address: str) -> tuple[str, float]:
         """Returns the city in the response, and the time from the request to the response's head."""
         with contextlib.closing(http.client.HTTPConnection(DOMAIN)) as connection:
             plain = socket.create_connection((address, 443), TIMEOUT_S, (source, 0))
             connection.sock = self._tls.wrap_socket(plain, server_hostname=DOMAIN)
             sent_s = time.monotonic()
-            connection.request("GET", WORK_PATH)
+            connection.request(method, self._path)
             response = connection.getresponse()
             waited_s = time.monotonic() - sent_s
             body = response.read()

@@ -11,7 +11,8 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from tests.lab.deployment.clients import Clients, Request, error_rate, summary
+from tests.lab.deployment.application import PAGE_PATH, PAGES_PER_S
+from tests.lab.deployment.clients import Clients, Request, error_rate, lost_logins, summary
 from tests.lab.deployment.deployment import DOMAIN, WAIT_S, Deployment, log
 from tests.lab.deployment.monitor import Answer, Monitor
 from tests.lab.deployment.sites import Site
@@ -31,10 +32,13 @@ SLOW_RESPONSE_S = 8.0
 ERROR_PERCENT = 30.0
 LOAD_BEFORE_S = 15.0
 FAULT_UNDER_LOAD_S = 120.0  # DNS follows after a minute, so this includes what happens then
+OUTAGE_S = 60.0
+AFTER_OUTAGE_S = 150.0
 REACTION_S = 20.0
 REPORT_INTERVAL_S = 10.0
 FAILED_SHARE_MAX = 0.1  # after REACTION_S. The aim is 3 %, but this machine may be busy
 RETURNED_SHARE_MIN = 0.99
+ANSWERED_SHARE_MIN = 0.9  # of the capacity of an overloaded region that has a limit
 FAILURES = (AssertionError, ChildProcessError, subprocess.TimeoutExpired)  # of a check
 
 
@@ -272,12 +276,43 @@ class Scenario:
                 remark = self._measure_fault(clients, self._sites)
             return f"{remark}; {self._wait_for_return(clients)}"
 
+    def check_failover_into_overload(self, max_connections: int) -> str:
+        """Two regions are at 90 % of their capacity, and one is lost for a minute."""
+        lost, survivor, *_ = self._sites
+        for site in self._sites:
+            config = self._config(site.name)
+            config.update("balancer/pools/web/servers/0", max_connections=max_connections)
+        self._apply()
+        rates = dict.fromkeys((lost, survivor), 0.9 * PAGES_PER_S)
+        with self._load(rates, path=PAGE_PATH, write_share=0.2) as clients:
+            self._deployment.run(step_with("systemctl kill").at(lost).command)
+            log("The fault has begun")
+            with afterwards(self._deployment.run, step_with("systemctl start").at(lost).command):
+                outage = self._watch(clients, OUTAGE_S)
+            log("The fault has ended")
+            ended_s = time.monotonic()
+            self._watch(clients, AFTER_OUTAGE_S)
+
+        answered = sum(request.served_by == survivor.city for request in outage)
+        share = answered / (PAGES_PER_S * OUTAGE_S)
+        failed = [request for request in clients.requests if request.failure]
+        writes = sum(request.method == "POST" for request in failed)
+        recovery_s = max(request.started_s for request in failed) - ended_s
+        remark = (
+            f"{survivor.city} answers {share:.0%} of its capacity; {len(failed)} requests fail, "
+            f"of which {writes} are writes, the last {recovery_s:.0f} s after the restart; "
+            f"{lost_logins(clients.requests)} logins are lost"
+        )
+        assert recovery_s < AFTER_OUTAGE_S - REPORT_INTERVAL_S, f"no recovery: {remark}"
+        assert share >= ANSWERED_SHARE_MIN or not max_connections, remark
+        return remark
+
     @contextlib.contextmanager
-    def _load(self, rates: Mapping[Site, float]) -> Iterator[Clients]:
+    def _load(self, rates: Mapping[Site, float], **options: Any) -> Iterator[Clients]:
         self._deployment.replace_tutorial_servers()
         self._wait_until_healthy()
         self._wait_until_quiet()
-        clients = Clients(self._deployment, rates)
+        clients = Clients(self._deployment, rates, **options)
         with clients.running():
             self._watch(clients, LOAD_BEFORE_S)
             assert error_rate(clients.requests) < FAILED_SHARE_MAX, "failures before the fault"
