@@ -59,6 +59,7 @@ nav:
           - Prepare for production: howto/production.md
           - Hosts and secrets: howto/init.md
           - Sessions and logins: howto/sessions.md
+          - Overload: howto/overload.md
           - Fast failover for browsers: howto/browsers.md
           - Alerts: howto/alerts.md
           - Admin access: howto/admin.md
