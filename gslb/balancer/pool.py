@@ -492,8 +492,13 @@ class PoolState:
         return server is not None and server.max_connections > 0 and self._is_full(server)
 
     def spills(self, server_id: str) -> bool:
-        """Whether a session's request goes to another server, because it can't wait for its own."""
-        return server_id in self._suspended if self.has_queue else self.full(server_id)
+        """Whether a session's request goes to another server, because it can't wait for its own.
+
+        An overloaded server is soon back, and an error until then is better than a lost login.
+        """
+        if self.has_queue or server_id in self._overloaded:
+            return server_id in self._suspended
+        return self.full(server_id)
 
     def awaited_server(self, server_id: str) -> Server | None:
         """Like `own_server`, for a queued request, from which no server is held back."""
@@ -546,9 +551,10 @@ class PoolState:
         """How many servers may get requests, including full ones, unless they are held back."""
         return 0 if self.holds_back else len(self._free_servers) + len(self._full_servers)
 
-    @property
-    def is_overloaded(self) -> bool:
-        """Whether all usable servers are in `Status.overloaded`."""
+    def is_overloaded(self, server: Server | None = None) -> bool:
+        """Whether a server, or else all usable ones, are in `Status.overloaded`."""
+        if server is not None:
+            return server.id in self._overloaded
         return not self._free_servers and self._full_servers.keys() <= self._overloaded.keys()
 
     @property

@@ -305,7 +305,7 @@ class ProxyPool:
         if server is None and not self.state.usable_servers:
             return 0.0, "no_healthy_server"
         if self.queue is None:
-            return 0.0, "servers_overloaded" if self.state.is_overloaded else "servers_full"
+            return 0.0, "servers_overloaded" if self.state.is_overloaded(server) else "servers_full"
         if not self.queue.add(request, server):
             return 0.0, "queue_full"
         return self.queue.timeout_s, ""

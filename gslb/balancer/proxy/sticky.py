@@ -217,8 +217,8 @@ class StickySessions:
         if server is None:
             successor = self.successor(exchange) if session.spill else None
             server = successor or pool.pick(exchange.key, self._runtime.clock())
-        elif pool.queue is not None and pool.is_taken(server.id):
-            server = None  # the request is queued for it
+        elif pool.is_taken(server.id):
+            server = None  # the request is queued for it, or refused
         exchange.server_picked(server)
 
         # Tell the other workers of a new or changed session.

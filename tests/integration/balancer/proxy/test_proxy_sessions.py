@@ -299,3 +299,14 @@ async def test_a_proxy_that_ends_tls_may_send_an_https_target(start, backend):
             replace(served, balancer=replace(served.balancer, trusted_proxies=trusted))
         )
         assert parsed(await talk(running.port, request)).status == status
+
+
+async def test_a_session_stays_with_its_server_during_load_shedding(start, backend):
+    backends = [await backend() for _ in range(2)]
+    running = await start(plan(backends))
+    cookies = await ask(running.port)
+    running.proxy.swap(World(running.plan, Status(overloaded={"web/web-1": True})))
+    refused = parsed(await talk(running.port, GET % sending(cookies)))
+    assert refused.getheader("X-Gslb-Error") == "servers_overloaded"
+    await ask(running.port)
+    assert heard(backends) == [1, 1]
