@@ -104,7 +104,9 @@ class PoolOverload:
         self._requests = max(self._requests, load.requests)
         self._steps_at_capacity += answers >= max(REQUESTS_MIN, USUAL_SHARE * self._usual_answers)
 
-        is_behind = answers > 0 and _exceeds(load.requests, answers)
+        # Servers that answer neither requests nor checks just hang.
+        is_alive = answers > 0 or not load.has_backlog
+        is_behind = is_alive and _exceeds(load.requests, answers)
         self._steps_behind = self._steps_behind + 1 if is_behind else 0
         is_shedding = any(server.id in load.overloaded for server in load.servers)
         if is_shedding or self._steps_behind >= STEPS_MIN:
@@ -118,8 +120,13 @@ class PoolOverload:
         if not self._steps_to_report:
             return None
         text = f"pool {pool} is overloaded at {{nodes}}"
+        if not self._had_backlog and self._answers < USUAL_SHARE * max(1, self._usual_answers):
+            text += (
+                ": long requests use up `max_connections`; look for WebSockets, long polls, lost "
+                "servers, or a slow dependency such as a database"
+            )
         # The load has jumped, or has slowly grown beyond what the servers can do.
-        if _exceeds(self._requests, self._usual_answers) or self._steps_at_capacity >= STEPS_MIN:
+        elif _exceeds(self._requests, self._usual_answers) or self._steps_at_capacity >= STEPS_MIN:
             gets = counted(round(self._requests / self._load.step_s), "request")
             answers = round(self._answers / self._load.step_s)
             text += f": per node, it gets up to {gets} a second, and answers {answers}; {self._remedy()}"

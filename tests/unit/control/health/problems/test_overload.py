@@ -78,8 +78,12 @@ def test_a_slow_dependency_gets_no_limit():
     assert calm().play(3, 6, 2, timing_out=BOTH).text.endswith("such as a database")
 
 
+def test_websockets_that_take_all_slots_are_named():
+    assert "WebSockets" in calm(3).play(2, 6, 0, active=6).text
+
+
 def test_a_burst_a_hang_slow_checks_or_new_long_polls_are_no_overload():
     assert calm(3).play(1, 20, 10, active=6).play(1, 6, 10, active=6).text is None
-    assert calm(3).play(1, 6, 3, active=6).play(1, 6, 0, active=6).text is None
+    assert calm(3).play(1, 6, 3, active=6).play(1, 6, 0, active=6, timing_out=BOTH).text is None
     assert calm().play(3, 6, 6, timing_out=BOTH).text is None
     assert calm().play(3, 20, 6, active=400).text is None
