@@ -49,7 +49,7 @@ from gslb.config.files.revisions import AUTHOR_MAX
 from gslb.config.files.texts import ConfigTexts, Revision
 from gslb.config.schema.config import Config
 from gslb.control.rollout.bundles.models import BundlePreview
-from gslb.control.rollout.commit import Commit, NodeProgress, next_serial
+from gslb.control.rollout.commit import Commit, NodeProgress, Urgency, next_serial
 from gslb.control.rollout.models import CandidateState, RolloutOverview
 from gslb.control.rollout.transitions import LEASE_S
 from gslb.errors import ConfigError, GslbError, InvalidBundle
@@ -87,6 +87,7 @@ class _Options:
     """The options that both commands have."""
 
     directory: Path
+    urgency: Urgency = Urgency.NORMAL
     accept: Sequence[str] = ()
     yes: bool = False
     dry_run: bool = False
@@ -139,8 +140,8 @@ def apply(skip_canary: bool, as_json: bool, **options: Any) -> int:
     Exits with 0 if all reachable nodes have confirmed the configuration, with 1 if they haven't,
     and with 2 after an error that has kept it from being sent.
     """
-    chosen = _Options(**options)
-    return _run(lambda session: _apply(session, chosen, skip_canary=skip_canary), as_json=as_json)
+    chosen = _Options(urgency=Urgency.IMMEDIATE if skip_canary else Urgency.NORMAL, **options)
+    return _run(lambda session: _apply(session, chosen), as_json=as_json)
 
 
 @click.command()
@@ -155,7 +156,7 @@ def rollback(as_json: bool, **options: Any) -> int:
 
     The exit codes are those of `gslb apply`.
     """
-    chosen = _Options(**options)
+    chosen = _Options(urgency=Urgency.ROLLBACK, **options)
     command = _roll_back if chosen.is_in_folder else _roll_back_host
     return _run(lambda session: command(session, chosen), as_json=as_json)
 
@@ -166,8 +167,10 @@ def rollback(as_json: bool, **options: Any) -> int:
 def apply_at_once(directory: Path, accept: Sequence[str], tokens: Sequence[str]) -> None:
     """Do what ``gslb apply --skip-canary --yes`` does, with no way back. Raises `GslbError`."""
     session = RolloutSession(as_json=False, other_tokens=tokens)
-    options = _Options(directory=directory, accept=[*accept, f"{LOCKOUT}/own"], yes=True)
-    session.say(_apply(session, options, skip_canary=True, is_final=True))
+    options = _Options(
+        directory=directory, urgency=Urgency.RECOVERY, accept=[*accept, f"{LOCKOUT}/own"], yes=True
+    )
+    session.say(_apply(session, options))
 
 
 def confirmed_texts(directory: Path, urls: Sequence[str]) -> dict[str, bytes] | None:
@@ -238,6 +241,8 @@ def _draft(
         author=client.operator()[:AUTHOR_MAX],
         ancestors=confirmed.history if confirmed else (),
         accepted=tuple(sorted(parse_names(accepted))),
+        skip_canary=not options.urgency.has_canary,
+        is_rollback=options.urgency is Urgency.ROLLBACK,
         **fields,
     )
 
@@ -325,7 +330,6 @@ def _commit(
     previews: Sequence[BundlePreview],
     key: DeployKey,
     packed: str = "",
-    is_emergency: bool,
 ) -> str:
     """Show the plan, carry it out, and return the summary of a success."""
     _show_plan(session, manifest, previews)
@@ -335,7 +339,7 @@ def _commit(
     session.confirm(f"{verb} the cluster {config.cluster}?", yes=options.yes)
 
     session.refresh()  # the question may have taken long
-    if (running := _running_apply(session)) and not manifest.skip_canary:
+    if (running := _running_apply(session)) and options.urgency.has_canary:
         raise Ended(
             EXIT_FAILURE,
             f"Nothing was changed: {running.author} is applying the version {running.version}. "
@@ -350,7 +354,7 @@ def _commit(
         sites=_sites(session, config, options),
         without=options.without,
         affects_regions=any(preview.affects_regions for preview in previews),
-        is_emergency=is_emergency,
+        urgency=options.urgency,
         canary_s=config.reload.canary,
     )
     has_redis = any(view.has_redis for view in session.views)
@@ -415,9 +419,7 @@ def _failure(session: RolloutSession, commit: Commit) -> str:
 # gslb apply
 
 
-def _apply(
-    session: RolloutSession, options: _Options, *, skip_canary: bool, is_final: bool = False
-) -> str:
+def _apply(session: RolloutSession, options: _Options) -> str:
     """Carry out ``gslb apply``, and return the summary of a success."""
     texts = ConfigTexts(options.directory)
     config = load_without_secrets(texts)
@@ -454,19 +456,11 @@ def _apply(
         config.cluster,
         confirmed,
         digest=digest,
-        previous_digest=None if is_final else previous_digest,
-        skip_canary=skip_canary,
+        previous_digest=None if options.urgency is Urgency.RECOVERY else previous_digest,
     )
     previews = _previews(session, manifest, key, packed)
     return _commit(
-        session,
-        options,
-        config,
-        manifest=manifest,
-        previews=previews,
-        key=key,
-        packed=packed,
-        is_emergency=is_final,
+        session, options, config, manifest=manifest, previews=previews, key=key, packed=packed
     )
 
 
@@ -523,16 +517,12 @@ def _roll_back(session: RolloutSession, options: _Options) -> str:
         confirmed,
         digest=digest,
         previous_digest=previous_digest,
-        skip_canary=True,
-        is_rollback=True,
     )
     previews = _previews(session, manifest, key)
     config = load_without_secrets(
         ConfigTexts(options.directory, Revision(packed=previews[0].packed).unpack())
     )
-    summary = _commit(
-        session, options, config, manifest=manifest, previews=previews, key=key, is_emergency=True
-    )
+    summary = _commit(session, options, config, manifest=manifest, previews=previews, key=key)
     return summary if options.dry_run else f"{summary} Undo the change in your files, too."
 
 

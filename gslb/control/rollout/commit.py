@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from enum import Enum, auto
 from typing import Literal, NamedTuple
 
 from gslb.config.files.bundle import Manifest, StepAction
@@ -32,6 +33,37 @@ NO_REGION = (
     "add --skip-canary."
 )
 TOO_FEW = "too few successful requests to compare error rates"
+
+
+class Urgency(Enum):
+    """How much caution an attempt can afford.
+
+                 command              canary   findings       failed nodes   can be rolled back
+    NORMAL       apply                yes      all            abort it       yes
+    IMMEDIATE    apply --skip-canary  no       all            abort it       yes
+    ROLLBACK     rollback             no       credentials    stay behind    no
+    RECOVERY     after a compromise   no       all            stay behind    no
+
+    An attempt without a canary also ends any other one. Nodes learn of the columns "canary" and
+    "findings" from `skip_canary` and `is_rollback` in the signed Manifest.
+    """
+
+    NORMAL = auto()
+    IMMEDIATE = auto()
+    ROLLBACK = auto()
+    RECOVERY = auto()
+
+    @property
+    def has_canary(self) -> bool:
+        return self is Urgency.NORMAL
+
+    @property
+    def leaves_nodes_behind(self) -> bool:
+        """Whether the confirmed revision is the greater danger.
+
+        A node that it kills, or that an attacker hides, then can't keep all others on it.
+        """
+        return self in {Urgency.ROLLBACK, Urgency.RECOVERY}
 
 
 class HeardState(NamedTuple):
@@ -76,8 +108,6 @@ class Commit:
         sites: The edges and regions that have a say, in the order of the configuration.
         without: The nodes of these that have none.
         affects_regions: Whether a node of a region must try it.
-        is_emergency: Whether the confirmed revision is the greater danger, as in a rollback or after a
-            compromise. A node that it kills, or that an attacker hides, then can't keep all on it.
         canary_s: `reload.canary`.
         participants: The nodes that have begun to stage it.
         nodes: The progress of each node; edges come first.
@@ -92,7 +122,7 @@ class Commit:
     sites: Sequence[str]
     without: Collection[str] = ()
     affects_regions: bool = False
-    is_emergency: bool = False
+    urgency: Urgency = Urgency.NORMAL
     canary_s: float = 0.0
     reports: Mapping[str, HeardState] = field(default_factory=dict)
     participants: frozenset[str] = frozenset()
@@ -138,7 +168,7 @@ def advanced(commit: Commit, reports: Mapping[str, HeardState], now: float) -> C
             return commit  # so that the operator gets all findings at once
         if has_failed:
             return aborted(commit, now)
-        needs_region = commit.affects_regions and not commit.step.skip_canary
+        needs_region = commit.affects_regions and commit.urgency.has_canary
         if needs_region and not any(map(is_region_node, commit.participants)):
             return aborted(commit, now, NO_REGION)
         return _next_wave(commit, now)
@@ -156,7 +186,7 @@ def advanced(commit: Commit, reports: Mapping[str, HeardState], now: float) -> C
 
 def _left_behind(commit: Commit, now: float) -> set[str]:
     """Return the nodes without which an emergency goes on. They try to catch up afterwards."""
-    if not commit.is_emergency:
+    if not commit.urgency.leaves_nodes_behind:
         return set()
     states = ["failed"] if commit.step.action == "try" else []
     if now - commit.step_at > SILENT_S:
@@ -183,7 +213,7 @@ def _next_wave(commit: Commit, now: float) -> Commit:
     rest = sorted(commit.participants - set(tried), key=lambda node: _rank(commit, node))
     if not rest:
         return _with_step(commit, "confirm", now)
-    wave = [] if commit.step.skip_canary else _canaries(commit, rest)
+    wave = _canaries(commit, rest) if commit.urgency.has_canary else []
     return _with_step(commit, "try", now, (*tried, *(wave or rest)))
 
 

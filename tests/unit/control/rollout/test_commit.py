@@ -17,7 +17,14 @@ from gslb.config.files.revisions import Baseline, LoadedRevision, Revisions
 from gslb.config.files.texts import Revision
 from gslb.control.rollout import commit as commits
 from gslb.control.rollout import transitions
-from gslb.control.rollout.commit import NO_REGION, Commit, HeardState, advanced, next_serial
+from gslb.control.rollout.commit import (
+    NO_REGION,
+    Commit,
+    HeardState,
+    Urgency,
+    advanced,
+    next_serial,
+)
 from gslb.control.rollout.models import CandidateState, ConfigurationState
 from gslb.control.rollout.transitions import LEASE_S, CommitLease
 from gslb.errors import GslbError
@@ -138,7 +145,7 @@ class World:
     def has_fault(self, factor=1.0):
         return self.chance.random() < self.fault_share * factor
 
-    def start(self, texts, *, reaches=NODES, is_emergency=False, **options):
+    def start(self, texts, *, reaches=NODES, urgency=Urgency.NORMAL, **options):
         parent = self.nodes[reaches[0]].revisions.newest
         ancestors = manifest_of(parent.manifest).history if parent.manifest else ()
         version = f"{next(self.serials):03}-0"
@@ -150,10 +157,11 @@ class World:
             ancestors=ancestors,
             key=KEY,
             action="stage",
+            skip_canary=not urgency.has_canary,
         )
         self.texts[texts] = texts
         commit = Commit(
-            step=replace(step, **options), step_at=self.now, sites=SITES, is_emergency=is_emergency
+            step=replace(step, **options), step_at=self.now, sites=SITES, urgency=urgency
         )
         self.commands.append(Command(commit, reaches))
         return self.commands[-1]
@@ -254,9 +262,8 @@ def explore(seed):
         for side in (*sides, sides[1])[: chance.randint(2, 3)]:
             accepted = ("trust/operator/eve",) if chance.random() < 0.1 else ()
             texts = chance.choice(TEXTS)
-            urgency = chance.random()
-            options = {"skip_canary": urgency > 0.8, "is_emergency": urgency > 0.9}
-            world.start(texts, reaches=side, accepted=accepted, **options)
+            [urgency] = chance.choices(list(Urgency), (16, 2, 1, 1))
+            world.start(texts, reaches=side, accepted=accepted, urgency=urgency)
             for _ in range(chance.choice((0, 1, 4, 10, 25))):
                 world.tick()
         world.settle()
@@ -333,16 +340,16 @@ def test_a_change_that_only_restarts_nodes_reaches_one_region_first():
 
 
 def test_without_a_canary_there_is_one_wave():
-    assert waves_of(World(1, 0.0), skip_canary=True) == [sorted(NODES)]
+    assert waves_of(World(1, 0.0), urgency=Urgency.IMMEDIATE) == [sorted(NODES)]
 
 
-@pytest.mark.parametrize("skip_canary", [False, True])
-def test_a_change_of_the_regions_needs_one_of_their_nodes(skip_canary):
+@pytest.mark.parametrize("urgency", list(Urgency))
+def test_a_change_of_the_regions_needs_one_of_their_nodes(urgency):
     world = World(1, 0.0)
-    command = world.start("good", reaches=NODES[:2], skip_canary=skip_canary)
+    command = world.start("good", reaches=NODES[:2], urgency=urgency)
     command.commit = replace(command.commit, affects_regions=True)
     world.settle()
-    assert command.commit.failure == ("" if skip_canary else NO_REGION)
+    assert command.commit.failure == (NO_REGION if urgency is Urgency.NORMAL else "")
 
 
 @pytest.mark.parametrize(("later_s", "goes_on"), [(0.9, False), (1.0, True)])
