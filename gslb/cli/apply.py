@@ -41,6 +41,7 @@ from gslb.config.files.credentials import LOCKOUT
 from gslb.config.files.deploy_keys import (
     KEY_VARIABLE,
     PRIVATE_FILE,
+    PUBLIC_FILE,
     DeployKey,
     has_public_keys,
     read_public_keys,
@@ -212,8 +213,8 @@ def _unreachable(views: Sequence[RolloutOverview], heard: Collection[str]) -> li
 
 def _confirmed(session: RolloutSession, options: _Options, key: DeployKey) -> Manifest | None:
     """Return the newest confirmation; None unless a key that the operator knows has signed it."""
-    folder = options.key_path.parent
-    keys = (key.public, *read_public_keys(folder), *read_public_keys(options.directory))
+    folders = options.key_path.parent, options.directory.resolve().parent, options.directory
+    keys = [key.public, *(public for folder in folders for public in read_public_keys(folder))]
     newest = max(view.own.newest for view in session.views)
     for view in session.views:
         with contextlib.suppress(InvalidBundle):
@@ -450,6 +451,11 @@ def _apply(session: RolloutSession, options: _Options) -> str:
     else:  # it only repairs the nodes that lack these texts
         previous_digest = confirmed.previous_digest
 
+    if confirmed is None and previous_digest is None:
+        session.say(
+            f"warning: this change can't be rolled back, because no key in your {PUBLIC_FILE} has "
+            "signed the last one"
+        )
     manifest = _draft(
         session,
         options,

@@ -10,7 +10,7 @@ import pytest
 
 from gslb.admin import client
 from gslb.config.files.bundle import Manifest, digest_of, serialized, sign
-from gslb.config.files.deploy_keys import PUBLIC_FILE
+from gslb.config.files.deploy_keys import KEY_VARIABLE, PUBLIC_FILE
 from gslb.control.plans.component import Plans
 from gslb.control.rollout.bundles.component import BundleSync
 from gslb.control.rollout.bundles.models import BUNDLE_REQUEST, CONFIRMATION, STEP
@@ -615,6 +615,30 @@ def test_a_leaked_key_is_replaced_and_its_candidate_ends(new_cluster):
     assert versions(cluster) == {version}
     assert first < version < FUTURE
     assert "can't be rolled back" in cluster.output(*rollback_command(cluster), exit_code=2)
+
+
+# What the commands report
+
+
+def test_an_apply_with_a_key_in_another_folder_can_be_rolled_back(
+    new_cluster, monkeypatch, tmp_path
+):
+    cluster = started(new_cluster, edge_count=1)
+    both = DEPLOY_KEY.public_text + OTHER_KEY.public_text
+    for name, node in cluster.nodes.items():
+        (node.config_directory / PUBLIC_FILE).write_text(both)
+        cluster.output("reload", on=name)
+    apply(cluster, "good")
+    (config_directory(cluster) / PUBLIC_FILE).unlink()
+    (tmp_path / "ci").mkdir()
+    OTHER_KEY.write(tmp_path / "ci" / "key")
+    monkeypatch.setenv(KEY_VARIABLE, str(tmp_path / "ci" / "key"))
+    assert "can't be rolled back" in cluster.output(*apply_command(cluster, "--dry-run"))
+
+    (config_directory(cluster).parent / PUBLIC_FILE).write_text(both)
+    apply(cluster, "bad")
+    run(cluster, *rollback_command(cluster))
+    assert releases(cluster) == {"good"}
 
 
 # Other commands
