@@ -385,6 +385,12 @@ def _failure(session: RolloutSession, commit: Commit) -> str:
     failed = ", ".join(commit.nodes_in("failed"))
     lost = ", ".join(commit.nodes_in("lost", "waiting"))
     errors = "".join(f"\n  {error}" for error in session.last_errors)
+    is_received = any(one.state.newest >= step.version for one in commit.reports.values())
+    if step.action == "confirm" and not is_received:
+        return (
+            f"No node has acknowledged the confirmation of version {step.version}. Unless one has "
+            f"received it, all roll back within {LEASE_S:g} s. Run the command again.{errors}"
+        )
     if step.action == "confirm":
         text = f"Version {step.version} is confirmed, but not known to be in use at "
         text += f"{', '.join(filter(None, [failed, lost]))}."

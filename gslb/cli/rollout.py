@@ -215,6 +215,7 @@ class RolloutSession:
 
     def drive(self, commit: Commit, key: DeployKey, packed: str) -> Commit:
         """Send the steps of a commit and print the progress of the nodes, until it is over."""
+        is_resumed = commit.step.action != "stage"  # after a first interruption
         sent = None
         sent_at = -math.inf
         try:
@@ -230,6 +231,9 @@ class RolloutSession:
                     commit = advanced(commit, self.heard, time.monotonic())
                     self._show(commit)
         except (KeyboardInterrupt, SystemExit):
+            if commit.step.action == "confirm" and not is_resumed:
+                self.say("It is too late to stop the change. `gslb rollback` undoes an apply.")
+                return self.drive(commit, key, packed)
             if commit.step.action in {"stage", "try"}:
                 self.say("Interrupted. The nodes return to their confirmed configuration.")
                 self.drive(aborted(commit, time.monotonic()), key, "")

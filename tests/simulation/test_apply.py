@@ -9,6 +9,7 @@ from functools import partial
 import pytest
 
 from gslb.admin import client
+from gslb.cli.rollout import RolloutSession
 from gslb.config.files.bundle import Manifest, digest_of, serialized, sign
 from gslb.config.files.deploy_keys import KEY_VARIABLE, PUBLIC_FILE
 from gslb.control.plans.component import Plans
@@ -639,6 +640,35 @@ def test_an_apply_with_a_key_in_another_folder_can_be_rolled_back(
     apply(cluster, "bad")
     run(cluster, *rollback_command(cluster))
     assert releases(cluster) == {"good"}
+
+
+def test_an_interruption_after_the_confirmation_reports_the_new_version(new_cluster):
+    cluster = started(new_cluster, edge_count=1)
+    signals = [KeyboardInterrupt]
+
+    def interrupt():
+        if configuration(cluster)["newest"] and signals:
+            raise signals.pop()
+
+    with during_apply(cluster, interrupt):
+        version = apply(cluster, 1)
+    assert not signals
+    assert versions(cluster) == {version}
+
+
+def test_a_confirmation_that_gets_lost_is_not_reported_as_one(new_cluster, monkeypatch):
+    cluster = started(new_cluster, edge_count=1)
+    send = RolloutSession._send
+
+    def lose_confirmation(self, step, *others):
+        if step.action != "confirm":
+            send(self, step, *others)
+
+    monkeypatch.setattr(RolloutSession, "_send", lose_confirmation)
+    change(cluster, 1)
+    summary = run(cluster, *apply_command(cluster), exit_code=1)["summary"]
+    assert summary.startswith("No node has acknowledged")
+    cluster.until(lambda: releases(cluster) == {""}, within_s=3)
 
 
 # Other commands
