@@ -138,8 +138,9 @@ def apply(skip_canary: bool, as_json: bool, **options: Any) -> int:
     databases stay on the hosts. The files deploy.key and access.json are expected beside DIR; see
     docs/howto/apply.md.
 
-    Exits with 0 if all reachable nodes have confirmed the configuration, with 1 if they haven't,
-    and with 2 after an error that has kept it from being sent.
+    Exits with 0 if all reachable nodes use the configuration and have saved it. Exits with 1 if
+    they don't, or if no region gets a change that concerns it, and with 2 after an error that has
+    kept it from being sent.
     """
     chosen = _Options(urgency=Urgency.IMMEDIATE if skip_canary else Urgency.NORMAL, **options)
     return _run(lambda session: _apply(session, chosen), as_json=as_json)
@@ -368,6 +369,8 @@ def _commit(
     session.result.nodes = commit.nodes
     if not commit.has_succeeded:
         raise Ended(EXIT_FAILURE, _failure(session, commit))
+    if commit.affects_regions:
+        _require_a_region(views, commit.nodes_in("confirmed"), options, step.version)
     summary = f"All reachable nodes use version {step.version}."
     if names := ", ".join(commit.nodes_in("unreachable")):
         outlook = "will catch up on return" if has_redis else "can't catch up without Redis"
@@ -377,6 +380,31 @@ def _commit(
         if revoked := ", ".join(_revoked(previews)):
             summary += f" Until then, they still trust {revoked}."
     return summary
+
+
+def _require_a_region(
+    views: Sequence[RolloutOverview], nodes: Collection[str], options: _Options, version: str
+) -> None:
+    """End the command if only edges are among the `nodes` that use a version.
+
+    One silent region may be down. If all are silent, they more likely serve on without Redis.
+    """
+    is_expected = any(view.has_regions and view.has_redis for view in views)
+    known = {node for view in views for node in (*view.others, *view.unreachable)}
+    silent = [
+        node
+        for node in known.difference(nodes)
+        if {node, NodeId.parse(node).name}.isdisjoint(options.without)
+    ]
+    if options.urgency is Urgency.RECOVERY:  # its later steps reconnect the regions
+        return
+    if is_expected and silent and not any(map(is_region_node, nodes)):
+        raise Ended(
+            EXIT_FAILURE,
+            f"The edges use version {version}, but no region can be reached. The regions keep "
+            "their configuration until they share a Redis with the edges again: see "
+            "docs/howto/apply.md#if-redis-is-down",
+        )
 
 
 def _failure(session: RolloutSession, commit: Commit) -> str:
@@ -392,7 +420,7 @@ def _failure(session: RolloutSession, commit: Commit) -> str:
             f"received it, all roll back within {LEASE_S:g} s. Run the command again.{errors}"
         )
     if step.action == "confirm":
-        text = f"Version {step.version} is confirmed, but not known to be in use at "
+        text = f"Version {step.version} is confirmed, but not known to be in use and saved at "
         text += f"{', '.join(filter(None, [failed, lost]))}."
         if f"{LOCKOUT}/own" in step.accepted and errors:
             return f"{text} Put a valid token into {ACCESS_FILE}, and run `gslb status`."
@@ -451,6 +479,7 @@ def _apply(session: RolloutSession, options: _Options) -> str:
         session, confirmed, _sites(session, config, options)
     ):
         session.result.version = confirmed.version
+        _require_a_region(session.views, session.heard, options, confirmed.version)
         summary = f"Nothing to change: all reachable nodes use version {confirmed.version}."
         absent = _unreachable(session.views, session.heard)
         return f"{summary} Unreachable: {', '.join(absent)}." if absent else summary
@@ -479,7 +508,8 @@ def _apply(session: RolloutSession, options: _Options) -> str:
 def _all_use(session: RolloutSession, confirmed: Manifest, sites: Collection[str]) -> bool:
     states = [one.state for node, one in session.heard.items() if NodeId.parse(node).name in sites]
     is_used = all(state.version == state.confirmed == confirmed.version for state in states)
-    return is_used and not _running_apply(session)
+    is_saved = not any(state.unsaved for state in states)
+    return is_used and is_saved and not _running_apply(session)
 
 
 def _running_apply(session: RolloutSession) -> CandidateState | None:
@@ -516,6 +546,7 @@ def _roll_back(session: RolloutSession, options: _Options) -> str:
             f"the version {confirmed.version} can't be rolled back: apply the older files"
         )
     elif _all_use(session, confirmed, [NodeId.parse(node).name for node in session.heard]):
+        _require_a_region(session.views, session.heard, options, confirmed.version)
         return (
             "Nothing to change: the last change was a rollback. To go further, apply older files."
         )

@@ -34,9 +34,11 @@ from tests.simulation.bundles import (
     upload,
     use_bundles,
     versions,
+    with_bundles,
 )
 from tests.simulation.config_edits import remove_redis, send_all_clients_to, use_node_keys
 from tests.simulation.helpers import configure, start
+from tests.simulation.network import network
 from tests.simulation.processes import clock, current_process
 from tests.simulation.topology import STORE
 from tests.simulation.trace import NEAREST
@@ -669,6 +671,53 @@ def test_a_confirmation_that_gets_lost_is_not_reported_as_one(new_cluster, monke
     summary = run(cluster, *apply_command(cluster), exit_code=1)["summary"]
     assert summary.startswith("No node has acknowledged")
     cluster.until(lambda: releases(cluster) == {""}, within_s=3)
+
+
+def change_region(cluster):
+    cluster.file("dublin.yaml").update("balancer/pools/web", algorithm="least_connections")
+
+
+def test_a_rollback_that_reaches_no_region_fails_until_redis_is_back(new_cluster):
+    cluster = started(new_cluster, edge_count=1)
+    apply(cluster, "good")
+    change_region(cluster)
+    apply(cluster, "bad")
+    cluster.kill(STORE)
+    cluster.wait(10)
+    for _ in range(2):
+        assert "no region can be reached" in cluster.output(*rollback_command(cluster), exit_code=1)
+    cluster.start(STORE)
+    cluster.wait(CATCH_UP_S)
+    run(cluster, *rollback_command(cluster))
+    assert releases(cluster) == {"good"}
+
+
+def test_the_documented_steps_replace_a_redis_that_is_gone(new_cluster):
+    cluster = with_bundles(new_cluster, edge_count=1, store_count=2)
+    old, new = cluster.file("gslb.yaml").get("state/redis")
+    cluster.file("gslb.yaml").set("state/redis", [old])
+    start(cluster)
+    apply(cluster, 1)
+    cluster.kill(STORE)
+    cluster.wait(10)
+
+    cluster.file("gslb.yaml").set("state/redis", [new])
+    version = apply(cluster, 1, "--skip-canary", exit_code=1)
+    cluster.deploy()
+    cluster.stop("dublin-a")
+    [saved] = cluster.nodes["dublin-a"].state_directory.rglob("configuration")
+    saved.unlink()
+    cluster.start("dublin-a")
+    cluster.wait(CATCH_UP_S)
+    assert apply(cluster, 1) == version
+    assert versions(cluster) == {version}
+
+
+def test_an_apply_fails_if_a_node_can_not_save_it(new_cluster):
+    cluster = started(new_cluster, edge_count=1)
+    network.hosts["dublin-a"].is_disk_full = True
+    result = run(cluster, *apply_command(cluster), exit_code=1)
+    assert result["nodes"]["dublin/a"]["detail"].startswith("a restart would lose the change")
 
 
 # Other commands

@@ -275,6 +275,8 @@ def _progress(commit: Commit, node: str, silent_s: float, now: float) -> NodePro
     state, heard_at = commit.reports[node]
     before = commit.nodes.get(node, NodeProgress("waiting"))
     if step.action == "confirm" and state.confirmed == step.version and not state.activating:
+        if state.unsaved:
+            return NodeProgress("failed", f"a restart would lose the change: {state.unsaved}")
         keys = ", ".join(state.needs_restart)
         return NodeProgress("confirmed", keys and f"stop and start it to change {keys}")
     if node not in commit.participants and now - heard_at > SILENT_S:

@@ -24,6 +24,7 @@ from gslb.config.files import credentials
 from gslb.config.files.bundle import manifest_of, serial_at
 from gslb.config.files.deploy_keys import has_public_keys, read_public_keys
 from gslb.config.files.revisions import (
+    STATE_FILE,
     Baseline,
     CandidateRevision,
     Declined,
@@ -743,6 +744,7 @@ class Rollout(Component):
             activating=self._is_activating,
             needs_restart=tuple(self.plans.needs_restart[:NAMES_MAX]),
             keys=tuple(key[:KEY_PREFIX] for key in self.plans.deploy_keys),
+            unsaved=self._context.directory.unsaved.get(STATE_FILE, ""),
             reload_due=self._is_reload_due,
         )
 

@@ -74,6 +74,7 @@ class ConfigurationState:
     activating: Annotated[Flag, doc("whether it is switching or restarting")] = False
     needs_restart: Annotated[Names, doc("the changed settings that need a restart")] = ()
     keys: Annotated[Names, doc("the beginning of each key in `deploy.pub`")] = ()
+    unsaved: Annotated[Text, doc("why it can't write its revisions to its disk")] = ""
     reload_due: Annotated[Flag, doc("whether it has just started, and has yet to reload")] = False
 
 
@@ -99,6 +100,7 @@ class RolloutOverview:
     confirmation: Annotated[str, doc("the signed manifest of the newest confirmed bundle")] = ""
     digests: Annotated[Sequence[str], doc("those of the texts that this node has")] = ()
     unreachable: Annotated[Sequence[str], doc("the silent nodes, edges and regions")] = ()
+    has_regions: Annotated[bool, doc("whether the configuration has region nodes")] = False
     has_redis: Annotated[bool, doc("whether nodes can pass changes to each other")] = True
     is_starting: Annotated[bool, doc("whether reports of other nodes may yet arrive")] = False
 
