@@ -15,6 +15,9 @@ class ReloadResult:
 
     node: str
     plan_generation: int
+    ignores_edits: Annotated[bool, doc("whether its files have changed, but it uses bundles")] = (
+        False
+    )
 
 
 @dataclass(frozen=True, slots=True)

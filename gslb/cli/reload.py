@@ -70,7 +70,8 @@ def reload(
     and rolls back if errors rise. The command waits for the result, so reload one host at a time.
 
     A node that gets its configuration from `gslb apply` ignores its YAML files. It reads its
-    secrets and deploy.pub again, and retries a confirmed bundle that it couldn't use.
+    secrets and deploy.pub again, and retries a confirmed bundle that it couldn't use. The command
+    fails if the ignored files have changed since the last reload.
     """
     options = {"accept": ",".join(accept), "skip_canary": "yes" if skip_canary else "no"}
     return reload_nodes(directory, node=node, as_json=as_json, **options)
@@ -104,7 +105,7 @@ def _reload_each(urls: Mapping[str, AdminUrl], *, as_json: bool, **query: str) -
     for name, url in urls.items():
         try:
             document = _reload(name, url, **query)
-            _follow(client.parse(ReloadResult, document, name).node, url, as_json=as_json)
+            _follow(client.parse(ReloadResult, document, name), url, as_json=as_json)
             responses.add(name, document, ReloadResult)
         except (Ended, client.RequestFailed) as error:
             responses.add_failure(name, error)
@@ -141,11 +142,18 @@ def wait_for_trial(name: str, url: AdminUrl) -> ConfigurationState:
             time.sleep(RESTART_POLL_S)
 
 
-def _follow(name: str, url: AdminUrl, *, as_json: bool) -> None:
+def _follow(result: ReloadResult, url: AdminUrl, *, as_json: bool) -> None:
     """Wait for the trial of a reload, and print its result. Raises `Ended` if it has failed."""
+    name = result.node
     state = wait_for_trial(name, url)
     if state.refused:
         raise Ended(EXIT_ERROR, state.refused)
+    if result.ignores_edits:
+        raise Ended(
+            EXIT_ERROR,
+            "its YAML files have changed, but it ignores them, and has only read its secrets and "
+            f"{PUBLIC_FILE} again. Make the change with `gslb apply`",
+        )
     keys = ", ".join(state.needs_restart)
     click.echo(f"{name}: done{keys and f': stop and start it to change {keys}'}", err=as_json)
     if state.source == "bundles":

@@ -236,8 +236,13 @@ def test_a_repeated_rollback_repairs_a_node_that_has_missed_it(new_cluster):
 def test_a_node_ignores_its_files_and_starts_from_its_disk(new_cluster):
     cluster = started(new_cluster, edge_count=1)
     version = apply(cluster, 1)
+    cluster.output("reload")  # with the files from before the apply
+    cluster.deploy()
+    cluster.output("reload")  # with those that it uses
     change(cluster, 2)
     cluster.deploy()
+    for node in cluster.nodes:
+        assert "files have changed" in cluster.output("reload", on=node, exit_code=2)
     assert "ignores its YAML files" in cluster.output("reload")
     assert "comes from `gslb apply`" in cluster.output("status", "--node", "http://127.0.0.1:9470")
     cluster.kill(STORE, "edge-1", "dublin")

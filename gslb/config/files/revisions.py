@@ -111,6 +111,7 @@ class Revisions:
         overruled: What was lost because the operator of the newest bundle hadn't seen it; else "".
         restart: The state of a restart in place that the active revision needs.
         trusted: The fingerprints of the credentials with which the node has last run.
+        files: The version of its files at the last reload, even if it has ignored them.
     """
 
     confirmed: Revision = NOTHING
@@ -123,6 +124,7 @@ class Revisions:
     overruled: str = ""
     restart: Literal["", "due", "begun"] = ""
     trusted: tuple[str, ...] = ()
+    files: str | None = None
 
     @classmethod
     def saved(cls, directory: StateDirectory) -> Revisions:

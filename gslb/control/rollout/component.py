@@ -31,7 +31,8 @@ from gslb.config.files.revisions import (
     LoadedRevision,
     Revisions,
 )
-from gslb.config.files.texts import Revision
+from gslb.config.files.texts import ConfigTexts, Revision
+from gslb.config.load import load
 from gslb.config.schema.config import Config
 from gslb.control.cluster.members import DISCOVERY_S, Members
 from gslb.control.cluster.nodes.worker_monitor import WorkerMonitor
@@ -269,7 +270,8 @@ class Rollout(Component):
                     self._read_keys()
                 await (self._reload_secrets() if self.uses_bundles else self._reload_files(request))
                 self._reload_counts["ok"] += 1
-                return ReloadResult(self._context.node, self.plans.plan.generation)
+                ignores_edits = self.uses_bundles and await self._notice_edits()
+                return ReloadResult(self._context.node, self.plans.plan.generation, ignores_edits)
             finally:
                 await self.plans.save()
                 self._header[HUPS_ANSWERED] = hups
@@ -314,6 +316,24 @@ class Rollout(Component):
         self._configs = configs
         await self._activate(is_reload=True)
         await self._judge()
+
+    async def _notice_edits(self) -> bool:
+        """Return whether the ignored files have changed since the last reload, to other texts."""
+        context = self._context
+        active = self.plans.revisions.active
+
+        def read() -> tuple[str, bool]:
+            texts = ConfigTexts(context.config_directory)
+            with contextlib.suppress(ConfigError):  # loading only finds the files that belong to it
+                load(texts.directory, environment=context.environment, texts=texts)
+            return texts.pack().version, texts.contents == active.unpack()
+
+        version, is_in_use = await self.plans.in_thread(read)
+        is_edited = self.plans.revisions.files not in {None, version} and not is_in_use
+        self.update(replace(self.plans.revisions, files=version))
+        if is_edited:
+            log.error("the files have changed, but this node uses only those of `gslb apply`")
+        return is_edited
 
     async def _reload_files(self, request: ReloadRequest) -> None:
         version = ""

@@ -263,6 +263,7 @@ def _confirmed(revisions: Revisions, candidate: CandidateRevision) -> Revisions:
         declined=declined,
         newest=newest,
         has_missed_one=False,
+        files=new.version if candidate.kind == "reload" else revisions.files,
     )
 
 
