@@ -50,7 +50,7 @@ from gslb.config.files.revisions import AUTHOR_MAX
 from gslb.config.files.texts import ConfigTexts, Revision
 from gslb.config.schema.config import Config
 from gslb.control.rollout.bundles.models import BundlePreview
-from gslb.control.rollout.commit import Commit, NodeProgress, Urgency, next_serial
+from gslb.control.rollout.commit import Commit, NodeProgress, Standing, Urgency, next_serial
 from gslb.control.rollout.models import CandidateState, RolloutOverview
 from gslb.control.rollout.transitions import LEASE_S
 from gslb.errors import ConfigError, GslbError, InvalidBundle
@@ -238,7 +238,7 @@ def _draft(
         raise GslbError("--accept is too long: name only the first parts of some findings")
     return Manifest(
         cluster=cluster,
-        version=_next_version(session),
+        version=_next_version(session, options.urgency),
         parent=max(view.own.newest for view in session.views),
         author=client.operator()[:AUTHOR_MAX],
         ancestors=confirmed.history if confirmed else (),
@@ -249,9 +249,9 @@ def _draft(
     )
 
 
-def _next_version(session: RolloutSession) -> str:
+def _next_version(session: RolloutSession, urgency: Urgency) -> str:
     highest = max(view.own.highest for view in session.views)
-    return f"{next_serial(highest, serial_at(time.time()))}-{secrets.token_hex(3)}"
+    return f"{next_serial(highest, serial_at(time.time()), urgency)}-{secrets.token_hex(3)}"
 
 
 def _keyless(config: Config) -> set[str]:
@@ -275,12 +275,21 @@ def _previews(
     ]
     if not urls:
         raise GslbError("no edge has the previous configuration any more: apply the older files")
-    # A rollback is urgent, and all nodes check it anyway when it is staged.
-    previews = [session.preview(url, bundle) for url in (urls if packed else urls[:1])]
+    if packed:
+        previews = [session.preview(url, bundle) for url in urls]
+    else:  # a rollback is urgent, and all nodes check it anyway when it is staged
+        previews = [_first_preview(session, urls, bundle)]
     is_signed = not packed and manifest.digest != OWN_FILES
     if is_signed and any(digest_of(one.packed) != manifest.digest for one in previews):
         raise GslbError("the files that an edge sent don't match their signature")
     return previews
+
+
+def _first_preview(session: RolloutSession, urls: Sequence[str], bundle: bytes) -> BundlePreview:
+    for url in urls[:-1]:
+        with contextlib.suppress(GslbError):
+            return session.preview(url, bundle)
+    return session.preview(urls[-1], bundle)
 
 
 def _show_plan(
@@ -347,7 +356,9 @@ def _commit(
             f"Nothing was changed: {running.author} is applying the version {running.version}. "
             f"If that command has died, try again in {LEASE_S:g} s.",
         )
-    step = replace(manifest, version=_next_version(session), key=key.public, action="stage")
+    step = replace(
+        manifest, version=_next_version(session, options.urgency), key=key.public, action="stage"
+    )
     session.result.version = step.version
     session.say(f"Checking version {step.version} on all nodes.")
     commit = Commit(
@@ -364,7 +375,8 @@ def _commit(
     commit = session.drive(commit, key, packed)
 
     absent = _unreachable(views, commit.nodes)
-    unreachable = dict.fromkeys(filter(commit.has_a_say, absent), NodeProgress("unreachable"))
+    absent = [node for node in absent if commit.standing(node) is Standing.ABSENT]
+    unreachable = dict.fromkeys(absent, NodeProgress("unreachable"))
     commit = replace(commit, nodes={**commit.nodes, **unreachable})
     session.result.nodes = commit.nodes
     if not commit.has_succeeded:
@@ -372,7 +384,7 @@ def _commit(
     if commit.affects_regions:
         _require_a_region(views, commit.nodes_in("confirmed"), options, step.version)
     summary = f"All reachable nodes use version {step.version}."
-    if names := ", ".join(commit.nodes_in("unreachable")):
+    if names := ", ".join(commit.nodes_in("unreachable", "stopped")):
         outlook = "will catch up on return" if has_redis else "can't catch up without Redis"
         if "cluster-key" in _revoked(previews):
             outlook = "can't catch up until their old key file has the new cluster key"

@@ -159,6 +159,10 @@ class RolloutSession:
         for node, report in (reports | {view.node: HeardState(view.own, asked_at)}).items():
             if report.heard_at >= self.heard.get(node, report).heard_at:
                 self.heard[node] = report
+        # An edge without Redis may not know that a node has started again.
+        running = {node for each in self.views for node in (each.node, *each.others)}
+        for node in self.heard.keys() & {*view.stopped} - running:
+            self.heard[node] = self.heard[node]._replace(has_stopped=True)
 
     def connect(self, urls: Sequence[AdminUrl], without: Sequence[str] = ()) -> None:
         """Find the edges that respond, except those named. Raises `GslbError` if there is none."""

@@ -725,6 +725,41 @@ def test_an_apply_fails_if_a_node_can_not_save_it(new_cluster):
     assert result["nodes"]["dublin/a"]["detail"].startswith("a restart would lose the change")
 
 
+@pytest.mark.parametrize("node", ["dublin-a", "dublin-b"], ids=["the canary", "another one"])
+def test_a_node_that_is_stopped_does_not_abort_an_apply(new_cluster, node):
+    cluster = with_bundles(new_cluster, "5s", edge_count=1, nodes_per_region=2)
+    start(cluster)
+    change_region(cluster)
+
+    def stop():
+        if cluster.is_running(node) and phase_at(cluster, "dublin-a") == "trying":
+            cluster.stop(node)
+
+    with during_apply(cluster, stop):
+        result = run(cluster, *apply_command(cluster))
+    assert states(result)[node.replace("-", "/")] == "stopped"
+    cluster.start(node)
+    cluster.wait(CATCH_UP_S)
+    assert versions(cluster) == {result["version"]}
+
+
+def test_hosts_that_lack_a_file_keep_no_other_from_rolling_back(new_cluster):
+    cluster = started(new_cluster, region_count=2)
+    cluster.file("gslb.yaml").add("secrets", {"dns_cookie": {"file": "dns.key"}})
+    for node in cluster.nodes.values():
+        (node.config_directory / "dns.key").write_text("k" * 32)
+    apply(cluster, "good")
+    apply(cluster, "bad")
+    for name in ("edge-2", "dublin-a"):
+        (cluster.nodes[name].config_directory / "dns.key").unlink()
+    assert states(run(cluster, *rollback_command(cluster), exit_code=1)) == {
+        "edge-1": "confirmed",
+        "edge-2": "failed",
+        "dublin/a": "failed",
+        "virginia/a": "confirmed",
+    }
+
+
 # Other commands
 
 

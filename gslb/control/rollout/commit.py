@@ -66,11 +66,30 @@ class Urgency(Enum):
         return self in {Urgency.ROLLBACK, Urgency.RECOVERY}
 
 
+class Standing(Enum):
+    """What a node means for an attempt. Those that don't decide catch up once it is confirmed.
+
+                   the node                                  waves wait   exit code 0 needs it
+    DECIDES        has begun to stage it                     yes          yes
+    EXCLUDED       is removed, has no key, or `--without`    no           no
+    ABSENT         has missed the staging                    no           if it is heard
+    STOPPED        has announced its stop since then         no           if it is back
+    LEFT_BEHIND    has failed or is late; see Urgency        no           yes
+    """
+
+    DECIDES = auto()
+    EXCLUDED = auto()
+    ABSENT = auto()
+    STOPPED = auto()
+    LEFT_BEHIND = auto()
+
+
 class HeardState(NamedTuple):
     """The last state of a node, and when an edge has last heard from it."""
 
     state: ConfigurationState
     heard_at: float
+    has_stopped: bool = False  # it has announced its stop since then
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,6 +113,7 @@ class NodeProgress:
         "failed",
         "lost",
         "unreachable",
+        "stopped",
     ]
     detail: str = ""
 
@@ -110,6 +130,7 @@ class Commit:
         affects_regions: Whether a node of a region must try it.
         canary_s: `reload.canary`.
         participants: The nodes that have begun to stage it.
+        dropped: The nodes that are STOPPED or LEFT_BEHIND. They never decide again.
         nodes: The progress of each node; edges come first.
         passed_at: Since when all nodes of the current wave have passed.
         failure: Why the command has aborted, if no node has failed or was lost.
@@ -126,14 +147,23 @@ class Commit:
     canary_s: float = 0.0
     reports: Mapping[str, HeardState] = field(default_factory=dict)
     participants: frozenset[str] = frozenset()
+    dropped: Mapping[str, Standing] = field(default_factory=dict)
     nodes: Mapping[str, NodeProgress] = field(default_factory=dict)
     passed_at: float | None = None
     failure: str = ""
     lost: Sequence[str] = ()
     is_over: bool = False
 
-    def has_a_say(self, node: str) -> bool:
-        return NodeId.parse(node).name in self.sites and node not in self.without
+    def standing(self, node: str) -> Standing:
+        if NodeId.parse(node).name not in self.sites or node in self.without:
+            return Standing.EXCLUDED
+        if node in self.dropped:
+            return self.dropped[node]
+        return Standing.DECIDES if node in self.participants else Standing.ABSENT
+
+    @property
+    def deciding(self) -> set[str]:
+        return {node for node in self.participants if self.standing(node) is Standing.DECIDES}
 
     def nodes_in(self, *states: str) -> list[str]:
         return [node for node, progress in self.nodes.items() if progress.state in states]
@@ -146,7 +176,7 @@ class Commit:
     @property
     def has_succeeded(self) -> bool:
         """Whether all reachable nodes use the revision, and have confirmed it."""
-        others = self.nodes.keys() - self.nodes_in("confirmed", "unreachable")
+        others = self.nodes.keys() - self.nodes_in("confirmed", "unreachable", "stopped")
         return self.step.action == "confirm" and not others
 
 
@@ -160,8 +190,10 @@ def advanced(commit: Commit, reports: Mapping[str, HeardState], now: float) -> C
         late = ", ".join(commit.nodes_in("waiting", "checking", "trying"))
         return aborted(commit, now, f"Gave up waiting for {late}.")
 
-    ignored = _left_behind(commit, now)
-    deciding = commit.participants - ignored
+    behind = dict.fromkeys(_left_behind(commit, now), Standing.LEFT_BEHIND)
+    commit = replace(commit, dropped={**behind, **commit.dropped})
+    ignored = commit.dropped.keys()
+    deciding = commit.deciding
     has_failed = bool({*commit.nodes_in("failed", "lost")} - ignored) or not deciding
     if commit.step.action == "stage":
         if {*commit.nodes_in("waiting", "checking")} - ignored:
@@ -169,7 +201,7 @@ def advanced(commit: Commit, reports: Mapping[str, HeardState], now: float) -> C
         if has_failed:
             return aborted(commit, now)
         needs_region = commit.affects_regions and commit.urgency.has_canary
-        if needs_region and not any(map(is_region_node, commit.participants)):
+        if needs_region and not any(map(is_region_node, deciding)):
             return aborted(commit, now, NO_REGION)
         return _next_wave(commit, now)
 
@@ -190,8 +222,36 @@ def _left_behind(commit: Commit, now: float) -> set[str]:
         return set()
     states = ["failed"] if commit.step.action == "try" else []
     if now - commit.step_at > SILENT_S:
-        states += ["waiting", "checking", "staged", "trying"]
-    return {*commit.nodes_in("lost"), *filter(is_region_node, commit.nodes_in(*states))}
+        states += ["waiting", "checking", "trying"]
+        states += ["staged"] if commit.step.action == "try" else []
+    behind = {*commit.nodes_in("lost"), *filter(is_region_node, commit.nodes_in(*states))}
+
+    # A host may lack a file that the old revision needs. But only the operator accepts a finding.
+    if commit.urgency is Urgency.ROLLBACK and commit.step.action == "stage":
+        staged_roles = set(map(is_region_node, commit.nodes_in("staged")))
+        for node in commit.nodes_in("failed"):
+            candidate = commit.candidate_at(node)
+            if is_region_node(node) in staged_roles and not (candidate and candidate.findings):
+                behind.add(node)
+    return behind
+
+
+def _may_stop(commit: Commit, node: str) -> bool:
+    """Whether an attempt can go on without a node that has announced its stop."""
+    candidate = commit.candidate_at(node)
+    if candidate is None or candidate.phase == "ended":
+        return False
+    if candidate.phase == "passed":
+        return True
+    # A liveness probe may stop each node that tries a bad revision.
+    if node in commit.step.nodes and not commit.dropped.keys().isdisjoint(commit.step.nodes):
+        return False
+
+    # Another node must be able to try what this one would have.
+    others = commit.deciding - {node}
+    if candidate.changes_region:
+        return any(NodeId.parse(other).name == NodeId.parse(node).name for other in others)
+    return any(is_region_node(other) == is_region_node(node) for other in others)
 
 
 def _with_step(commit: Commit, action: StepAction, now: float, nodes: Sequence[str] = ()) -> Commit:
@@ -210,7 +270,8 @@ def aborted(commit: Commit, now: float, failure: str = "") -> Commit:
 
 def _next_wave(commit: Commit, now: float) -> Commit:
     tried = commit.step.nodes
-    rest = sorted(commit.participants - set(tried), key=lambda node: _rank(commit, node))
+    stopped = {node for node in commit.dropped if commit.standing(node) is Standing.STOPPED}
+    rest = sorted(commit.participants - stopped - set(tried), key=lambda node: _rank(commit, node))
     if not rest:
         return _with_step(commit, "confirm", now)
     wave = _canaries(commit, rest) if commit.urgency.has_canary else []
@@ -231,7 +292,8 @@ def _is_affected(candidate: CandidateState) -> bool:
 
 def _canaries(commit: Commit, rest: Sequence[str]) -> list[str]:
     """Return the nodes that go next; none if all the `rest` may."""
-    tried = commit.step.nodes
+    # A canary that was stopped has shown nothing, so another one replaces it.
+    tried = [node for node in commit.step.nodes if node not in commit.dropped]
     affected = {
         node: candidate
         for node in filter(is_region_node, (*tried, *rest))
@@ -242,8 +304,8 @@ def _canaries(commit: Commit, rest: Sequence[str]) -> list[str]:
         first_of_region.setdefault(NodeId.parse(node).name, node)
     untried = [node for node in first_of_region.values() if node not in tried]
 
-    if not tried:
-        edges = [node for node in rest if not is_region_node(node)]
+    edges = [node for node in rest if not is_region_node(node)]
+    if edges and all(map(is_region_node, tried)):
         return [*edges[:1], *untried[:1]]
     could_tell = any(not affected[node].has_too_few_clients for node in tried if node in affected)
     return untried if could_tell else untried[:1]
@@ -255,12 +317,16 @@ def _canaries(commit: Commit, rest: Sequence[str]) -> list[str]:
 def _with_reports(commit: Commit, reports: Mapping[str, HeardState], now: float) -> Commit:
     merged = dict(commit.reports)
     for node, report in reports.items():
-        if commit.has_a_say(node) and report.heard_at >= merged.get(node, report).heard_at:
+        is_newer = report.heard_at >= merged.get(node, report).heard_at
+        if is_newer and commit.standing(node) is not Standing.EXCLUDED:
             merged[node] = report
     commit = replace(commit, reports=merged)
     if commit.step.action == "stage":
         joined = filter(commit.candidate_at, merged)
         commit = replace(commit, participants=commit.participants.union(joined))
+    for node in sorted(commit.deciding):
+        if merged[node].has_stopped and _may_stop(commit, node):
+            commit = replace(commit, dropped={**commit.dropped, node: Standing.STOPPED})
 
     candidates = filter(None, map(commit.candidate_at, merged))
     # Once it is confirmed, a node that has lost its candidate may restart, too.
@@ -272,13 +338,16 @@ def _with_reports(commit: Commit, reports: Mapping[str, HeardState], now: float)
 
 def _progress(commit: Commit, node: str, silent_s: float, now: float) -> NodeProgress:
     step = commit.step
-    state, heard_at = commit.reports[node]
+    state, heard_at, has_stopped = commit.reports[node]
     before = commit.nodes.get(node, NodeProgress("waiting"))
     if step.action == "confirm" and state.confirmed == step.version and not state.activating:
         if state.unsaved:
             return NodeProgress("failed", f"a restart would lose the change: {state.unsaved}")
         keys = ", ".join(state.needs_restart)
         return NodeProgress("confirmed", keys and f"stop and start it to change {keys}")
+    standing = commit.standing(node)
+    if standing is Standing.STOPPED and (has_stopped or step.action != "confirm"):
+        return NodeProgress("stopped", "it catches up if it returns")
     if node not in commit.participants and now - heard_at > SILENT_S:
         return NodeProgress("unreachable")
     if now - heard_at > (SILENT_S if before.state == "lost" else silent_s):
@@ -286,7 +355,7 @@ def _progress(commit: Commit, node: str, silent_s: float, now: float) -> NodePro
 
     if step.action == "abort":
         return _after_abort(commit, node, before, now)
-    if node not in commit.participants and step.action == "try":
+    if standing is Standing.ABSENT and step.action == "try":
         return NodeProgress("waiting", "it has missed the staging, and will catch up")
     if state.refused and not state.version:  # its reports can't be read
         return NodeProgress("failed", state.refused)
@@ -349,7 +418,7 @@ def _after_abort(commit: Commit, node: str, before: NodeProgress, now: float) ->
 # Versions
 
 
-def next_serial(highest: str, serial_now: str) -> str:
+def next_serial(highest: str, serial_now: str, urgency: Urgency = Urgency.NORMAL) -> str:
     """Return the serial number of a new attempt: the time, if that is higher than all versions.
 
     With the time, the later of two bundles wins even if its author couldn't see the earlier one.
@@ -361,7 +430,9 @@ def next_serial(highest: str, serial_now: str) -> str:
         return serial_now
     serial = highest.partition("-")[0]
     is_number = serial.isascii() and serial.isdigit() and len(serial) == len(serial_now)
-    if not is_number or int(serial) > int(serial_now) + YEAR:
+    # A rollback can't wait for a new deploy key, and a century leaves plenty of numbers.
+    lead_max = 100 * YEAR if urgency is Urgency.ROLLBACK else YEAR
+    if not is_number or int(serial) > int(serial_now) + lead_max:
         raise GslbError(
             f"the cluster reports the version {highest}, which is over a year ahead of this host's "
             "clock; if the clock is right, replace the deploy key: see docs/howto/apply.md"

@@ -100,6 +100,7 @@ class RolloutOverview:
     confirmation: Annotated[str, doc("the signed manifest of the newest confirmed bundle")] = ""
     digests: Annotated[Sequence[str], doc("those of the texts that this node has")] = ()
     unreachable: Annotated[Sequence[str], doc("the silent nodes, edges and regions")] = ()
+    stopped: Annotated[Sequence[str], doc("the nodes that have announced their stop")] = ()
     has_regions: Annotated[bool, doc("whether the configuration has region nodes")] = False
     has_redis: Annotated[bool, doc("whether nodes can pass changes to each other")] = True
     is_starting: Annotated[bool, doc("whether reports of other nodes may yet arrive")] = False

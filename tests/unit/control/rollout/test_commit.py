@@ -423,7 +423,37 @@ def test_the_command_gives_up_on_a_step_that_never_ends():
     assert (commit.step.action, commit.failure) == ("abort", "Gave up waiting for a/1.")
 
 
+def with_stops(*names):
+    """Return a commit whose nodes with these names are stopped as soon as they are to try it."""
+    world = World(1, 0.0)
+    command = world.start("good")
+    while command.commit.step.action in {"stage", "try"}:
+        world.tick()
+        commit = command.commit
+        stopped = {*names} & {*commit.step.nodes}
+        command.reaches = [name for name in NODES if name not in stopped]
+        reports = {name: commit.reports[name]._replace(has_stopped=True) for name in stopped}
+        command.commit = replace(commit, reports={**commit.reports, **reports})
+    return command.commit.step.action, world.waves[command.commit.step.version]
+
+
+def test_another_node_replaces_a_canary_that_is_stopped():
+    action, waves = with_stops("a/1")
+    assert (action, waves[1]) == ("confirm", ("edge-1", "a/1", "a/2"))
+
+
+def test_a_revision_that_gets_its_nodes_stopped_is_aborted_at_the_second_one():
+    action, waves = with_stops(*NODES[2:])
+    assert (action, waves[-1]) == ("abort", ("edge-1", "a/1", "a/2"))
+
+
 NOW = "20260601120000"
+
+
+def test_only_a_rollback_follows_an_apply_whose_clock_was_years_ahead():
+    assert next_serial("20360601120000-0", NOW, Urgency.ROLLBACK) == "20360601120001"
+    with pytest.raises(GslbError, match="over a year ahead"):
+        next_serial("20360601120000-0", NOW)
 
 
 @pytest.mark.parametrize(
@@ -437,4 +467,4 @@ def test_a_serial_is_the_time_but_always_rises(highest, serial):
 @pytest.mark.parametrize("highest", ["99999999999998-0", "9", "9" * 5000, "x"])
 def test_a_node_can_not_use_up_the_serials(highest):
     with pytest.raises(GslbError, match="replace the deploy key"):
-        next_serial(highest, NOW)
+        next_serial(highest, NOW, Urgency.ROLLBACK)
