@@ -139,7 +139,7 @@ def apply(skip_canary: bool, as_json: bool, **options: Any) -> int:
     docs/howto/apply.md.
 
     Exits with 0 if all reachable nodes use the configuration and have saved it. Exits with 1 if
-    they don't, or if no region gets a change that concerns it, and with 2 after an error that has
+    they don't, or if Redis takes a change of the regions to none, and with 2 after an error that has
     kept it from being sent.
     """
     chosen = _Options(urgency=Urgency.IMMEDIATE if skip_canary else Urgency.NORMAL, **options)
@@ -401,20 +401,15 @@ def _require_a_region(
 
     One silent region may be down. If all are silent, they more likely serve on without Redis.
     """
-    is_expected = any(view.has_regions and view.has_redis for view in views)
-    known = {node for view in views for node in (*view.others, *view.unreachable)}
-    silent = [
-        node
-        for node in known.difference(nodes)
-        if {node, NodeId.parse(node).name}.isdisjoint(options.without)
-    ]
+    expected = {region for view in views if view.has_redis for region in view.regions}
+    expected -= {NodeId.parse(node).name for node in options.without}
     if options.urgency is Urgency.RECOVERY:  # its later steps reconnect the regions
         return
-    if is_expected and silent and not any(map(is_region_node, nodes)):
+    if expected and not any(map(is_region_node, nodes)):
         raise Ended(
             EXIT_FAILURE,
-            f"The edges use version {version}, but no region can be reached. The regions keep "
-            "their configuration until they share a Redis with the edges again: see "
+            f"The edges use version {version}, but no region can be reached. The regions catch up "
+            "once they run, and share a Redis with the edges: see "
             "docs/howto/apply.md#if-redis-is-down",
         )
 

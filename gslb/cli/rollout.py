@@ -26,6 +26,7 @@ from gslb.control.rollout.commit import (
     Commit,
     HeardState,
     NodeProgress,
+    Urgency,
     aborted,
     advanced,
 )
@@ -237,7 +238,9 @@ class RolloutSession:
         except (KeyboardInterrupt, SystemExit):
             if commit.step.action == "confirm" and not is_resumed:
                 self.say("It is too late to stop the change. `gslb rollback` undoes an apply.")
-                return self.drive(commit, key, packed)
+                commit = self.drive(commit, key, packed)
+                if commit.urgency is not Urgency.RECOVERY:  # whose further steps must not run
+                    return commit
             if commit.step.action in {"stage", "try"}:
                 self.say("Interrupted. The nodes return to their confirmed configuration.")
                 self.drive(aborted(commit, time.monotonic()), key, "")

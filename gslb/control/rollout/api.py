@@ -87,7 +87,7 @@ class RolloutApi(Component):
             digests=sorted(self._bundles.held()),
             unreachable=sorted(silent | ({*config.edges, *config.balancers} - sites)),
             stopped=sorted(node for node, member in members.items() if member.has_left),
-            has_regions=bool(config.balancers),
+            regions=sorted(config.balancers),
             has_redis=bool(self._context.config.state.redis),
             is_starting=self._rollout.is_starting,
         )

@@ -44,8 +44,9 @@ class Urgency(Enum):
     ROLLBACK     rollback             no       credentials    stay behind    no
     RECOVERY     after a compromise   no       all            stay behind    no
 
-    An attempt without a canary also ends any other one. Nodes learn of the columns "canary" and
-    "findings" from `skip_canary` and `is_rollback` in the signed Manifest.
+    `_left_behind` has the failures that abort even the last two. An attempt without a canary ends any
+    other one. Nodes learn of the columns "canary" and "findings" from `skip_canary` and
+    `is_rollback` in the signed Manifest.
     """
 
     NORMAL = auto()
@@ -226,12 +227,15 @@ def _left_behind(commit: Commit, now: float) -> set[str]:
         states += ["staged"] if commit.step.action == "try" else []
     behind = {*commit.nodes_in("lost"), *filter(is_region_node, commit.nodes_in(*states))}
 
-    # A host may lack a file that the old revision needs. But only the operator accepts a finding.
+    # A host may lack a file that the old revision needs. But a finding, or a revision that the
+    # operator hasn't seen, may mean that the rollback would restore a credential.
     if commit.urgency is Urgency.ROLLBACK and commit.step.action == "stage":
         staged_roles = set(map(is_region_node, commit.nodes_in("staged")))
         for node in commit.nodes_in("failed"):
             candidate = commit.candidate_at(node)
-            if is_region_node(node) in staged_roles and not (candidate and candidate.findings):
+            has_findings = candidate is not None and bool(candidate.findings)
+            knows_newer = commit.reports[node].state.newest > commit.step.parent
+            if is_region_node(node) in staged_roles and not (has_findings or knows_newer):
                 behind.add(node)
     return behind
 
@@ -241,17 +245,18 @@ def _may_stop(commit: Commit, node: str) -> bool:
     candidate = commit.candidate_at(node)
     if candidate is None or candidate.phase == "ended":
         return False
-    if candidate.phase == "passed":
-        return True
     # A liveness probe may stop each node that tries a bad revision.
     if node in commit.step.nodes and not commit.dropped.keys().isdisjoint(commit.step.nodes):
         return False
 
     # Another node must be able to try what this one would have.
     others = commit.deciding - {node}
-    if candidate.changes_region:
+    if not is_region_node(node):
+        edges = [other for other in others if not is_region_node(other)]
+        return len(edges) > (node in commit.step.nodes)  # the last one must not risk the same
+    if _is_affected(candidate) or candidate.phase == "checking":
         return any(NodeId.parse(other).name == NodeId.parse(node).name for other in others)
-    return any(is_region_node(other) == is_region_node(node) for other in others)
+    return any(map(is_region_node, others))
 
 
 def _with_step(commit: Commit, action: StepAction, now: float, nodes: Sequence[str] = ()) -> Commit:
@@ -342,7 +347,10 @@ def _progress(commit: Commit, node: str, silent_s: float, now: float) -> NodePro
     before = commit.nodes.get(node, NodeProgress("waiting"))
     if step.action == "confirm" and state.confirmed == step.version and not state.activating:
         if state.unsaved:
-            return NodeProgress("failed", f"a restart would lose the change: {state.unsaved}")
+            # The further steps of a recovery must not wait for a disk.
+            detail = f"a restart would lose the change: {state.unsaved}"
+            is_recovery = commit.urgency is Urgency.RECOVERY
+            return NodeProgress("confirmed" if is_recovery else "failed", detail)
         keys = ", ".join(state.needs_restart)
         return NodeProgress("confirmed", keys and f"stop and start it to change {keys}")
     standing = commit.standing(node)

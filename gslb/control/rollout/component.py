@@ -325,7 +325,12 @@ class Rollout(Component):
         def read() -> tuple[str, bool]:
             texts = ConfigTexts(context.config_directory)
             with contextlib.suppress(ConfigError):  # loading only finds the files that belong to it
-                load(texts.directory, environment=context.environment, texts=texts)
+                load(
+                    texts.directory,
+                    environment=context.environment,
+                    zones=context.zones,
+                    texts=texts,
+                )
             return texts.pack().version, texts.contents == active.unpack()
 
         version, is_in_use = await self.plans.in_thread(read)

@@ -101,7 +101,7 @@ class RolloutOverview:
     digests: Annotated[Sequence[str], doc("those of the texts that this node has")] = ()
     unreachable: Annotated[Sequence[str], doc("the silent nodes, edges and regions")] = ()
     stopped: Annotated[Sequence[str], doc("the nodes that have announced their stop")] = ()
-    has_regions: Annotated[bool, doc("whether the configuration has region nodes")] = False
+    regions: Annotated[Sequence[str], doc("the regions that have nodes of gslb")] = ()
     has_redis: Annotated[bool, doc("whether nodes can pass changes to each other")] = True
     is_starting: Annotated[bool, doc("whether reports of other nodes may yet arrive")] = False
 

@@ -115,6 +115,8 @@ class _Starter:
     def with_files(self, config: Config, files: Revision) -> StartConfig:
         saved = self._saved
         if self._ignores_files:
+            if files.packed == saved.active.packed:  # a later reload must not take them for edits
+                self._saved = replace(saved, files=files.version)
             return self._resume()
         if files.version == saved.active.version:
             revisions = replace(saved, declined=Declined())

@@ -423,14 +423,15 @@ def test_the_command_gives_up_on_a_step_that_never_ends():
     assert (commit.step.action, commit.failure) == ("abort", "Gave up waiting for a/1.")
 
 
-def with_stops(*names):
-    """Return a commit whose nodes with these names are stopped as soon as they are to try it."""
+def with_stops(*names, after_passing=False):
+    """Return the last step and the waves, if these nodes are stopped when they try a revision."""
     world = World(1, 0.0)
     command = world.start("good")
     while command.commit.step.action in {"stage", "try"}:
         world.tick()
         commit = command.commit
-        stopped = {*names} & {*commit.step.nodes}
+        due = commit.nodes_in("passed", "stopped") if after_passing else commit.step.nodes
+        stopped = {*names} & {*due}
         command.reaches = [name for name in NODES if name not in stopped]
         reports = {name: commit.reports[name]._replace(has_stopped=True) for name in stopped}
         command.commit = replace(commit, reports={**commit.reports, **reports})
@@ -442,8 +443,25 @@ def test_another_node_replaces_a_canary_that_is_stopped():
     assert (action, waves[1]) == ("confirm", ("edge-1", "a/1", "a/2"))
 
 
-def test_a_revision_that_gets_its_nodes_stopped_is_aborted_at_the_second_one():
-    action, waves = with_stops(*NODES[2:])
+@pytest.mark.parametrize("node", ["b/1", "edge-1"])
+def test_a_stop_aborts_if_no_other_node_can_safely_take_over_the_trial(node):
+    assert with_stops(node)[0] == "abort"
+
+
+def test_a_rollback_does_not_leave_behind_the_nodes_that_know_a_newer_revision():
+    world = World(1, 0.0)
+    revocation = world.start("revokes", reaches=("edge-2", "b/1"))
+    while not revocation.commit.is_over:
+        world.tick()
+    rollback = world.start("good", urgency=Urgency.ROLLBACK)
+    while not rollback.commit.is_over:
+        world.tick()
+    assert rollback.commit.step.action == "abort"
+
+
+@pytest.mark.parametrize("after_passing", [False, True])
+def test_a_revision_that_gets_its_nodes_stopped_is_aborted_at_the_second_one(after_passing):
+    action, waves = with_stops(*NODES[2:], after_passing=after_passing)
     assert (action, waves[-1]) == ("abort", ("edge-1", "a/1", "a/2"))
 
 
