@@ -92,7 +92,7 @@ def test_the_last_reload_wins_and_all_that_wait_share_one(box):
         assert box.status()["reloads"] == {"ok": 0, "refused": 0}  # the node answers meanwhile
 
         slow.finish()
-        applied = {"node": "edge-1"}
+        applied = {"node": "edge-1", "ignores_edits": False}
         assert outcome(first) == (200, {"plan_generation": 2, **applied})
         outcomes = [outcome(one) for one in others]
         assert outcomes == [(200, {"plan_generation": 3, **applied})] * 30
