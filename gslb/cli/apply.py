@@ -139,8 +139,8 @@ def apply(skip_canary: bool, as_json: bool, **options: Any) -> int:
     docs/howto/apply.md.
 
     Exits with 0 if all reachable nodes use the configuration and have saved it. Exits with 1 if
-    they don't, or if Redis takes a change of the regions to none, and with 2 after an error that has
-    kept it from being sent.
+    they don't, or if a change of the regions reaches none of them although the cluster has a Redis.
+    Exits with 2 after an error that has kept it from being sent.
     """
     chosen = _Options(urgency=Urgency.IMMEDIATE if skip_canary else Urgency.NORMAL, **options)
     return _run(lambda session: _apply(session, chosen), as_json=as_json)

@@ -239,6 +239,14 @@ class SessionCookie:
     ttl_s: float
 
 
+def max_connections_for(concurrency: float) -> int:
+    """Return the limit for a server that handles this many requests at once.
+
+    It is a quarter higher, so that the server has its next request at hand when it ends one.
+    """
+    return math.ceil(1.25 * concurrency)
+
+
 @dataclass(frozen=True, slots=True)
 class Queue:
     """Where requests wait while all servers are at their `max_connections`."""

@@ -217,11 +217,15 @@ def test_a_node_that_dies_during_a_rollback_keeps_no_other_on_the_bad_revision(n
     assert releases(cluster) == {"good"}
 
 
-def test_a_repeated_rollback_repairs_a_node_that_has_missed_it(new_cluster):
-    cluster = started(new_cluster, edge_count=1)
+def use_secret_file(cluster):
     cluster.file("gslb.yaml").add("secrets", {"dns_cookie": {"file": "dns.key"}})
     for node in cluster.nodes.values():
         (node.config_directory / "dns.key").write_text("k" * 32)
+
+
+def test_a_repeated_rollback_repairs_a_node_that_has_missed_it(new_cluster):
+    cluster = started(new_cluster, edge_count=1)
+    use_secret_file(cluster)
     apply(cluster, "good")
     apply(cluster, "bad")
     secret = cluster.nodes["dublin-a"].config_directory / "dns.key"
@@ -745,9 +749,7 @@ def test_a_node_that_is_stopped_does_not_abort_an_apply(new_cluster, node):
 
 def test_hosts_that_lack_a_file_keep_no_other_from_rolling_back(new_cluster):
     cluster = started(new_cluster, region_count=2)
-    cluster.file("gslb.yaml").add("secrets", {"dns_cookie": {"file": "dns.key"}})
-    for node in cluster.nodes.values():
-        (node.config_directory / "dns.key").write_text("k" * 32)
+    use_secret_file(cluster)
     apply(cluster, "good")
     apply(cluster, "bad")
     for name in ("edge-2", "dublin-a"):

@@ -426,11 +426,15 @@ def test_a_session_stays_until_its_own_requests_keep_failing(new_cluster):
     assert replies[-1].body.startswith(b"virginia")
 
 
-def test_a_region_in_which_every_client_has_a_session_is_left_too(new_cluster):
-    cluster = prepare(new_cluster)
+def use_sticky_sessions(cluster):
     share_cookie_key(cluster)
     for region in cluster.topology.regions:
         cluster.file(f"{region}.yaml").update("balancer/pools/web", sticky={"by": "cookie"})
+
+
+def test_a_region_in_which_every_client_has_a_session_is_left_too(new_cluster):
+    cluster = prepare(new_cluster)
+    use_sticky_sessions(cluster)
     visit(cluster, Crowd("dublin", 30, from_s=0, networks=30, keeps_cookies=True))
     cluster.wait(5)
     set_servers(cluster, "dublin", status=500)
@@ -446,9 +450,7 @@ def patient_clients(monkeypatch):
 @pytest.mark.parametrize("is_sticky", [False, True])
 def test_a_region_that_hangs_is_left_although_its_clients_keep_waiting(new_cluster, is_sticky):
     cluster = prepare(new_cluster)
-    share_cookie_key(cluster)
-    for region in cluster.topology.regions:
-        cluster.file(f"{region}.yaml").update("balancer/pools/web", sticky={"by": "cookie"})
+    use_sticky_sessions(cluster)
     visit(cluster, Crowd("dublin", 10, from_s=0, networks=20, keeps_cookies=is_sticky))
     cluster.wait(15)
     set_servers(cluster, "dublin", delay_s=1000)

@@ -253,7 +253,8 @@ def _may_stop(commit: Commit, node: str) -> bool:
     others = commit.deciding - {node}
     if not is_region_node(node):
         edges = [other for other in others if not is_region_node(other)]
-        return len(edges) > (node in commit.step.nodes)  # the last one must not risk the same
+        edges_min = 2 if node in commit.step.nodes else 1  # the last one must not risk the same
+        return len(edges) >= edges_min
     if _is_affected(candidate) or candidate.phase == "checking":
         return any(NodeId.parse(other).name == NodeId.parse(node).name for other in others)
     return any(map(is_region_node, others))

@@ -7,7 +7,6 @@ get into files and paths.
 from __future__ import annotations
 
 import ipaddress
-import math
 import re
 from dataclasses import dataclass, field
 from typing import Any
@@ -21,6 +20,7 @@ from gslb.config.schema.plugins import validate
 from gslb.errors import GslbError
 from gslb.health.checks.http import HttpCheck
 from gslb.model import Location, Spillover
+from gslb.model.balancing import max_connections_for
 from gslb.model.types import PORT_MAX, Address, Domain, HookUrl, ServerHost, Target
 from gslb.model.units import host_port
 from gslb.steering.geo.cities import COORDINATES_HINT, find_city, slug
@@ -29,8 +29,6 @@ from gslb.tools.delegation.parent_records import parent_zone
 HTTP_PORTS = (80, 443)
 DOMAIN_MAX = 190  # leaves room for _acme-challenge and the name of a region
 CONCURRENCY_MAX = 100_000
-# With a limit a little above its concurrency, a server has its next request at hand when it ends one.
-LIMIT_PER_CONCURRENCY = 1.25
 UNKNOWN = "don't know"
 
 _is_region_name = re.compile(r"[a-z](?:[a-z0-9-]{0,38}[a-z0-9])?").fullmatch
@@ -264,7 +262,7 @@ def limit_for_concurrency(text: str) -> int | None:
         raise GslbError(
             f'{text!r} is not a number of requests: write 1 to {CONCURRENCY_MAX}, or "{UNKNOWN}"'
         )
-    return math.ceil(LIMIT_PER_CONCURRENCY * int(text))
+    return max_connections_for(int(text))
 
 
 def parse_email(text: str) -> str:

@@ -11,7 +11,6 @@ and suggests half as much.
 
 from __future__ import annotations
 
-import math
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from operator import sub
@@ -20,6 +19,7 @@ from gslb.balancer.server_stats import PoolCounters
 from gslb.common.telemetry import MICROSECONDS
 from gslb.common.text import counted
 from gslb.model import Server
+from gslb.model.balancing import max_connections_for
 from gslb.model.problems import Problem
 
 EXCESS = 1.2  # a pool is behind if it gets this many times the requests that it answers
@@ -27,7 +27,6 @@ STEPS_MIN = 2  # a burst, or the beginning of a hang, lasts for only one step
 REQUESTS_MIN = 10  # fewer are no evidence of an excess, or of a response time
 FULL_SHARE = 0.75  # of the slots; without a queue, some are free even in an overload
 USUAL_SHARE = 0.9  # of the earlier throughput; with less, the servers have become slower
-HEADROOM = 1.25  # a server should find its next request waiting
 CALM_STEPS = 4  # the problem must outlast its symptoms, or they would page a second time
 FORGET_STEPS = 7  # by then, the counters of the last minute have nothing of the overload
 
@@ -153,7 +152,7 @@ class PoolOverload:
         if self._response_s is None or not self._steps_at_capacity:
             return None
         throughput = self._answers_per_server / self._load.step_s
-        return math.ceil(HEADROOM * throughput * self._response_s)
+        return max_connections_for(throughput * self._response_s)
 
 
 def _exceeds(requests: int, answers: float) -> bool:
