@@ -51,7 +51,7 @@ from gslb.config.files.texts import ConfigTexts, Revision
 from gslb.config.schema.config import Config
 from gslb.control.rollout.bundles.models import BundlePreview
 from gslb.control.rollout.commit import Commit, NodeProgress, Standing, Urgency, next_serial
-from gslb.control.rollout.models import CandidateState, RolloutOverview
+from gslb.control.rollout.models import CandidateState, RegionChanges, RolloutOverview
 from gslb.control.rollout.transitions import LEASE_S
 from gslb.errors import ConfigError, GslbError, InvalidBundle
 from gslb.model.findings import ConfigFinding, accept_option, parse_names
@@ -327,6 +327,17 @@ def _revoked(previews: Sequence[BundlePreview]) -> list[str]:
     return list(dict.fromkeys(name for preview in previews for name in preview.revokes))
 
 
+def _region_changes(previews: Sequence[BundlePreview]) -> RegionChanges:
+    """Merge what the edges have found. One that has missed a revision sees other changes."""
+    found = [preview.regions for preview in previews]
+    return RegionChanges(
+        changed=sorted({name for one in found for name in one.changed}),
+        joining=sorted({name for one in found for name in one.joining}),
+        leaving=sorted({name for one in found for name in one.leaving}),
+        ttl_s=max(one.ttl_s for one in found),
+    )
+
+
 def _advice(findings: Sequence[ConfigFinding], manifest: Manifest) -> str:
     option = accept_option(findings, manifest.accepted)
     return f"If this is intended, repeat the command with\n  {option}"
@@ -349,6 +360,7 @@ def _commit(
     verb = "Roll back" if manifest.is_rollback else "Apply this to"
     session.confirm(f"{verb} the cluster {config.cluster}?", yes=options.yes)
 
+    readiness = session.probe_before() if options.urgency.has_canary else None
     session.refresh()  # the question may have taken long
     if (running := _running_apply(session)) and options.urgency.has_canary:
         raise Ended(
@@ -367,8 +379,11 @@ def _commit(
         sites=_sites(session, config, options),
         without=options.without,
         affects_regions=any(preview.affects_regions for preview in previews),
+        edges=config.edges.keys(),
+        regions=_region_changes(previews),
         urgency=options.urgency,
         canary_s=config.reload.canary,
+        readiness=readiness,
     )
     has_redis = any(view.has_redis for view in session.views)
     views = session.views  # those of edges that fall silent during the commit count, too
@@ -452,6 +467,7 @@ def _failure(session: RolloutSession, commit: Commit) -> str:
 
     candidates = filter(None, map(commit.candidate_at, commit.reports))
     findings = [ConfigFinding(name, one.reason) for one in candidates for name in one.findings]
+    findings += commit.findings
     session.result.findings = findings
     if findings:
         sentences.append(_advice(findings, step))

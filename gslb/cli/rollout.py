@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 import math
 import sys
 import time
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from http import HTTPStatus
 from typing import Any, TypeVar
@@ -29,10 +30,16 @@ from gslb.control.rollout.commit import (
     Urgency,
     aborted,
     advanced,
+    needs_probes,
+    probed,
+    ttl_wait_s,
+    wave_sites,
 )
-from gslb.control.rollout.models import RolloutOverview
+from gslb.control.rollout.models import ProbeRound, RolloutOverview, TargetResult
+from gslb.control.rollout.readiness import ROUND_MAX_S, Readiness
 from gslb.errors import GslbError
 from gslb.model.findings import ConfigFinding
+from gslb.model.identifiers import NodeId, is_region_node
 
 T = TypeVar("T")
 
@@ -92,7 +99,8 @@ class RolloutSession:
         self._as_json = as_json
         self._other_tokens = other_tokens
         self._urls: dict[str, AdminUrl] = {}
-        self._shown: set[tuple[str, NodeProgress]] = set()
+        self._shown: set[str] = set()
+        self._probed_at: dict[str, float] = {}  # by URL, for the edges that can probe
         self._counter = 0
         self._errors: dict[str, GslbError] = {}  # of the last request, by URL
         self._responded_at: dict[str, float] = {}  # by URL
@@ -216,6 +224,53 @@ class RolloutSession:
                 lines.append(f"If {name} itself is broken, add `--without {name}`.")
             raise GslbError("\n".join(lines)) from None
 
+    # Readiness probes
+
+    def _probe(
+        self, url: str, regions: Iterable[str | None], candidate: str = ""
+    ) -> Sequence[TargetResult]:
+        query = {"regions": ",".join(sorted(filter(None, regions))), "candidate": candidate}
+        timeout_s = ROUND_MAX_S + client.TIMEOUT_S
+        return self._request(
+            url, "/rollout/probes", ProbeRound, method="POST", timeout_s=timeout_s, **query
+        ).results
+
+    def probe_before(self) -> Readiness | None:
+        """Ask each edge what it reaches now. None if all are too old for that. Raises `GslbError`."""
+        regions = {NodeId.parse(node).name for node in filter(is_region_node, self.heard)}
+        results: list[TargetResult] = []
+        has_failed = False
+        for url, view in self.overviews.items():
+            try:
+                results += self._probe(url, regions)
+                self._probed_at[url] = time.monotonic()
+            except client.RequestFailed as error:
+                self.say(f"warning: {view.node} sends no readiness probes: {error}")
+                status = error.status if isinstance(error, client.NodeRefused) else None
+                has_failed |= status != HTTPStatus.NOT_FOUND
+        if has_failed and not self._probed_at:
+            raise GslbError("nothing was changed, because no edge can send readiness probes")
+        return Readiness(before=results) if self._probed_at else None
+
+    def _probe_wave(self, commit: Commit) -> Commit:
+        """Let the next edge probe. Asking all at a time could outlast the lease."""
+        readiness = commit.readiness
+        edges = {
+            url: view.node
+            for url, view in self.overviews.items()
+            if url in self._probed_at and view.node in commit.deciding
+        }
+        began_at = time.monotonic()
+        if not (readiness and edges and needs_probes(commit, began_at)):
+            return commit
+
+        url = min(edges, key=self._probed_at.__getitem__)
+        self._probed_at[url] = began_at
+        with contextlib.suppress(client.RequestFailed):
+            results = self._probe(url, wave_sites(commit).begun, commit.step.version)
+            readiness = readiness.with_round(edges[url], results, began_at)
+        return probed(commit, readiness, edges.values(), time.monotonic())
+
     # The commit
 
     def drive(self, commit: Commit, key: DeployKey, packed: str) -> Commit:
@@ -235,6 +290,7 @@ class RolloutSession:
                         self._poll()
                     commit = advanced(commit, self.heard, time.monotonic())
                     self._show(commit)
+                    commit = self._probe_wave(commit)
         except (KeyboardInterrupt, SystemExit):
             if commit.step.action == "confirm" and not is_resumed:
                 self.say("It is too late to stop the change. `gslb rollback` undoes an apply.")
@@ -279,10 +335,16 @@ class RolloutSession:
         for node, progress in commit.nodes.items():
             is_passing = progress.state in {"waiting", "checking", "staged"}
             is_passing |= progress.state == "returned" and node not in commit.step.nodes
-            if not is_passing and (node, progress) not in self._shown:
-                self._shown.add((node, progress))
-                self.say(": ".join(filter(None, [node, progress.state, progress.detail])))
+            if not is_passing:
+                self._say_once(": ".join(filter(None, [node, progress.state, progress.detail])))
+        if commit.passed_at is not None and (wait_s := ttl_wait_s(commit)):
+            self._say_once(f"Waiting {wait_s:g} s for resolvers to forget the regions that leave.")
         self.result.nodes = commit.nodes
+
+    def _say_once(self, line: str) -> None:
+        if line not in self._shown:
+            self._shown.add(line)
+            self.say(line)
 
 
 def problems_of(error: GslbError) -> list[str]:

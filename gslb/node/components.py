@@ -147,7 +147,7 @@ class Components:
             ConfigMapReloads(context.config_directory, self.reloads),
             bundles,
             bundles.transfers,
-            RolloutApi(context, self.reloads, bundles, self.members),
+            RolloutApi(context, self.reloads, bundles, self.members, self._precheck),
             GeoUpdates(plans),
             # This node, problems and alerts
             self.view,

@@ -11,6 +11,7 @@ from ipaddress import ip_address, ip_network
 from typing import cast
 
 from gslb.config.files.zone_names import nameservers
+from gslb.config.schema.config import Config
 from gslb.control.cluster.members import Members
 from gslb.control.health.models import ADDRESSES_MAX, NAME_SERVERS, REASON_MAX, NameServerRow
 from gslb.control.health.probes import Probes
@@ -75,26 +76,8 @@ class NameServerMonitor(Component):
         self._own_views: dict[NameServerAddress, NameServerView] = {}
 
     def configure(self, plan: Plan) -> None:
-        zones = self._plans.config.zones
-        by_address = {
-            address: (host, zone)
-            for zone, section in reversed(zones.items())
-            for host, addresses in nameservers(section, zone).items()
-            for address in addresses
-            if not any(ip_address(address) in network for network in _DOCUMENTATION_NETWORKS)
-        }
-        targets: dict[Hashable, ProbeTarget] = {
-            NameServerAddress(host, address, transport): ProbeTarget(
-                NameServerCheck(zone, transport == "TCP"),
-                f"dns://{host_port(address, 53)}",
-                INTERVAL_S,
-                FAST_INTERVAL_S,
-                timeout_s=None,
-            )
-            for address, (host, zone) in [*by_address.items()][-ADDRESSES_MAX:]
-            for transport in TRANSPORTS
-        }
-        servers = cast("Iterable[NameServerAddress]", targets)
+        servers = name_server_targets(self._plans.config)
+        targets: dict[Hashable, ProbeTarget] = dict(servers.items())
         # Nothing repeats a lost datagram, so one success resets the count of failures.
         self._trackers = {
             server: self._trackers.get(server) or Tracker(RISE, FALL, ok=1) for server in servers
@@ -144,3 +127,25 @@ class NameServerMonitor(Component):
             if server in self._trackers:
                 views[server] = NameServerView(row.reason, row.node)
         return views
+
+
+def name_server_targets(config: Config) -> dict[NameServerAddress, ProbeTarget]:
+    """Return a probe for each address and transport of the zones' name servers."""
+    by_address = {
+        address: (host, zone)
+        for zone, section in reversed(config.zones.items())
+        for host, addresses in nameservers(section, zone).items()
+        for address in addresses
+        if not any(ip_address(address) in network for network in _DOCUMENTATION_NETWORKS)
+    }
+    return {
+        NameServerAddress(host, address, transport): ProbeTarget(
+            NameServerCheck(zone, transport == "TCP"),
+            f"dns://{host_port(address, 53)}",
+            INTERVAL_S,
+            FAST_INTERVAL_S,
+            timeout_s=None,
+        )
+        for address, (host, zone) in [*by_address.items()][-ADDRESSES_MAX:]
+        for transport in TRANSPORTS
+    }

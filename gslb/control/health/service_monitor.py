@@ -19,6 +19,7 @@ from urllib.parse import urlsplit
 from gslb.common.events import emit
 from gslb.common.text import some_names
 from gslb.config.compile.region_names import direct_addresses
+from gslb.config.schema.config import Config
 from gslb.control.cluster.members import Members
 from gslb.control.health.address_monitor import AddressMonitor
 from gslb.control.health.models import SavedServices
@@ -29,6 +30,7 @@ from gslb.control.health.region_monitor import RegionMonitor, token_for
 from gslb.control.plans.component import Plans
 from gslb.health.address_view import SERVICE_ADDRESSES
 from gslb.health.check import ProbeResult
+from gslb.health.probe_options import ProbeOptions
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.probing.runner import SendProbe
 from gslb.health.services.probes import Pair, ServiceProbe, listener_address, service_probe, shared
@@ -87,16 +89,8 @@ class ServiceMonitor(Component):
 
     def configure(self, plan: Plan) -> None:
         self.health.vantage = self._regions.health.vantage
-        config = self._plans.config
         options = self._regions.health.options
-        self._configured_probes = {
-            (name, region.name): service_probe(
-                plan.services[name], region, section.check, options, config.probe.ca
-            )
-            for name, section in config.services.items()
-            if section.check is not None
-            for region in plan.services[name].regions
-        }
+        self._configured_probes = service_probes(self._plans.config, plan, options)
         # Workers must know the leader even without Redis, so this node can't rely on other observers.
         home = self.health.vantage
         always_checked = {
@@ -140,21 +134,10 @@ class ServiceMonitor(Component):
         targets: dict[Hashable, ProbeTarget] = {}
         for pair, probe in probes.items():
             _, region = pair
-            token = token_for(self._plans.config, plan, region)
-            target = ProbeTarget(
-                probe.check_with(token),
-                probe.url,
-                max(probe.options.interval_s, interval_min_s),
-                probe.options.fast_interval_s,
-                probe.options.timeout_s,
-                tls=ServerTls(verify=probe.verify, ca=probe.ca),
-                server_name=probe.server_name,
-                overlapping=True,
-                own_host=plan.own_host,
-                inverted=probe.inverted,
+            target = replace(
+                service_target(self._plans.config, plan, region, probe),
+                interval_s=max(probe.options.interval_s, interval_min_s),
                 addresses=self._destinations(replace(plan.regions[region], url=probe.url)),
-                token=token,
-                signature=probe.signature(plan.session_secret),
             )
             if probe.addresses is None:
                 targets[pair] = target
@@ -388,3 +371,34 @@ class ServiceMonitor(Component):
             or OverrideTarget.parse(owner).service not in self._regions.failover_services
         }
         yield from address_problems(self.addresses.health, ignored)
+
+
+def service_probes(config: Config, plan: Plan, options: ProbeOptions) -> dict[Pair, ServiceProbe]:
+    """Return the check of each service in each of its regions. `options` has the defaults."""
+    return {
+        (name, region.name): service_probe(
+            plan.services[name], region, section.check, options, config.probe.ca
+        )
+        for name, section in config.services.items()
+        if section.check is not None
+        for region in plan.services[name].regions
+    }
+
+
+def service_target(config: Config, plan: Plan, region: str, probe: ServiceProbe) -> ProbeTarget:
+    """Return the probe target for such a check, without the addresses to connect to."""
+    token = token_for(config, plan, region)
+    return ProbeTarget(
+        probe.check_with(token),
+        probe.url,
+        probe.options.interval_s,
+        probe.options.fast_interval_s,
+        probe.options.timeout_s,
+        tls=ServerTls(verify=probe.verify, ca=probe.ca),
+        server_name=probe.server_name,
+        overlapping=True,
+        own_host=plan.own_host,
+        inverted=probe.inverted,
+        token=token,
+        signature=probe.signature(plan.session_secret),
+    )

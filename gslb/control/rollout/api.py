@@ -5,12 +5,15 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
+from dataclasses import replace
 
 from aiohttp import web
+from pydantic import Field
 
-from gslb.admin.api import BUNDLE_PATH, read_large_body, token_of
+from gslb.admin.api import BUNDLE_PATH, PROBES_PATH, read_large_body, token_of
 from gslb.admin.handlers import Operations
 from gslb.admin.operators import identify
+from gslb.admin.request_schema import ChangeQuery
 from gslb.common.events import emit
 from gslb.config.files import credentials
 from gslb.config.files.bundle import BUNDLE_BYTES_MAX, manifest_of, signed_digest, verified
@@ -26,8 +29,16 @@ from gslb.control.rollout.bundles.component import BundleSync
 from gslb.control.rollout.bundles.models import BundlePreview
 from gslb.control.rollout.client_precheck import client_findings
 from gslb.control.rollout.component import Rollout
-from gslb.control.rollout.models import CONFIGURATION, ConfigurationState, RolloutOverview
+from gslb.control.rollout.models import (
+    CONFIGURATION,
+    ConfigurationState,
+    ProbeRound,
+    RolloutOverview,
+)
+from gslb.control.rollout.readiness_probes import probe_once, readiness_targets
 from gslb.control.rollout.reload_api import describe_changes
+from gslb.control.rollout.route_changes import order_notes, region_changes
+from gslb.control.rollout.server_precheck import ServerPreCheck
 from gslb.errors import ChangeRefused
 from gslb.model.findings import ConfigFinding, unaccepted
 from gslb.model.identifiers import NodeId
@@ -40,17 +51,30 @@ REGION_SETTINGS = "balancers", "services", "secrets", "state", "node_keys"
 log = logging.getLogger("gslb.control")
 
 
+class ProbesQuery(ChangeQuery):
+    """What to probe, besides the name servers."""
+
+    candidate: str = Field("", description="its version; default: the revision in use")
+    regions: str = Field("", description="their names, separated by commas")
+
+
 class RolloutApi(Component):
     """Accepts bundles from operators. A token allows the upload, but only a signature counts."""
 
     def __init__(
-        self, context: NodeContext, reloads: Rollout, bundles: BundleSync, members: Members
+        self,
+        context: NodeContext,
+        reloads: Rollout,
+        bundles: BundleSync,
+        members: Members,
+        precheck: ServerPreCheck,
     ) -> None:
         self._context = context
         self._rollout = reloads
         self._plans = reloads.plans
         self._bundles = bundles
         self._members = members
+        self._precheck = precheck
 
     def add_routes(self, api: Operations) -> None:
         api.get("/rollout", "The revisions of each node", self._overview)
@@ -61,6 +85,29 @@ class RolloutApi(Component):
             self._take_step,
             self._preview,
         )
+        # It changes nothing, but a reader must not be able to send requests to the applications.
+        summary = "Send the readiness probes of `gslb apply` once"
+        api.change("POST", PROBES_PATH, summary, self._probe, self._probe_nothing)
+
+    async def _probe(self, query: ProbesQuery) -> ProbeRound:
+        plans = self._plans
+        config = plans.config
+        if query.candidate:
+            pending = plans.revisions.pending
+            if pending is None or pending.version != query.candidate or pending.phase == "checking":
+                raise ChangeRefused("this node hasn't staged that version", 409)
+            config = await self._rollout.config_of(pending.revision)
+        plan = replace(
+            await plans.draft(config),
+            probe_tokens=plans.plan.probe_tokens,
+            session_secret=plans.plan.session_secret,
+        )
+        regions = query.regions.split(",")
+        targets = await plans.in_thread(lambda: list(readiness_targets(config, plan, regions)))
+        return ProbeRound(await probe_once(self._precheck, targets))
+
+    def _probe_nothing(self) -> ProbeRound:
+        return ProbeRound()
 
     def _overview(self) -> RolloutOverview:
         config = self._plans.config
@@ -134,6 +181,9 @@ class RolloutApi(Component):
         old = plans.config
         settings = await plans.in_thread(lambda: changed_settings(old, config))
         notes = await plans.in_thread(lambda: added_notes(old, config))
+        regions = await plans.in_thread(lambda: region_changes(old, config))
+        if not manifest.skip_canary:
+            notes = [*order_notes(old, config, regions), *notes]
         differs = any(getattr(old, name) != getattr(config, name) for name in REGION_SETTINGS)
         return BundlePreview(
             settings=settings[:LISTED_MAX],
@@ -142,6 +192,7 @@ class RolloutApi(Component):
             findings=unaccepted(findings, manifest.accepted),
             revokes=credentials.added_credentials(config, old)[:LISTED_MAX],
             affects_regions=differs and bool(config.balancers),
+            regions=regions,
             packed="" if sent.packed else packed,
         )
 

@@ -2,6 +2,8 @@
 
 1. Stage: every node checks the candidate, and changes nothing.
 2. Try, in waves: one edge and one node of a region, one node of each other region, and the rest.
+   Regions that gain a service go before all that, and those that lose one after it: see `Turn`.
+   A wave ends when its nodes have passed their own trials, and answer probes: see readiness.py.
 3. Confirm, once all have passed.
 
 There is no undo. On any failure the command aborts, which only ends the lease early. cli/rollout.py
@@ -12,20 +14,28 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from enum import Enum, auto
+from enum import Enum, IntEnum, auto
 from typing import Literal, NamedTuple
 
 from gslb.config.files.bundle import Manifest, StepAction
 from gslb.config.files.deploy_keys import PUBLIC_FILE
-from gslb.control.rollout.models import KEY_PREFIX, CandidateState, ConfigurationState
+from gslb.control.rollout.models import (
+    KEY_PREFIX,
+    CandidateState,
+    ConfigurationState,
+    RegionChanges,
+)
+from gslb.control.rollout.readiness import NEW_MAX_S, Readiness, WaveSites
 from gslb.control.rollout.transitions import ABORTED, LEASE_S
 from gslb.errors import GslbError
+from gslb.model.findings import ConfigFinding, unaccepted
 from gslb.model.identifiers import NodeId, is_region_node
 
 SILENT_S = 15.0  # a node that isn't heard for this long is gone
 RESTART_MAX_S = 60.0  # the same if nodes restart in place, perhaps also the edge that hears them
 SURVIVAL_S = 1.0  # a revision may kill a node just after that has passed
 STEP_MAX_S = 900.0  # in addition to the canary; an edge may need minutes to sign a large zone
+TTL_WAIT_MAX_S = 300.0  # for resolvers to forget a region that leaves a service
 YEAR = 10**10  # in a serial number
 
 NO_REGION = (
@@ -85,6 +95,14 @@ class Standing(Enum):
     LEFT_BEHIND = auto()
 
 
+class Turn(IntEnum):
+    """The order of the nodes. All those of one turn pass before the next begins."""
+
+    JOINING = auto()  # a region must serve a name before edges or other regions send it clients
+    USUAL = auto()
+    LEAVING = auto()  # and it must serve one until they have stopped
+
+
 class HeardState(NamedTuple):
     """The last state of a node, and when an edge has last heard from it."""
 
@@ -128,13 +146,17 @@ class Commit:
         step_at: When that step began.
         sites: The edges and regions that have a say, in the order of the configuration.
         without: The nodes of these that have none.
+        edges: All edges that the configuration names.
         affects_regions: Whether a node of a region must try it.
+        regions: Which of them must try it, and when.
         canary_s: `reload.canary`.
+        readiness: What the probes have shown; None if the attempt needs none.
         participants: The nodes that have begun to stage it.
         dropped: The nodes that are STOPPED or LEFT_BEHIND. They never decide again.
         nodes: The progress of each node; edges come first.
         passed_at: Since when all nodes of the current wave have passed.
         failure: Why the command has aborted, if no node has failed or was lost.
+        findings: What the operator must accept to get past that.
         lost: The nodes that were lost when it aborted. They may have returned since.
         is_over: Whether there is nothing more to wait for.
     """
@@ -143,15 +165,19 @@ class Commit:
     step_at: float
     sites: Sequence[str]
     without: Collection[str] = ()
+    edges: Collection[str] = ()
     affects_regions: bool = False
     urgency: Urgency = Urgency.NORMAL
+    regions: RegionChanges = field(default_factory=RegionChanges)
     canary_s: float = 0.0
+    readiness: Readiness | None = None
     reports: Mapping[str, HeardState] = field(default_factory=dict)
     participants: frozenset[str] = frozenset()
     dropped: Mapping[str, Standing] = field(default_factory=dict)
     nodes: Mapping[str, NodeProgress] = field(default_factory=dict)
     passed_at: float | None = None
     failure: str = ""
+    findings: Sequence[ConfigFinding] = ()
     lost: Sequence[str] = ()
     is_over: bool = False
 
@@ -199,12 +225,7 @@ def advanced(commit: Commit, reports: Mapping[str, HeardState], now: float) -> C
     if commit.step.action == "stage":
         if {*commit.nodes_in("waiting", "checking")} - ignored:
             return commit  # so that the operator gets all findings at once
-        if has_failed:
-            return aborted(commit, now)
-        needs_region = commit.affects_regions and commit.urgency.has_canary
-        if needs_region and not any(map(is_region_node, deciding)):
-            return aborted(commit, now, NO_REGION)
-        return _next_wave(commit, now)
+        return aborted(commit, now) if has_failed else _after_staging(commit, now)
 
     if has_failed:
         return aborted(commit, now)
@@ -212,8 +233,28 @@ def advanced(commit: Commit, reports: Mapping[str, HeardState], now: float) -> C
     if not set(commit.step.nodes) - ignored <= passed:
         return replace(commit, passed_at=None)
     passed_at = now if commit.passed_at is None else commit.passed_at
-    if any(commit.reports[node].heard_at < passed_at + SURVIVAL_S for node in deciding):
+    wait_s = max(SURVIVAL_S, ttl_wait_s(commit))
+    if any(commit.reports[node].heard_at < passed_at + wait_s for node in deciding):
         return replace(commit, passed_at=passed_at)
+    return _next_wave(commit, now)
+
+
+def _after_staging(commit: Commit, now: float) -> Commit:
+    """Begin the first wave, unless a region would get its change without a trial."""
+    if not commit.urgency.has_canary:
+        return _next_wave(commit, now)
+    present = {_region_of(node) for node in commit.deciding if is_region_node(node)}
+    if commit.affects_regions and not present:
+        return aborted(commit, now, NO_REGION)
+
+    text = "No node of {} can try the change to that region, which would get it without a trial"
+    untried = [
+        ConfigFinding.of("untried", region, text=text.format(region))
+        for region in commit.regions.changed
+        if region not in present
+    ]
+    if findings := unaccepted(untried, commit.step.accepted):
+        return _aborted_for(commit, now, findings)
     return _next_wave(commit, now)
 
 
@@ -262,7 +303,8 @@ def _may_stop(commit: Commit, node: str) -> bool:
 
 def _with_step(commit: Commit, action: StepAction, now: float, nodes: Sequence[str] = ()) -> Commit:
     step = replace(commit.step, action=action, nodes=tuple(nodes))
-    return replace(commit, step=step, step_at=now, passed_at=None)
+    readiness = commit.readiness and Readiness(before=commit.readiness.before)
+    return replace(commit, step=step, step_at=now, passed_at=None, readiness=readiness)
 
 
 def aborted(commit: Commit, now: float, failure: str = "") -> Commit:
@@ -271,17 +313,47 @@ def aborted(commit: Commit, now: float, failure: str = "") -> Commit:
     return replace(_with_step(commit, "abort", now, commit.step.nodes), failure=failure, lost=lost)
 
 
+def _aborted_for(commit: Commit, now: float, findings: Sequence[ConfigFinding]) -> Commit:
+    failure = " ".join(f"{finding.text}." for finding in findings)
+    return replace(aborted(commit, now, failure), findings=findings)
+
+
 # Waves
 
 
 def _next_wave(commit: Commit, now: float) -> Commit:
-    tried = commit.step.nodes
-    stopped = {node for node in commit.dropped if commit.standing(node) is Standing.STOPPED}
-    rest = sorted(commit.participants - stopped - set(tried), key=lambda node: _rank(commit, node))
+    rest = _untried(commit)
     if not rest:
         return _with_step(commit, "confirm", now)
-    wave = _canaries(commit, rest) if commit.urgency.has_canary else []
-    return _with_step(commit, "try", now, (*tried, *(wave or rest)))
+    wave = rest
+    if commit.urgency.has_canary:
+        turn = min(_turn(commit, node) for node in rest)
+        rest = [node for node in rest if _turn(commit, node) is turn]
+        wave = _canaries(commit, rest) or _rest_of_restarting_region(commit, rest) or rest
+    return _with_step(commit, "try", now, (*commit.step.nodes, *wave))
+
+
+def _untried(commit: Commit) -> list[str]:
+    stopped = {node for node in commit.dropped if commit.standing(node) is Standing.STOPPED}
+    rest = commit.participants - stopped - {*commit.step.nodes}
+    return sorted(rest, key=lambda node: _rank(commit, node))
+
+
+def _region_of(node: str) -> str | None:
+    return NodeId.parse(node).name if is_region_node(node) else None
+
+
+def _turn(commit: Commit, node: str) -> Turn:
+    if _region_of(node) in commit.regions.joining:
+        return Turn.JOINING
+    return Turn.LEAVING if _region_of(node) in commit.regions.leaving else Turn.USUAL
+
+
+def ttl_wait_s(commit: Commit) -> float:
+    """Return how long the next wave must wait for the answers that resolvers have cached."""
+    is_next = {_turn(commit, node) for node in _untried(commit)} == {Turn.LEAVING}
+    has_begun = any(_turn(commit, node) is Turn.LEAVING for node in commit.step.nodes)
+    return min(commit.regions.ttl_s, TTL_WAIT_MAX_S) if is_next and not has_begun else 0.0
 
 
 def _rank(commit: Commit, node: str) -> tuple[bool, bool, int, str]:
@@ -317,6 +389,74 @@ def _canaries(commit: Commit, rest: Sequence[str]) -> list[str]:
     return untried if could_tell else untried[:1]
 
 
+def _rest_of_restarting_region(commit: Commit, rest: Sequence[str]) -> list[str]:
+    """Return the remaining nodes of one region, unless some region has restarted completely.
+
+    Behind a shared address, they answer the probes for a canary that listens on the wrong port.
+    """
+    restarting = [
+        _region_of(node)
+        for node in filter(is_region_node, commit.step.nodes)
+        if (candidate := commit.candidate_at(node)) and candidate.needs_restart
+    ]
+    if not restarting or not {*restarting} <= {*map(_region_of, rest)}:
+        return []
+    return [node for node in rest if _region_of(node) == restarting[0]]
+
+
+# Readiness probes
+
+
+def wave_sites(commit: Commit) -> WaveSites:
+    """Return whose probes count for the current wave."""
+    begun = {
+        _region_of(node)
+        for node in commit.deciding.intersection(commit.step.nodes)
+        if (candidate := commit.candidate_at(node))
+        and (_is_affected(candidate) or not is_region_node(node))
+    }
+    incomplete = {*map(_region_of, _untried(commit))}
+    if None in incomplete:  # a new region gets its certificates through the edges
+        incomplete |= {*commit.regions.joining} - {*commit.regions.changed}
+    if not {*commit.edges} <= commit.deciding:  # a new edge is installed after the apply
+        incomplete.add(None)
+    return WaveSites(begun, begun - incomplete, {*map(_region_of, commit.dropped)})
+
+
+def _is_ready(commit: Commit) -> bool:
+    readiness = commit.readiness
+    return readiness is None or readiness.is_ready(wave_sites(commit), commit.step.accepted)
+
+
+def needs_probes(commit: Commit, now: float) -> bool:
+    """Return whether an edge should probe now. Old workers may still listen just after a restart."""
+    since = commit.readiness.since if commit.readiness else None
+    return since is not None and now >= since + SURVIVAL_S and not _is_ready(commit)
+
+
+def probed(commit: Commit, readiness: Readiness, edges: Collection[str], now: float) -> Commit:
+    """Return a commit after one of these edges was asked to probe."""
+    commit = replace(commit, readiness=readiness)
+    if findings := readiness.findings(wave_sites(commit), commit.step.accepted, edges):
+        return _aborted_for(commit, now, unaccepted(findings, ()))
+    assert readiness.since is not None
+    mute = sorted({*edges} - readiness.asked_at.keys())
+    if mute and now - readiness.since > NEW_MAX_S and not _is_ready(commit):
+        return aborted(commit, now, f"Gave up waiting for the probes of {', '.join(mute)}.")
+    return commit
+
+
+def _with_activation(commit: Commit, now: float) -> Commit:
+    """Record when all nodes of a wave have begun to use the revision."""
+    readiness = commit.readiness
+    if readiness is None or readiness.since is not None or commit.step.action != "try":
+        return commit
+    states = [commit.reports[node].state for node in commit.deciding & {*commit.step.nodes}]
+    if any(state.version != commit.step.version or state.activating for state in states):
+        return commit
+    return replace(commit, readiness=replace(readiness, since=now))
+
+
 # The progress of each node
 
 
@@ -333,13 +473,21 @@ def _with_reports(commit: Commit, reports: Mapping[str, HeardState], now: float)
     for node in sorted(commit.deciding):
         if merged[node].has_stopped and _may_stop(commit, node):
             commit = replace(commit, dropped={**commit.dropped, node: Standing.STOPPED})
+    commit = _with_activation(commit, now)
 
     candidates = filter(None, map(commit.candidate_at, merged))
     # Once it is confirmed, a node that has lost its candidate may restart, too.
     may_restart = commit.step.action == "confirm" or any(one.needs_restart for one in candidates)
     silent_s = RESTART_MAX_S if may_restart and commit.step.action != "stage" else SILENT_S
     nodes = sorted(merged, key=lambda node: (is_region_node(node), node))
-    return replace(commit, nodes={node: _progress(commit, node, silent_s, now) for node in nodes})
+    progress = {node: _progress(commit, node, silent_s, now) for node in nodes}
+    if not _is_ready(commit):
+        for node in progress.keys() - commit.nodes_in("passed"):
+            if progress[node].state == "passed":
+                progress[node] = NodeProgress(
+                    "trying", "waiting for the readiness probes of its wave"
+                )
+    return replace(commit, nodes=progress)
 
 
 def _progress(commit: Commit, node: str, silent_s: float, now: float) -> NodeProgress:

@@ -532,14 +532,15 @@ class Rollout(Component):
 
     async def _config_for(self, revisions: Revisions) -> Config:
         """Return the configuration of the active revision. Raises ConfigError."""
-        config = await self._config_of(revisions.active)
+        config = await self.config_of(revisions.active)
         if revisions.on_trial is None:
             return _still_signed(config, self.plans.config)
         if revisions.is_leased:
-            return credentials.on_trial(config, await self._config_of(revisions.confirmed))
+            return credentials.on_trial(config, await self.config_of(revisions.confirmed))
         return config
 
-    async def _config_of(self, revision: Revision) -> Config:
+    async def config_of(self, revision: Revision) -> Config:
+        """Return the configuration of the confirmed revision or the candidate. Raises ConfigError."""
         if revision.version not in self._configs:
             self._configs[revision.version], _ = await self.plans.read(revision)
         return self._configs[revision.version]

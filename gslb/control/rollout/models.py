@@ -83,6 +83,39 @@ CONFIGURATION: ReportField[ConfigurationState | None] = declare_field(
 )
 
 
+# The plan and the probes of `gslb apply`
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RegionChanges:
+    """What a revision means for the regions that have nodes of gslb."""
+
+    changed: Annotated[Sequence[str], doc("the existing ones that must try it")] = ()
+    joining: Annotated[Sequence[str], doc("those that gain a name or a check")] = ()
+    leaving: Annotated[Sequence[str], doc("those that lose one")] = ()
+    ttl_s: Annotated[float, doc("how long resolvers may still send clients to these")] = 0.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TargetResult:
+    """The result of a readiness probe."""
+
+    id: Annotated[str, doc("the same in two revisions that define the probe alike")]
+    finding: Annotated[str, doc("the value for `--accept`")]
+    target: str
+    region: Annotated[str | None, doc("null for a name server")] = None
+    service: Annotated[str | None, doc("set for the check of a service")] = None
+    ok: bool
+    reason: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class ProbeRound:
+    """What an edge has reached just now."""
+
+    results: Sequence[TargetResult] = ()
+
+
 # Status
 
 

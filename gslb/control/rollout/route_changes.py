@@ -12,6 +12,7 @@ from gslb.balancer.routing.router import Router
 from gslb.config.compile.plan import compile_plan
 from gslb.config.schema.config import Config
 from gslb.config.validate.hosts import routes_serving
+from gslb.control.rollout.models import RegionChanges
 from gslb.model import Route
 from gslb.model.findings import ConfigFinding
 
@@ -47,6 +48,45 @@ def _hosts(config: Config, region: str) -> set[str]:
         if region in service.regions
         for host in (name, *service.aliases)
     }
+
+
+def region_changes(old: Config, new: Config) -> RegionChanges:
+    """Find the regions that must get a revision before the edges, or after them."""
+    changed, joining, leaving = [], [], []
+    ttls_s = [0.0]
+    for region, balancer in new.balancers.items():
+        gained = _not_served(new, old, region)
+        if gained:
+            joining.append(region)
+        if lost := _not_served(old, new, region):
+            leaving.append(region)
+            ttls_s += [old.services[name].ttl.max for name in lost]
+        # The nodes of a new region can't take part until a confirmed revision has their keys.
+        if region in old.balancers and (gained or balancer != old.balancers[region]):
+            changed.append(region)
+    return RegionChanges(changed=changed, joining=joining, leaving=leaving, ttl_s=max(ttls_s))
+
+
+def _not_served(config: Config, other: Config, region: str) -> list[str]:
+    """Return the services with a name or a check in a region that `other` doesn't have there."""
+    hosts = _hosts(other, region)
+    checks = {name: service.check for name, service in other.services.items()}
+    return [
+        name
+        for name, service in config.services.items()
+        if region in service.regions
+        and not ({name, *service.aliases} <= hosts and service.check in (None, checks.get(name)))
+    ]
+
+
+def order_notes(old: Config, new: Config, changes: RegionChanges) -> Iterator[str]:
+    """Name the regions for which no order of the waves is safe."""
+    for region in sorted({*changes.joining} & {*changes.leaving} & old.balancers.keys()):
+        if old.balancers[region].routes != new.balancers[region].routes:
+            yield (
+                f"{region} gains and loses names or checks at once, so it changes before the edges; "
+                "if it loses their routes, too, remove these in a later apply"
+            )
 
 
 def _routes(config: Config, region: str) -> Sequence[Route]:

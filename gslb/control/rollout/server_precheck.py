@@ -160,8 +160,7 @@ class ServerPreCheck:
                 own = (*region.ipv4, *region.ipv6)
                 addresses = (rule.address,) if rule is not None and rule.address else own
                 targets[index] = replace(targets[index], addresses=addresses)
-        self._load_keys([target.tls for target in targets if target.tls is not None])
-        results = await asyncio.gather(*map(self._probe_twice, targets))
+        results = await asyncio.gather(*map(self.probe, targets))
         return [
             ConfigFinding.of(
                 "region-down",
@@ -172,8 +171,10 @@ class ServerPreCheck:
             if not result.ok
         ]
 
-    async def _probe_twice(self, target: ProbeTarget) -> ProbeResult:
-        """Probe a target, and once more if that fails."""
+    async def probe(self, target: ProbeTarget) -> ProbeResult:
+        """Probe a target of any configuration, and once more if that fails."""
+        if target.tls is not None:
+            self._load_keys([target.tls])
         first = await self._prober.probe(target)
         return first if first.ok else await self._prober.probe(target)
 

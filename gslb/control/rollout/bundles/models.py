@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Annotated
 
 from annotated_types import MaxLen
@@ -11,7 +11,7 @@ from pydantic import Strict, StrictStr, StringConstraints
 
 from gslb.common.report_fields import ReportField, declare_field
 from gslb.config.files.bundle import MANIFEST_MAX
-from gslb.control.rollout.models import Text
+from gslb.control.rollout.models import RegionChanges, Text
 from gslb.model.findings import ConfigFinding
 from gslb.model.keys import doc
 
@@ -61,4 +61,5 @@ class BundlePreview:
     findings: Annotated[Sequence[ConfigFinding], doc("what the operator has yet to accept")] = ()
     revokes: Annotated[Sequence[str], doc("the credentials in use that it would revoke")] = ()
     affects_regions: Annotated[bool, doc("whether a node of a region must try it")] = False
+    regions: RegionChanges = field(default_factory=RegionChanges)
     packed: Annotated[str, doc("the compressed texts, if the request had only their digest")] = ""

@@ -25,7 +25,8 @@ from gslb.control.rollout.commit import (
     advanced,
     next_serial,
 )
-from gslb.control.rollout.models import CandidateState, ConfigurationState
+from gslb.control.rollout.models import CandidateState, ConfigurationState, RegionChanges
+from gslb.control.rollout.readiness import NEW_MAX_S, Readiness
 from gslb.control.rollout.transitions import LEASE_S, CommitLease
 from gslb.errors import GslbError
 from gslb.model.findings import unaccepted
@@ -337,6 +338,34 @@ def test_a_change_that_only_restarts_nodes_reaches_one_region_first():
     for node in world.nodes.values():
         node.effect = "needs_restart"
     assert waves_of(world)[0] == ["a/1", "edge-1"]
+
+
+def test_one_region_restarts_completely_before_the_last_wave():
+    world = World(1, 0.0)
+    for name in ("a/1", "a/2"):
+        world.nodes[name].effect = "needs_restart"
+    assert waves_of(world)[-2:] == [["a/2"], ["edge-2"]]
+
+
+@pytest.mark.parametrize(("ttl_s", "wait_s"), [(60, 60), (86400, commits.TTL_WAIT_MAX_S)])
+def test_a_region_that_leaves_a_service_changes_last_and_a_ttl_later(ttl_s, wait_s):
+    world = World(1, 0.0)
+    command = world.start("good")
+    command.commit = replace(command.commit, regions=RegionChanges(leaving=["a"], ttl_s=ttl_s))
+    while "a/1" not in (before := command.commit).step.nodes:
+        passed_at = before.passed_at
+        world.tick()
+    assert {*NODES} - {*command.commit.step.nodes} == {"a/2"}
+    assert world.now - passed_at == wait_s
+
+
+def test_a_wave_is_aborted_if_no_edge_sends_its_probes():
+    commit = World(1, 0.0).start("good").commit
+    readiness = Readiness(since=0.0)
+    assert not commits.probed(commit, readiness, ["edge-1"], NEW_MAX_S).failure
+    assert (
+        "probes of edge-1" in commits.probed(commit, readiness, ["edge-1"], NEW_MAX_S + 1).failure
+    )
 
 
 def test_without_a_canary_there_is_one_wave():

@@ -1,0 +1,102 @@
+"""An edge's side of readiness.py: it sends its usual probes once, as some revision defines them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Iterator
+from dataclasses import replace
+from hashlib import sha256
+from typing import NamedTuple
+
+from gslb.config.schema.config import Config
+from gslb.control.health.name_servers import name_server_targets
+from gslb.control.health.region_monitor import region_target
+from gslb.control.health.service_monitor import service_probes, service_target
+from gslb.control.rollout.models import TargetResult
+from gslb.control.rollout.readiness import ROUND_MAX_S
+from gslb.control.rollout.server_precheck import ServerPreCheck
+from gslb.health.check import ProbeResult
+from gslb.health.probing.probes import ProbeTarget
+from gslb.model import Plan
+from gslb.model.findings import ConfigFinding
+from gslb.steering.restrictions import follows_leader
+
+SERVICES_MAX = 20  # in each region; their checks reach the application all at once
+
+
+class ReadinessTarget(NamedTuple):
+    """A probe, with its name in messages. `region` is None for a name server."""
+
+    text: str
+    probe: ProbeTarget
+    region: str | None = None
+    service: str | None = None
+
+
+def readiness_targets(
+    config: Config, plan: Plan, regions: Collection[str]
+) -> Iterator[ReadinessTarget]:
+    """Yield a target for each address of the name servers, of these regions and their services."""
+    for server, probe in name_server_targets(config).items():
+        yield ReadinessTarget(f"{server.host} at {server.address} ({server.transport})", probe)
+
+    checks = service_probes(config, plan, config.probe)
+    for name in sorted(config.balancers.keys() & regions):
+        region = plan.regions[name]
+        is_by_address = config.regions[name].is_probed_by_address
+        published = (*region.ipv4, *region.ipv6) if is_by_address else ()
+        internal = (*region.internal.ipv4, *region.internal.ipv6) if region.internal else ()
+        target = region_target(config, plan, name, config.probe)
+        for probe in _at_each(target, (*published, *internal) if published else ()):
+            yield ReadinessTarget(f"{name} at {probe.host} ({probe.url})", probe, name)
+
+        # The check of a leader fails at each standby, and the leader may change meanwhile.
+        services = [
+            service
+            for service, checked_in in sorted(checks)
+            if checked_in == name and not follows_leader(plan.services[service].chain)
+        ]
+        for service in services[:SERVICES_MAX]:
+            check = checks[service, name]
+            addresses = check.addresses.all if check.addresses else published
+            for probe in _at_each(service_target(config, plan, name, check), addresses):
+                yield ReadinessTarget(f"{service} in {name} at {probe.host}", probe, name, service)
+
+
+def _at_each(target: ProbeTarget, addresses: Collection[str]) -> list[ProbeTarget]:
+    return [replace(target, addresses=(address,)) for address in addresses] or [target]
+
+
+async def probe_once(
+    precheck: ServerPreCheck, targets: Collection[ReadinessTarget]
+) -> list[TargetResult]:
+    """Return the results within ROUND_MAX_S, except where this host has no route."""
+
+    async def probe(target: ReadinessTarget) -> ProbeResult:
+        try:
+            async with asyncio.timeout(ROUND_MAX_S):
+                return await precheck.probe(target.probe)
+        except TimeoutError:
+            return ProbeResult(False, "no response")
+
+    results = await asyncio.gather(*map(probe, targets))
+    return [
+        _described(target, result)
+        for target, result in zip(targets, results, strict=True)
+        if not result.lacks_route
+    ]
+
+
+def _described(target: ReadinessTarget, result: ProbeResult) -> TargetResult:
+    probe = target.probe
+    subject = filter(None, [target.region or "dns", probe.host, target.service])
+    definition = repr((target.text, probe.url, probe.check, probe.tls))
+    return TargetResult(
+        id=sha256(definition.encode()).hexdigest()[:16],
+        finding=ConfigFinding.of("unreachable", *subject, text="").name,
+        target=target.text,
+        region=target.region,
+        service=target.service,
+        ok=result.ok,
+        reason=result.reason,
+    )
