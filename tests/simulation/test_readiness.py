@@ -1,140 +1,95 @@
-"""What the waves of `gslb apply` must show besides their error rates, and their order."""
+"""`/readyz` waits for a node's first discovery and health checks, within a time limit."""
 
+import dns.rcode
 import pytest
 
-from tests.simulation.bundles import during_apply, phase_at, versions
-from tests.simulation.cluster import address
-from tests.simulation.crowds import Crowd
-from tests.simulation.faults import PRIMARY_PATH, set_primary
-from tests.simulation.outcomes import error_rate
-from tests.simulation.test_canary_clients import (
-    HARMLESS,
-    apply,
-    edit_routes,
-    prepare,
-    users_of,
-    visit,
-)
-from tests.simulation.trace import NEAREST
+from gslb.node.first_checks import FIRST_CHECKS_MAX_S
+from gslb.tools.installation import _waiting_for
+from tests.simulation.applications import Resolver
+from tests.simulation.cluster import address, admin_url
+from tests.simulation.config_edits import remove_redis
+from tests.simulation.helpers import configure, node_status, waiting_for
+from tests.simulation.programs import HTTP_PORT
 
-OTHER = "other.example.com"
+POOL = "balancer/pools/web"
+NAME = "app.example.com"
+FIRST, SECOND = "dublin-web-1", "dublin-web-2"
+DISCOVERY = "the discovery of the servers of web"
+LIMIT_LOGGED = "readiness no longer waits"
 
 
-def restartable(new_cluster, **topology):
-    cluster = prepare(new_cluster, **topology)
-    cluster.file("gslb.yaml").set("reload/canary", "2s")
-    for node in cluster.nodes.values():
-        node.restarts_in_place = True
+@pytest.fixture
+def cluster(new_cluster):
+    cluster = new_cluster(region_count=2, servers_per_region=2)
+    configure(cluster)
+    remove_redis(cluster)
     return cluster
 
 
-def findings(result):
-    return [finding["name"] for finding in result["findings"]]
+@pytest.fixture
+def resolver(cluster):
+    """Has the servers of dublin, but fails."""
+    resolver = cluster.add("resolver", Resolver)
+    resolver.records[NAME, "A"] = 1, [address(FIRST), address(SECOND)]
+    resolver.rcode = dns.rcode.SERVFAIL
+    discover = {"name": NAME, "port": HTTP_PORT, "resolvers": [address("resolver")]}
+    cluster.file("dublin.yaml").remove(f"{POOL}/servers")
+    cluster.file("dublin.yaml").update(POOL, discover=discover)
+    return resolver
 
 
-def listen_on(cluster, port, *regions):
-    for region in regions:
-        cluster.file(f"{region}.yaml").set("balancer/listen", [f"0.0.0.0:{port}"])
+def wait_for_reasons(cluster, node, *reasons):
+    cluster.until(lambda: waiting_for(cluster, node) == [*reasons], FIRST_CHECKS_MAX_S, poll_s=0.2)
 
 
-def test_a_wrong_port_is_rolled_back_at_the_first_node_even_without_clients(new_cluster):
-    cluster = visit(restartable(new_cluster, nodes_per_region=2))
-    before = versions(cluster)
-    listen_on(cluster, 8080, "dublin", "virginia")
-    result = apply(cluster, exit_code=1)
-    assert findings(result) == [f"unreachable/dublin/{address('dublin-a')}"]
-    assert {*users_of(cluster, result)} == {"dublin-a", "edge-1"}
-    assert versions(cluster) == before
-    assert cluster.get("dublin-a").status == 200
+def server_states(cluster):
+    return sorted(server["state"] for server in node_status(cluster, "dublin")["servers"].values())
 
 
-def test_a_wrong_dns_port_is_rolled_back_unless_it_is_accepted(new_cluster):
-    cluster = visit(restartable(new_cluster, edge_count=2))
-    cluster.file("gslb.yaml").set("edges/edge-1/dns/listen", ["0.0.0.0:5353"])
-    result = apply(cluster, exit_code=1)
-    assert findings(result) == [f"unreachable/dns/{address('edge-1')}"]
-    assert {*users_of(cluster, result)} == {"edge-1"}
-    apply(cluster, "--accept", *findings(result), exit_code=0)
+def test_the_limit_allows_for_a_failed_lookup_and_a_distant_server_that_is_silent(
+    cluster, resolver
+):
+    cluster.set_links(round_trip_s=0.3)
+    with cluster.partition("dublin", SECOND):
+        cluster.start("resolver", "dublin", FIRST)
+        cluster.wait(3)
+        assert waiting_for(cluster, "dublin") == [DISCOVERY]
+        resolver.rcode = dns.rcode.NOERROR
+        wait_for_reasons(
+            cluster, "dublin", f"the health checks of web/{address(SECOND)}:{HTTP_PORT}"
+        )
+        wait_for_reasons(cluster, "dublin")
+        assert server_states(cluster) == ["down", "up"]
+    assert not cluster.logged("dublin", LIMIT_LOGGED)
 
 
-@pytest.mark.parametrize(("port", "exit_code"), [(8080, 0), (8081, 1)])
-def test_a_region_is_probed_at_its_new_url(new_cluster, port, exit_code):
-    cluster = visit(restartable(new_cluster))
-    cluster.file("dublin.yaml").set("url", f"http://{address('dublin-a')}:8080")
-    listen_on(cluster, port, "dublin")
-    result = apply(cluster, "--accept", "region-down/dublin", exit_code=exit_code)
-    assert findings(result) == [f"unreachable/dublin/{address('dublin-a')}"] * exit_code
+def test_a_node_is_ready_at_the_limit_and_stays_ready(cluster, resolver):
+    cluster.start("resolver", "dublin")
+    cluster.wait(FIRST_CHECKS_MAX_S - 1)
+    assert waiting_for(cluster, "dublin") == [DISCOVERY]
+    cluster.wait(3)
+    assert waiting_for(cluster, "dublin") == []
+    assert cluster.logged("dublin", f"{LIMIT_LOGGED} for {DISCOVERY} after 30 s")
 
 
-def test_the_check_of_a_service_must_still_pass_in_an_idle_region(new_cluster):
-    cluster = restartable(new_cluster)
-    cluster.file("gslb.yaml").update(f"services/{NEAREST}", check={"type": "http", "path": "/up"})
-    edit_routes(cluster, {"allow": ["172.16.0.0/12"]})  # only the check's signature lets it in
-    visit(cluster)
-    route = {"match": {"path": "/up"}, "respond": {"status": 500}}
-    cluster.file("virginia.yaml").prepend("balancer/routes", route)
-    result = apply(cluster, exit_code=1)
-    assert findings(result) == [f"unreachable/virginia/{address('virginia-a')}/{NEAREST}"]
+def test_an_edge_with_an_outdated_state_is_ready_when_it_knows_that_a_region_is_down(cluster):
+    cluster.start()
+    wait_for_reasons(cluster, "edge-1")
+    cluster.stop("edge-1")
+    with cluster.partition("edge-1", "dublin"):
+        cluster.start("edge-1")
+        wait_for_reasons(cluster, "edge-1", "the health checks of dublin")
+        wait_for_reasons(cluster, "edge-1")
+        assert node_status(cluster, "edge-1")["regions"]["dublin"]["state"] == "down"
 
 
-def test_dead_nodes_a_broken_path_and_a_stop_do_not_abort_a_change(new_cluster):
-    cluster = visit(restartable(new_cluster, edge_count=3, nodes_per_region=2))
-    cluster.kill("dublin-b", "edge-3")
-    cluster.wait(20)
-    edit_routes(cluster, HARMLESS)
+def test_install_waits_for_the_same_reasons(cluster, resolver):
+    def install_waits_for():
+        with cluster.on("dublin") as node:
+            return _waiting_for(admin_url(node))
 
-    def scale_in():
-        if phase_at(cluster, "dublin-a") == "trying" and cluster.is_running("virginia-b"):
-            cluster.stop("virginia-b")
-
-    with cluster.partition("edge-1", "dublin-a"), during_apply(cluster, scale_in):
-        apply(cluster, exit_code=0)
-
-
-def test_only_a_change_to_an_absent_region_needs_a_confirmation(new_cluster):
-    cluster = visit(restartable(new_cluster))
-    edit_routes(cluster, HARMLESS, "dublin")
-    assert findings(apply(cluster, "--without", "dublin", exit_code=1)) == ["untried/dublin"]
-
-    with cluster.partition("virginia-a", "redis"):
-        cluster.wait(20)
-        apply(cluster, exit_code=0)
-        edit_routes(cluster, HARMLESS, "virginia")
-        result = apply(cluster, exit_code=1)
-        assert (findings(result), users_of(cluster, result)) == (["untried/virginia"], [])
-        apply(cluster, "--accept", "untried/virginia", exit_code=0)
-
-
-def test_no_request_fails_while_a_region_joins_a_service_and_leaves_it(new_cluster):
-    cluster = restartable(new_cluster, edge_count=2, nodes_per_region=2)
-
-    def serve_in_virginia(*hosts):
-        regions = ["dublin", "virginia"] if NEAREST in hosts else ["dublin"]
-        services = {NEAREST: {"regions": regions}, OTHER: {"regions": ["virginia"]}}
-        cluster.file("gslb.yaml").set("services", services)
-        routes = [{"match": {"host": host}, "pool": "web"} for host in hosts]
-        cluster.file("virginia.yaml").set("balancer/routes", routes)
-
-    serve_in_virginia(OTHER)
-    visit(cluster, Crowd("virginia", 3, from_s=0))
-    serve_in_virginia(OTHER, NEAREST)
-    joined = apply(cluster, "--accept", "clients-move", exit_code=0)
-    serve_in_virginia(OTHER)
-    left = apply(cluster, "--accept", "clients-move", exit_code=0)
-    assert users_of(cluster, joined)[:2] == ["virginia-a", "virginia-b"]
-    assert users_of(cluster, left)[-2:] == ["virginia-a", "virginia-b"]
-    assert error_rate(cluster.trace.requests) == 0
-
-
-def test_a_service_gains_the_policy_leader_together_with_the_route_of_its_check(new_cluster):
-    cluster = prepare(new_cluster)
-    edit_routes(cluster, {"match": {"path": "/"}})
-    set_primary(cluster, "dublin", is_now=False)
-    visit(cluster, Crowd("dublin", 3, from_s=0), Crowd("virginia", 3, from_s=0))
-
-    check = {"type": "http", "path": PRIMARY_PATH, "expect": 200}
-    cluster.file("gslb.yaml").update(f"services/{NEAREST}", steering=["leader"], check=check)
-    edit_routes(cluster, {})
-    apply(cluster, "--accept", "clients-move", exit_code=0)
-    assert cluster.resolve() == ["virginia"]
-    assert [request for request in cluster.trace.requests if request.result != "200"] == []
+    cluster.start("resolver", "dublin")
+    cluster.wait(1)
+    assert install_waits_for() == DISCOVERY
+    resolver.rcode = dns.rcode.NOERROR
+    cluster.until(lambda: install_waits_for() == "", FIRST_CHECKS_MAX_S, poll_s=1)

@@ -1,0 +1,145 @@
+"""What the waves of `gslb apply` must show besides their error rates, and their order."""
+
+import pytest
+
+from tests.simulation.bundles import during_apply, phase_at, versions
+from tests.simulation.cluster import address
+from tests.simulation.crowds import Crowd
+from tests.simulation.faults import PRIMARY_PATH, set_primary
+from tests.simulation.outcomes import error_rate
+from tests.simulation.test_canary_clients import (
+    HARMLESS,
+    apply,
+    edit_routes,
+    prepare,
+    users_of,
+    visit,
+)
+from tests.simulation.trace import NEAREST
+
+OTHER = "other.example.com"
+
+
+def restartable(new_cluster, **topology):
+    cluster = prepare(new_cluster, **topology)
+    cluster.file("gslb.yaml").set("reload/canary", "2s")
+    for node in cluster.nodes.values():
+        node.restarts_in_place = True
+    return cluster
+
+
+def findings(result):
+    return [finding["name"] for finding in result["findings"]]
+
+
+def listen_on(cluster, port, *regions):
+    for region in regions:
+        cluster.file(f"{region}.yaml").set("balancer/listen", [f"0.0.0.0:{port}"])
+
+
+def test_a_wrong_port_is_rolled_back_at_the_first_node_even_without_clients(new_cluster):
+    cluster = visit(restartable(new_cluster, nodes_per_region=2))
+    before = versions(cluster)
+    listen_on(cluster, 8080, "dublin", "virginia")
+    result = apply(cluster, exit_code=1)
+    assert findings(result) == [f"unreachable/dublin/{address('dublin-a')}"]
+    assert {*users_of(cluster, result)} == {"dublin-a", "edge-1"}
+    assert versions(cluster) == before
+    assert cluster.get("dublin-a").status == 200
+
+
+def test_a_wrong_dns_port_is_rolled_back_unless_it_is_accepted(new_cluster):
+    cluster = visit(restartable(new_cluster, edge_count=2))
+    cluster.file("gslb.yaml").set("edges/edge-1/dns/listen", ["0.0.0.0:5353"])
+    result = apply(cluster, exit_code=1)
+    assert findings(result) == [f"unreachable/dns/{address('edge-1')}"]
+    assert {*users_of(cluster, result)} == {"edge-1"}
+    apply(cluster, "--accept", *findings(result), exit_code=0)
+
+
+@pytest.mark.parametrize(("port", "exit_code"), [(8080, 0), (8081, 1)])
+def test_a_region_is_probed_at_its_new_url(new_cluster, port, exit_code):
+    cluster = visit(restartable(new_cluster))
+    cluster.file("dublin.yaml").set("url", f"http://{address('dublin-a')}:8080")
+    listen_on(cluster, port, "dublin")
+    result = apply(cluster, "--accept", "region-down/dublin", exit_code=exit_code)
+    assert findings(result) == [f"unreachable/dublin/{address('dublin-a')}"] * exit_code
+
+
+def test_the_check_of_a_service_must_still_pass_in_an_idle_region(new_cluster):
+    cluster = restartable(new_cluster)
+    cluster.file("gslb.yaml").update(f"services/{NEAREST}", check={"type": "http", "path": "/up"})
+    edit_routes(cluster, {"allow": ["172.16.0.0/12"]})  # only the check's signature lets it in
+    visit(cluster)
+    route = {"match": {"path": "/up"}, "respond": {"status": 500}}
+    cluster.file("virginia.yaml").prepend("balancer/routes", route)
+    result = apply(cluster, exit_code=1)
+    assert findings(result) == [f"unreachable/virginia/{address('virginia-a')}/{NEAREST}"]
+
+
+def test_dead_nodes_a_broken_path_and_a_stop_do_not_abort_a_change(new_cluster):
+    cluster = visit(restartable(new_cluster, edge_count=3, nodes_per_region=2))
+    cluster.kill("dublin-b", "edge-3")
+    cluster.wait(20)
+    edit_routes(cluster, HARMLESS)
+
+    def scale_in():
+        if phase_at(cluster, "dublin-a") == "trying" and cluster.is_running("virginia-b"):
+            cluster.stop("virginia-b")
+
+    with cluster.partition("edge-1", "dublin-a"), during_apply(cluster, scale_in):
+        apply(cluster, exit_code=0)
+
+
+def test_only_a_change_to_an_absent_region_needs_a_confirmation(new_cluster):
+    cluster = visit(restartable(new_cluster))
+    edit_routes(cluster, HARMLESS, "dublin")
+    assert findings(apply(cluster, "--without", "dublin", exit_code=1)) == ["untried/dublin"]
+
+    with cluster.partition("virginia-a", "redis"):
+        cluster.wait(20)
+        apply(cluster, exit_code=0)
+        edit_routes(cluster, HARMLESS, "virginia")
+        result = apply(cluster, exit_code=1)
+        assert (findings(result), users_of(cluster, result)) == (["untried/virginia"], [])
+        apply(cluster, "--accept", "untried/virginia", exit_code=0)
+
+
+def test_no_request_fails_while_a_region_joins_a_service_and_leaves_it(new_cluster):
+    cluster = restartable(new_cluster, edge_count=2, nodes_per_region=2)
+
+    def serve_in_virginia(*hosts):
+        regions = ["dublin", "virginia"] if NEAREST in hosts else ["dublin"]
+        services = {NEAREST: {"regions": regions}, OTHER: {"regions": ["virginia"]}}
+        cluster.file("gslb.yaml").set("services", services)
+        routes = [{"match": {"host": host}, "pool": "web"} for host in hosts]
+        cluster.file("virginia.yaml").set("balancer/routes", routes)
+
+    serve_in_virginia(OTHER)
+    visit(cluster, Crowd("virginia", 3, from_s=0))
+    serve_in_virginia(OTHER, NEAREST)
+    joined = apply(cluster, "--accept", "clients-move", exit_code=0)
+    serve_in_virginia(OTHER)
+    left = apply(cluster, "--accept", "clients-move", exit_code=0)
+    assert users_of(cluster, joined)[:2] == ["virginia-a", "virginia-b"]
+    assert users_of(cluster, left)[-2:] == ["virginia-a", "virginia-b"]
+    assert error_rate(cluster.trace.requests) == 0
+
+
+def test_a_service_gains_the_policy_leader_together_with_the_route_of_its_check(new_cluster):
+    cluster = prepare(new_cluster)
+    edit_routes(cluster, {"match": {"path": "/"}})
+    set_primary(cluster, "dublin", is_now=False)
+    visit(cluster, Crowd("dublin", 3, from_s=0), Crowd("virginia", 3, from_s=0))
+
+    check = {"type": "http", "path": PRIMARY_PATH, "expect": 200}
+    cluster.file("gslb.yaml").update(f"services/{NEAREST}", steering=["leader"], check=check)
+    edit_routes(cluster, {})
+    apply(cluster, "--accept", "clients-move", exit_code=0)
+    assert cluster.resolve() == ["virginia"]
+
+    cluster.file("gslb.yaml").set(f"services/{NEAREST}/check/expect", 204)
+    result = apply(cluster, exit_code=1)
+    assert findings(result) == [f"unreachable/virginia/{address('virginia-a')}/{NEAREST}/leader"]
+    cluster.wait(10)
+    assert [request for request in cluster.trace.requests if request.result != "200"] == []
