@@ -177,7 +177,10 @@ class _Starter:
         self._check(config)
         declined = revisions.declined
         has_failed = declined.cause != "refused" and declined.version == files.version
-        reloads = not (self._ignores_files or has_failed)
+        # If a cluster's first apply has failed, the files on this host may have the same mistake.
+        candidate = revisions.candidate
+        undoes_apply = bool(revisions.restart) and candidate is not None and candidate.is_leased
+        reloads = not (self._ignores_files or has_failed or undoes_apply)
         return StartConfig(config, self._state, revisions, is_fallback=reloads)
 
     def _resume(self, files: Revision = NOTHING) -> StartConfig:
