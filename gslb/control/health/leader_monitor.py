@@ -50,6 +50,8 @@ class LeaderMonitor(Component):
         self._saved: dict[str, str] = {}  # the leaders on disk, by service
         # By service, since when this edge has reached nothing but the region of its last leader.
         self._alone_since: dict[str, float] = {}
+        self._confirmed_services = plans.config.services  # from before any trial
+        self._for_workers: dict[str, Leadership] = {}
         context.directory.restore("leaders", self._restore)
 
     def _restore(self, document: JsonObject) -> None:
@@ -154,11 +156,34 @@ class LeaderMonitor(Component):
             self._saved = leaders
             self._context.directory.save("leaders", json_fields(SavedLeaders(leaders)))
         # A region that this node can't check may be the leader, so requests neither wait nor leave.
-        return {
+        checkable = {
             name: leader
             for name, leader in by_service.items()
             if not self._uncheckable(name, leader.checks)
         }
+        self._for_workers = self._without_untried_checks(checkable)
+        return self._for_workers
+
+    def _without_untried_checks(self, leaders: dict[str, Leadership]) -> dict[str, Leadership]:
+        """Let a region serve as before while a check that is on trial passes nowhere.
+
+        The check may be wrong, or the leader may get its route only in a later wave. Neither means
+        that the database has no primary, so requests must not wait for one.
+        """
+        services = self._plans.config.services
+        if self._is_edge or self._plans.revisions.on_trial is None:
+            self._confirmed_services = services
+            return leaders
+
+        kept = {}
+        for name, leader in leaders.items():
+            confirmed = self._confirmed_services.get(name)
+            is_changed = confirmed is not None and confirmed.check != services[name].check
+            if leader.passing:
+                kept[name] = leader
+            elif leader.region:
+                kept[name] = self._for_workers.get(name, leader) if is_changed else leader
+        return kept
 
     def _with_cut_off(self, service: str, leader: Leadership, now: float) -> Leadership:
         """Apply `with_cut_off` if resolvers have another edge to ask, and log the changes."""
