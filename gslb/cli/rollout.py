@@ -36,7 +36,7 @@ from gslb.control.rollout.commit import (
     wave_sites,
 )
 from gslb.control.rollout.models import ProbeRound, RolloutOverview, TargetResult
-from gslb.control.rollout.readiness import ROUND_MAX_S, Readiness
+from gslb.control.rollout.readiness import ROUND_MAX_S, WaveReadiness
 from gslb.errors import GslbError
 from gslb.model.findings import ConfigFinding
 from gslb.model.identifiers import NodeId, is_region_node
@@ -100,7 +100,7 @@ class RolloutSession:
         self._other_tokens = other_tokens
         self._urls: dict[str, AdminUrl] = {}
         self._shown: set[str] = set()
-        self._probed_at: dict[str, float] = {}  # by URL, for the edges that can probe
+        self._probed_at: dict[str, float] = {}  # for the edges that can probe
         self._counter = 0
         self._errors: dict[str, GslbError] = {}  # of the last request, by URL
         self._responded_at: dict[str, float] = {}  # by URL
@@ -235,7 +235,7 @@ class RolloutSession:
             url, "/rollout/probes", ProbeRound, method="POST", timeout_s=timeout_s, **query
         ).results
 
-    def probe_before(self) -> Readiness | None:
+    def probe_before(self) -> WaveReadiness | None:
         """Ask each edge what it reaches now. None if all are too old for that. Raises `GslbError`."""
         regions = {NodeId.parse(node).name for node in filter(is_region_node, self.heard)}
         results: list[TargetResult] = []
@@ -243,33 +243,30 @@ class RolloutSession:
         for url, view in self.overviews.items():
             try:
                 results += self._probe(url, regions)
-                self._probed_at[url] = time.monotonic()
+                self._probed_at[view.node] = time.monotonic()
             except client.RequestFailed as error:
                 self.say(f"warning: {view.node} sends no readiness probes: {error}")
                 status = error.status if isinstance(error, client.NodeRefused) else None
                 has_failed |= status != HTTPStatus.NOT_FOUND
         if has_failed and not self._probed_at:
             raise GslbError("nothing was changed, because no edge can send readiness probes")
-        return Readiness(before=results) if self._probed_at else None
+        return WaveReadiness(before=results) if self._probed_at else None
 
     def _probe_wave(self, commit: Commit) -> Commit:
         """Let the next edge probe. Asking all at a time could outlast the lease."""
-        readiness = commit.readiness
-        edges = {
-            url: view.node
-            for url, view in self.overviews.items()
-            if url in self._probed_at and view.node in commit.deciding
-        }
         began_at = time.monotonic()
-        if not (readiness and edges and needs_probes(commit, began_at)):
+        if commit.readiness is None or not needs_probes(commit, began_at):
             return commit
 
-        url = min(edges, key=self._probed_at.__getitem__)
-        self._probed_at[url] = began_at
-        with contextlib.suppress(client.RequestFailed):
-            results = self._probe(url, wave_sites(commit).begun, commit.step.version)
-            readiness = readiness.with_round(edges[url], results, began_at)
-        return probed(commit, readiness, edges.values(), time.monotonic())
+        urls = {view.node: url for url, view in self.overviews.items()}
+        edges = sorted(urls.keys() & self._probed_at.keys() & commit.deciding)
+        readiness = replace(commit.readiness, edges=edges)
+        if edge := min(edges, key=self._probed_at.__getitem__, default=None):
+            self._probed_at[edge] = began_at
+            with contextlib.suppress(client.RequestFailed):
+                results = self._probe(urls[edge], wave_sites(commit).begun, commit.step.version)
+                readiness = readiness.with_round(edge, results, began_at)
+        return probed(commit, readiness, time.monotonic())
 
     # The commit
 

@@ -536,7 +536,7 @@ def test_an_edge_that_blocks_all_changes_can_be_left_out(new_cluster, monkeypatc
 
 def test_apply_does_not_wait_for_a_bundle_that_never_arrived(new_cluster, monkeypatch):
     def respond(forward, options):
-        if options.get("method") == "POST" and "dry_run" not in options:
+        if "body" in options and "dry_run" not in options:
             raise client.NodeUnreachable("timed out", was_connected=True)
         return forward()
 

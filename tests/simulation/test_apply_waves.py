@@ -41,20 +41,22 @@ def test_a_wrong_port_is_rolled_back_at_the_first_node_even_without_clients(new_
     cluster = visit(restartable(new_cluster, nodes_per_region=2))
     before = versions(cluster)
     listen_on(cluster, 8080, "dublin", "virginia")
+    cluster.deploy()  # the restart that rolls a node back must not pick these up
     result = apply(cluster, exit_code=1)
     assert findings(result) == [f"unreachable/dublin/{address('dublin-a')}"]
     assert {*users_of(cluster, result)} == {"dublin-a", "edge-1"}
+    cluster.wait(5)
     assert versions(cluster) == before
     assert cluster.get("dublin-a").status == 200
 
 
 def test_a_wrong_dns_port_is_rolled_back_unless_it_is_accepted(new_cluster):
     cluster = visit(restartable(new_cluster, edge_count=2))
-    cluster.file("gslb.yaml").set("edges/edge-1/dns/listen", ["0.0.0.0:5353"])
+    cluster.file("gslb.yaml").set("edges/edge-1/dns/listen", [f"{address('edge-1')}:5353"])
     result = apply(cluster, exit_code=1)
-    assert findings(result) == [f"unreachable/dns/{address('edge-1')}"]
+    assert findings(result) == [f"unreachable/dns/{address('edge-1')}", "unreachable/dns/edge-1"]
     assert {*users_of(cluster, result)} == {"edge-1"}
-    apply(cluster, "--accept", *findings(result), exit_code=0)
+    apply(cluster, "--accept", "unreachable/dns", exit_code=0)
 
 
 @pytest.mark.parametrize(("port", "exit_code"), [(8080, 0), (8081, 1)])

@@ -237,7 +237,8 @@ def test_a_node_that_catches_up_does_not_undo_an_effect_that_was_confirmed(new_c
         cluster.wait(30)
         for edit in (DENY, DENY | HARMLESS):
             edit_routes(cluster, edit)
-            apply(cluster, *(["--accept", FINDING] if edit is DENY else []), exit_code=0)
+            accepted = ["untried/virginia", *([FINDING] if edit is DENY else [])]
+            apply(cluster, "--accept", ",".join(accepted), exit_code=0)
     cluster.wait(40)
     assert cluster.get("virginia").status == 403
 

@@ -139,13 +139,14 @@ def name_server_targets(config: Config) -> dict[NameServerAddress, ProbeTarget]:
         if not any(ip_address(address) in network for network in _DOCUMENTATION_NETWORKS)
     }
     return {
-        NameServerAddress(host, address, transport): ProbeTarget(
-            NameServerCheck(zone, transport == "TCP"),
-            f"dns://{host_port(address, 53)}",
-            INTERVAL_S,
-            FAST_INTERVAL_S,
-            timeout_s=None,
-        )
+        NameServerAddress(host, address, transport): name_server_target(zone, address, transport)
         for address, (host, zone) in [*by_address.items()][-ADDRESSES_MAX:]
         for transport in TRANSPORTS
     }
+
+
+def name_server_target(zone: str, address: str, transport: str) -> ProbeTarget:
+    """Return the probe that asks port 53 of an address about a zone."""
+    check = NameServerCheck(zone, transport == "TCP")
+    url = f"dns://{host_port(address, 53)}"
+    return ProbeTarget(check, url, INTERVAL_S, FAST_INTERVAL_S, timeout_s=None)

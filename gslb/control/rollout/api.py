@@ -35,7 +35,7 @@ from gslb.control.rollout.models import (
     ProbeRound,
     RolloutOverview,
 )
-from gslb.control.rollout.readiness_probes import probe_once, readiness_targets
+from gslb.control.rollout.readiness_probes import own_dns_target, probe_once, readiness_targets
 from gslb.control.rollout.reload_api import describe_changes
 from gslb.control.rollout.route_changes import order_notes, region_changes
 from gslb.control.rollout.server_precheck import ServerPreCheck
@@ -104,6 +104,8 @@ class RolloutApi(Component):
         )
         regions = query.regions.split(",")
         targets = await plans.in_thread(lambda: list(readiness_targets(config, plan, regions)))
+        listen = self._context.settings(config).dns_listen
+        targets += own_dns_target(config, self._context.node, listen)
         return ProbeRound(await probe_once(self._precheck, targets))
 
     def _probe_nothing(self) -> ProbeRound:

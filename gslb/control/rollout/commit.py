@@ -25,7 +25,7 @@ from gslb.control.rollout.models import (
     ConfigurationState,
     RegionChanges,
 )
-from gslb.control.rollout.readiness import NEW_MAX_S, Readiness, WaveSites
+from gslb.control.rollout.readiness import NEW_MAX_S, ROUND_MAX_S, WaveReadiness, WaveSites
 from gslb.control.rollout.transitions import ABORTED, LEASE_S
 from gslb.errors import GslbError
 from gslb.model.findings import ConfigFinding, unaccepted
@@ -170,7 +170,7 @@ class Commit:
     urgency: Urgency = Urgency.NORMAL
     regions: RegionChanges = field(default_factory=RegionChanges)
     canary_s: float = 0.0
-    readiness: Readiness | None = None
+    readiness: WaveReadiness | None = None
     reports: Mapping[str, HeardState] = field(default_factory=dict)
     participants: frozenset[str] = frozenset()
     dropped: Mapping[str, Standing] = field(default_factory=dict)
@@ -303,7 +303,7 @@ def _may_stop(commit: Commit, node: str) -> bool:
 
 def _with_step(commit: Commit, action: StepAction, now: float, nodes: Sequence[str] = ()) -> Commit:
     step = replace(commit.step, action=action, nodes=tuple(nodes))
-    readiness = commit.readiness and Readiness(before=commit.readiness.before)
+    readiness = commit.readiness and WaveReadiness(before=commit.readiness.before)
     return replace(commit, step=step, step_at=now, passed_at=None, readiness=readiness)
 
 
@@ -413,7 +413,7 @@ def wave_sites(commit: Commit) -> WaveSites:
         _region_of(node)
         for node in commit.deciding.intersection(commit.step.nodes)
         if (candidate := commit.candidate_at(node))
-        and (_is_affected(candidate) or not is_region_node(node))
+        and (_is_affected(candidate) or _region_of(node) in {None, *commit.regions.joining})
     }
     incomplete = {*map(_region_of, _untried(commit))}
     if None in incomplete:  # a new region gets its certificates through the edges
@@ -434,15 +434,16 @@ def needs_probes(commit: Commit, now: float) -> bool:
     return since is not None and now >= since + SURVIVAL_S and not _is_ready(commit)
 
 
-def probed(commit: Commit, readiness: Readiness, edges: Collection[str], now: float) -> Commit:
-    """Return a commit after one of these edges was asked to probe."""
+def probed(commit: Commit, readiness: WaveReadiness, now: float) -> Commit:
+    """Return a commit after an edge was asked to probe."""
     commit = replace(commit, readiness=readiness)
-    if findings := readiness.findings(wave_sites(commit), commit.step.accepted, edges):
+    if findings := readiness.findings(wave_sites(commit), commit.step.accepted):
         return _aborted_for(commit, now, unaccepted(findings, ()))
     assert readiness.since is not None
-    mute = sorted({*edges} - readiness.asked_at.keys())
-    if mute and now - readiness.since > NEW_MAX_S and not _is_ready(commit):
-        return aborted(commit, now, f"Gave up waiting for the probes of {', '.join(mute)}.")
+    limit_s = NEW_MAX_S + ROUND_MAX_S * len(readiness.edges)
+    if now - readiness.since > limit_s and not readiness.has_all_edges:
+        late = ", ".join(sorted({*readiness.edges} - readiness.asked_at.keys())) or "any edge"
+        return aborted(commit, now, f"Gave up waiting for the probes of {late}.")
     return commit
 
 

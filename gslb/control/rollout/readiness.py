@@ -41,22 +41,26 @@ class WaveSites(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Readiness:
+class WaveReadiness:
     """What the probes of an attempt have shown.
 
     Attributes:
         before: The results of all edges with the confirmed revision.
+        edges: Those of them that still respond. Each is asked, since some targets are its own.
         since: Since when all nodes of the current wave use the candidate, after any restart.
         results: The best one since then for each target, by its ID.
         asked_at: When each edge has begun its last round since then.
     """
 
     before: Sequence[TargetResult] = ()
+    edges: Collection[str] = ()
     since: float | None = None
     results: Mapping[str, TargetResult] = field(default_factory=dict)
     asked_at: Mapping[str, float] = field(default_factory=dict)
 
-    def with_round(self, edge: str, results: Iterable[TargetResult], began_at: float) -> Readiness:
+    def with_round(
+        self, edge: str, results: Iterable[TargetResult], began_at: float
+    ) -> WaveReadiness:
         answered = {key: result for key, result in self.results.items() if result.ok}
         return replace(
             self,
@@ -64,14 +68,16 @@ class Readiness:
             asked_at={**self.asked_at, edge: began_at},
         )
 
-    def is_ready(self, sites: WaveSites, accepted: Collection[str]) -> bool:
-        return bool(self.asked_at) and not any(self._awaited(sites, accepted))
+    @property
+    def has_all_edges(self) -> bool:
+        return bool(self.asked_at) and {*self.edges} <= self.asked_at.keys()
 
-    def findings(
-        self, sites: WaveSites, accepted: Collection[str], edges: Collection[str]
-    ) -> list[ConfigFinding]:
-        """Return the targets that have answered none of these edges in time."""
-        if self.since is None or not self.asked_at or not {*edges} <= self.asked_at.keys():
+    def is_ready(self, sites: WaveSites, accepted: Collection[str]) -> bool:
+        return self.has_all_edges and not any(self._awaited(sites, accepted))
+
+    def findings(self, sites: WaveSites, accepted: Collection[str]) -> list[ConfigFinding]:
+        """Return the targets that have answered no edge in time."""
+        if self.since is None or not self.has_all_edges:
             return []
         waited_s = max(self.asked_at.values()) - self.since
         return [

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 from hashlib import sha256
 from typing import NamedTuple
 
 from gslb.config.schema.config import Config
-from gslb.control.health.name_servers import name_server_targets
+from gslb.control.health.name_servers import name_server_target, name_server_targets
 from gslb.control.health.region_monitor import region_target
 from gslb.control.health.service_monitor import service_probes, service_target
 from gslb.control.rollout.models import TargetResult
@@ -17,17 +17,20 @@ from gslb.control.rollout.readiness import ROUND_MAX_S
 from gslb.control.rollout.server_precheck import ServerPreCheck
 from gslb.health.check import ProbeResult
 from gslb.health.probing.probes import ProbeTarget
+from gslb.health.services.probes import LOOPBACK
 from gslb.model import Plan
 from gslb.model.findings import ConfigFinding
+from gslb.runtime.sockets import split
 from gslb.steering.restrictions import follows_leader
 
 SERVICES_MAX = 20  # in each region; their checks reach the application all at once
 
 
 class ReadinessTarget(NamedTuple):
-    """A probe, with its name in messages. `region` is None for a name server."""
+    """A probe, with its name in messages and in a finding. `region` is None for a name server."""
 
     text: str
+    subject: tuple[str, ...]
     probe: ProbeTarget
     region: str | None = None
     service: str | None = None
@@ -38,7 +41,8 @@ def readiness_targets(
 ) -> Iterator[ReadinessTarget]:
     """Yield a target for each address of the name servers, of these regions and their services."""
     for server, probe in name_server_targets(config).items():
-        yield ReadinessTarget(f"{server.host} at {server.address} ({server.transport})", probe)
+        text = f"{server.host} at {server.address} ({server.transport})"
+        yield ReadinessTarget(text, ("dns", server.address), probe)
 
     checks = service_probes(config, plan, config.probe)
     for name in sorted(config.balancers.keys() & regions):
@@ -48,19 +52,27 @@ def readiness_targets(
         internal = (*region.internal.ipv4, *region.internal.ipv6) if region.internal else ()
         target = region_target(config, plan, name, config.probe)
         for probe in _at_each(target, (*published, *internal) if published else ()):
-            yield ReadinessTarget(f"{name} at {probe.host} ({probe.url})", probe, name)
+            text = f"{name} at {probe.host} ({probe.url})"
+            yield ReadinessTarget(text, (name, probe.host), probe, name)
 
-        # The check of a leader fails at each standby, and the leader may change meanwhile.
-        services = [
-            service
-            for service, checked_in in sorted(checks)
-            if checked_in == name and not follows_leader(plan.services[service].chain)
-        ]
+        services = [service for service, checked_in in sorted(checks) if checked_in == name]
         for service in services[:SERVICES_MAX]:
             check = checks[service, name]
+            # A check that begins to find the leader counts as new: it should fail at a standby.
+            purpose = ["leader"] if follows_leader(plan.services[service].chain) else []
             addresses = check.addresses.all if check.addresses else published
             for probe in _at_each(service_target(config, plan, name, check), addresses):
-                yield ReadinessTarget(f"{service} in {name} at {probe.host}", probe, name, service)
+                text = f"{service} in {name} at {probe.host}"
+                subject = name, probe.host, service, *purpose
+                yield ReadinessTarget(text, subject, probe, name, service)
+
+
+def own_dns_target(config: Config, edge: str, listen: Sequence[str]) -> Iterator[ReadinessTarget]:
+    """Yield port 53 of this edge's host, for zones without glue, and NAT without hairpinning."""
+    if listen and config.zones:
+        host, _ = split(listen[0])
+        probe = name_server_target(min(config.zones), LOOPBACK.get(host, host), "TCP")
+        yield ReadinessTarget(f"port 53 of {edge}", ("dns", edge), probe)
 
 
 def _at_each(target: ProbeTarget, addresses: Collection[str]) -> list[ProbeTarget]:
@@ -89,11 +101,10 @@ async def probe_once(
 
 def _described(target: ReadinessTarget, result: ProbeResult) -> TargetResult:
     probe = target.probe
-    subject = filter(None, [target.region or "dns", probe.host, target.service])
-    definition = repr((target.text, probe.url, probe.check, probe.tls))
+    definition = repr((target.subject, probe.url, probe.check, probe.tls))
     return TargetResult(
         id=sha256(definition.encode()).hexdigest()[:16],
-        finding=ConfigFinding.of("unreachable", *subject, text="").name,
+        finding=ConfigFinding.of("unreachable", *target.subject, text="").name,
         target=target.text,
         region=target.region,
         service=target.service,

@@ -29,7 +29,7 @@ from gslb.steering.restrictions import follows_leader
 
 Pair = tuple[str, str]  # a service and a region
 HOST_OPTIONS = ("host", "authority")  # options of checks that send a host
-_LOOPBACK = {"0.0.0.0": "127.0.0.1", "::": "::1"}  # by wildcard address
+LOOPBACK = {"0.0.0.0": "127.0.0.1", "::": "::1"}  # by wildcard address
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,8 +157,8 @@ def listener_address(url: str, listeners: Iterable[Listener]) -> str | None:
         has_scheme = bool(listener.pool) or listener.scheme.decode() == parts.scheme
         if port == str(port_of(parts)) and has_scheme and not listener.proxy_networks:
             hosts.append(host.strip("[]"))
-    if len(hosts) == 1 or (hosts and hosts[0] in _LOOPBACK):
-        return _LOOPBACK.get(hosts[0], hosts[0])
+    if len(hosts) == 1 or (hosts and hosts[0] in LOOPBACK):
+        return LOOPBACK.get(hosts[0], hosts[0])
     return None  # listeners on several addresses may have different routes
 
 

@@ -26,7 +26,7 @@ from gslb.control.rollout.commit import (
     next_serial,
 )
 from gslb.control.rollout.models import CandidateState, ConfigurationState, RegionChanges
-from gslb.control.rollout.readiness import NEW_MAX_S, Readiness
+from gslb.control.rollout.readiness import NEW_MAX_S, WaveReadiness
 from gslb.control.rollout.transitions import LEASE_S, CommitLease
 from gslb.errors import GslbError
 from gslb.model.findings import unaccepted
@@ -361,11 +361,9 @@ def test_a_region_that_leaves_a_service_changes_last_and_a_ttl_later(ttl_s, wait
 
 def test_a_wave_is_aborted_if_no_edge_sends_its_probes():
     commit = World(1, 0.0).start("good").commit
-    readiness = Readiness(since=0.0)
-    assert not commits.probed(commit, readiness, ["edge-1"], NEW_MAX_S).failure
-    assert (
-        "probes of edge-1" in commits.probed(commit, readiness, ["edge-1"], NEW_MAX_S + 1).failure
-    )
+    readiness = WaveReadiness(edges=["edge-1"], since=0.0)
+    assert not commits.probed(commit, readiness, NEW_MAX_S).failure
+    assert "probes of edge-1" in commits.probed(commit, readiness, 2 * NEW_MAX_S).failure
 
 
 def test_without_a_canary_there_is_one_wave():

@@ -3,7 +3,7 @@ from dataclasses import replace
 import pytest
 
 from gslb.control.rollout.models import TargetResult
-from gslb.control.rollout.readiness import KNOWN_MAX_S, NEW_MAX_S, Readiness, WaveSites
+from gslb.control.rollout.readiness import KNOWN_MAX_S, NEW_MAX_S, WaveReadiness, WaveSites
 
 UP = TargetResult(id="1", finding="unreachable/a/1", target="a at 1", region="a", ok=True)
 DOWN = replace(UP, ok=False)
@@ -13,7 +13,7 @@ COMPLETE = WaveSites({"a"}, {"a"})
 
 
 def after_round(before, results, began_at=1.0):
-    return Readiness(before=before, since=0.0).with_round("edge-1", results, began_at)
+    return WaveReadiness(before=before, since=0.0).with_round("edge-1", results, began_at)
 
 
 @pytest.mark.parametrize(
@@ -35,7 +35,7 @@ def test_which_targets_must_answer(before, result, sites, is_ready):
 
 
 def test_a_wave_is_not_ready_before_any_probe():
-    assert not Readiness(since=0.0).is_ready(BEGUN, ())
+    assert not WaveReadiness(since=0.0).is_ready(BEGUN, ())
 
 
 def test_after_a_node_was_stopped_one_address_must_still_answer():
@@ -46,8 +46,8 @@ def test_after_a_node_was_stopped_one_address_must_still_answer():
 
 @pytest.mark.parametrize(("before", "limit_s"), [([UP], KNOWN_MAX_S), ([], NEW_MAX_S)])
 def test_a_target_fails_only_after_its_time_and_a_probe_from_each_edge(before, limit_s):
-    assert not after_round(before, [DOWN], limit_s - 1).findings(COMPLETE, (), ["edge-1"])
+    assert not after_round(before, [DOWN], limit_s - 1).findings(COMPLETE, ())
     late = after_round(before, [DOWN], limit_s)
-    assert [finding.name for finding in late.findings(COMPLETE, (), ["edge-1"])] == [UP.finding]
-    assert not late.findings(COMPLETE, (), ["edge-1", "edge-2"])
+    assert [finding.name for finding in late.findings(COMPLETE, ())] == [UP.finding]
+    assert not replace(late, edges=["edge-1", "edge-2"]).findings(COMPLETE, ())
     assert late.with_round("edge-2", [UP], limit_s).is_ready(COMPLETE, ())
