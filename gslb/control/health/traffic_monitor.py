@@ -36,7 +36,7 @@ from gslb.control.health.problems.server_faults import (
 )
 from gslb.control.health.problems.servers import PoolWindow
 from gslb.control.plans.component import Plans
-from gslb.control.problems.traffic.models import (
+from gslb.control.traffic.models import (
     ROWS_MAX,
     SERVICES_MAX,
     TRAFFIC,
@@ -48,7 +48,7 @@ from gslb.control.problems.traffic.models import (
     TrafficReport,
     TrafficSummary,
 )
-from gslb.control.problems.traffic.summary import (
+from gslb.control.traffic.summary import (
     PoolSample,
     TrafficSample,
     response_times,

@@ -6,10 +6,10 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from gslb.control.problems.merge import ClusterProblem
-from gslb.control.problems.traffic.models import TrafficReport
 from gslb.control.rollout.models import ConfigurationState
 from gslb.control.status.cluster_responses import ClusterNodeState, ClusterOverride
 from gslb.control.status.history.models import EventResponse
+from gslb.control.traffic.models import TrafficReport
 from gslb.model import Region, Service, State, Status
 
 

@@ -12,8 +12,6 @@ from operator import attrgetter
 from gslb.common.json_documents import json_fields
 from gslb.common.text import NAMES_MAX, quoted, some_names
 from gslb.control.problems.merge import site_of
-from gslb.control.problems.traffic.latency import Histogram, merge, p95_of
-from gslb.control.problems.traffic.models import SERVICES_MAX, ServiceRate, TrafficReport
 from gslb.control.status.cluster_facts import ClusterFacts, NodeFacts, RegionFacts
 from gslb.control.status.cluster_responses import (
     BusyService,
@@ -42,6 +40,8 @@ from gslb.control.status.traffic_flows import (
     forwarded_traffic,
     traffic_fractions,
 )
+from gslb.control.traffic.latency import Histogram, merge, p95_of
+from gslb.control.traffic.models import SERVICES_MAX, ServiceRate, TrafficReport
 from gslb.model import RegionStatus, State
 
 EVENTS_MAX = 10

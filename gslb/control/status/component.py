@@ -20,7 +20,6 @@ from gslb.control.health.server_monitor import ServerMonitor
 from gslb.control.plans.comparison.statuses import with_own_region
 from gslb.control.plans.component import Plans
 from gslb.control.problems.component import ProblemList
-from gslb.control.problems.traffic.models import TRAFFIC
 from gslb.control.rollout.models import CONFIGURATION
 from gslb.control.status.cluster_facts import ClusterFacts, NodeFacts, RegionFacts
 from gslb.control.status.cluster_responses import (
@@ -36,6 +35,7 @@ from gslb.control.status.history.models import EventResponse
 from gslb.control.status.history.timeline import MOMENT_S, Moment
 from gslb.control.status.impact import describe_spillovers, impact_for_alerts
 from gslb.control.status.models import HEALTH_TEXT_MAX, OVERRIDDEN_HEALTH, QUERY_RATE
+from gslb.control.traffic.models import TRAFFIC
 from gslb.health.overrides import Override, Overrides
 from gslb.health.quorum import SelfReportState
 from gslb.health.region_reports import REGION_STATE

@@ -17,10 +17,10 @@ from dataclasses import replace
 from gslb.common.text import NAMES_MAX, some_names
 from gslb.control.health.problems.pools import FAILING_SHARE, NOT_NOW
 from gslb.control.problems.merge import ClusterProblem
-from gslb.control.problems.traffic.models import FailingService, TrafficReport
 from gslb.control.status.cluster_facts import ClusterFacts
 from gslb.control.status.cluster_responses import ClientImpact, ClusterServiceErrors, ImpactLevel
 from gslb.control.status.traffic_flows import TrafficFlow, spillovers
+from gslb.control.traffic.models import FailingService, TrafficReport
 from gslb.model import Service, State, WhenAllDown
 from gslb.model.identifiers import NodeId, region_of_node
 from gslb.steering.restrictions import fenced_groups, follows_leader

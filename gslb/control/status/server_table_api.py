@@ -23,7 +23,6 @@ from gslb.control.balancing.servers.component import ServerRegistry
 from gslb.control.cluster.members import Members
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.plans.component import Plans
-from gslb.control.problems.traffic.latency import percentile
 from gslb.control.status.models import SERVER_TABLE, WANTED_TABLES
 from gslb.control.status.region_responses import (
     ClusterServers,
@@ -38,6 +37,7 @@ from gslb.control.status.server_table import (
     search,
     table_of,
 )
+from gslb.control.traffic.latency import percentile
 from gslb.errors import ChangeRefused
 from gslb.model import OverrideTarget, ServerKey
 from gslb.model.server_address import server_address

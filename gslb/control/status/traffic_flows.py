@@ -11,9 +11,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from gslb.control.problems.traffic.models import ForwardedService
 from gslb.control.status.cluster_facts import ClusterFacts
 from gslb.control.status.cluster_responses import ForwardedTraffic
+from gslb.control.traffic.models import ForwardedService
 from gslb.health.spillover_controller import DNS_ONLY_STEP
 from gslb.model import SpilloverCause, State
 

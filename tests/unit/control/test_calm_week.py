@@ -27,7 +27,7 @@ from gslb.control.health.server_monitor import ServerMonitor
 from gslb.control.health.traffic_monitor import TrafficMonitor
 from gslb.control.overrides.problems import forgotten_overrides
 from gslb.control.problems import component as problem_list
-from gslb.control.problems.traffic.summary import PoolSample, TrafficSample, summary
+from gslb.control.traffic.summary import PoolSample, TrafficSample, summary
 from gslb.health.overrides import Overrides
 from gslb.health.passive_checks import RequestCounts, RequestGroup, RequestSample
 from gslb.health.probe_options import ProbeOptions

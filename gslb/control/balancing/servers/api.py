@@ -17,7 +17,7 @@ from gslb.control.balancing.servers.responses import (
     ServerList,
     ServerPreview,
 )
-from gslb.control.problems.traffic.models import TrafficSummary
+from gslb.control.traffic.models import TrafficSummary
 from gslb.errors import ChangeRefused
 from gslb.model import ServerKey
 from gslb.runtime.component import Component

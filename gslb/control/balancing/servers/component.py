@@ -45,11 +45,11 @@ from gslb.control.balancing.servers.responses import (
     ServerDetails,
     ServerPreview,
 )
-from gslb.control.balancing.servers.traffic import Traffic
 from gslb.control.health.responses import MonitoredServer
 from gslb.control.health.server_monitor import ServerMonitor
 from gslb.control.plans.component import Plans
-from gslb.control.problems.traffic.models import TrafficSummary
+from gslb.control.traffic.models import TrafficSummary
+from gslb.control.traffic.sampler import Traffic
 from gslb.errors import ChangeRefused, DatabaseUnavailable
 from gslb.health.probing.runner import TARGETS_MAX
 from gslb.model import INACTIVE, Balancer, Registration, ServerKey, State
@@ -409,7 +409,7 @@ class ServerRegistry(Component):
         return counts
 
     def summary(self, within_s: float = math.inf) -> TrafficSummary:
-        """Return the traffic of the region and of each pool (control/problems/traffic/summary.py)."""
+        """Return the traffic of the region and of each pool (control/traffic/summary.py)."""
         return self.traffic.summary(self.active_servers(), within_s)
 
     def servers(self) -> Iterator[ServerDetails]:

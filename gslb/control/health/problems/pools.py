@@ -10,8 +10,8 @@ from gslb.balancer.failed_requests import NEARLY_ALL
 from gslb.balancer.passive_health import PassiveHealth
 from gslb.config.schema.alerts import RulesSection
 from gslb.control.health.problems.servers import BAD_MIN
-from gslb.control.problems.traffic.models import RequestStatistics, TrafficSummary
-from gslb.control.problems.traffic.summary import PERCENTILES
+from gslb.control.traffic.models import RequestStatistics, TrafficSummary
+from gslb.control.traffic.summary import PERCENTILES
 from gslb.health.hang import OVERDUE_FACTOR
 from gslb.health.passive_checks import COUNTED_S, RequestCounts, has_few_sources
 from gslb.model import ServicePool, Spillover

@@ -10,7 +10,7 @@ from gslb.control.cluster.members import Member, Members
 from gslb.control.overrides.component import OverrideControl
 from gslb.control.overrides.pauses.models import PAUSES, PausedNode, PauseRequest, PauseResponse
 from gslb.control.plans.component import Plans
-from gslb.control.problems.traffic.models import TRAFFIC, TrafficReport
+from gslb.control.traffic.models import TRAFFIC, TrafficReport
 from gslb.errors import ChangeRefused, UnknownName
 from gslb.health.overrides import PAUSE, PAUSE_MAX_S, PAUSE_REMOVED, TEXT_MAX, Override
 from gslb.model import Service, service_key

@@ -7,7 +7,7 @@ from gslb.balancer.failed_requests import FailedRequest
 from gslb.balancer.passive_health import PassiveHealth
 from gslb.balancer.server_stats import PoolCounters
 from gslb.control.health.traffic_monitor import COMPARE_S, TrafficMonitor
-from gslb.control.problems.traffic.summary import PoolSample, TrafficSample
+from gslb.control.traffic.summary import PoolSample, TrafficSample
 from gslb.health.passive_checks import RequestCounts, RequestGroup, RequestSample
 from gslb.model import (
     Balancer,

@@ -5,11 +5,11 @@ import math
 import pytest
 
 from gslb.common.json_documents import to_json
-from gslb.control.problems.traffic.models import SERVICES_MAX
 from gslb.control.status.cluster_view import (
     cluster_view,
     node_table,
 )
+from gslb.control.traffic.models import SERVICES_MAX
 from gslb.model import State
 from tests.support.cluster_facts import FAILS, NOW_S, event, facts, node, problem, region_facts
 

@@ -11,7 +11,7 @@ from gslb.control.health.problems.pools import (
     is_significant,
     slow_pools,
 )
-from gslb.control.problems.traffic.models import RequestStatistics, TrafficSummary
+from gslb.control.traffic.models import RequestStatistics, TrafficSummary
 from gslb.health.passive_checks import RequestCounts, RequestGroup, RequestSample
 from gslb.model import Spillover
 from tests.support.region_failover_plans import region_plan

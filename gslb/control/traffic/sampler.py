@@ -1,7 +1,7 @@
 """Reads a region's traffic from the workers' counters, for each server and each pool.
 
 The registry (component.py) serves the results. The calculations are in
-balancer/server_stats.py and control/problems/traffic/summary.py.
+balancer/server_stats.py and control/traffic/summary.py.
 """
 
 from __future__ import annotations
@@ -25,8 +25,8 @@ from gslb.common.metrics import CLIENT_CLOSED, TCP_RESULTS, TIMES
 from gslb.common.telemetry import SERVER_CELLS, Cells, summed
 from gslb.config.compile.region_failover import POOL as FAILOVER_POOL
 from gslb.control.plans.component import Plans
-from gslb.control.problems.traffic.models import TrafficSummary
-from gslb.control.problems.traffic.summary import (
+from gslb.control.traffic.models import TrafficSummary
+from gslb.control.traffic.summary import (
     WINDOW_S,
     PoolSample,
     TrafficSample,

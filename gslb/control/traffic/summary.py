@@ -12,8 +12,8 @@ from itertools import accumulate
 from gslb.common.json_documents import json_fields
 from gslb.common.metrics import TIMES
 from gslb.common.telemetry import MICROSECONDS
-from gslb.control.problems.traffic.latency import BUCKETS, Histogram, from_counts, percentile
-from gslb.control.problems.traffic.models import RequestStatistics, TrafficSummary
+from gslb.control.traffic.latency import BUCKETS, Histogram, from_counts, percentile
+from gslb.control.traffic.models import RequestStatistics, TrafficSummary
 
 WINDOW_S = 60.0
 PERCENTILES = (("p50", 0.50), ("p95", 0.95), ("p99", 0.99))

@@ -1,7 +1,7 @@
 """A traffic report is read as it was written."""
 
 from gslb.common.json_documents import to_json
-from gslb.control.problems.traffic.models import (
+from gslb.control.traffic.models import (
     TRAFFIC,
     CountryShare,
     FailingService,

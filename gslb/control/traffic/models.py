@@ -22,7 +22,7 @@ from gslb.common.report_fields import (
     UnixSeconds,
     declare_field,
 )
-from gslb.control.problems.traffic.latency import BUCKETS, is_histogram
+from gslb.control.traffic.latency import BUCKETS, is_histogram
 from gslb.model import SpilloverCause
 from gslb.model.keys import FromText, doc
 

@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 
 from gslb.common.metrics import SECONDS, TIMES
 from gslb.common.telemetry import Counters
-from gslb.control.problems.traffic.latency import percentile
-from gslb.control.problems.traffic.summary import (
+from gslb.control.traffic.latency import percentile
+from gslb.control.traffic.summary import (
     PoolSample,
     TrafficSample,
     summary,

@@ -1,7 +1,7 @@
 """What control derives from the workers' counters of requests."""
 
 from gslb.common.telemetry import Counters
-from gslb.control.balancing.servers.traffic import Traffic
+from gslb.control.traffic.sampler import Traffic
 
 
 def test_clients_that_leave_before_a_response_change_no_rate(new_node):
