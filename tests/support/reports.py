@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from gslb.common.json_documents import to_json
-from gslb.control.status.server_table import ServerRow
+from gslb.control.traffic.server_table import ServerRow
 from gslb.edge.dns.updates.records import DynamicRecord
 
 Path = tuple[str | int, ...]

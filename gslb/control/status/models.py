@@ -18,7 +18,7 @@ from gslb.common.report_fields import (
     declare_field,
 )
 from gslb.control.status.client_map import LOCATIONS_MAX
-from gslb.control.status.server_table import ServerRows
+from gslb.control.traffic.server_table import ServerRows
 from gslb.health.overrides import OVERRIDES_MAX, TARGET_MAX
 from gslb.model.regions import REGIONS_MAX
 from gslb.steering.hashing import is_unit

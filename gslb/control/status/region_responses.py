@@ -6,34 +6,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Annotated
 
+from gslb.control.traffic.server_table import RegionServer
 from gslb.health.evidence import RegionEvidence
 from gslb.model.keys import doc
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RegionServer:
-    """A server, as all nodes of its region report it. Rates and times cover the last minute."""
-
-    region: str
-    pool: str
-    server: str
-    address: str
-    state: Annotated[str, doc("up, unknown, draining, down, inactive or unused")]
-    reason: Annotated[str, doc("the reason for the state")]
-    check_age_s: Annotated[float | None, doc("the time since its last health check")]
-    since_s: Annotated[float | None, doc("how long it has been in this state")]
-    weight: float
-    active_requests: int
-    requests_per_s: float
-    error_rate: Annotated[
-        float | None, doc("the share of responses with a 5xx status, plus `no_response_share`")
-    ]
-    no_response_share: Annotated[
-        float | None, doc("the share of attempts without a complete response")
-    ]
-    average_s: Annotated[float | None, doc("the mean response time")]
-    p95_s: Annotated[float | None, doc("the highest p95 of the response time at any node")]
-    node_states: Annotated[Mapping[str, str], doc("its state at up to 16 nodes, if they disagree")]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

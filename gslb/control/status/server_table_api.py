@@ -27,9 +27,10 @@ from gslb.control.status.models import SERVER_TABLE, WANTED_TABLES
 from gslb.control.status.region_responses import (
     ClusterServers,
     RegionDetails,
-    RegionServer,
 )
-from gslb.control.status.server_table import (
+from gslb.control.traffic.latency import percentile
+from gslb.control.traffic.server_table import (
+    RegionServer,
     ServerRow,
     ServerRows,
     merge,
@@ -37,7 +38,6 @@ from gslb.control.status.server_table import (
     search,
     table_of,
 )
-from gslb.control.traffic.latency import percentile
 from gslb.errors import ChangeRefused
 from gslb.model import OverrideTarget, ServerKey
 from gslb.model.server_address import server_address

@@ -14,8 +14,8 @@ from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.health.server_monitor import ServerMonitor
 from gslb.control.status import server_table_api as server_tables
 from gslb.control.status.models import SERVER_TABLE
-from gslb.control.status.server_table import ROWS_MAX, ServerRow, table_of
 from gslb.control.status.server_table_api import OLD_S, ServerTables
+from gslb.control.traffic.server_table import ROWS_MAX, ServerRow, table_of
 from gslb.model import Server
 from tests.support.manual_clock import ManualClock
 from tests.support.members import hear

@@ -3,7 +3,7 @@ import json
 import pytest
 
 from gslb.control.status.models import SERVER_TABLE
-from gslb.control.status.server_table import (
+from gslb.control.traffic.server_table import (
     NODE_STATES_MAX,
     ROWS_MAX,
     ServerRow,

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
 from itertools import islice
 from typing import Annotated, NamedTuple
 
 from gslb.common.report_fields import Count, Displayed, Entries, Quantity, Row
-from gslb.control.status.region_responses import RegionServer
+from gslb.model.keys import doc
 
 ROWS_MAX = 1000  # for each region; unhealthy servers come first
 NODE_STATES_MAX = 16  # the nodes that are listed if they disagree about a server
@@ -46,6 +47,32 @@ class ServerRow(NamedTuple):
     no_response_share: Quantity | None
     average_s: Quantity | None
     p95_s: Quantity | None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RegionServer:
+    """A server, as all nodes of its region report it. Rates and times cover the last minute."""
+
+    region: str
+    pool: str
+    server: str
+    address: str
+    state: Annotated[str, doc("up, unknown, draining, down, inactive or unused")]
+    reason: Annotated[str, doc("the reason for the state")]
+    check_age_s: Annotated[float | None, doc("the time since its last health check")]
+    since_s: Annotated[float | None, doc("how long it has been in this state")]
+    weight: float
+    active_requests: int
+    requests_per_s: float
+    error_rate: Annotated[
+        float | None, doc("the share of responses with a 5xx status, plus `no_response_share`")
+    ]
+    no_response_share: Annotated[
+        float | None, doc("the share of attempts without a complete response")
+    ]
+    average_s: Annotated[float | None, doc("the mean response time")]
+    p95_s: Annotated[float | None, doc("the highest p95 of the response time at any node")]
+    node_states: Annotated[Mapping[str, str], doc("its state at up to 16 nodes, if they disagree")]
 
 
 class ServerRows(NamedTuple):
