@@ -8,7 +8,7 @@ together, when the node starts.
 from __future__ import annotations
 
 from array import array
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from gslb.common.telemetry import MICROSECONDS, SERVER_CELLS, SERVER_TIMES, Cells, summed
@@ -164,6 +164,17 @@ class PoolCounters:
             column(self.took_us, newer.took_us),
             column(self.client_errors, newer.client_errors),
         )
+
+    def since(self, older: PoolCounters) -> Iterator[tuple[str, ServerStats]]:
+        """Yield each server that has finished requests since a snapshot, and their counts."""
+        old = older.aligned(self)
+        for index, server in enumerate(self.servers):
+            answers = self.answers[index] - old.answers[index]
+            lost = self.lost[index] - old.lost[index]
+            if answers + lost > 0:
+                errors = self.errors[index] - old.errors[index]
+                took_s = (self.took_us[index] - old.took_us[index]) / MICROSECONDS
+                yield server, ServerStats(answers=answers, errors=errors, lost=lost, seconds=took_s)
 
 
 def pool_counters(rows: Sequence[Cells], firsts: Mapping[str, int]) -> PoolCounters:

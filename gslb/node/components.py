@@ -75,6 +75,7 @@ from gslb.control.status.history.client_move_events import ClientMoves
 from gslb.control.status.history.component import History
 from gslb.control.status.query_rate import QueryRate
 from gslb.control.status.server_table_api import ServerTables
+from gslb.control.traffic.sampler import TrafficSampler
 from gslb.health.probing.prober import Prober
 from gslb.model import ServerKey, ZoneUpdates
 from gslb.node.first_checks import FirstChecks
@@ -121,6 +122,9 @@ class Components:
         self.store = ReportSync(context, self.plans, self.all)
         self.members = self.store.members
         self.dnssec_keys = DnssecKeys(context, self.plans, self.members)
+        self._traffic: TrafficSampler | None = None
+        if context.role == "region":
+            self._traffic = TrafficSampler(context.scoreboard, self.plans)
         self._build_node_monitors()
         self._build_monitors(restarts)
         self._build_operations()
@@ -154,7 +158,8 @@ class Components:
             self.workers,
             self._host,
             NodeMonitor(context, plans, self._host, self.members, self.store.watchers),
-            self._traffic,
+            *([self._traffic] if self._traffic else []),
+            self._traffic_monitor,
             self._problems,
             self._alerts,
             StateFiles(context),
@@ -281,7 +286,7 @@ class Components:
         self._probes = [monitor.probes for monitor in monitors]
 
     def _server_stats(self, key: ServerKey) -> ServerStats:
-        return NOTHING if self._registry is None else self._registry.traffic.of(key)
+        return NOTHING if self._traffic is None else self._traffic.of(key)
 
     def _build_operations(self) -> None:
         """Build the components for overrides, reloads, certificates, zones and servers."""
@@ -340,10 +345,12 @@ class Components:
         self._discovery: ServerDiscovery | None = None
         self._registry: ServerRegistry | None = None
         self._scaler: Autoscaler | None = None
-        if context.role == "region":
+        if self._traffic is not None:
             self._discovery = ServerDiscovery(context, plans)
-            self._registry = ServerRegistry(context, plans, publisher, self.servers)
-            views = PoolViews(plans, publisher, self._registry, self.overrides.servers)
+            self._registry = ServerRegistry(context, plans, publisher, self.servers, self._traffic)
+            views = PoolViews(
+                plans, publisher, self._registry, self._traffic, self.overrides.servers
+            )
             self._scaler = Autoscaler(context, self._registry, views, members)
 
     def _zone_updates(self) -> Mapping[str, ZoneUpdates]:
@@ -357,13 +364,8 @@ class Components:
         members = self.members
         registry = self._registry
 
-        self._traffic = TrafficMonitor(
-            context,
-            plans,
-            publisher,
-            self.spillover.passive_health,
-            measure=registry.traffic.recent if registry else None,
-            summarize=registry.summary if registry else None,
+        self._traffic_monitor = TrafficMonitor(
+            context, plans, publisher, self.spillover.passive_health, self._traffic
         )
         self._problems = ProblemList(
             context,
@@ -392,7 +394,13 @@ class Components:
         self._alerts.known_impact = self._cluster.known_impact
         self._client_map = ClientMap(context, plans, publisher, members, self.leaders.known)
         self._server_tables = ServerTables(
-            context, plans, self.regions, registry, members, self._cluster.is_reporting
+            context,
+            plans,
+            self.regions,
+            registry,
+            self._traffic,
+            members,
+            self._cluster.is_reporting,
         )
 
         self._drain_costs = DrainCosts(plans, publisher)

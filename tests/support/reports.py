@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Sequence
+from dataclasses import astuple
 from typing import Any
 
 from gslb.common.json_documents import to_json
@@ -175,7 +176,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
         "queries_per_s": 12.5,
         "clients": [[0x510245, 40]],
         "wanted_tables": [regions[0]],
-        "server_table": [1, [list(server)], {"web": 1}],
+        "server_table": [1, [list(astuple(server))], {"web": 1}],
         "scaling": {
             "web": {
                 "load": [2.0, 30.0],

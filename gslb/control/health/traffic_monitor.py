@@ -6,10 +6,9 @@ What is said about clients comes from their outcomes, by which steering decides,
 
 from __future__ import annotations
 
-import asyncio
 import time
 from collections import Counter, deque
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cache, partial
 from operator import sub
@@ -18,7 +17,6 @@ from gslb.balancer.availability import eligible, of_pool
 from gslb.balancer.failed_requests import NEARLY_ALL, FailedRequest, common_path
 from gslb.balancer.passive_health import MEASURED_S, PassiveHealth, summed_by
 from gslb.balancer.routing.pool_services import services_of_pools
-from gslb.balancer.server_stats import PoolCounters
 from gslb.control.health.problems.overload import LoadStep, PoolOverload
 from gslb.control.health.problems.pools import (
     current_failures,
@@ -46,8 +44,8 @@ from gslb.control.traffic.models import (
     ServersInUse,
     ServiceRate,
     TrafficReport,
-    TrafficSummary,
 )
+from gslb.control.traffic.sampler import SAMPLE_INTERVAL_S, TrafficSampler
 from gslb.control.traffic.summary import (
     PoolSample,
     TrafficSample,
@@ -64,7 +62,8 @@ from gslb.runtime.context import NodeContext
 from gslb.runtime.messages import FailedRequests
 from gslb.runtime.publisher import Publisher
 
-COMPARE_S = 10.0  # the interval between two comparisons
+SAMPLES_PER_COMPARISON = 2
+COMPARE_S = SAMPLES_PER_COMPARISON * SAMPLE_INTERVAL_S
 # Servers are compared over two windows, each of which consists of three steps. These are the
 # lengths of a step, in units of COMPARE_S. Servers with few requests need a window of a minute,
 # others half of that.
@@ -72,8 +71,6 @@ WINDOW_STEPS = (2, 1)
 KINDS_MAX = 10_000  # kinds of failed requests that are stored at a time
 COUNTRIES_MAX = 3
 
-# The result of `Traffic.recent`.
-RecentTraffic = tuple[TrafficSample, TrafficSample, Mapping[str, PoolCounters]]
 _CountsByGroup = dict[RequestGroup, RequestCounts]
 
 
@@ -89,8 +86,7 @@ class TrafficMonitor(Component):
         plans: Plans,
         publisher: Publisher,
         passive_health: PassiveHealth,
-        measure: Callable[[], RecentTraffic] | None,
-        summarize: Callable[[float], TrafficSummary] | None = None,
+        traffic: TrafficSampler | None,
     ) -> None:
         """Create the monitor.
 
@@ -99,16 +95,13 @@ class TrafficMonitor(Component):
             plans: Provides the current Plan.
             publisher: Provides the current Status, and the workers' reports of failed requests.
             passive_health: What the clients of the node have got.
-            measure: Returns the recent counters (`Traffic.recent`); None at an edge.
-            summarize: Returns the traffic summary (`ServerRegistry.summary`); None at an edge.
+            traffic: Provides the samples; None at an edge.
         """
         self._context = context
         self._plans = plans
         self._publisher = publisher
         self._passive_health = passive_health
-        self._recent_traffic = measure
-        self._summarize = summarize
-        self._samples = deque[Mapping[str, PoolCounters]](maxlen=3 * max(WINDOW_STEPS) + 1)
+        self._traffic = traffic
         # The time of the worker's message, the kind of request, and the count.
         self._failures = deque[tuple[float, FailedRequest, int]](maxlen=KINDS_MAX)
         self._faults: dict[tuple[str, str], ServerFault] = {}
@@ -118,7 +111,6 @@ class TrafficMonitor(Component):
         self._errors_since: dict[str, dict[ServicePool, int]] = {}
         self._services: Mapping[str, str] = {}  # by pool
         self._report: TrafficReport | None = None
-        self._last_sample: TrafficSample | None = None  # the start of the next rates
         publisher.on(FailedRequests, self._receive_failures)
 
     def configure(self, plan: Plan) -> None:
@@ -130,29 +122,23 @@ class TrafficMonitor(Component):
         self._failures.extend((now, request, count) for request, count in message.counts)
 
     async def run(self) -> None:
-        while self._recent_traffic is not None:
-            self.compare(*self._recent_traffic(), time.monotonic())
-            await asyncio.sleep(COMPARE_S)
+        while self._traffic is not None:
+            newest_first = list(self._traffic.samples)[::-SAMPLES_PER_COMPARISON]
+            self.compare(newest_first[::-1], time.monotonic())
+            await self._traffic.wait(SAMPLES_PER_COMPARISON)
 
     # Servers
 
-    def compare(
-        self,
-        old: TrafficSample,
-        new: TrafficSample,
-        servers: Mapping[str, PoolCounters],
-        now: float,
-    ) -> None:
-        """Compare all servers, given the result of `Traffic.recent`."""
+    def compare(self, samples: Sequence[TrafficSample], now: float) -> None:
+        """Compare all servers, given samples of the last minute that are COMPARE_S apart."""
         balancer = self._plans.plan.balancer
         assert balancer is not None
-        self._samples.append(servers)
         while self._failures and self._failures[0][0] < now - 3 * max(WINDOW_STEPS) * COMPARE_S:
             self._failures.popleft()
         current: dict[tuple[str, str], ServerFault] = {}
         for step in WINDOW_STEPS:
-            if len(self._samples) > 3 * step:
-                for fault in self._find_faults(step, old, new, now):
+            if len(samples) > 3 * step:
+                for fault in self._find_faults(step, samples, now):
                     current[fault.kind, fault.server] = fault
         # A server with an open breaker keeps its fault: it gets no requests to show its recovery.
         not_closed = {
@@ -163,13 +149,13 @@ class TrafficMonitor(Component):
         retained = {key: fault for key, fault in self._faults.items() if fault.server in not_closed}
         self._faults = retained | current
         self._problems = list(problems_of(balancer.region, self._faults.values()))
-        self._problems += self._find_overloads(now)
-        self._report = self._build_report(old, new, now)
+        self._problems += self._find_overloads(samples, now)
+        self._report = self._build_report(samples, now)
 
-    def _find_overloads(self, now: float) -> Iterator[Problem]:
+    def _find_overloads(self, samples: Sequence[TrafficSample], now: float) -> Iterator[Problem]:
         previous = self._overloads
         self._overloads = {}
-        for name, load in self._pool_loads(now):
+        for name, load in self._pool_loads(samples, now):
             if name not in previous and not load.is_saturated:
                 continue
             overload = previous.get(name) or PoolOverload(load)
@@ -179,14 +165,16 @@ class TrafficMonitor(Component):
             if problem := overload.problem(self._context.region, name):
                 yield problem
 
-    def _pool_loads(self, now: float) -> Iterator[tuple[str, LoadStep]]:
+    def _pool_loads(
+        self, samples: Sequence[TrafficSample], now: float
+    ) -> Iterator[tuple[str, LoadStep]]:
         """Yield the last step of each HTTP pool that has recent requests."""
         balancer = self._plans.plan.balancer
         assert balancer is not None
         status = self._publisher.status
         http_pools = balancer.pools.keys() - balancer.tcp_pools
         for name, counts in self._passive_health.delivered_by_pool(now - COMPARE_S).items():
-            counters = [sample[name] for sample in self._samples if name in sample]
+            counters = [sample.servers[name] for sample in samples if name in sample.servers]
             if name not in http_pools or len(counters) <= 1:
                 continue
             states = of_pool(name, status.servers)
@@ -202,11 +190,12 @@ class TrafficMonitor(Component):
             yield name, load
 
     def _find_faults(
-        self, step: int, old: TrafficSample, new: TrafficSample, now: float
+        self, step: int, samples: Sequence[TrafficSample], now: float
     ) -> Iterator[ServerFault]:
         """Yield the faults of servers in a window of `3 * step` sampling intervals."""
         balancer = self._plans.plan.balancer
-        samples = [self._samples[-1 - step * thirds_ago] for thirds_ago in (3, 2, 1, 0)]
+        old, new = samples[0], samples[-1]
+        marks = [samples[-1 - step * thirds_ago].servers for thirds_ago in (3, 2, 1, 0)]
         assert balancer is not None
         unused: dict[str, set[str]] = {}
         for key, state in self._publisher.status.servers.items():
@@ -220,8 +209,8 @@ class TrafficMonitor(Component):
                 third = 2 - int((now - at) / third_s)
                 failures.setdefault(request.pool, []).append((third, request, count))
         for name, pool in balancer.pools.items():
-            counters = [sample[name] for sample in samples if name in sample]
-            if len(counters) < len(samples) or counters[0].answers == counters[-1].answers:
+            counters = [mark[name] for mark in marks if name in mark]
+            if len(counters) < len(marks) or counters[0].answers == counters[-1].answers:
                 continue
             window = PoolWindow(counters, unused.get(name, ()))
             idle = PoolSample()
@@ -233,19 +222,22 @@ class TrafficMonitor(Component):
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         yield from self._problems
-        if self._summarize is not None:
+        if self._traffic is not None:
             region = self._context.region
             passive_health = self._passive_health
             rules = snapshot.rules
             yield from failing_pools(
                 region, passive_health, snapshot.now, rules, self.common_source, self.shared_fault
             )
-            yield from slow_pools(region, self._summarize, passive_health, snapshot.now, rules)
+            yield from slow_pools(
+                region, self._traffic.summary, passive_health, snapshot.now, rules
+            )
 
     # Services
 
-    def _build_report(self, old: TrafficSample, new: TrafficSample, now: float) -> TrafficReport:
+    def _build_report(self, samples: Sequence[TrafficSample], now: float) -> TrafficReport:
         """Return the traffic summary that `report` sends to the other nodes."""
+        old, new = samples[0], samples[-1]
         window_s = max(new.at - old.at, COMPARE_S)
         delivered = cache(lambda last_s: self._passive_health.delivered(now - last_s))
         failing = current_failures(delivered, window_s, COMPARE_S)
@@ -264,8 +256,7 @@ class TrafficMonitor(Component):
             if has_new_client_errors(client_errors, requests, usual_share):
                 rejecting[ServicePool("", name)] = client_errors, requests, window_s
 
-        last = self._last_sample or old
-        self._last_sample = new
+        last = samples[-2] if len(samples) > 1 else old
         total = RequestCounts.sum(recent.values())
         by_group = self._passive_health.counts(now - MEASURED_S)
         return TrafficReport(

@@ -8,17 +8,15 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections import deque
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
 from functools import partial
-from itertools import accumulate
 from typing import TypeVar
 
 from gslb.admin.handlers import Operations
 from gslb.admin.request_schema import ClusterServersQuery
-from gslb.balancer.server_stats import PoolCounters
+from gslb.balancer.server_stats import NOTHING
 from gslb.common.tasks import keep_running
-from gslb.common.telemetry import MICROSECONDS, SERVER_TIMES, Cells
 from gslb.control.balancing.servers.component import ServerRegistry
 from gslb.control.cluster.members import Members
 from gslb.control.health.region_monitor import RegionMonitor
@@ -28,7 +26,7 @@ from gslb.control.status.region_responses import (
     ClusterServers,
     RegionDetails,
 )
-from gslb.control.traffic.latency import percentile
+from gslb.control.traffic.sampler import TrafficSampler
 from gslb.control.traffic.server_table import (
     RegionServer,
     ServerRow,
@@ -38,6 +36,7 @@ from gslb.control.traffic.server_table import (
     search,
     table_of,
 )
+from gslb.control.traffic.summary import server_changes
 from gslb.errors import ChangeRefused
 from gslb.model import OverrideTarget, ServerKey
 from gslb.model.server_address import server_address
@@ -53,9 +52,6 @@ ROWS_PER_TURN = 100  # rows that are built in one iteration of the event loop
 WAIT_S = 3.0  # how long the first request waits for the region's nodes
 POLL_S = 0.1
 OLD_S = 10.0  # an older table isn't reused
-WINDOW_S = 60.0  # the time over which rates are calculated
-STEP_S = 5.0  # the interval between two samples of the servers' counters
-COPY_S = 30.0  # the interval between two copies of all counters, for the p95
 
 T = TypeVar("T")
 
@@ -65,6 +61,7 @@ class ServerTables(Component):
 
     Args:
         registry: The servers of this node's region, or None at an edge.
+        traffic: Their traffic, or None at an edge.
         is_reporting: Returns whether any node of a region is reporting.
     """
 
@@ -74,6 +71,7 @@ class ServerTables(Component):
         plans: Plans,
         regions: RegionMonitor,
         registry: ServerRegistry | None,
+        traffic: TrafficSampler | None,
         members: Members,
         is_reporting: Callable[[str], bool],
     ) -> None:
@@ -81,41 +79,31 @@ class ServerTables(Component):
         self._plans = plans
         self._regions = regions
         self._registry = registry
+        self._traffic = traffic
         self._members = members
         self._is_reporting = is_reporting
         # By region: the tables that were shown last.
         self._listed: dict[str, Mapping[str, ServerRows]] = {}
         # By region: the time of the last API request for it at this node.
         self._subscriptions: dict[str, float] = {}
-        self._samples = deque[tuple[float, Mapping[str, PoolCounters]]](
-            maxlen=int(WINDOW_S / STEP_S) + 1
-        )
-        self._copies = deque[tuple[float, Sequence[Cells]]](maxlen=2)  # of the counters
         self._check_demand = asyncio.Event()
         self._own = ServerRows(0, ())
         self._own_expires_at = 0.0
         self._build_lock = asyncio.Lock()
-        self._shared: ServerRows | None = None  # this node's table, while another node wants it
+        self._shared: object = None  # this node's table, while another node wants it
         # Only one thread runs at a time: several would take the CPU from the event loop.
         self._thread_lock = asyncio.Lock()
         members.watch(lambda _: self._check_demand.set(), WANTED_TABLES)
 
     async def run(self) -> None:
-        if self._registry is not None:
+        if self._traffic is not None:
             sharing = keep_running("sharing the table of servers", self._share)
             try:
-                await self._sample_counters()
+                while True:
+                    self._check_demand.set()  # a member may return with the same values
+                    await self._traffic.wait()
             finally:
                 sharing.cancel()
-
-    async def _sample_counters(self) -> None:
-        while self._registry is not None:
-            if not self._samples or time.monotonic() - self._samples[-1][0] >= STEP_S:
-                self._samples.append((time.monotonic(), self._registry.traffic.servers()))
-            if not self._copies or time.monotonic() - self._copies[-1][0] >= COPY_S:
-                self._copies.append((time.monotonic(), self._registry.traffic.copy()))
-            self._check_demand.set()  # a member may return from a silence with the same values
-            await asyncio.sleep(STEP_S)
 
     # Reports
 
@@ -141,10 +129,11 @@ class ServerTables(Component):
             try:
                 while self._is_wanted():
                     is_first = not self._shared
-                    self._shared = await self._own_table()
+                    table = await self._own_table()
+                    self._shared = table.to_payload()
                     if is_first:
                         self._members.own_changed.send()
-                    await asyncio.sleep(max(RENEW_S, len(self._shared.rows) / ROWS_PER_S))
+                    await asyncio.sleep(max(RENEW_S, len(table.rows) / ROWS_PER_S))
             finally:
                 self._shared = None
                 self._check_demand.clear()
@@ -157,12 +146,11 @@ class ServerTables(Component):
 
     def _rows(self, now: float) -> Iterator[ServerRow]:
         assert self._registry is not None
-        latest = self._registry.traffic.servers()
-        since, before = self._samples[0] if self._samples else (now, latest)
-        rates = dict(_rates(before, latest, max(now - since, 1.0)))
+        assert self._traffic is not None
+        oldest = self._traffic.samples[0]
+        changes = server_changes(oldest, self._traffic.measure())
         for server in self._registry.servers():
-            key = ServerKey(server.pool, server.server_id)
-            yield ServerRow(
+            row = ServerRow(
                 server.pool,
                 server.server_id,
                 server_address(server.host, server.port),
@@ -172,9 +160,9 @@ class ServerTables(Component):
                 server.since_s,
                 server.weight,
                 server.active_connections,
-                *rates.get(key, (0.0, None, None, None)),
-                None,
             )
+            change = changes.get(ServerKey(row.pool, row.server), NOTHING)
+            yield row.with_traffic(change, max(now - oldest.at, 1.0))
 
     async def _own_table(self) -> ServerRows:
         """Return a recent table of this node's servers.
@@ -190,21 +178,15 @@ class ServerTables(Component):
             return self._own
 
     async def _build_table(self, now: float) -> ServerRows:
-        """Build this node's table. Each row has the p95 of the last 30 to 60 seconds."""
-        assert self._registry is not None
-        traffic = self._registry.traffic
+        """Build this node's table. The p95 is costly, so only the rows that fit get one."""
         table = table_of(await _in_turns(self._rows(now)))
-        before = self._copies[0][1] if self._copies else traffic.copy()
+        return table._replace(rows=await _in_turns(map(self._with_p95, table.rows)))
 
-        def p95_s(row: ServerRow) -> float | None:
-            if row.average_s is None:
-                return None
-            times = traffic.response_times(ServerKey(row.pool, row.server), before)
-            return percentile(list(accumulate(times)), 0.95, SERVER_TIMES) if times else None
-
-        return table._replace(
-            rows=await _in_turns(row._replace(p95_s=p95_s(row)) for row in table.rows)
-        )
+    def _with_p95(self, row: ServerRow) -> ServerRow:
+        assert self._traffic is not None
+        if row.average_s is None:
+            return row
+        return replace(row, p95_s=self._traffic.p95_s(ServerKey(row.pool, row.server)))
 
     # Endpoints
 
@@ -337,31 +319,3 @@ async def _in_turns(rows: Iterator[ServerRow]) -> tuple[ServerRow, ...]:
 def _total(tables: Mapping[str, ServerRows]) -> int:
     """Return the number of servers in a region. Its nodes have the same servers."""
     return max((table.total for table in tables.values()), default=0)
-
-
-def _rates(
-    before: Mapping[str, PoolCounters], latest: Mapping[str, PoolCounters], seconds: float
-) -> Iterator[tuple[ServerKey, tuple[float, float | None, float | None, float | None]]]:
-    """Calculate the traffic of each server between two samples.
-
-    Yields:
-        The server, and `(requests_per_s, error_rate, no_response_share, average_s)`.
-    """
-    for pool, new in latest.items():
-        old = before[pool].aligned(new) if pool in before else new
-        columns = (
-            zip(getattr(new, name), getattr(old, name), strict=True)
-            for name in ("answers", "errors", "lost", "took_us")
-        )
-        for server, changes in zip(new.servers, zip(*columns, strict=True), strict=True):
-            answers, errors, lost, took_us = (current - previous for current, previous in changes)
-            total = answers + lost
-            yield (
-                ServerKey(pool, server),
-                (
-                    round(total / seconds, 3),
-                    (errors + lost) / total if total else None,
-                    lost / total if total else None,
-                    took_us / answers / MICROSECONDS if answers else None,
-                ),
-            )

@@ -1,42 +1,47 @@
-"""Reads a region's traffic from the workers' counters, for each server and each pool.
+"""Samples the workers' counters, for everything in control that needs the rate of requests.
 
-The registry (component.py) serves the results. The calculations are in
-balancer/server_stats.py and control/traffic/summary.py.
+Counters only grow, so a rate is the difference of two samples. If web-1 had answered 1,000 requests
+a minute ago, and 1,600 now, the status shows 10 a second. Scaling compares the last two samples
+instead, and the alerts every second one.
 """
 
 from __future__ import annotations
 
+import asyncio
 import math
 import time
 from array import array
 from collections import deque
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from itertools import accumulate
 
 from gslb.balancer.server_stats import (
     NOTHING,
-    PoolCounters,
     ServerStats,
     pool_counters,
     response_times,
     stats_of,
 )
 from gslb.common.metrics import CLIENT_CLOSED, TCP_RESULTS, TIMES
-from gslb.common.telemetry import SERVER_CELLS, Cells, summed
+from gslb.common.telemetry import SERVER_CELLS, SERVER_TIMES, Cells, summed
 from gslb.config.compile.region_failover import POOL as FAILOVER_POOL
 from gslb.control.plans.component import Plans
+from gslb.control.traffic.latency import percentile
 from gslb.control.traffic.models import TrafficSummary
 from gslb.control.traffic.summary import (
-    WINDOW_S,
     PoolSample,
     TrafficSample,
     summary,
 )
 from gslb.model import Plan, ServerKey
+from gslb.runtime.component import Component
 from gslb.runtime.shared_memory import Scoreboard
 
 SAMPLE_INTERVAL_S = 5.0
-SAMPLES_MAX = 16  # a little more than WINDOW_S / SAMPLE_INTERVAL_S
+SAMPLES_MAX = 13  # the first and the last are a minute apart
+# A copy of the cells of 3,000 servers takes a megabyte for each worker, so the window has only two.
+SAMPLES_PER_COPY = 7
 # The metrics that count a pool's requests, each with the results that are failures.
 _FAILURE_RESULTS_BY_METRIC = {
     "gslb_http_requests_total": ("5xx",),
@@ -63,95 +68,116 @@ class PoolCells:
     times: list[int] = field(default_factory=list)
 
 
-class Traffic:
+class TrafficSampler(Component):
     """Reads the request counters that the workers of a region node keep in shared memory.
 
-    `of` and `servers` return totals since the node started. For rates, the registry calls `sample`
-    regularly, and `summary` and `recent` compare the samples of the last WINDOW_S.
+    Attributes:
+        samples: Those of the last minute, oldest first. The first is taken with the first Plan.
     """
 
     def __init__(self, scoreboard: Scoreboard, plans: Plans) -> None:
         self._scoreboard = scoreboard
         self._plans = plans
-        self._samples: deque[TrafficSample] = deque(maxlen=SAMPLES_MAX)
+        self.samples: deque[TrafficSample] = deque(maxlen=SAMPLES_MAX)
         self._plan: Plan | None = None  # the Plan to which the following cells belong
         self._pool_cells: dict[str, PoolCells] = {}
         self._removed_pool_cells: list[int] = []
+        self._sampled = asyncio.Event()
+        self._sample_count = 0
+
+    def configure(self, plan: Plan) -> None:
+        if not self.samples:
+            self._sample()
+
+    async def run(self) -> None:
+        while True:
+            await asyncio.sleep(SAMPLE_INTERVAL_S)
+            self._sample()
+
+    async def wait(self, samples: int = 1) -> None:
+        """Wait for this many new samples."""
+        for _ in range(samples):
+            await self._sampled.wait()
+
+    # Readers
 
     def of(self, key: ServerKey) -> ServerStats:
         """Return the counters of one server since the node started."""
         first_cell = self._plans.series.servers.get(str(key))
         return NOTHING if first_cell is None else stats_of(self._scoreboard.counters, first_cell)
 
-    def servers(self) -> dict[str, PoolCounters]:
-        """Return the counters of all servers in the Plan, by pool."""
-        pools: dict[str, dict[str, int]] = {}
-        for key, first_cell in self._plans.series.servers.items():
-            pool, server = ServerKey.parse(key)
-            pools.setdefault(pool, {})[server] = first_cell
-        rows = [row.cells for row in self._scoreboard.workers]
-        return {pool: pool_counters(rows, first_cells) for pool, first_cells in pools.items()}
+    def last_step(self) -> tuple[TrafficSample, TrafficSample]:
+        """Return the last two samples. Until there are two, the second is the current counters."""
+        if len(self.samples) == 1:
+            return self.samples[0], self.measure()
+        return self.samples[-2], self.samples[-1]
 
-    def copy(self) -> Sequence[Cells]:
-        """Return a snapshot of all servers' counters, for `response_times`."""
-        end = max(self._plans.series.servers.values(), default=0) + SERVER_CELLS
-        return [memoryview(row.cells[:end].tobytes()).cast("q") for row in self._scoreboard.workers]
+    def summary(
+        self, within_s: float = math.inf, active: Mapping[str, int] | None = None
+    ) -> TrafficSummary:
+        """Summarize the last minute, or only its samples of the last `within_s`.
 
-    def response_times(self, key: ServerKey, before: Sequence[Cells]) -> list[int]:
-        """Return the histogram of a server's response times since a snapshot.
-
-        Args:
-            key: The server.
-            before: An earlier result of `copy`.
-
-        Returns:
-            A count for each of SERVER_TIMES, and one for slower responses. The list is empty if
-            the server is newer than the snapshot.
+        `active` is the number of servers in use, by pool.
         """
+        now = time.monotonic()
+        recent = (sample for sample in self.samples if now - sample.at <= within_s)
+        return summary(next(recent, self.samples[-1]), self._measure_pools(now), active or {})
+
+    def p95_s(self, key: ServerKey) -> float | None:
+        """Return the p95 of a server's response times in the last 30 to 65 seconds."""
+        before = next(sample.cells for sample in self.samples if sample.cells is not None)
         first_cell = self._plans.series.servers.get(str(key))
         if first_cell is None or first_cell + SERVER_CELLS > len(before[0]):
-            return []  # a new server
+            return None  # a new server
         rows = [row.cells for row in self._scoreboard.workers]
         changes = zip(
             response_times(rows, first_cell), response_times(before, first_cell), strict=True
         )
         # A difference can be negative if the cells belonged to another server before.
-        return [max(0, count - old) for count, old in changes]
+        counts = (max(0, count - old) for count, old in changes)
+        return percentile(list(accumulate(counts)), 0.95, SERVER_TIMES)
 
-    # The window
+    def gauge(self, put: Callable[..., None]) -> None:
+        for key in self._plans.servers():
+            stats = self.of(key)
+            labels = {"pool": key.pool, "server": key.server}
+            put("gslb_server_active_requests", stats.active, **labels)
+            put("gslb_server_requests_total", stats.total, **labels)
+            put("gslb_server_failed_total", stats.failed, **labels)
+            put("gslb_server_response_seconds_total", stats.seconds, **labels)
 
-    def sample(self) -> None:
-        """Sample the counters of all pools, at most once in SAMPLE_INTERVAL_S."""
-        now = time.monotonic()
-        samples = self._samples
-        if samples and now < samples[-1].at + SAMPLE_INTERVAL_S:
-            return
-        while len(samples) > 1 and samples[1].at <= now - WINDOW_S:
-            samples.popleft()
-        samples.append(self.measure(now))
+    # Shared memory
 
-    def recent(self) -> tuple[TrafficSample, TrafficSample, dict[str, PoolCounters]]:
-        """Return the first and the last sample of the window, and the result of `servers`."""
-        self.sample()
-        return self._samples[0], self._samples[-1], self.servers()
+    def _sample(self) -> None:
+        sample = self.measure()
+        if self._sample_count % SAMPLES_PER_COPY == 0:
+            sample = replace(sample, cells=self._copy_cells())
+        self._sample_count += 1
+        self.samples.append(sample)
+        self._sampled.set()
+        self._sampled.clear()
 
-    def summary(self, active: Mapping[str, int], within_s: float = math.inf) -> TrafficSummary:
-        """Summarize the last WINDOW_S, or only its samples of the last `within_s`.
+    def _copy_cells(self) -> Sequence[Cells]:
+        end = max(self._plans.series.servers.values(), default=0) + SERVER_CELLS
+        return [memoryview(row.cells[:end].tobytes()).cast("q") for row in self._scoreboard.workers]
 
-        `active` is the number of servers in use, by pool.
-        """
-        self.sample()
-        now = time.monotonic()
-        recent = (sample for sample in self._samples if now - sample.at <= within_s)
-        return summary(next(recent, self._samples[-1]), self.measure(now), active)
+    def measure(self) -> TrafficSample:
+        """Return the current counters of all pools and servers."""
+        pools: dict[str, dict[str, int]] = {}
+        for key, first_cell in self._plans.series.servers.items():
+            pool, server = ServerKey.parse(key)
+            pools.setdefault(pool, {})[server] = first_cell
+        rows = [row.cells for row in self._scoreboard.workers]
+        servers = {pool: pool_counters(rows, first_cells) for pool, first_cells in pools.items()}
+        return replace(self._measure_pools(time.monotonic()), servers=servers)
 
-    def measure(self, now: float) -> TrafficSample:
+    def _measure_pools(self, now: float) -> TrafficSample:
         """Return the counters of every pool, summed over the workers."""
         if self._plan is not self._plans.plan:
             self._plan = self._plans.plan
             self._find_cells()
         rows = self._scoreboard.counters
-        previous_pools = self._samples[-1].pools if self._samples else {}
+        previous_pools = self.samples[-1].pools if self.samples else {}
 
         def total(cells: Iterable[int]) -> int:
             return sum(row[cell] for cell in cells for row in rows)

@@ -1,13 +1,19 @@
-"""The table of a region's servers, which its nodes send so that any node can show it."""
+"""The table of a region's servers, which its nodes send so that any node can show it.
+
+A new figure is a field at the end of ServerRow. `with_traffic` computes it, and `_merged` combines
+those of several nodes.
+"""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import islice
 from typing import Annotated, NamedTuple
 
+from gslb.balancer.server_stats import ServerStats
+from gslb.common.json_documents import json_fields
 from gslb.common.report_fields import Count, Displayed, Entries, Quantity, Row
 from gslb.model.keys import doc
 
@@ -20,58 +26,51 @@ _HEALTHY_STATES = ("up", "standby")
 Cell = Annotated[str, Displayed(TEXT_MAX)]
 
 
-class ServerRow(NamedTuple):
-    """One server. Rates, shares and times cover the last minute. None means unknown.
-
-    Attributes:
-        state: A value of State, "standby" or "unused".
-        check_age_s: The age of the last health check.
-        since_s: How long the server has been in this state.
-        active_requests: The number of requests in progress.
-        error_rate: The share of responses with a 5xx status, plus `no_response_share`.
-        no_response_share: The share of attempts without a complete response. Most of them are
-            retried at another server.
-    """
+@dataclass(frozen=True, slots=True)
+class ServerRow:
+    """A server, as one node sees it. Nodes exchange the fields in this order."""
 
     pool: Cell
     server: Cell
     address: Cell
-    state: Annotated[str, Displayed(STATE_MAX)]
-    reason: Cell
-    check_age_s: Quantity | None
-    since_s: Quantity | None
+    state: Annotated[
+        str, Displayed(STATE_MAX), doc("up, standby, unknown, draining, down, inactive or unused")
+    ]
+    reason: Annotated[Cell, doc("the reason for the state")]
+    check_age_s: Annotated[Quantity | None, doc("the time since its last health check")]
+    since_s: Annotated[Quantity | None, doc("how long it has been in this state")]
     weight: Count | Quantity
     active_requests: Count
-    requests_per_s: Quantity
-    error_rate: Quantity | None
-    no_response_share: Quantity | None
-    average_s: Quantity | None
-    p95_s: Quantity | None
+    requests_per_s: Quantity = 0.0
+    error_rate: Annotated[
+        Quantity | None, doc("the share of responses with a 5xx status, plus `no_response_share`")
+    ] = None
+    no_response_share: Annotated[
+        Quantity | None, doc("the share of attempts without a complete response")
+    ] = None
+    average_s: Annotated[Quantity | None, doc("the mean response time")] = None
+    p95_s: Annotated[Quantity | None, doc("the highest p95 of the response time at any node")] = (
+        None
+    )
+
+    def with_traffic(self, change: ServerStats, window_s: float) -> ServerRow:
+        """Return this row with the figures of the requests that finished within `window_s`."""
+        if not change.total:
+            return self
+        return replace(
+            self,
+            requests_per_s=round(change.total / window_s, 3),
+            error_rate=change.failed / change.total,
+            no_response_share=change.lost / change.total,
+            average_s=change.average_s,
+        )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RegionServer:
+class RegionServer(ServerRow):
     """A server, as all nodes of its region report it. Rates and times cover the last minute."""
 
     region: str
-    pool: str
-    server: str
-    address: str
-    state: Annotated[str, doc("up, unknown, draining, down, inactive or unused")]
-    reason: Annotated[str, doc("the reason for the state")]
-    check_age_s: Annotated[float | None, doc("the time since its last health check")]
-    since_s: Annotated[float | None, doc("how long it has been in this state")]
-    weight: float
-    active_requests: int
-    requests_per_s: float
-    error_rate: Annotated[
-        float | None, doc("the share of responses with a 5xx status, plus `no_response_share`")
-    ]
-    no_response_share: Annotated[
-        float | None, doc("the share of attempts without a complete response")
-    ]
-    average_s: Annotated[float | None, doc("the mean response time")]
-    p95_s: Annotated[float | None, doc("the highest p95 of the response time at any node")]
     node_states: Annotated[Mapping[str, str], doc("its state at up to 16 nodes, if they disagree")]
 
 
@@ -87,6 +86,9 @@ class ServerRows(NamedTuple):
     total: Count
     rows: Annotated[tuple[Row[ServerRow], ...], Entries(ROWS_MAX)]
     pools: Annotated[Mapping[Cell, Count], Entries(ROWS_MAX)] = {}
+
+    def to_payload(self) -> object:
+        return self.total, [list(json_fields(row).values()) for row in self.rows], self.pools
 
 
 def table_of(rows: Iterable[ServerRow]) -> ServerRows:
@@ -159,24 +161,16 @@ def _merged(region: str, rows: Mapping[str, ServerRow]) -> RegionServer:
                 terms.append(value * row.requests_per_s)
         return sum(terms) / rate if terms and rate else None
 
-    return RegionServer(
-        region=region,
-        pool=worst.pool,
-        server=worst.server,
-        address=worst.address,
-        state=worst.state,
-        reason=worst.reason,
-        check_age_s=worst.check_age_s,
-        since_s=worst.since_s,
-        weight=worst.weight,
+    combined = replace(
+        worst,
         active_requests=sum(row.active_requests for row in rows.values()),
         requests_per_s=round(rate, 3),
         error_rate=weighted_mean("error_rate"),
         no_response_share=weighted_mean("no_response_share"),
         average_s=weighted_mean("average_s"),
         p95_s=max((row.p95_s for row in rows.values() if row.p95_s is not None), default=None),
-        node_states=_node_states(rows),
     )
+    return RegionServer(**json_fields(combined), region=region, node_states=_node_states(rows))
 
 
 def _node_states(rows: Mapping[str, ServerRow]) -> dict[str, str]:

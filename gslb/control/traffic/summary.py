@@ -1,21 +1,22 @@
 """Summarizes a region's request rate, success rate and percentiles over a sliding window.
 
-Control samples the workers' counters once a second. A summary is the difference of two samples.
+Control samples the workers' counters (sampler.py). A summary is the difference of two samples.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import accumulate
 
+from gslb.balancer.server_stats import PoolCounters, ServerStats
 from gslb.common.json_documents import json_fields
 from gslb.common.metrics import TIMES
-from gslb.common.telemetry import MICROSECONDS
+from gslb.common.telemetry import MICROSECONDS, Cells
 from gslb.control.traffic.latency import BUCKETS, Histogram, from_counts, percentile
 from gslb.control.traffic.models import RequestStatistics, TrafficSummary
+from gslb.model import ServerKey
 
-WINDOW_S = 60.0
 PERCENTILES = (("p50", 0.50), ("p95", 0.95), ("p99", 0.99))
 
 
@@ -47,11 +48,24 @@ class TrafficSample:
         at: The time of the sample, in seconds on the monotonic clock.
         removed: The requests of pools that are no longer configured. They keep the region's total
             from decreasing.
+        servers: The counters of each pool's servers.
+        cells: A copy of each worker's cells, for the histograms of servers. Few samples have it.
     """
 
     at: float
     pools: Mapping[str, PoolSample]
     removed: int = 0
+    servers: Mapping[str, PoolCounters] = field(default_factory=dict)
+    cells: Sequence[Cells] | None = None
+
+
+def server_changes(old: TrafficSample, new: TrafficSample) -> dict[ServerKey, ServerStats]:
+    """Return what each server has done between two samples. Idle servers are omitted."""
+    return {
+        ServerKey(pool, server): change
+        for pool, counters in new.servers.items()
+        for server, change in counters.since(old.servers.get(pool, counters))
+    }
 
 
 def summary(old: TrafficSample, new: TrafficSample, active: Mapping[str, int]) -> TrafficSummary:

@@ -43,6 +43,7 @@ DAY_MS = 86_400_000
 PATHS = ("/", "/cart", "/checkout", "/search", "/login")
 CLIENTS, PAUSE_S = 6, 0.1  # about 30 requests a second
 SOONER = {
+    "control.traffic.sampler.SAMPLE_INTERVAL_S": 2.0,
     "control.health.traffic_monitor.COMPARE_S": 4.0,
     "control.health.name_servers.INTERVAL_S": 3.0,
     "control.cluster.nodes.host_resources.INTERVAL_S": 3.0,

@@ -27,6 +27,7 @@ from gslb.control.health.server_monitor import ServerMonitor
 from gslb.control.health.traffic_monitor import TrafficMonitor
 from gslb.control.overrides.problems import forgotten_overrides
 from gslb.control.problems import component as problem_list
+from gslb.control.traffic.sampler import TrafficSampler
 from gslb.control.traffic.summary import PoolSample, TrafficSample, summary
 from gslb.health.overrides import Overrides
 from gslb.health.passive_checks import RequestCounts, RequestGroup, RequestSample
@@ -176,8 +177,10 @@ class RegionNode:
         self.down = {}
         context, self.plans, self.publisher = node.context, node.plans, node.publisher
         self.passive_health = PassiveHealth()
+        sampler = TrafficSampler(context.scoreboard, self.plans)
+        sampler.summary = self.summary
         self.traffic = TrafficMonitor(
-            context, self.plans, self.publisher, self.passive_health, None, self.summary
+            context, self.plans, self.publisher, self.passive_health, sampler
         )
         self.servers = ServerMonitor(self.publisher)
         self.configure(replaced=False)
@@ -312,14 +315,14 @@ class RegionNode:
             group = RequestGroup(f"{pool}.example.com", pool)
             self.passive_health.add(1, [RequestSample(group, counts, 0, ())], STEP, self.shop.now)
             self.passive_health.windows[group].expire(self.shop.now)
-        self.samples.append(TrafficSample(self.shop.now, pools))
         servers = {}
         for pool, pool_plan in self.plans.plan.balancer.pools.items():
             ids = tuple(server.id for server in pool_plan.servers)
             servers[pool] = PoolCounters(
                 ids, *zip(*(self.counts[server] for server in ids), strict=True)
             )
-        self.traffic.compare(self.samples[0], self.samples[-1], servers, self.shop.now)
+        self.samples.append(TrafficSample(self.shop.now, pools, servers=servers))
+        self.traffic.compare(self.samples, self.shop.now)
 
 
 class Shop:

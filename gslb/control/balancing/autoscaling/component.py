@@ -104,7 +104,7 @@ class Autoscaler(Component):
             self._peers = remembered_peers(self._members, self._peers, now)
             self._partition = partition(self._members, self._peers, now)
             problem = self._partition or uncertainty(self._members, self._peers, now)
-            for pool, view in self._views.measure(self._balancer, self._reconcilers, now):
+            for pool, view in self._views.measure(self._balancer, self._reconcilers):
                 with Contained(f"the scaling of pool {pool}"):
                     self._scale(pool, self._with_peers(pool, view, problem, now), now)
             # Save first. After a crash, a draining server would look like an operator's change.

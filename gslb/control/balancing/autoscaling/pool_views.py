@@ -1,15 +1,17 @@
-"""Builds the input of autoscaling: each pool's servers, and its load since the last sample."""
+"""Builds the input of autoscaling: each pool's servers, and its recent load."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
-from gslb.balancer.server_stats import ServerStats
+from gslb.balancer.server_stats import NOTHING, ServerStats
 from gslb.control.balancing.autoscaling.decisions import Load
 from gslb.control.balancing.autoscaling.models import PoolServer
 from gslb.control.balancing.autoscaling.reconciler import PoolView
 from gslb.control.balancing.servers.component import ServerRegistry
 from gslb.control.plans.component import Plans
+from gslb.control.traffic.sampler import TrafficSampler
+from gslb.control.traffic.summary import server_changes
 from gslb.model import Balancer, Pool, ServerKey, State
 from gslb.runtime.publisher import Publisher
 
@@ -17,12 +19,13 @@ from gslb.runtime.publisher import Publisher
 class PoolViews:
     """Measures the pools of one region node, for the autoscaler.
 
-    Each call of `measure` describes the pools' servers, and their load since the previous call.
+    Each call of `measure` describes the pools' servers, and their load between the last two samples.
 
     Args:
         plans: Provides the configured pools.
         publisher: Provides the current states of the servers.
-        registry: Provides the registered servers and the traffic counters.
+        registry: Provides the registered servers.
+        traffic: Provides the samples.
         forced: Returns the servers, as `pool/server id`, whose state is set by an override.
     """
 
@@ -31,29 +34,24 @@ class PoolViews:
         plans: Plans,
         publisher: Publisher,
         registry: ServerRegistry,
+        traffic: TrafficSampler,
         forced: Callable[[], Iterable[str]],
     ) -> None:
         self._plans = plans
         self._publisher = publisher
         self._registry = registry
         self._forced_servers = forced
-        self._previous_stats: dict[ServerKey, ServerStats] = {}
-        self._measured_at = 0.0
+        self._traffic = traffic
 
-    def measure(
-        self, balancer: Balancer, names: Iterable[str], now: float
-    ) -> Iterator[tuple[str, PoolView]]:
+    def measure(self, balancer: Balancer, names: Iterable[str]) -> Iterator[tuple[str, PoolView]]:
         """Measure pools, and yield the name and the view of each.
 
         Args:
             balancer: The balancer of the current Plan.
             names: The pools to measure.
-            now: The time on the monotonic clock.
         """
-        elapsed_s = now - self._measured_at
-        self._measured_at = now
-        previous_stats = self._previous_stats
-        self._previous_stats = {}
+        old, new = self._traffic.last_step()
+        changes = server_changes(old, new)
         active_counts = self._registry.active_servers()
         forced = set(self._forced_servers())
         addresses = {
@@ -70,16 +68,16 @@ class PoolViews:
         for name in names:
             pool = balancer.pools[name]
             declared = self._plans.declared_pools[name]
-            samples = []
-            for server in pool.servers:
-                if not server.draining and server.weight:
-                    key = ServerKey(name, server.id)
-                    stats = self._registry.traffic.of(key)
-                    self._previous_stats[key] = stats
-                    samples.append((stats, previous_stats.get(key, stats)))
+            in_use = [
+                self._traffic.of(ServerKey(name, server.id))
+                for server in pool.servers
+                if not server.draining and server.weight
+            ]
+            # The requests of a server that has just been drained count, too: the others now get them.
+            finished = [changes.get(ServerKey(name, server.id), NOTHING) for server in pool.servers]
             view = PoolView(
                 servers=self._pool_servers(pool, declared, forced),
-                load=_compute_load(len(samples), active_counts.get(name, 0), samples, elapsed_s),
+                load=_compute_load(in_use, active_counts.get(name, 0), finished, new.at - old.at),
                 problem=problem,
                 registered=registered.get(name, set()),
                 addresses=addresses,
@@ -107,25 +105,25 @@ class PoolViews:
                 server.port,
                 State.UP if is_forced else state,
                 draining,
-                self._registry.traffic.of(key).active,
+                self._traffic.of(key).active,
                 row.created_at if row is not None else 0.0,
             )
         return servers
 
 
 def _compute_load(
-    servers: int, active: int, samples: list[tuple[ServerStats, ServerStats]], elapsed_s: float
+    in_use: list[ServerStats], active: int, finished: list[ServerStats], elapsed_s: float
 ) -> Load:
-    """Compute a pool's load from each server's counters now and `elapsed_s` ago."""
-    responses = sum(new.answers - old.answers for new, old in samples)
-    response_time_s = sum(new.seconds - old.seconds for new, old in samples)
-    cpus = [new.cpu for new, _ in samples if new.cpu is not None]
+    """Compute a pool's load from its servers' gauges, and what they finished in `elapsed_s`."""
+    responses = sum(change.answers for change in finished)
+    response_time_s = sum(change.seconds for change in finished)
+    cpus = [stats.cpu for stats in in_use if stats.cpu is not None]
     divisor = max(active, 1)
     return Load(
-        servers=servers,
+        servers=len(in_use),
         active=active,
         cpu=sum(cpus) / len(cpus) if cpus else None,
-        connections=sum(new.active for new, _ in samples) / divisor,
-        requests=sum(new.total - old.total for new, old in samples) / elapsed_s / divisor,
+        connections=sum(stats.active for stats in in_use) / divisor,
+        requests=sum(change.total for change in finished) / elapsed_s / divisor,
         latency_s=response_time_s / responses if responses else None,
     )

@@ -12,7 +12,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import math
 import time
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
@@ -49,7 +48,7 @@ from gslb.control.health.responses import MonitoredServer
 from gslb.control.health.server_monitor import ServerMonitor
 from gslb.control.plans.component import Plans
 from gslb.control.traffic.models import TrafficSummary
-from gslb.control.traffic.sampler import Traffic
+from gslb.control.traffic.sampler import TrafficSampler
 from gslb.errors import ChangeRefused, DatabaseUnavailable
 from gslb.health.probing.runner import TARGETS_MAX
 from gslb.model import INACTIVE, Balancer, Registration, ServerKey, State
@@ -61,7 +60,7 @@ from gslb.runtime.publisher import Publisher
 # How long startup waits for the rows. If they arrive later, a new Plan is built.
 LOAD_TIMEOUT_S = 1.0
 CHECK_INTERVAL_S = 10.0  # of the database file
-# The interval for sampling the counters, and for attempts to open the database.
+# The interval for attempts to open the database.
 TICK_S = 1.0
 # The minimum time between two Plans. Changes in between are batched.
 PLAN_INTERVAL_S = 0.2
@@ -92,16 +91,21 @@ class ServerRegistry(Component):
     """
 
     def __init__(
-        self, context: NodeContext, plans: Plans, publisher: Publisher, monitor: ServerMonitor
+        self,
+        context: NodeContext,
+        plans: Plans,
+        publisher: Publisher,
+        monitor: ServerMonitor,
+        traffic: TrafficSampler,
     ) -> None:
         self._context = context
         self._plans = plans
         self._publisher = publisher
         self._monitor = monitor
+        self._traffic = traffic
 
         # Until the database is open, use the rows of the previous control process.
         self.rows: Mapping[ServerKey, Registration] = plans.registry_rows
-        self.traffic = Traffic(context.scoreboard, plans)
         self.reason = "not open yet"
         self.removed: Signal[[ServerKey]] = Signal()
 
@@ -125,10 +129,8 @@ class ServerRegistry(Component):
             self._plans.set_registry_rows(self.rows)
 
     async def run(self) -> None:
-        """Sample the counters, and reopen the database after a failure, until it is cancelled."""
+        """Reopen the database after a failure, until it is cancelled."""
         while True:
-            self.traffic.sample()
-
             if not self._table.is_open and (self._open_task is None or self._open_task.done()):
                 self._open_task = run_once("opening the registry", self._open())
 
@@ -408,9 +410,9 @@ class ServerRegistry(Component):
                     counts[name] += 1
         return counts
 
-    def summary(self, within_s: float = math.inf) -> TrafficSummary:
+    def summary(self) -> TrafficSummary:
         """Return the traffic of the region and of each pool (control/traffic/summary.py)."""
-        return self.traffic.summary(self.active_servers(), within_s)
+        return self._traffic.summary(active=self.active_servers())
 
     def servers(self) -> Iterator[ServerDetails]:
         """Yield the settings, state and counters of every declared or registered server.
@@ -434,7 +436,7 @@ class ServerRegistry(Component):
         row = listing.row
         unused_state = "inactive" if listing.effective.status == INACTIVE else "unused"
         health = states.get(str(listing.key))
-        stats = self.traffic.of(listing.key)
+        stats = self._traffic.of(listing.key)
         average_s = stats.average_s
 
         return ServerDetails(
@@ -462,14 +464,6 @@ class ServerRegistry(Component):
 
     def gauge(self, put: Callable[..., None]) -> None:
         put("gslb_registry_ok", not self.reason)
-
-        for key in self._plans.servers():
-            stats = self.traffic.of(key)
-            labels = {"pool": key.pool, "server": key.server}
-            put("gslb_server_active_requests", stats.active, **labels)
-            put("gslb_server_requests_total", stats.total, **labels)
-            put("gslb_server_failed_total", stats.failed, **labels)
-            put("gslb_server_response_seconds_total", stats.seconds, **labels)
 
     def describe(self) -> RegistryStatus:
         """Return the state of the database, and the servers that have a row in it."""

@@ -48,6 +48,7 @@ class Node:
         node.plans.plan, node.plans.locator = plan, Locator(None, {}, PLACES)
         self.publisher = node.publisher
         self.now, self.counts = time.monotonic(), [[0, 0, 0, 0, 0] for _ in IDS]
+        self.samples = []
         self.passive_health = PassiveHealth()
         self.monitor = TrafficMonitor(
             node.context, node.plans, self.publisher, self.passive_health, None
@@ -63,15 +64,12 @@ class Node:
                 server[column] += more
         counters = PoolCounters(IDS, *zip(*self.counts, strict=True))
         done = PoolSample(sum(one[0] for one in self.counts), sum(one[1] for one in self.counts))
-        samples = (
-            TrafficSample(self.now - COMPARE_S, {"web": PoolSample()}),
-            TrafficSample(self.now, {"web": done}),
-        )
+        self.samples.append(TrafficSample(self.now, {"web": done}, servers={"web": counters}))
         counts = RequestCounts(sum(requests), failed=sum(failed))
         self.passive_health.add(
             1, [RequestSample(RequestGroup("", "web"), counts, 0, ())], 1.0, self.now
         )
-        self.monitor.compare(*samples, {"web": counters}, self.now)
+        self.monitor.compare(self.samples[-7:], self.now)
         return [one.component for one in self.monitor.find_problems(snapshot())]
 
 

@@ -15,6 +15,7 @@ from gslb.control.health.server_monitor import ServerMonitor
 from gslb.control.status import server_table_api as server_tables
 from gslb.control.status.models import SERVER_TABLE
 from gslb.control.status.server_table_api import OLD_S, ServerTables
+from gslb.control.traffic.sampler import TrafficSampler
 from gslb.control.traffic.server_table import ROWS_MAX, ServerRow, table_of
 from gslb.model import Server
 from tests.support.manual_clock import ManualClock
@@ -37,11 +38,21 @@ class Edge:
         self.members.connected_at = self.clock.now
         self.reporting = {"eu-west"}
         regions = RegionMonitor(context, self.plans, publisher, self.members, lambda: None)
-        self.registry = None
+        self.registry = traffic = None
         if context.region:
-            self.registry = ServerRegistry(context, self.plans, publisher, ServerMonitor(publisher))
+            traffic = TrafficSampler(context.scoreboard, self.plans)
+            traffic.configure(self.plans.plan)
+            self.registry = ServerRegistry(
+                context, self.plans, publisher, ServerMonitor(publisher), traffic
+            )
         self.tables = ServerTables(
-            context, self.plans, regions, self.registry, self.members, self.reporting.__contains__
+            context,
+            self.plans,
+            regions,
+            self.registry,
+            traffic,
+            self.members,
+            self.reporting.__contains__,
         )
 
     async def ask(self, search=""):
@@ -68,7 +79,12 @@ class Edge:
             )
             for number in range(servers)
         )
-        hear(self.members, "eu-west/a", {SERVER_TABLE.name: table_of(rows)}, self.clock.now)
+        hear(
+            self.members,
+            "eu-west/a",
+            {SERVER_TABLE.name: table_of(rows).to_payload()},
+            self.clock.now,
+        )
 
 
 async def test_a_table_expires_while_redis_is_away(new_node, monkeypatch):
