@@ -595,6 +595,18 @@ _ALL = (
         "Total response time of the server.",
         ("pool", "server"),
     ),
+    _control(
+        "gslb_server_cpu_utilization",
+        "gauge",
+        "The share of its CPU that the server uses, if it reports that.",
+        ("pool", "server"),
+    ),
+    _control(
+        "gslb_server_memory_utilization",
+        "gauge",
+        "The share of its memory that the server uses, if it reports that.",
+        ("pool", "server"),
+    ),
     _control("gslb_registry_ok", "gauge", "1 if the registry of servers can be read and written."),
     Metric(
         "gslb_tcp_connections_total",

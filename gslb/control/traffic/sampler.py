@@ -145,6 +145,10 @@ class TrafficSampler(Component):
             put("gslb_server_requests_total", stats.total, **labels)
             put("gslb_server_failed_total", stats.failed, **labels)
             put("gslb_server_response_seconds_total", stats.seconds, **labels)
+            if stats.cpu is not None:
+                put("gslb_server_cpu_utilization", stats.cpu, **labels)
+            if stats.memory is not None:
+                put("gslb_server_memory_utilization", stats.memory, **labels)
 
     # Shared memory
 
