@@ -1,4 +1,4 @@
-"""A SQLite database in WAL mode, for the registry of servers and the history.
+"""A SQLite database in WAL mode, for the registry of servers and the histories.
 
 The control process uses it from a single thread, since each method can block for up to
 `LOCK_WAIT_S`. All failures are raised as `DatabaseUnavailable`, with the reason.
@@ -100,6 +100,13 @@ class SqliteFile:
         except OSError as error:
             raise DatabaseUnavailable(f"can't set {self.path} aside: {error.strerror}") from error
         return aside
+
+    def delete(self) -> None:
+        """Delete the file, so that `connect` creates a new one."""
+        self.close()
+        with self._errors():
+            for suffix in SIDE_FILES:
+                self.path.with_name(self.path.name + suffix).unlink(missing_ok=True)
 
     def _check_space(self) -> None:
         if self.spare_bytes:

@@ -1,1 +1,1 @@
-"""Traffic statistics that several features use: rates and latency percentiles."""
+"""The traffic of a region node: its samples, the figures derived from them, and their history."""

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from typing import TypeVar
 
 from gslb.common.json_documents import dumps, from_json
-from gslb.common.sqlite_file import SIDE_FILES, SqliteFile
+from gslb.common.sqlite_file import SqliteFile
 from gslb.control.status.history.entries import EventFilter, EventKey
 from gslb.control.status.history.models import EventResponse
 from gslb.control.status.history.timeline import MOMENT_S, Moment
@@ -94,10 +94,3 @@ CREATE TABLE traffic (at_s REAL UNIQUE, error_rate REAL, data TEXT);
             return from_json(row_type, json.loads(data))
         except (ValueError, TypeError) as error:
             raise DatabaseUnavailable(f"{self.path} has an invalid row", corrupt=True) from error
-
-    def delete(self) -> None:
-        """Delete the file, so that `add` creates a new one."""
-        self.close()
-        with self._errors():
-            for suffix in SIDE_FILES:
-                self.path.with_name(self.path.name + suffix).unlink(missing_ok=True)
