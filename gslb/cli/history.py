@@ -181,11 +181,11 @@ def _client_impact(response: HistoryResponse) -> Iterator[str]:
 
 def _format_interval(from_s: float, to_s: float | None) -> str:
     """Format an interval, which hasn't ended if ``to_s`` is None or in the future."""
-    end = _format_time(to_s) if to_s and to_s <= time.time() else "now"
-    return f"{_format_time(from_s)} to {end:5}"
+    end = format_time(to_s) if to_s and to_s <= time.time() else "now"
+    return f"{format_time(from_s)} to {end:5}"
 
 
-def _format_time(unix_s: float) -> str:
+def format_time(unix_s: float) -> str:
     """Format a time, with the date if it is more than a day ago."""
     at = datetime.fromtimestamp(unix_s).astimezone()
     return f"{at:%H:%M}" if time.time() - unix_s < DAY_S else f"{at:%m-%d %H:%M}"

@@ -17,6 +17,7 @@ from gslb.cli import render
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, Responses, request_all, show
 from gslb.cli.cluster import region_urls
 from gslb.cli.options import config_option, has_subcommand, json_option, node_option, together
+from gslb.cli.server_history import history_urls, show_history
 from gslb.cli.terminal import escape
 from gslb.control.balancing.autoscaling.responses import PoolScaling, ScalingOverview
 from gslb.control.balancing.servers.responses import RemovedServer, ServerDetails, ServerList
@@ -69,15 +70,35 @@ server_options = together(
 
 
 @click.group(invoke_without_command=True)
+@click.option("--since", metavar="TIME", help="Show the history of the servers from this time.")
+@click.option("--until", metavar="TIME", help="The end of the history [default: now].")
+@click.option("--pool", metavar="NAME", help="Show only the history of this pool.")
+@click.option("--server", metavar="ID", help="Show the history of this server, step by step.")
 @region_options
-def servers(directory: Path, region: str | None, node: str | None, as_json: bool) -> int | None:
-    """List a region's servers, or change them at run time.
+def servers(
+    since: str | None,
+    until: str | None,
+    directory: Path,
+    region: str | None,
+    node: str | None,
+    as_json: bool,
+    **filters: str | None,
+) -> int | None:
+    """List a region's servers, show their history, or change them at run time.
+
+    TIME is a time of day (16:20), a date and time (2026-12-24T16:20), or a duration before now
+    (2h). The history covers all regions, unless you name one.
 
     Changes are stored in the state directory and survive a restart. The configuration files are not
     modified.
     """
     if has_subcommand():
         return None
+    if since:
+        urls = history_urls(directory, node, region)
+        return show_history(urls, since, until, as_json=as_json, region=region, **filters)
+    if until or any(filters.values()):
+        raise click.UsageError("--until, --pool and --server need --since, such as --since 1h")
     responses = request_all(
         region_urls(directory, node, region, as_json=as_json), "/servers", ServerList
     )

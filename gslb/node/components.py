@@ -74,7 +74,9 @@ from gslb.control.status.history.api import HistoryApi
 from gslb.control.status.history.client_move_events import ClientMoves
 from gslb.control.status.history.component import History
 from gslb.control.status.query_rate import QueryRate
+from gslb.control.status.server_history_api import ServerHistoryApi
 from gslb.control.status.server_table_api import ServerTables
+from gslb.control.traffic.history.component import ServerHistory
 from gslb.control.traffic.sampler import TrafficSampler
 from gslb.health.probing.prober import Prober
 from gslb.model import ServerKey, ZoneUpdates
@@ -123,8 +125,10 @@ class Components:
         self.members = self.store.members
         self.dnssec_keys = DnssecKeys(context, self.plans, self.members)
         self._traffic: TrafficSampler | None = None
+        self._server_history: ServerHistory | None = None
         if context.role == "region":
             self._traffic = TrafficSampler(context.scoreboard, self.plans)
+            self._server_history = ServerHistory(context, self._traffic, self._server_health)
         self._build_node_monitors()
         self._build_monitors(restarts)
         self._build_operations()
@@ -158,7 +162,7 @@ class Components:
             self.workers,
             self._host,
             NodeMonitor(context, plans, self._host, self.members, self.store.watchers),
-            *([self._traffic] if self._traffic else []),
+            *filter(None, (self._traffic, self._server_history)),
             self._traffic_monitor,
             self._problems,
             self._alerts,
@@ -174,6 +178,7 @@ class Components:
             self._drain_costs,
             DashboardFeed(self._cluster),
             self._server_tables,
+            ServerHistoryApi(context, plans, self._server_history, self.members),
             QueryRate(context, plans),
             ConfigApi(context.node, plans),
             # Overrides
@@ -287,6 +292,10 @@ class Components:
 
     def _server_stats(self, key: ServerKey) -> ServerStats:
         return NOTHING if self._traffic is None else self._traffic.of(key)
+
+    def _server_health(self) -> Mapping[ServerKey, tuple[str, float | None]]:
+        rows = self.servers.rows()
+        return {ServerKey.parse(key): (str(row.state), row.age_s) for key, row in rows.items()}
 
     def _build_operations(self) -> None:
         """Build the components for overrides, reloads, certificates, zones and servers."""

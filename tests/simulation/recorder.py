@@ -273,6 +273,7 @@ class Recorder:
         cluster.kill("virginia", "edge-2")
         cluster.wait(12)
         self._look()
+        self._run("servers --since", "1h")
         during_commands(lambda: None)
         self._run("pause", f"shop.{ZONE} --without virginia true")
 

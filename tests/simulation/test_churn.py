@@ -27,6 +27,7 @@ from gslb.control.dns.floods import resolvers
 from gslb.control.health.target_names import UNUSED_NAMES_MAX
 from gslb.control.plans import prefix_tables
 from gslb.control.status.history import database
+from gslb.control.traffic.history.database import SIZE_MAX_BYTES
 from gslb.edge.dns.transfers.serials import ZONES_MAX
 from gslb.health.overrides import OVERRIDES_MAX
 from gslb.model.identifiers import NodeId
@@ -61,6 +62,7 @@ HISTORIES = {
     "the value earlier_events": EVENTS_MAX,
     "the table events": database.EVENTS_MAX,
     "the table traffic": database.MOMENTS_MAX,
+    "the table server_metrics": SIZE_MAX_BYTES,
     "Outbox.values": len(DECLARED_FIELDS),  # the node's own shared values, encoded
     # Age never discards these, because a node that was off could bring back something older.
     "Overrides.entries": TOMBSTONES_MAX,

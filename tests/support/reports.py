@@ -8,6 +8,12 @@ from dataclasses import astuple
 from typing import Any
 
 from gslb.common.json_documents import to_json
+from gslb.control.traffic.history.models import (
+    HistoryReply,
+    HistoryRequest,
+    ServerSample,
+    ServerSeries,
+)
 from gslb.control.traffic.server_table import ServerRow
 from gslb.edge.dns.updates.records import DynamicRecord
 
@@ -67,6 +73,9 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
         0.02,
         0.05,
     )
+    request = HistoryRequest(unix_s - 3600, unix_s, regions[0], "web", "web-1")
+    sample = ServerSample(unix_s - 60, "up", 100, 2, 99, 0.02, 3, 0.5, 0.25, 0.4)
+    reply = HistoryReply(request, (ServerSeries("web", "web-1", (sample,)),), 1, "the disk is full")
     record = DynamicRecord(
         "example.com", "x.example.com.", 16, "AXg=", 60, now_ms, False, 1, 1, tuple(stamp)
     ).row
@@ -175,6 +184,8 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
         "service_addresses": [[f"{service}@{regions[0]}", "192.0.2.1", "unconfirmed", "timeout"]],
         "queries_per_s": 12.5,
         "clients": [[0x510245, 40]],
+        "history_requests": [to_json(request)],
+        "history_replies": [to_json(reply)],
         "wanted_tables": [regions[0]],
         "server_table": [1, [list(astuple(server))], {"web": 1}],
         "scaling": {

@@ -80,6 +80,7 @@ def test_only_the_pinned_certificate_gets_the_token(edge):
         "status --config config",
         "status --node URL",
         "history",
+        "servers --since 16:20 --region frankfurt",
         "config",
         "drill frankfurt --live",
         "dnssec status app.example.com",

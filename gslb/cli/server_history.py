@@ -1,0 +1,109 @@
+"""``gslb servers --since``: what each server did in a time range."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Sequence
+from itertools import groupby
+from pathlib import Path
+
+from rich.table import Table
+
+from gslb.admin.access_file import AdminUrl
+from gslb.cli import render
+from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, is_local, request_any, show
+from gslb.cli.cluster import node_urls, region_urls
+from gslb.cli.history import TIMEOUT_S, format_time
+from gslb.cli.terminal import escape
+from gslb.common.text import counted
+from gslb.control.status.history.period import period
+from gslb.control.traffic.history.models import RegionSeries, ServerMetrics, ServerSample
+from gslb.errors import GslbError
+
+FIGURES = ("health", "requests", "failed", "active", "cpu", "memory", "mean")
+
+
+def history_urls(directory: Path, node: str | None, region: str | None) -> list[AdminUrl]:
+    """Return the nodes to ask. A region on this host is preferred, because it needs no Redis."""
+    if region:
+        with contextlib.suppress(GslbError):  # as on a workstation
+            urls = region_urls(directory, node, region).values()
+            if local := [url for url in urls if is_local(url)]:
+                return local
+    return sorted(node_urls(directory, node).values(), key=lambda url: not is_local(url))
+
+
+def show_history(
+    urls: Sequence[AdminUrl], since: str, until: str | None, *, as_json: bool, **filters: str | None
+) -> int:
+    """Print the history of the servers that match the filters, and return the exit code."""
+    # A time of day is in the operator's time zone, which the node doesn't know.
+    from_s, to_s = period(since, until or "", time.time())
+    query = {name: value for name, value in filters.items() if value}
+    query["from"] = f"{from_s:.3f}"
+    if until:
+        query["to"] = f"{to_s:.3f}"
+    path = "/cluster/server-metrics"
+    metrics = request_any(urls, path, ServerMetrics, timeout_s=TIMEOUT_S, **query)
+    show(metrics, lambda _: _print(metrics, with_steps="server" in query), as_json=as_json)
+    return EXIT_FAILURE if metrics.errors else EXIT_OK
+
+
+def _print(metrics: ServerMetrics, *, with_steps: bool) -> None:
+    console = render.console
+    times = f"{format_time(metrics.from_unix_s)} to {format_time(metrics.to_unix_s)}"
+    console.print(f"{times}, in steps of {counted(metrics.step_s // 60, 'minute')}")
+    for pool, group in groupby(metrics.servers, lambda series: f"{series.region}/{series.pool}"):
+        servers = list(group)
+        console.print(f"[bold]{escape(pool)}[/]")
+        console.print(_steps_table(servers[0]) if with_steps else _totals_table(servers))
+
+    if not metrics.servers:
+        console.print("No samples match. An idle server has none.")
+    if any(series.is_partial for series in metrics.servers):
+        console.print("* Only the requests of some nodes; --server shows all.")
+    if metrics.omitted:
+        others = counted(metrics.omitted, "more server")
+        console.print(f"{others} were less slow, and failed less; use --pool or --server.")
+    for name, error in metrics.errors.items():
+        console.print(f"[yellow]samples of {escape(name)} may be missing[/]: {escape(error)}")
+
+
+def _totals_table(servers: Sequence[RegionSeries]) -> Table:
+    rows = render.table("  server", *FIGURES, "slowest")
+    rows.columns[0].overflow = "fold"  # wrap instead of truncating
+    for series in servers:
+        name = f"  {escape(series.server)}{'*' if series.is_partial else ''}"
+        rows.add_row(name, *_figures(series.total), _slowest_step(series))
+    return rows
+
+
+def _steps_table(series: RegionSeries) -> Table:
+    rows = render.table(f"  {escape(series.server)}", *FIGURES)
+    for sample in series.samples:
+        rows.add_row(f"  {format_time(sample.at_unix_s)}", *_figures(sample))
+    return rows
+
+
+def _slowest_step(series: RegionSeries) -> str:
+    slowest = max(series.samples, key=lambda sample: sample.average_s or 0, default=series.total)
+    if slowest.average_s is None:
+        return ""
+    return f"{_duration(slowest.average_s)} at {format_time(slowest.at_unix_s)}"
+
+
+def _figures(sample: ServerSample) -> tuple[str, ...]:
+    loads = sample.cpu_usage, sample.memory_usage
+    return (
+        render.state(sample.state),
+        str(sample.requests),
+        str(sample.failed_requests),
+        str(sample.active_requests),
+        *("" if share is None else f"{100 * share:.0f} %" for share in loads),
+        "" if sample.average_s is None else _duration(sample.average_s),
+    )
+
+
+def _duration(seconds: float) -> str:
+    return f"{seconds:.1f} s" if seconds >= 1 else f"{1000 * seconds:.0f} ms"
