@@ -317,6 +317,35 @@ async def test_pools_have_their_true_size_if_not_all_servers_are_listed(demo, br
         assert re.search(r"1,097\sservers not listed", text)
 
 
+async def test_the_plots_of_a_pool_name_the_servers_that_differ(demo, browser):
+    incident = """
+    const realFetch = fetch;
+    fetch = async (address, options) => {
+      const reply = await realFetch(address, options);
+      if (!address.includes("/server-metrics")) return reply;
+      const metrics = await reply.json();
+      const sample = (server, minute) => ({
+        at_unix_s: metrics.from_unix_s + 60 * minute,
+        requests: 600 + 5 * minute + 40 * Math.sin(minute * server),
+        failed_requests: server === 3 && minute > 50 ? 60 : (minute + server) % 3,
+        average_s: server === 2 && minute === 20 ? 0.4 : 0.03 + 0.005 * server,
+      });
+      const servers = [1, 2, 3, 4, 5].map(server => ({
+        pool: "web",
+        server: `web-${server}`,
+        samples: Array.from({length: 60}, (_, minute) => sample(server, minute)),
+      }));
+      return Response.json({...metrics, servers});
+    };
+    """
+    async with opened(browser, demo[1], incident) as page:
+        await page.show("region/us-east")
+        text = await page.shows(r"(web-[23]\s+){2}3 other servers")
+        assert "may be missing" not in text
+        await page.resize(PHONE)
+        await page.assert_fits(PHONE, "region")
+
+
 async def test_a_view_that_takes_time_says_that_it_is_loading(demo, browser):
     hold = """
     const realFetch = fetch, released = new Promise(resolve => { window.release = resolve; });

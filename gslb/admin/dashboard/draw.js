@@ -44,6 +44,12 @@ export const clamp = (value, min, max) => Math.max(min, Math.min(max, value));
 
 export const sum = (values) => values.reduce((total, value) => total + value, 0);
 
+/** The median of the known values. Of two it is the lower one, so that the other can stand out. */
+export function median(values) {
+  const known = values.filter((value) => value !== null).sort((a, b) => a - b);
+  return known[Math.floor((known.length - 1) / 2)];
+}
+
 // Formats
 // An unknown value is shown as a dash.
 export const count = (number) => (number === null ? "–" : Math.round(number).toLocaleString("en"));
@@ -155,7 +161,8 @@ export function chart(values, positions, max) {
     "svg.chart.area",
     { viewBox: "0 0 1000 100", preserveAspectRatio: "none", "aria-hidden": "true" },
     h("path.fill", { d: segments.map(area).join("") }),
-    h("path.stroke", { d: segments.map((segment) => `M${line(segment)}`).join("") }),
+    // With round caps, "h0" draws a single value as a dot.
+    h("path.stroke", { d: segments.map((segment) => `M${line(segment)}h0`).join("") }),
   );
 }
 

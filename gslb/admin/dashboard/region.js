@@ -7,6 +7,7 @@ import {
   h,
   icon,
   latency,
+  median,
   percent,
   wholePercent,
 } from "/page/draw.js";
@@ -29,6 +30,7 @@ import {
   serverTarget,
   table,
 } from "/page/components.js";
+import { historyHeader, poolPlots, serverHistory } from "/page/history.js";
 
 const STALE_S = 5;
 // A server is slow if its mean response time exceeds the median of its pool by this factor.
@@ -131,30 +133,23 @@ const SERVER_COLUMNS = [
   SERVER.override,
 ];
 
-function medianResponseTime(servers) {
-  const times = servers
-    .map((server) => server.average_s)
-    .filter((time) => time !== null)
-    .sort((a, b) => a - b);
-  return times[Math.floor(times.length / 2)];
-}
-
 // `size` is the number of servers in the pool, or Infinity if that is unknown. A large region
 // lists only some of them.
-function poolSection(pool, servers, size) {
+function poolSection(pool, servers, size, history) {
   const isComplete = servers.length >= size;
   let sizeText = counted(servers.length, "server");
   if (!isComplete) {
     sizeText = `${size < Infinity ? counted(size, "server") : "? servers"}, ${count(servers.length)} listed`;
   }
-  const wrap = (content) => section("pool", `Pool ${pool}`, h("p", {}, sizeText), content);
+  const wrap = (content) =>
+    section("pool", `Pool ${pool}`, h("p", {}, sizeText), poolPlots(history, pool), content);
   if (!servers.length) return wrap(null);
 
   // An incomplete list may have only unhealthy servers, so its median would mislead.
-  const median = isComplete ? medianResponseTime(servers) : null;
+  const usual_s = isComplete ? median(servers.map((server) => server.average_s)) : null;
   const rows = servers.map((server) => ({
     ...server,
-    slowdown: median && server.average_s !== null ? server.average_s / median : null,
+    slowdown: usual_s && server.average_s !== null ? server.average_s / usual_s : null,
   }));
   rows.sort((a, b) => (b.slowdown || 0) - (a.slowdown || 0));
   const notable = rows.filter(needsAttention);
@@ -163,7 +158,7 @@ function poolSection(pool, servers, size) {
   return wrap(table(`Servers of ${pool}`, SERVER_COLUMNS, [...notable, ...normal], { limit }));
 }
 
-function poolSections(details) {
+function poolSections(details, history) {
   if (!details.servers.length) {
     const text = details.unknown_reason
       ? `The servers are unknown: ${details.unknown_reason}.`
@@ -177,7 +172,7 @@ function poolSections(details) {
   }
   for (const pool of Object.keys(details.pools)) serversByPool[pool] ??= [];
   return Object.entries(serversByPool).map(([pool, servers]) =>
-    poolSection(pool, servers, details.pools[pool] ?? Infinity),
+    poolSection(pool, servers, details.pools[pool] ?? Infinity, history),
   );
 }
 
@@ -203,21 +198,24 @@ function heading(region, allRegions) {
   );
 }
 
-// #region/NAME. Without a name, it shows the first region that has a problem.
-async function render(requestedName) {
+// #region/NAME/SECONDS/POOL. Without a name, it shows the first region that has a problem. The other
+// two select the history.
+async function render(requestedName, span_s, pool) {
   const allRegions = regions();
   const region =
     allRegions.find(({ name }) => name === requestedName) ||
     allRegions.find(({ problem }) => problem) ||
     allRegions[0];
   const details = await get(`/regions/${encodeURIComponent(region.name)}`);
+  const history = details.servers.length > 0 && serverHistory(region.name, span_s, pool);
   const problems = state.cluster.problems.filter((problem) => isInRegion(problem, region.name));
   return [
     heading(region, allRegions),
     problems.slice(0, 4).map(problemNotice),
     h("div.columns.even", {}, observerSection(details.evidence), trafficSection(region)),
     unlistedNotice(details),
-    poolSections(details),
+    history && historyHeader(history),
+    poolSections(details, history),
   ];
 }
 
