@@ -38,6 +38,7 @@ from gslb.control.rollout.commit import (
 from gslb.control.rollout.models import ProbeRound, RolloutOverview, TargetResult
 from gslb.control.rollout.readiness import ROUND_MAX_S, WaveReadiness
 from gslb.errors import GslbError
+from gslb.health.client_errors import SeenTraffic
 from gslb.model.findings import ConfigFinding
 from gslb.model.identifiers import NodeId, is_region_node
 
@@ -63,6 +64,7 @@ class ApplyResult:
         notes: The notes of `gslb check` that are new.
         findings: What the plan needs a confirmation for.
         nodes: The last state of each node.
+        seen: By node, the traffic with which it has passed its trial.
     """
 
     ok: bool = False
@@ -74,6 +76,7 @@ class ApplyResult:
     notes: Sequence[str] = ()
     findings: Sequence[ConfigFinding] = ()
     nodes: Mapping[str, NodeProgress] = field(default_factory=dict)
+    seen: dict[str, SeenTraffic] = field(default_factory=dict)
 
 
 class Ended(GslbError):
@@ -99,8 +102,8 @@ class RolloutSession:
         self._as_json = as_json
         self._other_tokens = other_tokens
         self._urls: dict[str, AdminUrl] = {}
-        self._shown: set[str] = set()
         self._probed_at: dict[str, float] = {}  # for the edges that can probe
+        self._shown: dict[str | None, str] = {}  # the last line, by node
         self._counter = 0
         self._errors: dict[str, GslbError] = {}  # of the last request, by URL
         self._responded_at: dict[str, float] = {}  # by URL
@@ -328,19 +331,23 @@ class RolloutSession:
         return [] if self.overviews else list(map(str, self._errors.values()))
 
     def _show(self, commit: Commit) -> None:
-        """Print each state of a node once, unless it only passes through it."""
+        """Print each new state of a node, unless it only passes through it."""
         for node, progress in commit.nodes.items():
             is_passing = progress.state in {"waiting", "checking", "staged"}
             is_passing |= progress.state == "returned" and node not in commit.step.nodes
             if not is_passing:
-                self._say_once(": ".join(filter(None, [node, progress.state, progress.detail])))
+                self._say_once(
+                    ": ".join(filter(None, [node, progress.state, progress.detail])), node
+                )
+            if (candidate := commit.candidate_at(node)) and candidate.seen:
+                self.result.seen[node] = candidate.seen
         if commit.passed_at is not None and (wait_s := ttl_wait_s(commit)):
             self._say_once(f"Waiting {wait_s:g} s for resolvers to forget the regions that leave.")
         self.result.nodes = commit.nodes
 
-    def _say_once(self, line: str) -> None:
-        if line not in self._shown:
-            self._shown.add(line)
+    def _say_once(self, line: str, node: str | None = None) -> None:
+        if line != self._shown.get(node):
+            self._shown[node] = line
             self.say(line)
 
 

@@ -14,7 +14,11 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from statistics import fmean
+from typing import Annotated
 
+from annotated_types import Ge, MaxLen
+
+from gslb.common.report_fields import Count, Quantity
 from gslb.health.passive_checks import (
     NETWORKS_MIN,
     PRECISE_VOTES,
@@ -28,6 +32,8 @@ from gslb.health.passive_checks import (
 ALL_SERVICES = "*"
 MARGIN = 0.1  # the least rise of the share of errors that counts against a revision
 CLEAR_ERRORS = 3.5  # every service is tested all the time, so a rise needs many standard errors
+SERVED_MAX = 4 * NETWORKS_MIN  # with more networks, a mistake reaches enough of them for a Rise
+COUNTED_MAX = 10_000  # networks in a TrafficCounter
 
 Votes = Mapping[str, Sequence[Vote]]  # by service; "" has the requests for other names
 
@@ -41,12 +47,49 @@ class ErrorLevel:
         spread: Their standard deviation.
         networks: How many networks have voted.
         votes: How many votes they had: one in each sample.
+        served: The networks whose requests have mostly succeeded, unless there are too many.
     """
 
-    share: float
-    spread: float
-    networks: int
-    votes: int
+    share: Quantity
+    spread: Quantity
+    networks: Annotated[Count, Ge(1)]
+    votes: Annotated[Count, Ge(1)]
+    served: Annotated[tuple[Count, ...], MaxLen(SERVED_MAX)] = ()
+
+    @classmethod
+    def pooled(cls, levels: Sequence[ErrorLevel]) -> ErrorLevel:
+        """Return the level of the clients of several nodes together."""
+        weights = [one.networks for one in levels]
+        share = fmean([one.share for one in levels], weights)
+        variance = fmean([one.spread**2 + (one.share - share) ** 2 for one in levels], weights)
+        served = _if_few({network for one in levels for network in one.served})
+        votes = sum(one.votes for one in levels)
+        return cls(share, math.sqrt(variance), sum(weights), votes, served)
+
+
+@dataclass(frozen=True, slots=True)
+class SeenTraffic:
+    """The requests of clients during a trial. A busy node counts only a sample of the networks."""
+
+    requests: Count
+    networks: Count
+
+
+class TrafficCounter:
+    """Adds up the samples of one trial."""
+
+    def __init__(self) -> None:
+        self._requests = 0
+        self._networks = set[int]()
+
+    def add(self, sample: RequestSample) -> None:
+        self._requests += sample.counts.requests
+        room = COUNTED_MAX - len(self._networks)
+        self._networks.update(vote.network for vote in sample.votes[:room])
+
+    @property
+    def total(self) -> SeenTraffic:
+        return SeenTraffic(self._requests, len(self._networks))
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,11 +126,14 @@ class DeliveredVotes:
 
     def __init__(self) -> None:
         self._windows = defaultdict[str, SampleWindow](SampleWindow)
+        self.counter: TrafficCounter | None = None  # only during a trial
 
     def add(self, samples: Iterable[RequestSample], now: float) -> None:
         for sample in samples:
             if sample.group.served is Served.BY_NODE:
                 self._windows[sample.group.service].add(sample, now)
+                if self.counter is not None:
+                    self.counter.add(sample)
 
     def expire(self, now: float) -> None:
         for service, window in list(self._windows.items()):
@@ -131,8 +177,27 @@ def _spread(values: Collection[float]) -> float:
 
 
 def _level(votes: Sequence[Vote]) -> ErrorLevel:
-    shares = _shares(votes).values()
-    return ErrorLevel(fmean(shares), _spread(shares), len(shares), len(votes))
+    by_network = _shares(votes)
+    served = _if_few([network for network, share in by_network.items() if 2 * share < 1])
+    shares = by_network.values()
+    return ErrorLevel(fmean(shares), _spread(shares), len(shares), len(votes), served)
+
+
+def _if_few(networks: Collection[int]) -> tuple[int, ...]:
+    return tuple(sorted(networks)) if len(networks) <= SERVED_MAX else ()
+
+
+def denied_networks(votes: Iterable[Vote]) -> set[int]:
+    """Return the networks with new denials for at least MARGIN of their requests.
+
+    A network may be that of a CDN, and then includes the occasional request of a scanner.
+    """
+    requests = defaultdict[int, int](int)
+    denials = defaultdict[int, int](int)
+    for vote in votes:
+        requests[vote.network] += vote.requests
+        denials[vote.network] += vote.new_denials
+    return {one for one, count in denials.items() if count / max(1, requests[one]) >= MARGIN}
 
 
 def rise_of(before: Mapping[str, ErrorLevel], after: Votes) -> Rise | None:

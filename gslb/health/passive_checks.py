@@ -110,6 +110,7 @@ class Vote(NamedTuple):
         failed_path: The same for a failure.
         abandoned: The failures in which the client has given up waiting.
         refused: The good requests with a 4xx status. Only health/client_errors.py counts them.
+        new_denials: Those of them that are due to the rules of a revision on trial.
     """
 
     network: int
@@ -122,6 +123,7 @@ class Vote(NamedTuple):
     failed_path: bytes = b""
     refused: int = 0
     abandoned: int = 0
+    new_denials: int = 0
 
     @property
     def failed_at_once(self) -> int:
@@ -189,13 +191,18 @@ class VoteTally:
     time. The methods take the `client_unit` of a request's client, and the request's target.
     """
 
-    __slots__ = ("_failed", "_networks", "_overdue", "_passed_on")
+    __slots__ = ("_failed", "_networks", "_new_denials", "_overdue", "_passed_on")
 
     def __init__(self) -> None:
         self._networks = defaultdict[int, _NetworkTally](_NetworkTally)
         self._failed = 0  # the failures that clients have seen
         self._passed_on = 0
         self._overdue: dict[int, Vote] = {}
+        self._new_denials: dict[int, int] = {}
+
+    @property
+    def requests(self) -> int:
+        return sum(tally.requests for tally in self._networks.values()) - self._passed_on
 
     def add_good(self, network: int, target: bytes) -> None:
         """Count a response that has begun in time, and is no error. This is on the hot path."""
@@ -246,6 +253,10 @@ class VoteTally:
         """Note that a request has got a 4xx status. `add_good` has counted it."""
         self._networks[network].refused += 1
 
+    def add_new_denial(self, network: int) -> None:
+        """Note that a refusal is due to a revision on trial. `add_refusal` has counted it."""
+        self._new_denials[network] = self._new_denials.get(network, 0) + 1
+
     @staticmethod
     def joint_votes(tallies: Collection[VoteTally]) -> tuple[Vote, ...]:
         """Return the votes that one tally with all these requests would have, without paths.
@@ -253,12 +264,16 @@ class VoteTally:
         Their own samples can't be added up, because a busier tally leaves out more networks.
         """
         tables = [tally._networks for tally in tallies]  # noqa: SLF001 - of its own class
+        denials = dict(chain.from_iterable(one._new_denials.items() for one in tallies))  # noqa: SLF001
         votes = []
         for network in _selection(dict.fromkeys(chain.from_iterable(tables))):
             parts = [table[network] for table in tables if network in table]
             counts = ((one.requests, one.bad, one.slow, one.failed, one.refused) for one in parts)
             requests, bad, slow, failed, refused = map(sum, zip(*counts, strict=True))
-            votes.append(Vote(network, requests, bad, slow, failed, refused=refused))
+            denied = denials.get(network, 0)
+            votes.append(
+                Vote(network, requests, bad, slow, failed, refused=refused, new_denials=denied)
+            )
         return tuple(votes)
 
     def sample(
@@ -271,10 +286,8 @@ class VoteTally:
             allowances: What each network may still add to the load. It is reduced accordingly.
                 Without it, no load is measured.
         """
-        tallies = self._networks.values()
-        requests = sum(tally.requests for tally in tallies) - self._passed_on
-        slow = sum(tally.slow for tally in tallies)
-        counts = RequestCounts(requests, slow, self._failed)
+        slow = sum(tally.slow for tally in self._networks.values())
+        counts = RequestCounts(self.requests, slow, self._failed)
         load = 0.0
         if allowances is not None:
             for network, tally in self._networks.items():

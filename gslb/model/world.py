@@ -45,6 +45,8 @@ class Plan:
         asn: The database of AS numbers.
         corrections: The actual locations of client networks.
         balancer: The proxy of a region node, or None on an edge.
+        reference_rules: During a trial, by service, the balancer whose routes and access rules are
+            known to work; see balancer/routing/new_denials.py.
         forwarding: The proxy of the front door.
         session_secret: Signs session cookies. It is the same on every node.
         old_session_secrets: Are still accepted, but sign nothing.
@@ -69,6 +71,7 @@ class Plan:
     asn: GeoSource | None = None
     corrections: Mapping[str, Location] = field(default_factory=dict)
     balancer: Balancer | None = None
+    reference_rules: Mapping[str, Balancer] = field(default_factory=dict)
     forwarding: Forwarding = field(default_factory=Forwarding)
     session_secret: bytes = field(default=b"", repr=False)
     old_session_secrets: tuple[bytes, ...] = field(default=(), repr=False)

@@ -335,7 +335,7 @@ class Components:
             context,
             plans,
             self._precheck,
-            ClientWatch(plans, publisher, self.spillover.delivered),
+            ClientWatch(plans, publisher, self.spillover.delivered, members),
             self.workers,
             self.regions,
             members,

@@ -6,6 +6,7 @@ The load scenario "bad-change" has the main case.
 import asyncio
 import itertools
 import json
+import re
 from dataclasses import replace
 
 import dns.message
@@ -150,10 +151,10 @@ def test_the_404_of_a_confirmed_loss_of_a_route_is_no_reason_to_go_back(new_clus
 
 
 def test_a_canary_with_too_few_clients_says_so_and_the_next_region_watches_its_own(new_cluster):
-    cluster = visit(prepare(new_cluster), replace(DUBLIN, networks=2), VIRGINIA)
+    cluster = visit(prepare(new_cluster), VIRGINIA)
     edit_routes(cluster, DENY)
     output = cluster.output(*apply_command(cluster), exit_code=1)
-    assert "dublin/a: passed: too few successful requests" in output
+    assert "dublin/a: passed: probes only" in output
     assert "Failed on virginia/a." in output
     assert [cluster.get(region).status for region in ("dublin", "virginia")] == [200, 200]
 
@@ -164,7 +165,40 @@ def test_one_client_cannot_veto_a_change(new_cluster):
     attack = Crowd("dublin", 40, clock.elapsed_s + 2, networks=1, paths=("/missing",))
     start_crowds(cluster, attack)
     edit_routes(cluster, HARMLESS, "dublin")
-    assert "dublin/a: passed\n" in cluster.output(*apply_command(cluster))
+    output = cluster.output(*apply_command(cluster))
+    assert re.search(r"dublin/a: passed: \d{3} requests from 6 networks\n", output)
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_wrong_access_rule_is_found_with_two_client_networks(new_cluster, restarts):
+    cluster = prepare(new_cluster, region_count=1)
+    cluster.nodes["dublin-a"].restarts_in_place = True
+    visit(cluster, replace(DUBLIN, networks=2))
+    edit_routes(cluster, DENY)
+    if restarts:
+        cluster.file("dublin.yaml").append("balancer/listen", "0.0.0.0:81")
+    for _ in range(2):
+        assert "403 or 404 to " in apply(cluster, exit_code=1)["nodes"]["dublin/a"]["detail"]
+    seen = apply(cluster, "--accept", FINDING, exit_code=0)["seen"]
+    assert seen["dublin/a"]["networks"] == 2
+    assert seen["edge-1"] == {"requests": 0, "networks": 0}
+
+
+def test_requests_for_denied_paths_cannot_veto_a_change_with_few_clients(new_cluster):
+    cluster = prepare(new_cluster, region_count=1)
+
+    def deny(path):
+        route = {"match": {"path": path}, "pool": "web", **DENY}
+        cluster.file("dublin.yaml").prepend("balancer/routes", route)
+
+    edit_routes(cluster, {})
+    deny("/old")
+    client = replace(DUBLIN, networks=2)
+    visit(cluster, client)
+    deny("/new")
+    attack = replace(client, from_s=clock.elapsed_s + 3, paths=("/old",))
+    start_crowds(cluster, attack, replace(attack, networks=1, paths=("/new",)))
+    apply(cluster, exit_code=0)
 
 
 def test_a_change_goes_through_during_an_incident_that_began_before_it(new_cluster):
@@ -241,6 +275,43 @@ def test_a_node_that_catches_up_does_not_undo_an_effect_that_was_confirmed(new_c
             apply(cluster, "--accept", ",".join(accepted), exit_code=0)
     cluster.wait(40)
     assert cluster.get("virginia").status == 403
+
+
+# A region that joins a service
+
+
+def join_virginia(new_cluster, crowd, **service):
+    cluster = prepare(new_cluster, edge_count=2)
+    cluster.file("gslb.yaml").update(f"services/{NEAREST}", regions=["dublin"], **service)
+    visit(cluster, replace(crowd, requests_per_s=4))
+    cluster.file("gslb.yaml").set(f"services/{NEAREST}/regions", ["dublin", "virginia"])
+    return cluster
+
+
+@pytest.mark.parametrize("networks", [2, 60])
+def test_a_joining_region_is_compared_with_the_others_after_the_first_edge(new_cluster, networks):
+    cluster = join_virginia(new_cluster, replace(VIRGINIA, networks=networks))
+    edit_routes(cluster, DENY, "virginia")
+    result = apply(cluster, "--accept", "clients-move", exit_code=1)
+    assert result["nodes"]["virginia/a"]["detail"].endswith("in its other regions")
+    assert result["summary"].endswith(FINDING)
+    assert "edge-2" not in users_of(cluster, result)
+
+
+def test_a_joining_region_may_have_the_errors_that_the_others_have(new_cluster):
+    cluster = join_virginia(new_cluster, replace(VIRGINIA, paths=("/", "/missing")))
+    for server in cluster.servers.values():
+        server.statuses["/missing"] = 404
+    cluster.wait(30)
+    result = apply(cluster, "--accept", "clients-move", exit_code=0)
+    assert result["seen"]["virginia/a"]["networks"] >= 5
+
+
+def test_a_joining_standby_passes_after_it_has_waited_for_each_wave_of_edges(new_cluster):
+    cluster = join_virginia(new_cluster, VIRGINIA, steering=["failover"])
+    output = cluster.output(*apply_command(cluster))
+    assert output.count("virginia/a: trying: waiting for the clients") == 2
+    assert output.count("virginia/a: passed: probes only") == 3
 
 
 # Edges

@@ -21,6 +21,7 @@ from gslb.balancer.proxy.phases import BEFORE_RESPONSE, CONNECTING, WAITING
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.reports.outcome_reporter import is_server_failure
 from gslb.balancer.proxy.service_cells import HOST_MAX
+from gslb.balancer.routing.new_denials import DENIALS, NewDenials
 from gslb.balancer.routing.pool_services import PoolServices
 from gslb.health.hang import OVERDUE_FACTOR
 from gslb.health.passive_checks import RequestCounts, RequestGroup, RequestSample, Served, VoteTally
@@ -79,6 +80,8 @@ class RequestMeter:
     def configure(self, plan: Plan) -> None:
         assert plan.balancer is not None
         self._services = PoolServices(plan)
+        references = plan.reference_rules
+        self._new_denials = NewDenials(plan.balancer, references) if references else None
         region = plan.regions.get(plan.balancer.region)
         self._capacity = region.capacity if region is not None else 0.0
 
@@ -102,7 +105,8 @@ class RequestMeter:
                 delivered[group.service].append(tally)
         for service, tallies in delivered.items():
             votes = VoteTally.joint_votes(tallies)
-            samples.append(RequestSample(_by_node(service), RequestCounts(), 0, votes))
+            counts = RequestCounts(sum(tally.requests for tally in tallies))
+            samples.append(RequestSample(_by_node(service), counts, 0, votes))
         self._tallies.clear()
         self._keys.clear()
         self._tallies_here.clear()
@@ -173,7 +177,20 @@ class RequestMeter:
             service = (
                 self.service_of(exchange.host) if pool is None else self.key_of(exchange).service
             )
-            self.count_own(service, network_of(exchange.address), status)
+            network = network_of(exchange.address)
+            self.count_own(service, network, status)
+            if status in DENIALS and self._is_new_denial(service, exchange):
+                self._tallies[_by_node(service)].add_new_denial(network)
+
+    def _is_new_denial(self, service: str, exchange: HttpExchange) -> bool:
+        if self._new_denials is None or exchange.has_invalid_signature:
+            return False
+        # `exchange.client` is set only if the revision on trial has access rules.
+        client = parse_address(exchange.reported_address().decode()) or NOBODY
+        has_certificate = exchange.hop is None and bool(exchange.connection.peer.certificate.lines)
+        return self._new_denials.includes(
+            service, exchange, client, has_certificate=has_certificate
+        )
 
     def count_own(self, service: str, network: int, status: int) -> None:
         """Count a response that no pool is responsible for."""

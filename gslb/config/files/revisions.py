@@ -8,7 +8,7 @@ from typing import Final, Literal, NamedTuple
 
 from gslb.common.json_documents import from_json
 from gslb.config.files.texts import Revision
-from gslb.health.client_errors import ErrorLevel
+from gslb.health.client_errors import ErrorLevel, SeenTraffic
 from gslb.store.directory import StateDirectory
 
 STATE_FILE: Final = "configuration"
@@ -28,6 +28,8 @@ class Baseline:
         problems: The node's own problems that it had already.
         accepted: The findings that the operator has accepted. These don't end the trial.
         errors: The errors of the services whose clients are watched.
+        served: By service, the client networks that changed rules must not deny.
+        is_from_peers: Whether these two are from the other regions of services that this one joins.
         answered: The services that an edge has answered without SERVFAIL, if they are watched.
         has_too_few_clients: Whether its clients should be watched, but can't be.
     """
@@ -36,6 +38,8 @@ class Baseline:
     problems: tuple[str, ...] = ()
     accepted: tuple[str, ...] = ()
     errors: Mapping[str, ErrorLevel] = field(default_factory=dict)
+    served: Mapping[str, tuple[int, ...]] = field(default_factory=dict)
+    is_from_peers: bool = False
     answered: tuple[str, ...] = ()
     has_too_few_clients: bool = False
 
@@ -55,6 +59,12 @@ class CandidateRevision:
         changes_region: Whether the balancer of its region has other settings.
         needs_restart: Whether its trial begins with a restart in place.
         baseline: Kept across that restart.
+        joins: The services that its region joins, each with a region that already has it.
+        levels: Its errors in the services that other regions join, which compare themselves with it.
+        edges: The edges that `gslb apply` has told to try it.
+        watched_edges: How many these were when the node last watched the clients of `joins`; None
+            if it needn't watch them again.
+        seen: The traffic with which it has passed.
         reason: Why it has ended.
         findings: What the operator must accept to get past that reason.
     """
@@ -69,6 +79,11 @@ class CandidateRevision:
     changes_region: bool = False
     needs_restart: bool = False
     baseline: Baseline = field(default_factory=Baseline)
+    joins: Mapping[str, str] = field(default_factory=dict)
+    levels: Mapping[str, ErrorLevel] = field(default_factory=dict)
+    edges: tuple[str, ...] = ()
+    watched_edges: int | None = None
+    seen: SeenTraffic | None = None
     reason: str = ""
     findings: tuple[str, ...] = ()
 

@@ -110,6 +110,7 @@ class Plans(Component):
         config, loaded, replaced = inherited.get(CONFIG, at_start)
         series, rows = inherited.get(SERVERS, (SeriesTable(), {}))
         self.config: Config = config
+        self.plan: Plan
         self.loaded: LoadedRevision = loaded
         self.revisions: Revisions = inherited.get(REVISIONS, context.revisions)
         self._saved_revisions: Revisions | None = None
@@ -214,6 +215,12 @@ class Plans(Component):
         """Replace the factors for the weights of servers, and build a new Plan."""
         self.weight_factors = factors
         self._rebuild_pools()
+
+    def set_reference_rules(self, rules: Mapping[str, Balancer]) -> None:
+        """Build a new Plan with these `reference_rules`, unless the current one has them."""
+        if rules != self.plan.reference_rules:
+            self.plan = replace(self.plan, reference_rules=rules)
+            self._rebuild_pools()
 
     def _rebuild_pools(self) -> None:
         """Build the next Plan of a region node, without compiling the configuration again."""

@@ -17,6 +17,7 @@ from dataclasses import dataclass, field, replace
 from enum import Enum, IntEnum, auto
 from typing import Literal, NamedTuple
 
+from gslb.common.text import counted
 from gslb.config.files.bundle import Manifest, StepAction
 from gslb.config.files.deploy_keys import PUBLIC_FILE
 from gslb.control.rollout.models import (
@@ -42,7 +43,6 @@ NO_REGION = (
     "No node of a region can try this change, which affects regions. To apply it without that, "
     "add --skip-canary."
 )
-TOO_FEW = "too few successful requests to compare error rates"
 
 
 class Urgency(Enum):
@@ -530,8 +530,20 @@ def _progress(commit: Commit, node: str, silent_s: float, now: float) -> NodePro
         return NodeProgress("failed", candidate.reason)
     if candidate.phase == "trying":
         return NodeProgress("trying", "it restarts in place" if candidate.needs_restart else "")
-    is_unsure = candidate.phase == "passed" and candidate.has_too_few_clients
-    return NodeProgress(candidate.phase, TOO_FEW if is_unsure else "")
+    return (
+        _passed(step, candidate) if candidate.phase == "passed" else NodeProgress(candidate.phase)
+    )
+
+
+def _passed(step: Manifest, candidate: CandidateState) -> NodeProgress:
+    edges = sum(not is_region_node(node) for node in step.nodes)
+    if candidate.watched_edges is not None and candidate.watched_edges < edges:
+        return NodeProgress("trying", "waiting for the clients of the services that it joins")
+    seen = candidate.seen
+    if seen is None:  # without a canary, or from an older version
+        return NodeProgress("passed")
+    traffic = f"{counted(seen.requests, 'request')} from {counted(seen.networks, 'network')}"
+    return NodeProgress("passed", traffic if seen.requests else "probes only")
 
 
 def _without_candidate(step: Manifest, state: ConfigurationState, waited_s: float) -> NodeProgress:

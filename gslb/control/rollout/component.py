@@ -412,6 +412,7 @@ class Rollout(Component):
 
         request = ReloadRequest(frozenset(manifest.accepted), manifest.skip_canary, manifest.author)
         staged = replace(await self._checked(candidate, config, request, findings), phase="staged")
+        staged = self._clients.with_joins(staged, config, time.monotonic())
         if self.plans.revisions.candidate == candidate:
             self.update(replace(self.plans.revisions, candidate=staged))
             self._configs[candidate.version] = config
@@ -644,7 +645,10 @@ class Rollout(Component):
             baseline = self._clients.with_clients(baseline, plan, now, is_on_trial=replaces_trial)
 
         watch_s = config.reload.canary
-        if not judgement.has_enough_clients(baseline.errors):
+        if not (
+            judgement.has_enough_clients(baseline.errors)
+            or (baseline.served and candidate.is_leased)
+        ):
             watch_s = min(watch_s, QUIET_S) if candidate.is_leased else 0.0
         return replace(baseline, watch_s=watch_s)
 
@@ -659,6 +663,7 @@ class Rollout(Component):
         if candidate is None or self._is_activating:
             return
         if candidate.is_judged:
+            await self._clients.follow(candidate, self.config_of, time.monotonic())
             findings = unaccepted(await self._precheck.lost_servers(), candidate.accepted)
             findings = findings or self._clients.update(time.monotonic())
             if findings:
@@ -669,7 +674,13 @@ class Rollout(Component):
             if self._clients.is_watching:
                 return
         baseline = replace(self._baseline, has_too_few_clients=self._clients.has_too_few)
-        revisions = transitions.updated(self.plans.revisions, candidate.version, baseline=baseline)
+        revisions = transitions.updated(
+            self.plans.revisions,
+            candidate.version,
+            baseline=baseline,
+            seen=self._clients.seen,
+            watched_edges=self._clients.watched_edges if candidate.joins else None,
+        )
         self.update(transitions.passed(revisions, candidate.version))
 
     def _problems(self) -> dict[str, str]:

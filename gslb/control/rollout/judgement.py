@@ -12,12 +12,15 @@ from dataclasses import replace
 from urllib.parse import unquote
 
 from gslb.balancer.routing.pool_services import PoolServices
+from gslb.common.text import counted
 from gslb.config.files.revisions import Baseline
+from gslb.config.schema.config import Config
 from gslb.health.client_errors import (
     ALL_SERVICES,
     ErrorLevel,
     Votes,
     clear_rises,
+    denied_networks,
     main_error,
     rise_of,
 )
@@ -78,6 +81,24 @@ def levels_to_watch(
     }
 
 
+def joined_services(old: Config, new: Config, region: str) -> dict[str, str]:
+    """Return the services that a region joins, each with a region of gslb that already has it."""
+    joined = {}
+    for name in sorted(old.services.keys() & new.services.keys()):
+        before = old.services[name].regions
+        after = new.services[name].regions
+        peers = [peer for peer in before if peer in old.balancers]
+        if peers and region in after and region not in before:
+            joined[name] = next((peer for peer in peers if peer in after), peers[0])
+    return joined
+
+
+def growing_services(old: Config, new: Config, region: str) -> set[str]:
+    """Return the services of a region that other regions join."""
+    joined = {name for other in new.balancers for name in joined_services(old, new, other)}
+    return {name for name in joined if region in old.services[name].regions}
+
+
 def has_enough_clients(levels: Mapping[str, ErrorLevel]) -> bool:
     """Whether a comparison with these levels can show anything."""
     return sum(level.networks for level in levels.values()) >= NETWORKS_MIN
@@ -117,13 +138,27 @@ def worse_services(
             if service in baseline.answered:
                 yield _finding(service, "resolvers get SERVFAIL")
 
-        for service, rise in clear_rises(baseline.errors, votes).items():
+        when = "in its other regions" if baseline.is_from_peers else "before"
+        rises = clear_rises(baseline.errors, votes)
+        for service, rise in rises.items():
             judged = baseline.errors.keys() if service == ALL_SERVICES else {service}
             error = main_error(vote for name in judged for vote in votes.get(name, ()))
             text = (
                 f"{rise.after:.0%} of the requests from {rise.networks} client networks {error}, "
-                f"compared with {rise.before:.0%} before"
+                f"compared with {rise.before:.0%} {when}"
             )
             yield _finding(service, text)
+
+        for service in sorted(baseline.served.keys() & votes.keys() - rises.keys()):
+            served = set(baseline.served[service])
+            if baseline.is_from_peers:  # most of their clients may stay there
+                served &= {vote.network for vote in votes[service]}
+            denied = served & denied_networks(votes[service])
+            if 2 * len(denied) > len(served):
+                text = (
+                    f"routes or access rules give 403 or 404 to {len(denied)} of "
+                    f"{counted(len(served), 'client network')} served {when}"
+                )
+                yield _finding(service, text)
 
     return unaccepted(findings(), baseline.accepted)

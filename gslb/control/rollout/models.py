@@ -2,21 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Annotated, Literal
 
 from annotated_types import MaxLen
 from pydantic import Strict
 
-from gslb.common.report_fields import Displayed, ReportField, declare_field
+from gslb.common.report_fields import Count, Displayed, Name, ReportField, declare_field
 from gslb.config.files.bundle import manifest_of
 from gslb.config.files.revisions import VERSION_MAX, CandidatePhase, CandidateRevision
+from gslb.health.client_errors import ErrorLevel, SeenTraffic
 from gslb.model.keys import doc
 
 TEXT_MAX = 1000  # characters
 KEY_PREFIX = 8  # this many characters of a public key identify it in a report
-NAMES_MAX = 20  # settings, keys or findings in a report
+NAMES_MAX = 20  # settings, keys, services or findings in a report
 
 # An overlong text is cut: a node without a valid report would count as stopped.
 Version = Annotated[str, Displayed(VERSION_MAX)]
@@ -38,6 +39,13 @@ class CandidateState:
     changes_region: Annotated[Flag, doc("whether its own balancer has other settings")] = False
     needs_restart: Annotated[Flag, doc("whether its trial begins with a restart in place")] = False
     has_too_few_clients: Annotated[Flag, doc("whether its trial can't compare error rates")] = False
+    levels: Annotated[
+        Mapping[Name, ErrorLevel], MaxLen(NAMES_MAX), doc("for the regions that join its services")
+    ] = field(default_factory=dict)
+    watched_edges: Annotated[
+        Count | None, doc("if its region joins a service, it has passed only for this many edges")
+    ] = None
+    seen: Annotated[SeenTraffic | None, doc("the traffic with which it has passed")] = None
     reason: Annotated[Text, doc("why it has ended")] = ""
     findings: Annotated[Names, doc("what the operator must accept to get past that")] = ()
 
@@ -54,6 +62,9 @@ class CandidateState:
             changes_region=candidate.changes_region,
             needs_restart=candidate.needs_restart,
             has_too_few_clients=candidate.baseline.has_too_few_clients,
+            levels=candidate.levels,
+            watched_edges=candidate.watched_edges,
+            seen=candidate.seen,
             reason=candidate.reason[:TEXT_MAX],
             findings=candidate.findings[:NAMES_MAX],
         )

@@ -5,8 +5,7 @@
                          └──────────┴──────────┴─────────┴─► ended: back at the confirmed revision
 
 A candidate ends if it fails, if the command aborts, if its lease runs out, or if the node stops. A
-node knows nothing about the trials of other nodes. A reload, a local rollback and catching up begin at
-"trying", and the node confirms them itself.
+reload, a local rollback and catching up begin at "trying", and the node confirms them itself.
 
 Steps may be lost, repeated, or arrive in any order. component.py makes the node follow the result.
 """
@@ -20,6 +19,7 @@ from typing import Any, NamedTuple
 from gslb.config.files.bundle import OWN_FILES, Manifest, manifest_of, signed_digest
 from gslb.config.files.revisions import NOTHING, CandidateRevision, Declined, Revisions
 from gslb.config.files.texts import Revision
+from gslb.model.identifiers import is_region_node
 
 LEASE_S = 30.0
 ABORTED = "`gslb apply` was aborted"
@@ -49,6 +49,9 @@ def received(revisions: Revisions, step: Revision, node: str) -> Revisions:
         return _after_other_attempt(revisions, step)
     if manifest.action == "abort" and pending.is_leased:
         return ended(revisions, step.version, ABORTED)
+    if manifest.action == "try" and pending.joins:
+        edges = {*pending.edges, *(one for one in manifest.nodes if not is_region_node(one))}
+        revisions = updated(revisions, step.version, edges=tuple(sorted(edges)))
     if manifest.action == "try" and node in manifest.nodes and pending.phase == "staged":
         return updated(revisions, step.version, phase="trying")
     return revisions

@@ -7,6 +7,7 @@ import pytest
 from gslb.health.client_errors import (
     ALL_SERVICES,
     DeliveredVotes,
+    ErrorLevel,
     clear_rises,
     main_error,
     rise_of,
@@ -131,3 +132,12 @@ def test_refusing_a_quarter_of_the_networks_is_a_clear_rise():
     after = (votes(15, 1.0) + votes(45, first=15)) * 6
     assert worse({"www": votes(60) * 6}, {"www": after}) == {"www"}
     assert not worse({"www": votes(5) * 70}, {"www": after})  # these five may have been lucky
+
+
+def test_the_pooled_level_of_two_nodes_is_that_of_all_their_clients():
+    good = votes(3)
+    bad = votes(9, 0.8, first=3)
+    pooled = ErrorLevel.pooled(list(levels({"a": good, "b": bad}).values()))
+    joint = levels({"a": good + bad})["a"]
+    assert (pooled.share, pooled.spread) == pytest.approx((joint.share, joint.spread))
+    assert pooled.served == joint.served == (0, 1, 2)

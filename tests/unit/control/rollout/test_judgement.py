@@ -13,6 +13,7 @@ from gslb.control.rollout.judgement import (
     servfail_services,
     worse_services,
 )
+from gslb.health.passive_checks import Vote
 from gslb.model import Status
 from gslb.steering.policies.leader import Leader
 from tests.support.client_votes import levels, votes
@@ -51,6 +52,24 @@ def test_a_finding_says_what_the_clients_have_got():
         f"{WWW}: 90% of the requests from 20 client networks were refused with a 4xx status, "
         "compared with 0% before"
     )
+
+
+@pytest.mark.parametrize(
+    ("denials", "is_from_peers", "is_found"),
+    [
+        ({0: 20, 1: 20, 2: 2}, False, True),
+        ({0: 20, 1: 20, 2: 1}, False, False),  # a rare request of the third
+        ({0: 20}, False, False),  # the others have yet to return
+        ({0: 20, 7: 20, 8: 20, 9: 20}, False, False),  # strangers
+        ({0: 20}, True, True),  # the others stay in their region
+        ({0: 20, 1: 0}, True, False),
+        ({7: 20}, True, False),
+    ],
+)
+def test_new_denials_count_if_most_served_networks_get_them(denials, is_from_peers, is_found):
+    baseline = Baseline(served={WWW: (0, 1, 2, 3)}, is_from_peers=is_from_peers)
+    after = [Vote(network, 20, 0, 0, 0, new_denials=count) for network, count in denials.items()]
+    assert bool(worse_services(baseline, {WWW: after}, ())) is is_found
 
 
 def test_servfail_counts_only_if_it_is_new_and_not_accepted():

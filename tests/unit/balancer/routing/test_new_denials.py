@@ -1,0 +1,43 @@
+"""Which denials are due to a change of the routes or access rules."""
+
+from ipaddress import ip_address
+
+import pytest
+
+from gslb.balancer.routing.new_denials import NewDenials, may_deny_others
+from gslb.config.compile.plan import compile_plan
+from gslb.http.request import Request
+from tests.support.config_files import changed, loaded
+
+WWW = "www.example.com"
+OPEN = "{match: {}, pool: web}"
+PRIVATE = "{match: {}, pool: web, allow: [10.0.0.0/8]}"
+ONLY_API = "{match: {path: /api/*}, pool: web}"
+GONE = f"{{match: {{path: /orders}}, respond: {{status: 404}}}}, {OPEN}"
+
+
+def balancer(tmp_path, routes):
+    files = {
+        "east.yaml": changed("east.yaml", "  pools:", f"  routes: [{routes}]\n  pools:"),
+        "gslb.yaml": changed("gslb.yaml", "services:", "secrets: {cookie: {env: KEY}}\nservices:"),
+    }
+    config = loaded(tmp_path, files, KEY="x" * 40)
+    return compile_plan(config, generation=0, region="east", geo=None).balancer
+
+
+@pytest.mark.parametrize("old", [OPEN, PRIVATE, ONLY_API, GONE])
+@pytest.mark.parametrize("new", [OPEN, PRIVATE, ONLY_API, GONE])
+def test_a_denial_is_new_if_only_the_new_rules_cause_it(tmp_path, old, new):
+    before = balancer(tmp_path, old)
+    after = balancer(tmp_path, new)
+    denials = NewDenials(after, {WWW: before})
+    request = Request(b"GET", WWW, b"/orders", b"GET /orders HTTP/1.1\r\n\r\n", b"192.0.2.1")
+    client = ip_address("192.0.2.1")
+    assert denials.includes(WWW, request, client, has_certificate=False) is (old == OPEN != new)
+    assert not denials.includes("", request, client, has_certificate=False)
+    assert may_deny_others(before, after) is (old != new)
+
+
+def test_a_new_header_denies_nobody(tmp_path):
+    edited = "{match: {}, pool: web, response_headers: {set: {X-Release: b}}}"
+    assert not may_deny_others(balancer(tmp_path, OPEN), balancer(tmp_path, edited))
