@@ -62,6 +62,7 @@ from gslb.control.rollout.client_watch import ClientWatch
 from gslb.control.rollout.component import Rollout
 from gslb.control.rollout.config_map import ConfigMapReloads
 from gslb.control.rollout.geo_updates import GeoUpdates
+from gslb.control.rollout.host_files import HostFiles
 from gslb.control.rollout.reload_api import ReloadApi
 from gslb.control.rollout.server_precheck import ServerPreCheck
 from gslb.control.state_files import StateFiles
@@ -156,6 +157,7 @@ class Components:
             bundles,
             bundles.transfers,
             RolloutApi(context, self.reloads, bundles, self.members, self._precheck),
+            HostFiles(context, self.reloads),
             GeoUpdates(plans),
             # This node, problems and alerts
             self.view,

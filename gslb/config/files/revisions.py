@@ -122,6 +122,8 @@ class Revisions:
         newest: The newest bundle that was confirmed in the cluster. It has texts only until the node
             uses it, and only a version once its key has been removed.
         has_missed_one: Whether the node was outdated when that key was removed.
+        is_joining: The node has started with a deploy.pub but without state, so its files may be
+            years old. This lasts until it uses a confirmed bundle, or hears that there is none.
         highest: The highest version of any attempt that the node has seen. No lower one begins.
         overruled: What was lost because the operator of the newest bundle hadn't seen it; else "".
         restart: The state of a restart in place that the active revision needs.
@@ -135,6 +137,7 @@ class Revisions:
     declined: Declined = field(default_factory=Declined)
     newest: Revision = NOTHING
     has_missed_one: bool = False
+    is_joining: bool = False
     highest: str = ""
     overruled: str = ""
     restart: Literal["", "due", "begun"] = ""

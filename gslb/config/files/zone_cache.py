@@ -75,7 +75,7 @@ class ZoneCache:
 
 
 class NoZones(ZoneCache):
-    """Skips compiling zones, which can take seconds. For commands that only query nodes."""
+    """Skips compiling zones, which can take seconds. For callers that need no records."""
 
     def __init__(self) -> None:
         super().__init__(None)

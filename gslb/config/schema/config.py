@@ -44,6 +44,12 @@ class Config(ClusterFile):
             region for service in self.services.values() for region in service.watched_regions
         )
 
+    @property
+    def shares_state(self) -> bool:
+        """Whether a node may hear from others. Without `edges`, there can be any number of them."""
+        is_single_node = len(self.edges) == 1 and not self.balancers
+        return bool(self.state.redis) and not is_single_node
+
     def region_of(self, name: str) -> RegionFile:
         """Return the region with this name, or raise `UnknownName`."""
         if name not in self.regions:

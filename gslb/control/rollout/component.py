@@ -162,6 +162,7 @@ class Rollout(Component):
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)
             async with self.plans.reload_lock:
+                self._join()
                 if not self.is_starting:  # other nodes may yet report a newer confirmation
                     self.update(transitions.catching_up(self.plans.revisions))
                 with contextlib.suppress(ConfigError):  # it is logged and reported
@@ -187,6 +188,18 @@ class Rollout(Component):
     def uses_bundles(self) -> bool:
         """Whether the node ignores its YAML files."""
         return self._has_key_file and self.plans.revisions.has_bundles
+
+    @property
+    def _is_joining(self) -> bool:
+        return self._has_key_file and self.plans.revisions.is_joining
+
+    def _join(self) -> None:
+        if not self._is_joining:
+            return
+        states = self._members.values(CONFIGURATION, time.monotonic()).values()
+        self.update(transitions.joined(self.plans.revisions, [one.newest for one in states if one]))
+        if not self.plans.revisions.is_joining:
+            log.info("no other node knows of a bundle, so this node trusts the tokens in its files")
 
     def update(self, revisions: Revisions) -> None:
         """Replace the state, and log the end of a candidate. The node then follows."""
@@ -750,9 +763,15 @@ class Rollout(Component):
     # Reports, status and metrics
 
     def outdated(self, is_change: bool = True) -> str:
-        """Return why an edge must not trust its tokens and TSIG keys; "" if it may."""
+        """Return why a node must not trust its tokens and TSIG keys; "" if it may."""
         revisions = self.plans.revisions
-        if self._context.role != "edge":
+        if self._is_joining and not revisions.is_outdated:
+            return (
+                f"{self._context.node} has started without state, and accepts tokens only for an "
+                "apply until it learns the current configuration from another node; "
+                "`sudo gslb status` on its host shows what it can reach"
+            )
+        if self._context.role != "edge" and not self._is_joining:
             return ""
         was_away = self.is_starting and not self._context.old_workers
         if is_change and was_away and self._has_key_file:
@@ -766,6 +785,14 @@ class Rollout(Component):
             f"{self._context.node} refuses tokens and dynamic updates until it uses the confirmed "
             f"version {revisions.newest.version}, which may have revoked them"
         )
+
+    def waiting_for(self) -> str:
+        """Keep a load balancer from sending clients to a new node that is about to catch up."""
+        expects_bundle = self.is_starting or self.plans.revisions.is_outdated
+        is_late = time.monotonic() - self._started_at > CATCH_UP_MAX_S
+        if self._is_joining and expects_bundle and not is_late:
+            return "the cluster's current configuration"
+        return ""
 
     def state(self) -> ConfigurationState:
         revisions = self.plans.revisions
@@ -794,12 +821,15 @@ class Rollout(Component):
         refused = self._refusal or revisions.declined.reason
         is_stuck = revisions.declined.version == revisions.newest.version
         is_late = snapshot.now - self._newest_since > CATCH_UP_MAX_S
-        if (outdated := self.outdated(is_change=False)) and (is_stuck or is_late):
+        outdated = self.outdated(is_change=False)
+        if outdated and revisions.is_outdated and (is_stuck or is_late):
             reason = refused or "it can't be fetched from any other node"
             yield Problem("config_refused", self._context.node, f"{outdated}: {reason}", "page")
         elif refused:
             text = f"the new configuration isn't in use at {{nodes}}: {refused}"
             yield Problem("config_refused", "configuration", text)
+        elif outdated and is_late:  # no page, since it may be the first node of a new cluster
+            yield Problem("config_refused", self._context.node, outdated)
         if revisions.overruled:
             text = f"{revisions.overruled}; merge both changes, and apply them"
             yield Problem("config_refused", "concurrent changes", text)

@@ -141,6 +141,9 @@ class _Starter:
     def recorded(self, start: StartConfig) -> StartConfig:
         """Save the choice before it can crash the node, so that the next start ends its trial."""
         revisions = replace(start.revisions, trusted=credentials.fingerprints_of(start.config))
+        if not self._saved.confirmed.version and has_public_keys(self._node.config_directory):
+            # A node without peers would wait forever.
+            revisions = replace(revisions, is_joining=start.config.shares_state)
         if not self._dry_run and revisions.candidate is not None:
             self._state.save(STATE_FILE, to_json(revisions))
         return replace(start, revisions=revisions)

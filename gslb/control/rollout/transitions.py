@@ -213,6 +213,17 @@ def catching_up(revisions: Revisions) -> Revisions:
     )
 
 
+def joined(revisions: Revisions, newest_of_others: Collection[str]) -> Revisions:
+    """Let a joining node trust its files if it hears other nodes, and none knows of a bundle.
+
+    Nodes that are joining themselves count, because a new cluster has no others. So does a version
+    whose signature this node can't verify: its deploy.pub may be as old as its files.
+    """
+    if not newest_of_others or any(newest_of_others) or revisions.newest.version:
+        return revisions
+    return replace(revisions, is_joining=False)
+
+
 def needs_trust_check(revisions: Revisions) -> bool:
     """Whether the node catches up with a revision that may restore a credential unnoticed.
 
@@ -266,6 +277,7 @@ def _confirmed(revisions: Revisions, candidate: CandidateRevision) -> Revisions:
         declined=declined,
         newest=newest,
         has_missed_one=False,
+        is_joining=revisions.is_joining and not new.manifest,
         files=new.version if candidate.kind == "reload" else revisions.files,
     )
 

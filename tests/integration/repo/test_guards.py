@@ -356,6 +356,13 @@ GUARDS = [
     ),
     Guard(
         22,
+        "gslb/control/rollout/component.py",
+        "if self._is_joining and not revisions.is_outdated:",
+        "if False:",
+        "tests/simulation/test_lost_state.py -k replaced_redis",
+    ),
+    Guard(
+        22,
         "gslb/config/files/credentials.py",
         "findings = trust_findings(added_credentials(old, new))",
         "findings = []",
