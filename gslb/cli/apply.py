@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import secrets
+import shlex
 import time
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, replace
@@ -395,7 +396,7 @@ def _commit(
     commit = replace(commit, nodes={**commit.nodes, **unreachable})
     session.result.nodes = commit.nodes
     if not commit.has_succeeded:
-        raise Ended(EXIT_FAILURE, _failure(session, commit))
+        raise Ended(EXIT_FAILURE, _failure(session, commit) + _new_holds(views, session.views))
     if commit.affects_regions:
         _require_a_region(views, commit.nodes_in("confirmed"), options, step.version)
     summary = f"All reachable nodes use version {step.version}."
@@ -472,6 +473,18 @@ def _failure(session: RolloutSession, commit: Commit) -> str:
     if findings:
         sentences.append(_advice(findings, step))
     return " ".join(filter(None, sentences)) + errors
+
+
+def _new_holds(before: Sequence[RolloutOverview], after: Sequence[RolloutOverview]) -> str:
+    """Return the lines about failovers during a commit that its rollback doesn't undo."""
+    holds = {target for view in after for target in view.holds}
+    holds -= {target for view in before for target in view.holds}
+    return "".join(
+        f"\n{target} has failed over meanwhile. It stays held for manual failback, because the "
+        "standby may have taken writes. When its data is up to date, run"
+        f"\n  gslb undrain {shlex.quote(target)}"
+        for target in sorted(holds)
+    )
 
 
 # gslb apply

@@ -156,7 +156,14 @@ class Components:
             ConfigMapReloads(context.config_directory, self.reloads),
             bundles,
             bundles.transfers,
-            RolloutApi(context, self.reloads, bundles, self.members, self._precheck),
+            RolloutApi(
+                context,
+                self.reloads,
+                bundles,
+                self.members,
+                self._precheck,
+                overrides=self.overrides,
+            ),
             HostFiles(context, self.reloads),
             GeoUpdates(plans),
             # This node, problems and alerts

@@ -10,6 +10,7 @@ import pytest
 from gslb.control.overrides.manual_failback import RETURN_TOGETHER_S, SAME_LOSS_MS
 from gslb.http.probe_token import probe_tokens
 from gslb.tools.demo.clients import NoAnswer, get
+from tests.simulation.bundles import apply_command, with_bundles
 from tests.simulation.cluster import address
 from tests.simulation.config_edits import use_node_keys
 from tests.simulation.helpers import (
@@ -376,3 +377,22 @@ def test_if_all_regions_wait_they_forward_to_the_one_that_dns_names(new_cluster)
     assert len(waiting(cluster)) == 2
     [last] = set(dns_regions(cluster))
     assert {serving_region(cluster, region) for region in cluster.topology.regions} == {last}
+
+
+def test_a_failed_apply_names_the_hold_that_it_has_caused(new_cluster):
+    cluster = with_bundles(new_cluster, canary="10s", region_count=2)
+    configure(cluster, steering=["failover"], failback="manual")
+    start(cluster)
+    cluster.wait(CALM_S)
+    for region in cluster.topology.regions:
+        cluster.file(f"{region}.yaml").set("balancer/listen", ["0.0.0.0:8080"])
+    output = cluster.output(*apply_command(cluster), exit_code=1)
+    target = f"{NEAREST}@dublin"
+    assert f"gslb undrain {target}" in output
+    cluster.wait(RETURN_S)
+    assert cluster.resolve() == ["virginia"]
+
+    assert target not in cluster.output(*apply_command(cluster), exit_code=1)
+    cluster.wait(RETURN_S)
+    cluster.output("undrain", target)
+    cluster.until(lambda: cluster.resolve() == ["dublin"], RETURN_S)

@@ -23,6 +23,7 @@ from gslb.config.schema.config import Config
 from gslb.config.validate.notes import added_notes
 from gslb.control.cluster.members import Members
 from gslb.control.cluster.nodes.problems import misread_text
+from gslb.control.overrides.component import OverrideControl
 from gslb.control.plans.changed_settings import changed_settings
 from gslb.control.plans.plan_comparison import large_changes
 from gslb.control.rollout.bundles.component import BundleSync
@@ -68,7 +69,10 @@ class RolloutApi(Component):
         bundles: BundleSync,
         members: Members,
         precheck: ServerPreCheck,
+        *,
+        overrides: OverrideControl,
     ) -> None:
+        self._overrides = overrides
         self._context = context
         self._rollout = reloads
         self._plans = reloads.plans
@@ -126,6 +130,7 @@ class RolloutApi(Component):
         nodes = {*others, self._context.node}
         silent = {node for node, member in members.items() if not member.has_left} - nodes
         sites = {NodeId.parse(node).name for node in (*nodes, *silent)}
+        overrides = self._overrides.overrides.states(self._context.now_ms())
         return RolloutOverview(
             node=self._context.node,
             cluster=self._context.config.cluster,
@@ -139,6 +144,7 @@ class RolloutApi(Component):
             regions=sorted(config.balancers),
             has_redis=bool(self._context.config.state.redis),
             is_starting=self._rollout.is_starting,
+            holds=sorted(override.target for override in overrides if override.is_hold),
         )
 
     async def _read(self, request: web.Request, *, is_preview: bool) -> Revision:

@@ -148,6 +148,7 @@ class RolloutOverview:
     regions: Annotated[Sequence[str], doc("the regions that have nodes of gslb")] = ()
     has_redis: Annotated[bool, doc("whether nodes can pass changes to each other")] = True
     is_starting: Annotated[bool, doc("whether reports of other nodes may yet arrive")] = False
+    holds: Annotated[Sequence[str], doc("the targets that are held for manual failback")] = ()
 
 
 @dataclass(frozen=True, slots=True)
