@@ -26,6 +26,9 @@ def parse_arguments() -> argparse.Namespace:
         "--recovery", nargs="+", type=int, metavar="SEED", help="compare the default with `off`"
     )
     parser.add_argument(
+        "--mistake", nargs="+", type=int, metavar="SEED", help="apply a wrong or a harmless change"
+    )
+    parser.add_argument(
         "--spillover", choices=("off", "outage", "always"), help="replace a load's own setting"
     )
     parser.add_argument("--table", action="store_true", help="print a load's requests over time")

@@ -375,10 +375,10 @@ class Cluster:
         return sorted({self.region_at(answered) for answered in addresses})
 
     def region_at(self, host_address: str) -> str:
-        """Return the region of the node or the server that has an address."""
+        """Return the region of the node or the server that has an address; else ""."""
         hosts = network.hosts.values()
-        name = next(one.name for one in hosts if host_address in {one.address, one.ipv6_address})
-        return self.topology.region_of(name)
+        names = (one.name for one in hosts if host_address in {one.address, one.ipv6_address})
+        return self.topology.region_of(next(names, ""))
 
     def get(self, name: str, path: str = "/", **options: Any) -> HttpReply:
         """Send a request to a host, or to the first node of a region."""

@@ -73,8 +73,13 @@ def _apply(cluster: Cluster, change: Change) -> None:
     for region in change.regions:
         route = {"match": {}, "pool": "web", **ROUTE_EDITS[change.edit]}
         cluster.file(f"{region}.yaml").set("balancer/routes", [route])
+    record_apply(cluster)
+
+
+def record_apply(cluster: Cluster, *options: str) -> None:
+    """Run `gslb apply`, and add the command to the trace."""
     at_s = clock.elapsed_s
-    arguments = apply_command(cluster)
+    arguments = apply_command(cluster, *options)
     result = cluster.gslb(*arguments)
     outcome = result.exit_code, result.output
     cluster.trace.commands.append(Command(at_s, clock.elapsed_s, "edge-1", (*arguments,), *outcome))

@@ -24,26 +24,33 @@ from tests.simulation.load_scenarios import (
     generate_load,
     generate_untidy,
 )
+from tests.simulation.mistakes import (
+    MistakeScenario,
+    generate_mistake,
+    mistake_violations,
+    simulate_mistake,
+)
 from tests.simulation.outcomes import summary, table
 from tests.simulation.recoveries import compare, generate_recovery
 from tests.simulation.scenario import FAULTS, LARGE, Action, Scenario, generate
 from tests.simulation.simulation import simulate
 from tests.simulation.trace import Trace
 
-LOAD_EVERY = 5  # in a search, seeds that are multiples of this also play a load scenario
+LOAD_EVERY = 5  # in a search, seeds that are multiples of this also play a load and a mistake
 GENERATORS = {
     "": lambda seed: [generate_load(seed)],
     "untidy": lambda seed: [generate_untidy(seed)],
     "incident": generate_incident,
     "factors": lambda seed: [generate_factors(seed)],
 }
+PLAYERS = {Scenario: simulate, LoadScenario: simulate_load, MistakeScenario: simulate_mistake}
 
 real_clock = time.perf_counter  # the simulation doesn't replace this one
 
 
-def run(scenario: Scenario | LoadScenario) -> Trace:
+def run(scenario: Scenario | LoadScenario | MistakeScenario) -> Trace:
     """Play a scenario in a child process. If a node ends by itself, so does that process."""
-    play = simulate_load if isinstance(scenario, LoadScenario) else simulate
+    play = PLAYERS[type(scenario)]
     try:
         return run_forked(partial(play, scenario))
     except SimulationCrashed:
@@ -148,8 +155,23 @@ def report_recovery(seed: int, options: argparse.Namespace) -> bool:
     return has_failed
 
 
+def report_mistake(seed: int, options: argparse.Namespace) -> bool:
+    """Play the apply of a seed, and return whether it has violated an invariant."""
+    scenario = generate_mistake(seed)
+    trace = run(scenario)
+    violated = mistake_violations(scenario, trace)
+    print_details(trace, options)
+    print(f"--mistake {seed}: {scenario}: {'FAILED' if violated else 'ok'}")
+    for command in trace.commands:
+        print(f"    exit code {command.exit_code}: {command.output.splitlines()[-1].strip()}")
+    print_violations(violated)
+    return bool(violated)
+
+
 def search(options: argparse.Namespace) -> int:
     """Play the scenarios that the options ask for, and return the exit code."""
+    if options.mistake:
+        return max(report_mistake(seed, options) for seed in options.mistake)
     if options.recovery:
         return max(report_recovery(seed, options) for seed in options.recovery)
     if options.load is not None:
@@ -178,7 +200,8 @@ def search(options: argparse.Namespace) -> int:
             shortest = shrink(scenario, violated[0].invariant)
             print(f"    shrunk to: --scenario '{shortest.to_json()}'")
         if options.minutes and not options.scenario and scenario.seed % LOAD_EVERY == 0:
-            count += 1
+            count += 2
+            failed += report_mistake(scenario.seed // LOAD_EVERY, options)
             kind = list(GENERATORS)[scenario.seed % len(GENERATORS)]
             failed += report_load(f"{kind}:{scenario.seed}".removeprefix(":"), options)
     if not options.json:
