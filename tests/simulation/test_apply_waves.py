@@ -3,11 +3,7 @@
 import pytest
 
 from tests.simulation.bundles import during_apply, phase_at, versions
-from tests.simulation.cluster import address
-from tests.simulation.crowds import Crowd
-from tests.simulation.faults import PRIMARY_PATH, set_primary
-from tests.simulation.outcomes import error_rate
-from tests.simulation.test_canary_clients import (
+from tests.simulation.canaries import (
     HARMLESS,
     apply,
     edit_routes,
@@ -15,6 +11,10 @@ from tests.simulation.test_canary_clients import (
     users_of,
     visit,
 )
+from tests.simulation.cluster import address
+from tests.simulation.crowds import Crowd
+from tests.simulation.faults import PRIMARY_PATH, set_primary
+from tests.simulation.outcomes import error_rate
 from tests.simulation.trace import NEAREST
 
 OTHER = "other.example.com"

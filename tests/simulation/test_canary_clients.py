@@ -5,7 +5,6 @@ The load scenario "bad-change" has the main case.
 
 import asyncio
 import itertools
-import json
 import re
 from dataclasses import replace
 
@@ -13,7 +12,6 @@ import dns.message
 import pytest
 
 from gslb.cli import rollout
-from tests.simulation.bundle_operations import BundleOperator
 from tests.simulation.bundles import (
     apply_command,
     configuration,
@@ -21,54 +19,28 @@ from tests.simulation.bundles import (
     rollback_command,
     versions,
 )
+from tests.simulation.canaries import (
+    CANARY_S,
+    HARMLESS,
+    apply,
+    edit_routes,
+    prepare,
+    users_of,
+    visit,
+)
 from tests.simulation.cluster import address
-from tests.simulation.crowds import Crowd, locate_crowds, start_crowds
-from tests.simulation.helpers import exchange_dns, reload, share_cookie_key, start
+from tests.simulation.crowds import Crowd, start_crowds
+from tests.simulation.helpers import exchange_dns, reload, start
 from tests.simulation.http_clients import client_at, request
 from tests.simulation.outcomes import between, error_rate
 from tests.simulation.processes import clock
 from tests.simulation.trace import NEAREST
 
-CANARY_S = 12
 DENY = {"allow": ["172.16.0.0/12"]}
-HARMLESS = {"response_headers": {"set": {"X-Release": "2"}}}
 FINDING = f"more-errors/{NEAREST}"
 WRONG_URLS = {"dublin": "http://192.0.2.1:81", "virginia": "http://192.0.2.2:81"}
 DUBLIN = Crowd("dublin", 8, from_s=0)
 VIRGINIA = Crowd("virginia", 8, from_s=0)
-
-
-def prepare(new_cluster, **topology):
-    cluster = new_cluster(servers_per_region=1, **topology)
-    locate_crowds(cluster)
-    share_cookie_key(cluster)
-    cluster.file("gslb.yaml").set("services", {NEAREST: {"regions": cluster.topology.regions}})
-    cluster.file("gslb.yaml").add("reload", {"canary": f"{CANARY_S}s"})
-    BundleOperator(cluster, cluster.wait)  # it records the bundles that nodes use
-    return cluster
-
-
-def visit(cluster, *crowds):
-    start(cluster)
-    start_crowds(cluster, *crowds)
-    cluster.wait(8)
-    return cluster
-
-
-def edit_routes(cluster, edit, *regions):
-    for region in regions or cluster.topology.regions:
-        route = {"match": {}, "pool": "web", **edit}
-        cluster.file(f"{region}.yaml").set("balancer/routes", [route])
-
-
-def apply(cluster, *options, exit_code):
-    result = cluster.gslb(*apply_command(cluster, "--json", *options))
-    assert result.exit_code == exit_code, result.output
-    return json.loads(result.stdout)
-
-
-def users_of(cluster, result):
-    return [use.node for use in cluster.trace.used_bundles if use.version == result["version"]]
 
 
 def later(after_s, action):
