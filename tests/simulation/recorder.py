@@ -273,6 +273,9 @@ class Recorder:
         cluster.kill("virginia", "edge-2")
         cluster.wait(12)
         self._look()
+        cluster.programs["mumbai-web-1"].status = 500  # so that no spillover can hide the errors
+        cluster.wait(25)
+        self._run("status")
         self._run("servers --since", "1h")
         during_commands(lambda: None)
         self._run("pause", f"shop.{ZONE} --without virginia true")
