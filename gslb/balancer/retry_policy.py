@@ -22,9 +22,7 @@ from gslb.model import Retries, Server
 IDEMPOTENT = frozenset({b"GET", b"HEAD", b"OPTIONS", b"PUT", b"DELETE"})  # RFC 9110 §9.2.2
 
 ATTEMPTS_MAX = 10
-# The longest pause before the first retry, and before any retry. These are Envoy's defaults.
-BACKOFF_BASE_S = 0.025
-BACKOFF_MAX_S = 0.25
+BACKOFF_GROWTH_MAX = 10.0  # no pause is longer than this many times `retries.backoff`, as in Envoy
 # This many retries may be in progress or have failed, however few requests a pool has. It is the
 # number of requests that a browser sends at once over HTTP/2.
 BUDGET_MIN = 100
@@ -155,7 +153,8 @@ class RetryState:
         """
         if kind == "reset" and self.attempts == 1:
             return 0.0
-        return chance * min(BACKOFF_MAX_S, BACKOFF_BASE_S * 2.0 ** (self.attempts - 1))
+        growth = min(BACKOFF_GROWTH_MAX, 2.0 ** (self.attempts - 1))
+        return chance * growth * self.retries.backoff_s
 
     def next_server(self, pool: PoolState, key: bytes | int | None, now: float) -> Server | None:
         """Return the server for the next try, or None if no time or no free slot is left.

@@ -177,6 +177,13 @@ class Retries:
             "together"
         ),
     ] = 0.0
+    backoff_s: Annotated[
+        ShortTime,
+        doc(
+            "the longest random pause before the first retry; it doubles with each further one, "
+            "up to ten times this value"
+        ),
+    ] = 0.025
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,7 +7,6 @@ from dataclasses import replace
 
 import pytest
 
-from gslb.balancer import retry_policy
 from gslb.model import (
     Destination,
     PoolSpillover,
@@ -69,13 +68,11 @@ async def test_the_response_the_log_and_the_metrics_name_full_servers(start, bac
     assert parsed(await held_request).status == 200
 
 
-async def retried(start, backend, monkeypatch, queue=None):
+async def retried(start, backend, queue=None):
     """A request whose first try got a 503; before the second one, another request fills the server."""
     busy = Busy()
     server = await backend(busy)
-    retries = Retries(2, frozenset({"status"}), frozenset({503}))
-    monkeypatch.setattr(retry_policy, "BACKOFF_BASE_S", 0.3)
-    monkeypatch.setattr(retry_policy, "BACKOFF_MAX_S", 0.3)
+    retries = Retries(2, frozenset({"status"}), frozenset({503}), backoff_s=0.3)
     running = await start(
         plan_of(replace(pool_of([server], retries=retries, max_connections=1), queue=queue))
     )
@@ -87,17 +84,15 @@ async def retried(start, backend, monkeypatch, queue=None):
     return busy, running, await hold(running, server), request
 
 
-async def test_a_retry_that_finds_all_servers_full_says_so(start, backend, monkeypatch):
-    busy, _, held_request, request = await retried(start, backend, monkeypatch)
+async def test_a_retry_that_finds_all_servers_full_says_so(start, backend):
+    busy, _, held_request, request = await retried(start, backend)
     assert parsed(await request).getheader("X-Gslb-Error") == "servers_full"
     busy.release.set()
     assert parsed(await held_request).status == 200
 
 
-async def test_a_retry_that_finds_all_servers_full_waits_in_the_queue(start, backend, monkeypatch):
-    busy, running, held_request, request = await retried(
-        start, backend, monkeypatch, Queue(10, 5.0)
-    )
+async def test_a_retry_that_finds_all_servers_full_waits_in_the_queue(start, backend):
+    busy, running, held_request, request = await retried(start, backend, Queue(10, 5.0))
     await until(lambda: len(running.proxy.pools["web"].queue) == 1)
     busy.release.set()
     assert parsed(await held_request).status == 200

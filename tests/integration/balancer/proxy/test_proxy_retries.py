@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import os
 import socket
 import struct
@@ -11,6 +12,7 @@ import pytest
 
 from gslb.balancer import retry_policy
 from gslb.balancer.retry_policy import BUDGET_MIN
+from gslb.config.schema.pool import PoolSection
 from gslb.model import Retries, Timeouts
 from tests.support.proxy_harness import (
     OK,
@@ -148,12 +150,8 @@ async def test_the_budget_allows_all_retries_while_one_server_fails(start, backe
     await asyncio.gather(*(browse() for _ in range(100)))
 
 
-async def test_no_retry_for_a_client_that_disconnects_during_the_pause(
-    start, backend, free_port, monkeypatch
-):
-    monkeypatch.setattr(retry_policy, "BACKOFF_BASE_S", 0.5)
-    monkeypatch.setattr(retry_policy, "BACKOFF_MAX_S", 0.5)
-    running = await start(plan_of(pool_of([free_port], retries=Retries(3))))
+async def test_no_retry_for_a_client_that_disconnects_during_the_pause(start, backend, free_port):
+    running = await start(plan_of(pool_of([free_port], retries=Retries(3, backoff_s=0.5))))
     running.proxy.runtime.random = lambda: 1.0
     _, writer = await asyncio.open_connection("127.0.0.1", running.port)
     writer.write(GET)
@@ -332,3 +330,18 @@ async def test_no_try_starts_if_the_deadline_passes_during_the_backoff(start, ba
     monkeypatch.setattr(retry_policy.RetryState, "delay_s", stall)
     assert parsed(await talk(running.port, GET)).status == 504
     assert len(server.heads) == 1
+
+
+async def test_a_retry_waits_for_the_configured_backoff(start, backend):
+    server = await backend(busy)
+    pool = {
+        "servers": [{"host": "127.0.0.1", "port": server.port}],
+        "retries": {"attempts": 4, "on": [503], "backoff": "1s"},
+    }
+    retries = PoolSection.model_validate_json(json.dumps(pool)).retries
+    running = await start(plan_of(pool_of([server], retries=retries)))
+    running.proxy.runtime.random = lambda: 0.5
+    started = now_s()
+    assert parsed(await talk(running.port, GET)).status == 503
+    assert len(server.heads) == 4
+    assert now_s() - started > 3.4  # half of 1 s, 2 s and 4 s

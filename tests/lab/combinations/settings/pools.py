@@ -211,7 +211,7 @@ def no_client_notices_it(trial: Trial, value: str) -> Claims:
 @setting(UNSET, "connect", "all")
 def retries(draft: Draft, value: str) -> None:
     reasons = ["connect", "reset", "timeout", 500]
-    everything = {"attempts": 3, "on": reasons, "per_try": LONG, "budget": "50%"}
+    everything = {"attempts": 3, "on": reasons, "per_try": LONG, "budget": "50%", "backoff": "50ms"}
     draft.pool["retries"] = everything if value == "all" else {"on": ["connect"]}
     draft.add_local_pool("retried", "ab")
 
