@@ -312,12 +312,12 @@ class Connections:
         ),
     ] = IDLE_MAX
     idle_timeout_s: Annotated[
-        LongTime,
+        LongTime | None,
         doc(
             "an idle connection is closed after this time, or 1 s before the server's "
-            "`Keep-Alive: timeout`"
+            "`Keep-Alive: timeout`; default: 1m, but 1s for a POST if the server announces none"
         ),
-    ] = 60.0
+    ] = None
     lifetime_s: Annotated[
         LongTime, doc("an older connection is closed after its response; up to a tenth earlier")
     ] = 3600.0

@@ -52,6 +52,8 @@ RECHECK_S = 1.0
 # delayed in the same way, so the server isn't blamed for that time.
 POLL_S = 0.005
 
+# No common server closes an idle connection this soon. gunicorn does after 2 s, uvicorn after 5 s.
+SAFE_IDLE_S = 1.0
 
 # These errors mean that this host lacks descriptors, ports or memory. The server isn't to blame.
 _LOCAL_ERRNOS = frozenset(
@@ -772,13 +774,27 @@ def refuse_admin(
 def has_safe_idle(connections: ServerConnections, now: float) -> bool:
     """Whether the next idle connection is safe for a request that can't be sent again.
 
-    Idle connections that turn out to be closed are discarded on the way.
+    Idle connections that turn out to be closed are discarded on the way. One that the server may
+    be about to close is discarded, too. The request's new connection takes its place, so that the
+    pool doesn't grow with each request. The others stay for requests that can be sent again.
     """
-    while connections.idle and now > connections.unsafe_until:
-        if is_open(connections.idle[-1]):
+    while connections.idle:
+        upstream = connections.idle[-1]
+        idle_since = upstream.idle_until - upstream.idle_timeout_s
+        is_too_old = now - idle_since > SAFE_IDLE_S and upstream.may_close_early
+        if is_too_old or now <= connections.unsafe_until:
+            upstream.abort()
+            return False
+        if is_open(upstream):
             return True
-        connections.idle[-1].abort()
+        upstream.abort()
     return False
+
+
+def discard_closed(connections: ServerConnections) -> None:
+    """Discard idle connections until the next one is open."""
+    while connections.idle and not is_open(connections.idle[-1]):
+        connections.idle[-1].abort()
 
 
 def is_open(upstream: Upstream) -> bool:

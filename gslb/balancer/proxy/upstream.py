@@ -62,6 +62,8 @@ HANDSHAKES_KEPT = 32
 # the server's idle connections for this many seconds.
 UNSAFE_S = 10.0
 
+IDLE_TIMEOUT_S = 60.0  # the default of `connections.idle_timeout`
+
 # An idle connection is closed this long before the timeout that its server has announced. The margin
 # covers a round trip of 400 ms, and the 250 ms until the next sweep.
 KEEP_ALIVE_MARGIN_S = 1.0
@@ -449,6 +451,7 @@ class Upstream(SocketReader, asyncio.Protocol):
         got_eof: Whether the server has closed its side properly. With TLS, that takes a
             close_notify alert.
         idle_timeout_s: That of the pool, unless the server has announced a shorter one.
+        may_close_early: Whether the server may close it before that timeout, without notice.
         idle_until: When the connection is closed if it stays idle.
         keep_until: The end of the connection's lifetime, or PRIVATE.
     """
@@ -468,6 +471,7 @@ class Upstream(SocketReader, asyncio.Protocol):
         "idle_until",
         "interim_count",
         "keep_until",
+        "may_close_early",
         "phase",
         "request",
         "response_begun",
@@ -496,7 +500,11 @@ class Upstream(SocketReader, asyncio.Protocol):
         self.interim_count = 0
         self._resume_callback = None  # see SocketReader
         self.got_eof = False
-        self.idle_timeout_s = connections.rule.idle_timeout_s
+        rule = connections.rule
+        self.idle_timeout_s = rule.idle_timeout_s or IDLE_TIMEOUT_S
+        # Regions keep connections for longer than we do. An HTTP/2 server sends GOAWAY, after which
+        # any request that it hasn't processed can be sent again.
+        self.may_close_early = not (rule.idle_timeout_s or rule.between_sites or connections.http2)
         self.idle_until = 0.0
         self.keep_until = math.inf
         self._held: _HeldResponse  # only in the phase HELD
@@ -610,8 +618,8 @@ class Upstream(SocketReader, asyncio.Protocol):
         self.phase = REQUEST_SENT
 
         # The request keeps its message, because a retry may take it to another server or region.
-        if host := self.connections.host_field:
-            message = with_host(message, host)
+        if self.connections.host_field:
+            message = with_host(message, self.connections.host_field)
         # HTTP/2 collects its own writes. If a new connection is lost, its server gets the blame.
         if may_wait and not self.fresh and not self.connections.http2:
             self._write_batch.write(self.transport, message)
@@ -734,7 +742,9 @@ class Upstream(SocketReader, asyncio.Protocol):
 
         length = head.body_length(request.method == b"HEAD")
         self.reusable = not head.close and length != UNTIL_CLOSE
-        self.idle_timeout_s = min(self.idle_timeout_s, head.keep_alive_s - KEEP_ALIVE_MARGIN_S)
+        if head.keep_alive_s < math.inf:
+            self.idle_timeout_s = min(self.idle_timeout_s, head.keep_alive_s - KEEP_ALIVE_MARGIN_S)
+            self.may_close_early = False
         self.status_line = data[:STATUS_END]
 
         if request.response_head(data, head, length):

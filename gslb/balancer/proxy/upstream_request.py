@@ -9,7 +9,12 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 from typing import Protocol
 
-from gslb.balancer.proxy.connector import Connector, PrivateConnections, has_safe_idle
+from gslb.balancer.proxy.connector import (
+    Connector,
+    PrivateConnections,
+    discard_closed,
+    has_safe_idle,
+)
 from gslb.balancer.proxy.phases import (
     COLLECTING,
     CONNECTING,
@@ -234,10 +239,12 @@ class UpstreamRequest:
             connections = connections.choose(self.message, self.runtime.now)
 
         # The server may close an idle connection at any moment. A request that can't be repeated
-        # takes one only after checking that it is still open.
-        idle = connections.idle
-        if idle and (self.method in IDEMPOTENT or has_safe_idle(connections, self.started)):
-            self.send(idle.pop())
+        # takes one only if that is unlikely. This test is a quick form of `repeatable`.
+        if connections.idle and (
+            (self.method in IDEMPOTENT and not self.body_left)
+            or has_safe_idle(connections, self.tried_at)
+        ):
+            self.send(connections.idle.pop())
         else:
             self.connect(pool, connections)
 
@@ -443,8 +450,7 @@ class UpstreamRequest:
         self.tried_at = self.runtime.clock()
         upstream = self.private.take(pool, server) if self.private is not None else None
         if upstream is None:
-            # This is called only for its side effect of discarding closed connections.
-            has_safe_idle(pool.connections[server.id], self.runtime.clock())
+            discard_closed(pool.connections[server.id])
             self.try_server(pool, server)
         else:
             pool.started(server)
@@ -503,7 +509,7 @@ class UpstreamRequest:
 
     def use_idle_connection(self, connections: ServerConnections) -> None:
         """Take a connection that has become idle before the request's own one is open."""
-        if self.method in IDEMPOTENT or has_safe_idle(connections, self.runtime.clock()):
+        if self.repeatable or has_safe_idle(connections, self.runtime.clock()):
             # With a new attempt, the pending connect no longer reports to this request.
             self.attempt += 1
             self.connected(connections.idle.pop())

@@ -17,6 +17,7 @@ from tests.support.proxy_harness import OK, one_response, plan_of, pool_of, unti
 pytestmark = pytest.mark.quick_clock
 
 GET = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n"
+POST = b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n"
 
 
 def pool_with(backends, **options):
@@ -88,6 +89,56 @@ async def test_idle_timeout(start, backend, options, reply, kept_s, closed_s):
         assert (await one_response(reader))[0] == 200
         writer.close()
         assert server.connections == connections
+
+
+async def status_of(running, request: bytes) -> int:
+    reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
+    writer.write(request)
+    status, _, _ = await one_response(reader)
+    writer.close()
+    return status
+
+
+@pytest.mark.parametrize(
+    ("options", "reply", "message", "idle_s", "opened"),
+    [
+        ({}, OK, POST, 0.9, 1),
+        ({}, OK, POST, 1.1, 4),
+        ({}, OK, GET, 1.1, 1),
+        ({}, announcing(b"timeout=5"), POST, 3.0, 1),
+        ({}, announcing(b"timeout=75"), POST, 30.0, 1),
+        ({"idle_timeout_s": 60.0}, OK, POST, 30.0, 1),
+        ({"between_sites": True}, OK, POST, 30.0, 1),
+    ],
+)
+async def test_a_post_replaces_an_old_connection_unless_its_timeout_is_known(
+    start, backend, options, reply, message, idle_s, opened
+):
+    server = await backend(reply=reply)
+    running = await start(plan_of(pool_with([server], **options)))
+    for _ in range(4):
+        sweep_at(running.proxy, running.proxy.runtime.now + idle_s)
+        assert await status_of(running, message) == 200
+    assert server.connections == opened
+    assert len(running.proxy.pools["web"].connections["web-1"].idle) == 1
+
+
+async def test_a_streamed_put_replaces_one_old_connection_and_leaves_the_others(start, backend):
+    server = await backend()
+    running = await start(plan_of(replace(pool_of([server]), buffer=False)))
+    connections = running.proxy.pools["web"].connections["web-1"]
+    for _ in range(3):
+        running.proxy.connector.connect(connections, None)
+    await until(lambda: len(connections.idle) == 3)
+    sweep_at(running.proxy, running.proxy.runtime.now + 2)
+
+    reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
+    writer.write(b"PUT / HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n\r\n")
+    await until(lambda: server.connections == 4)
+    writer.write(b"x")
+    assert (await one_response(reader))[0] == 200
+    writer.close()
+    assert len(connections.idle) == 3
 
 
 async def test_an_announced_timeout_applies_only_to_its_connection(start, backend):
