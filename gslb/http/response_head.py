@@ -49,13 +49,21 @@ RESPONSE_SPECIAL = names(
 )
 _ORDINARY, _ORDINARY_CAREFUL = ordinary_field(RESPONSE_SPECIAL, b"cdkptu")
 
+# Looks ahead from the status code of a head. The most common one skips the search.
+_NO_ABSOLUTE_LOCATION = rb"(?!(?!200)(?:[^\r]++\r\n)+?(?i:location:[ \t]*+http))"
+
 # Matches most responses in one pass: final ones with a length and a Date, and no field to remove or
 # add. The groups are the status, Content-Length, a colon for the Date, and "chunked"; either the
 # second or the last one matches. It doesn't check the size of the head: the caller passes
 # RESPONSE_HEAD_BYTES_MAX as the end. It doesn't match a 401 (see `is_connection_challenge`), a 421
 # (the request may go to another region), or a 5xx (so that only these cost the time to count them).
+# Nor does it match a status above 200 with an absolute Location, which may have to be corrected.
 PLAIN_RESPONSE = re.compile(
-    rb"HTTP/1\.1 ((?!204|304|401|421)[2-4][0-9]{2}) " + _REASON + rb"\r\n"
+    rb"HTTP/1\.1 "
+    + _NO_ABSOLUTE_LOCATION
+    + rb"((?!204|304|401|421)[2-4][0-9]{2}) "
+    + _REASON
+    + rb"\r\n"
     rb"(?:"
     + b"|".join(
         (

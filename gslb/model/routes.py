@@ -252,6 +252,7 @@ class Route:
         body_bytes_max: The largest request body, or 0 for the limit of the pool.
         requires_certificate: Whether the client must have presented a certificate to this node.
         region_retry: Whether `spillover: always` may send its requests to a second region.
+        rewrite_location: Whether the Location of a response is translated for the client.
     """
 
     pool: str = ""
@@ -273,6 +274,7 @@ class Route:
     body_bytes_max: int = 0
     requires_certificate: bool = False
     region_retry: bool = True
+    rewrite_location: bool = True
 
     @property
     def listener(self) -> str:

@@ -17,7 +17,12 @@ from gslb.balancer.proxy.protocols import UpstreamProtocol, needs_alternative
 from gslb.balancer.proxy.sni import server_name_for
 from gslb.balancer.proxy.upstream import ServerConnections
 from gslb.balancer.routing.access import AccessControl
-from gslb.balancer.routing.location import LocationRewrite, location_path, translate_service_name
+from gslb.balancer.routing.location import (
+    LocationRewrite,
+    location_path,
+    remove_server_origin,
+    translate_service_name,
+)
 from gslb.balancer.routing.rewrite import HeaderEdits, RequestRewrite, TargetRewrite
 from gslb.balancer.selection.load_report import REPORT_BYTES_MAX, parse_report
 from gslb.balancer.sessions.session import session_of
@@ -105,6 +110,7 @@ from gslb.model import (
     RegionAddresses,
     Rewrite,
     Route,
+    Server,
     ServerTls,
     ServiceNames,
 )
@@ -198,6 +204,7 @@ def read_response(data: bytes) -> None:
     sent = EDITS.apply_to_message(response_head(data, head, CHUNKED, close=False, date=b"today"))
     LocationRewrite("/app/*", "/").apply(sent, "host", ())
     location_path(sent)
+    remove_server_origin(sent, "host", Server("a", "host", 80), (), has_tls=True)
     redirect = b"HTTP/1.1 302" + sent[12:]
     names = ServiceNames({"eu": frozenset({"host"})})
     translate_service_name(redirect, Request(b"GET", "eu", b"/", b"", b""), names, has_tls=True)

@@ -108,6 +108,8 @@ class CompiledRoute:
         steps: The steps of a request. The last one picks a server, or returns a verdict.
         shedding_steps: They replace `steps` in overload, in a drain, and while clients are moved.
         resumed_steps: The same without the limits, which must not count a request again after a Wait.
+        location_step: Precedes the `response_steps`, but only for a parsed head with a status above
+            200. Nearly all routes have it, so it must cost other responses nothing.
     """
 
     config: Route
@@ -123,6 +125,7 @@ class CompiledRoute:
     steps: tuple[Step, ...] = ()
     shedding_steps: tuple[Step, ...] = ()
     resumed_steps: tuple[Step, ...] = ()
+    location_step: ResponseStep | None = None
     response_steps: tuple[ResponseStep, ...] = ()
 
 

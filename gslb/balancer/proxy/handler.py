@@ -534,7 +534,14 @@ class RequestHandler:
             coder = self.exchange.choose_coder(
                 data[: head.end], head, length, takes_chunks=bool(writer.minor)
             )
-        self.send_head(writer.frame(data, head, length, coder, to_head=request.method == b"HEAD"))
+        framed = writer.frame(data, head, length, coder, to_head=request.method == b"HEAD")
+        if (
+            head.status > 200
+            and self.exchange.pool is request.pool
+            and (step := self.exchange.route.location_step)
+        ):
+            framed = step(self.exchange, framed)
+        self.send_head(framed)
         return True
 
     def protocol_switched(self, upstream: Upstream, data: bytes, head: ResponseHead) -> None:

@@ -6,7 +6,7 @@ RequestHandler carries out their verdict.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import cast
 
@@ -36,6 +36,7 @@ from gslb.balancer.routing.location import (
     LocationRewrite,
     location_path,
     origins_of,
+    remove_server_origin,
     translate_service_name,
 )
 from gslb.balancer.routing.request_limits import RequestLimits, request_limits
@@ -53,6 +54,8 @@ from gslb.http.client_address import NOBODY, client_key, parse_address
 from gslb.http.compression import Compression, coded_head, not_modified_head
 from gslb.http.region_hop import is_check
 from gslb.model import Balancer, BuiltinLimit, Respond, Route, Split
+from gslb.model.server_address import unix_path
+from gslb.model.units import split_host_port
 
 _NOT_MODIFIED = b"HTTP/1.1 304 "
 _STATUS_CLASS = len("HTTP/1.1 ")  # the offset of the first digit
@@ -114,6 +117,11 @@ class Rules:
     ) -> None:
         """Compile the routes of a new Plan. For `secrets`, see AccessControl."""
         self.pools = pools
+        self._own_ports = {
+            split_host_port(address)[1]
+            for address in balancer.listener_names
+            if not unix_path(address)
+        }
         self.own_edits = own_response_edits(balancer.response_fields)
         has_access_rules = balancer.access or any(route.is_restricted for route in balancer.routes)
         self._access = AccessControl(balancer, secrets) if has_access_rules else None
@@ -179,6 +187,8 @@ class Rules:
         route.steps = *route.checks, *limiting, *actions, *picking
         route.shedding_steps = *first, *limiting, *actions, *wait, *picking
         route.resumed_steps = *first, *actions, *wait, *picking
+        if config.rewrite_location:
+            route.location_step = partial(_remove_server_origin, self._own_ports)
         route.response_steps = tuple(self._response_steps(route, pools))
         return route
 
@@ -238,10 +248,13 @@ class Rules:
         actions = route.actions
         if route.compression is not None:
             yield _announce_coding
-        if actions is not None and actions.location is not None:
-            yield partial(_rewrite_location, actions.location)
-        elif route.config.forward_host or any(pool.state.pool.auto_host_rewrite for pool in pools):
-            yield partial(_rewrite_location, LocationRewrite("/", "/"))
+        if route.config.rewrite_location:
+            if actions is not None and actions.location is not None:
+                yield partial(_rewrite_location, actions.location)
+            elif route.config.forward_host or any(
+                pool.state.pool.auto_host_rewrite for pool in pools
+            ):
+                yield partial(_rewrite_location, LocationRewrite("/", "/"))
         if self._runtime.balancer.service_names.by_host:
             yield _translate_service_name
         if actions is not None and actions.response is not None:
@@ -367,6 +380,12 @@ def _pick_server(exchange: HttpExchange) -> None:
 
 
 # The steps of a response
+
+
+def _remove_server_origin(own_ports: Collection[int], exchange: HttpExchange, head: bytes) -> bytes:
+    server = exchange.request.server
+    assert server is not None
+    return remove_server_origin(head, exchange.host, server, own_ports, has_tls=exchange.uses_tls)
 
 
 def _announce_coding(exchange: HttpExchange, head: bytes) -> bytes:

@@ -1,5 +1,6 @@
 """Corrects the Location of a response, like `proxy_redirect` in nginx.
 
+`remove_server_origin` turns `http://www.example.com:9002/docs/` from a server on port 9002 into `/docs/`.
 `LocationRewrite` undoes `rewrite.prefix` and a change of the Host, and `translate_service_name` the
 change of the host name by a redirect of the front door.
 """
@@ -18,6 +19,8 @@ from gslb.model.units import host_port
 
 # The groups are the scheme with the authority, if there is one, and the path.
 _LOCATION = re.compile(rb"\nlocation:[ \t]*+((?:https?://[^/\s]++)?)(/[^?#\r]*+)", re.IGNORECASE)
+
+_ORIGIN = re.compile(rb"\nlocation:[ \t]*+(https?://[^/?#\s]++)(?=[/?#\r])", re.IGNORECASE)
 
 _DEFAULT_PORTS = {"http": ":80", "https": ":443"}
 
@@ -112,6 +115,34 @@ def origins_of(server: Server, own_host: str, schemes: Collection[str]) -> set[s
         origin = f"{scheme}://{authority.lower()}"
         origins |= {origin, origin.removesuffix(_DEFAULT_PORTS[scheme])}
     return origins
+
+
+def remove_server_origin(
+    head: bytes, host: str, server: Server, own_ports: Collection[int], *, has_tls: bool
+) -> bytes:
+    """Make a Location relative if it would lead the client past the proxy to the server.
+
+    Args:
+        head: A valid response head.
+        host: The Host that the client has sent, in lower case.
+        server: The server that has responded.
+        own_ports: The ports of the listeners. A redirect to one of them may be intended.
+        has_tls: Whether the client uses TLS. If it doesn't, `https` tells it to do so.
+    """
+    match = _ORIGIN.search(head)
+    if match is None:
+        return head
+
+    schemes = ("http", "https") if has_tls else ("http",)
+    origins = origins_of(server, "", schemes)
+    if server.port not in own_ports:
+        origins |= {f"{scheme}://{host_name(host)}:{server.port}" for scheme in schemes}
+
+    rest = b"/" + head[match.end() :].removeprefix(b"/")
+    is_of_server = match[1].decode("latin-1").lower() in origins
+    if not is_of_server or rest.decode("latin-1").startswith(_HOST_MARKS):
+        return head
+    return head[: match.start(1)] + rest
 
 
 def translate_service_name(

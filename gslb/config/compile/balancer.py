@@ -123,6 +123,7 @@ def compile_routes(
         body_bytes_max=route.body_bytes_max,
         requires_certificate=route.requires_certificate,
         region_retry=route.region_retry,
+        rewrite_location=route.rewrite_location,
     )
     return [
         replace(for_any_path, pattern=path.text)

@@ -49,6 +49,7 @@ DESTINATIONS = ("pool", "pools", "redirect", "respond")
 _KEYS_FOR_POOL_ROUTES = (
     "rewrite",
     "host",
+    "rewrite_location",
     "request_headers",
     "response_headers",
     "mirror",
@@ -345,6 +346,13 @@ class RouteSection(Section):
     )
     host: Annotated[str, AfterValidator(_validate_forward_host), Hint("host")] | None = Field(
         None, description="the Host field for the server; default: the client's"
+    )
+    rewrite_location: bool = Field(
+        default=True,
+        description=(
+            "correct a Location that has the server's own address, port or path prefix: see "
+            "routing.md#redirects-from-servers"
+        ),
     )
     request_headers: RequestHeaders | None = Field(
         None, description="changes of the request's header fields"

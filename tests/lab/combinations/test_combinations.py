@@ -22,6 +22,7 @@ SECTIONS = ("listen", "routes", "pools")  # of a region's `balancer`
 EXCLUDED = {
     "listen.tls.certificates.passphrase_file": "it only matters while the key is read",
     "pools.tls.passphrase_file": "it only matters while the key is read",
+    "routes.rewrite_location": "it only omits steps, so that a Location stays as it is",
     "pools.health.port": "it changes where the prober connects, and nothing about a request",
     "pools.health.shed_load": "it only makes servers count as full, and needs an overload",
     "pools.discover": "it only adds servers, and needs a resolver or Kubernetes",

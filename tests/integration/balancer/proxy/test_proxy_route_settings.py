@@ -259,7 +259,8 @@ async def test_a_redirect_gets_the_stripped_prefix_back(region, origin):
     location = origin.format(port=region.server.port) + "/login"
     region.server.reply = OK.replace(b"200 OK", f"302 Found\r\nLocation: {location}".encode())
     connection = await region.connect()
-    for path, expected in (("/a", location), ("/app/a", "/app/login")) * 2:
+    without_prefix = "/login" if "{port}" in origin else location
+    for path, expected in (("/a", without_prefix), ("/app/a", "/app/login")) * 2:
         assert (await region.ask(path, connection=connection)).fields["location"] == expected
 
 
