@@ -22,8 +22,8 @@ from gslb.balancer.selection.algorithm import (
 )
 from gslb.balancer.selection.hashed import KeyedPicker
 from gslb.balancer.selection.inflight import ALONE, InflightCounters
-from gslb.balancer.selection.load_report import LoadReport
 from gslb.balancer.slow_start import SlowStarts
+from gslb.health.load_report import LoadReport
 from gslb.model import BreakerPhase, BreakerState, Pool, Server, SlowStart, State
 
 _DOWN = State.DOWN  # in Python 3.11, looking up a member of an enum takes as long as a call

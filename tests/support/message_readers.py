@@ -24,7 +24,6 @@ from gslb.balancer.routing.location import (
     translate_service_name,
 )
 from gslb.balancer.routing.rewrite import HeaderEdits, RequestRewrite, TargetRewrite
-from gslb.balancer.selection.load_report import REPORT_BYTES_MAX, parse_report
 from gslb.balancer.sessions.session import session_of
 from gslb.common.patterns import PatternSet
 from gslb.common.request_logs.line_format import escaped
@@ -53,6 +52,7 @@ from gslb.health.check import BODY_MAX_BYTES, ProbeReply, ProbeResult
 from gslb.health.checks.dns import DnsCheck
 from gslb.health.checks.grpc import GrpcCheck
 from gslb.health.checks.tcp import TcpCheck
+from gslb.health.load_report import REPORT_BYTES_MAX, parse_report
 from gslb.health.name_server_check import NameServerCheck
 from gslb.health.overrides import Overrides
 from gslb.health.probe_options import ProbeOptions

@@ -24,7 +24,7 @@ from typing import Annotated, ClassVar
 from annotated_types import Ge, Le
 
 from gslb.balancer.selection.algorithm import ALGORITHMS, PICK_TRIES_MAX, ReportingPicker
-from gslb.balancer.selection.load_report import LoadReport
+from gslb.health.load_report import LoadReport
 from gslb.model import Server
 
 WEIGH_INTERVAL_S = 1.0  # gRFC A58: weight_update_period

@@ -18,7 +18,6 @@ from gslb.balancer.proxy.upstream import ServerConnections
 from gslb.balancer.request_key import RequestKey, parse_key
 from gslb.balancer.retry_policy import RetryBudget
 from gslb.balancer.selection.inflight import ALL, InflightCounters
-from gslb.balancer.selection.load_report import LoadReport, parse_report
 from gslb.balancer.server_stats import (
     ACTIVE,
     LOST,
@@ -32,6 +31,7 @@ from gslb.balancer.sessions.stickiness import CookieStickiness, LearnedCookie, S
 from gslb.common.logs import is_repeat
 from gslb.common.metrics import CLASSES, CLIENT_CLOSED, LOAD_REPORTS, TIMES, UPSTREAM_ERRORS
 from gslb.common.telemetry import MICROSECONDS, TIME_SUM, Counters
+from gslb.health.load_report import LoadReport, parse_report
 from gslb.model import BuiltinLimit, Plan, Pool, Server, Status
 
 # A server's load report is published until it is this old.

@@ -29,9 +29,9 @@ from gslb.balancer.proxy.protocols import UpstreamProtocol, needs_alternative
 from gslb.balancer.proxy.response_writer import ResponseWriter
 from gslb.balancer.proxy.runtime import Deadlines, Runtime
 from gslb.balancer.routing.rewrite import with_host
-from gslb.balancer.selection.load_report import FIELD
 from gslb.common.tasks import Contained, Recovering
 from gslb.errors import HttpError
+from gslb.health.load_report import FIELD
 from gslb.http.chunked import ChunkedBody
 from gslb.http.own_responses import is_own_error, restored_error
 from gslb.http.proxy_protocol import ConnectionAddresses

@@ -1,1 +1,1 @@
-"""What the load balancing algorithms share: pickers, weights, load reports, active requests."""
+"""What the load balancing algorithms share: pickers, weights, active requests."""

@@ -15,8 +15,8 @@ from collections.abc import Container
 from typing import Any, Protocol
 
 from gslb.balancer.selection.inflight import InflightCounters
-from gslb.balancer.selection.load_report import LoadReport
 from gslb.common.plugins import Registry
+from gslb.health.load_report import LoadReport
 from gslb.model import Server
 
 # How many servers a pick considers before it gives up. PoolState then takes any remaining server.

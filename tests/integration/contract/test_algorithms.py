@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from gslb.balancer.pool import PoolState
 from gslb.balancer.selection.algorithm import ALGORITHMS
-from gslb.balancer.selection.load_report import LoadReport
+from gslb.health.load_report import LoadReport
 from gslb.model import Pool, Server, SlowStart, State
 from gslb.model.units import Duration, format_duration
 

@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gslb.balancer.algorithms.resource import BLACKOUT_S, Resource
-from gslb.balancer.selection.load_report import LoadReport, parse_report
+from gslb.health.load_report import LoadReport, parse_report
 from gslb.model import Server
 
 

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gslb.balancer.selection.load_report import (
+from gslb.health.load_report import (
     ENTRIES_MAX,
     REPORT_BYTES_MAX,
     LoadReport,
