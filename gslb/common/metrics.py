@@ -360,7 +360,7 @@ _ALL = (
     Metric(
         "gslb_http_load_reports_total",
         "counter",
-        "Load reports in responses; `invalid`: with at least one invalid value.",
+        "Load reports in responses; `invalid`: with an invalid value, or without a utilization.",
         ("pool", "result"),
         LOAD_REPORTS,
         _per_pool,

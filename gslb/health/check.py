@@ -14,6 +14,7 @@ from typing import Annotated, Any, ClassVar, Protocol
 from annotated_types import Ge, Le
 
 from gslb.common.plugins import Registry
+from gslb.health.load_report import LoadReport
 from gslb.model.keys import IN_FILES, Internal, doc
 from gslb.model.types import Count, FilePath, ShortTime, Target, Url
 
@@ -115,6 +116,7 @@ class ProbeResult:
         may_be_overload: The target accepted the connection, and then timed out or responded 503.
         lacks_route: This host has no route or no source address for the target, as without IPv6.
         took_s: The duration of the whole probe, which ProbeRunner measures.
+        load: The load report in the response, if it has one.
     """
 
     ok: bool
@@ -126,6 +128,7 @@ class ProbeResult:
     may_be_overload: bool = False
     lacks_route: bool = False
     took_s: float = 0.0
+    load: LoadReport | None = None
 
     @property
     def failed_while_running(self) -> bool:

@@ -48,6 +48,11 @@ class LoadReport:
     rate: float | None = None  # requests per second
     errors: float | None = None  # failed requests per second
 
+    @property
+    def has_utilisation(self) -> bool:
+        """Whether it says how busy the server is, and not only how many requests it gets."""
+        return (self.cpu, self.memory, self.application) != (None, None, None)
+
     def utilisation(self, memory_factor: float) -> float | None:
         """Return the application's own measure, or else max(cpu, memory × memory_factor).
 

@@ -376,11 +376,14 @@ class Pool:
     role: Literal["primary"] | None = None
 
     @property
+    def balances_by_load(self) -> bool:
+        """Whether its algorithm needs load reports."""
+        return bool(getattr(self.algorithm, "reports", False))
+
+    @property
     def wants_reports(self) -> bool:
         """Whether the load that servers report matters for this pool."""
-        return bool(getattr(self.algorithm, "reports", False)) or (
-            self.scaling is not None and self.scaling.by_cpu
-        )
+        return self.balances_by_load or (self.scaling is not None and self.scaling.by_cpu)
 
     @property
     def bounds_loads(self) -> bool:

@@ -37,6 +37,7 @@ from gslb.control.dns.zones.component import UpdateControl
 from gslb.control.health.breakers import BreakerControl
 from gslb.control.health.capacity import CapacityMonitor
 from gslb.control.health.leader_monitor import LeaderMonitor
+from gslb.control.health.load_reports import LoadReports
 from gslb.control.health.name_servers import NameServerMonitor
 from gslb.control.health.prober_process import RemoteProber
 from gslb.control.health.probes import with_nat64
@@ -209,6 +210,7 @@ class Components:
             self.claims,
             self.leaders,
             self.servers,
+            self._load_reports,
             self._name_servers,
             *self._probes,
             self._first_checks(),
@@ -286,7 +288,8 @@ class Components:
             self.evidence_changed.send,
         )
         self.leaders = LeaderMonitor(context, plans, self.regions.health, self.services)
-        self.servers = ServerMonitor(publisher, probe, self._server_stats)
+        self._load_reports = LoadReports(context.scoreboard, publisher)
+        self.servers = ServerMonitor(publisher, probe, self._server_stats, self._load_reports.add)
         self.capacity = CapacityMonitor(plans)
         self.spillover = SpilloverMonitor(
             context, plans, publisher, self.regions, self.servers, self.members

@@ -19,11 +19,13 @@ from gslb.edge.dns.floods.networks import Network
 from gslb.edge.dns.floods.report import SourceReport
 from gslb.edge.dns.updates.message import UpdateMessage
 from gslb.health.check import ProbeResult
+from gslb.health.load_report import LoadReport
 from gslb.health.passive_checks import RequestSample
 from gslb.health.probing.probes import ProbeTarget
 from gslb.http.tls.material import TlsSecrets
 from gslb.model import (
     Plan,
+    ServerKey,
     SharedBytes,
     Status,
 )
@@ -105,6 +107,13 @@ class Lease(Message):
     server: str
     epoch: int
     lease: int
+
+
+@dataclass(frozen=True, slots=True)
+class CheckedLoads(Message):
+    """The load reports that servers have just sent in response to their health checks."""
+
+    loads: Mapping[ServerKey, LoadReport]
 
 
 @dataclass(frozen=True, slots=True)

@@ -233,7 +233,11 @@ class Churn:
                 "services": services,
                 "zones": {"example.com": zone, f"{tag}.example": zone},
                 "edges": first["edges"] | {f"edge-{tag}": edge},
-                "alerts": {"receivers": {tag: first["alerts"]["receivers"]["hook"]}},
+                "alerts": {
+                    "receivers": {tag: first["alerts"]["receivers"]["hook"]},
+                    # The pool `resource` gets few requests, so its alert would begin late, and look like growth.
+                    "rules": {"load_reports_missing": {"enabled": False}},
+                },
             },
         )
 

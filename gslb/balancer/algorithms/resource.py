@@ -154,7 +154,9 @@ class ResourcePicker(ReportingPicker):
     def _own_rate(self, state: _ServerLoad, now: float) -> float:
         """Return this worker's requests per second to the server; 0 until it is measured."""
         elapsed = now - state.counted_from
-        if elapsed >= WEIGH_INTERVAL_S:
+        # Health checks may report far more often than requests or TCP connections begin. If the
+        # rate decayed in between, each server would have the lowest weight when its turn comes.
+        if elapsed >= WEIGH_INTERVAL_S and state.requests:
             current_rate = state.requests / elapsed
             share = min(1.0, elapsed / RATE_WINDOW_S) if state.rate else 1.0
             state.rate += (current_rate - state.rate) * share

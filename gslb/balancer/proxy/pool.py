@@ -6,6 +6,7 @@ import logging
 from bisect import bisect_left
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
+from typing import NamedTuple
 
 from gslb.balancer.availability import of_pool
 from gslb.balancer.pool import PoolState
@@ -34,7 +35,8 @@ from gslb.common.telemetry import MICROSECONDS, TIME_SUM, Counters
 from gslb.health.load_report import LoadReport, parse_report
 from gslb.model import BuiltinLimit, Plan, Pool, Server, Status
 
-# A server's load report is published until it is this old.
+# A server's load report is published for this long. One from a health check also lasts until the
+# next check is due.
 LOADS_MAX_S = 30.0
 
 # Invalid responses of one server are logged at most once in this time.
@@ -45,6 +47,12 @@ _ZERO = ord("0")
 _FIVE = ord("5")
 
 log = logging.getLogger("gslb.worker")
+
+
+class _ReceivedLoad(NamedTuple):
+    report: LoadReport
+    expires_at: float
+    is_from_check: bool
 
 
 def _no_server(key: bytes | int | None, now: float, tried: Collection[str] = ()) -> Server | None:
@@ -71,7 +79,7 @@ class ProxyPool:
         key: The part of a request that the algorithm hashes, if it hashes one.
         queue: None unless the pool `has_queue`, or requests wait. It slows down `pick`.
         recorder: Records the results of requests, if the pool uses them.
-        loads: The last load report of each server, and when it came.
+        loads: The last load report of each server.
         servers: The cells that count the requests of each server.
         services: The cells that count those of each service. The proxy sets them.
         active: The requests that have a server. The proxy's sweep counts them.
@@ -135,7 +143,7 @@ class ProxyPool:
         self._primary_timer = PrimaryTimer()
         self.stickiness: CookieStickiness | StickTable | None = None
         self.recorder: OutcomeRecorder | None = None
-        self.loads: dict[str, tuple[LoadReport, float]] = {}
+        self.loads: dict[str, _ReceivedLoad] = {}
         self.servers = ServerCells("", {})
         self.services = ServiceCells(Counters(counters.cells, {}))
         self.active = 0
@@ -374,20 +382,39 @@ class ProxyPool:
     def take_report(self, server: Server, value: bytes) -> None:
         """Parse and count the load report that a server has sent in a response."""
         load, is_invalid = parse_report(value)
+        if load is None or not load.has_utilisation:
+            self.cells[self.reported["invalid"]] += 1
+            return
         self.cells[self.reported["invalid" if is_invalid else "ok"]] += 1
-        if load is not None:
-            now = self.runtime.clock()
-            self.loads[server.id] = load, now
-            if self.report is not None:
-                self.report(server.id, load, now)
+        now = self.runtime.clock()
+        self._keep_load(server.id, _ReceivedLoad(load, now + LOADS_MAX_S, is_from_check=False), now)
+
+    def take_checked_load(self, server_id: str, load: LoadReport) -> None:
+        """Use the load report from a health check, unless the server's responses have their own.
+
+        A sidecar and an application measure differently, so the weight would jump between them.
+        """
+        if server_id not in self.connections:
+            return  # it was removed after its check
+        now = self.runtime.clock()
+        last = self.loads.get(server_id)
+        if last is None or last.is_from_check or now >= last.expires_at:
+            health = self.state.pool.health
+            expires_at = now + LOADS_MAX_S + (health.interval_s if health else 0.0)
+            self._keep_load(server_id, _ReceivedLoad(load, expires_at, is_from_check=True), now)
+
+    def _keep_load(self, server_id: str, load: _ReceivedLoad, now: float) -> None:
+        self.loads[server_id] = load
+        if self.report is not None:
+            self.report(server_id, load.report, now)
 
     def publish_loads(self, now: float) -> None:
         """Write each server's running requests and recent load report to shared memory."""
         running = self.state.running
         loads = {
-            server_id: (load.cpu, load.memory)
-            for server_id, (load, received_at) in self.loads.items()
-            if now - received_at < LOADS_MAX_S
+            server_id: (load.report.cpu, load.report.memory)
+            for server_id, load in self.loads.items()
+            if now < load.expires_at
         }
 
         # Write the busy servers, and once more those that were busy last time, to clear them.

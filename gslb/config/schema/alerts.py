@@ -244,6 +244,10 @@ class RulesSection(Section):
             "It pages if too few are left (`capacity_short`)"
         ),
     )
+    load_reports_missing: AlertRule = Field(
+        AlertRule(for_s=300.0),
+        description="a pool with the algorithm `resource` serves requests, but no server reports its load",
+    )
     node_unreachable: AlertRule = Field(
         AlertRule(for_s=10.0),
         description=(

@@ -31,6 +31,7 @@ from gslb.control.health.responses import (
 from gslb.health.busy_pool import BusyPool
 from gslb.health.check import ProbeResult
 from gslb.health.checks.http import HttpCheck
+from gslb.health.load_report import LoadReport
 from gslb.health.load_shedding import LoadShedder
 from gslb.health.primaries import Primaries, count_primaries
 from gslb.health.probing.prober import uses_tcp
@@ -123,6 +124,7 @@ class ServerMonitor(Component):
         publisher: Provides the current Status.
         probe: Sends one probe; by default, from this process.
         stats_of: Returns the counters of a server.
+        on_load: Gets the load reports in the responses to checks.
     """
 
     def __init__(
@@ -130,7 +132,9 @@ class ServerMonitor(Component):
         publisher: Publisher,
         probe: SendProbe | None = None,
         stats_of: Callable[[ServerKey], ServerStats] = lambda _: NOTHING,
+        on_load: Callable[[ServerKey, LoadReport], None] = lambda _key, _load: None,
     ) -> None:
+        self._on_load = on_load
         self._stats_of = stats_of
         self._publisher = publisher
         self._restored: Mapping[str, State] = {}
@@ -262,6 +266,8 @@ class ServerMonitor(Component):
     def _record_result(self, key: Hashable, probe: ProbeResult, now: float) -> None:
         watched = self._watched[str(key)]
         watched.at = now
+        if probe.load is not None and probe.load.has_utilisation:
+            self._on_load(ServerKey.parse(str(key)), probe.load)
         watched.has_passed |= probe.ok
         has_connected = probe.round_trip_s is not None
         watched.accepts = has_connected or not watched.is_checked_directly

@@ -20,6 +20,7 @@ from gslb.health.check import (
     ProbeRequest,
     ProbeResult,
 )
+from gslb.health.load_report import FIELD, parse_report
 from gslb.health.probing.probes import (
     CommandRunner,
     ProbeNotes,
@@ -113,6 +114,7 @@ class Prober:
             return ProbeResult(False, f"the probe can't be sent: {type(error).__name__}")
 
         result = target.check.evaluate(reply)
+        load, _ = parse_report(reply.headers.get(FIELD.decode(), "").encode("latin-1"))
         return ProbeResult(
             result.ok,
             result.reason,
@@ -120,6 +122,7 @@ class Prober:
             reply.expires_in_s,
             reply.certificate,
             may_be_overload=reply.status == 503,
+            load=load,
         )
 
     def _context_for(self, target: ProbeTarget, action: ProbeAction) -> ssl.SSLContext | None:

@@ -19,6 +19,7 @@ from gslb.node.worker.geo_locator import GeoLocator
 from gslb.node.worker.listeners import Listeners
 from gslb.runtime.context import NodeContext
 from gslb.runtime.messages import (
+    CheckedLoads,
     FailedRequests,
     FoundSessions,
     Lease,
@@ -145,6 +146,10 @@ class RegionPlane(DataPlane):
             proxy.lookups.take(message.pool, message.entries)
         elif isinstance(message, Lease):
             proxy.reporter.lease(message.pool, message.server, message.epoch, message.lease)
+        elif isinstance(message, CheckedLoads):
+            for (pool, server_id), load in message.loads.items():
+                if pool in proxy.pools:
+                    proxy.pools[pool].take_checked_load(server_id, load)
 
     def drain(self, grace_s: float, *, handover: bool) -> None:
         self._listeners.drain()

@@ -209,7 +209,7 @@ def test_the_example_of_an_algorithm_is_one(monkeypatch: pytest.MonkeyPatch) -> 
     example = next(
         block
         for block in blocks("python")
-        if block.where.startswith("docs/reference/algorithms.md")
+        if block.where.startswith("docs/reference/algorithms.md") and "ALGORITHMS" in block.text
     )
     exec(compile(example.text, example.where, "exec", dont_inherit=True), names)  # noqa: S102 - the page is ours
     servers = (Server("a", "127.0.0.1", 1), Server("b", "127.0.0.1", 2))

@@ -233,3 +233,15 @@ def test_deadlines_survive_an_update_storm():
         picker.update(servers(3, 2, 1) if step % 2 else servers(3, 2, 1, 1))
         seen[picker.pick(None, 1.0, ()).id] += 1
     assert all(seen[f"s{i}"] > 60 for i in range(3))
+
+
+def test_reports_count_although_they_are_more_frequent_than_connections():
+    picker = Resource().build((Server("idle", "a", 1), Server("busy", "b", 1)))
+    picked = []
+    for now in range(0, 6000, 2):
+        report_loads(picker, now, idle=LoadReport(cpu=0.1), busy=LoadReport(cpu=0.9))
+        if now % 60 == 0:
+            server = picker.pick(None, now, ())
+            picker.started(server)
+            picked.append(server.id)
+    assert picked.count("busy") < 35

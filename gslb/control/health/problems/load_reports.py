@@ -1,0 +1,47 @@
+"""Detects a pool that should be balanced by load, but whose servers report none.
+
+An application that reports in its responses is silent while it is idle. So a standby that has served
+nothing for a day has no problem, and a pool that has just served 50 requests without a report has.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from gslb.balancer.algorithms.resource import EXPIRY_S
+from gslb.model.identifiers import OverrideTarget
+from gslb.model.problems import Problem
+
+FIRST_REPORT_S = 10.0  # how long a new pool has for its first report
+SERVED_MIN = 10  # requests or TCP connections since the last report
+
+
+class MissingReports:
+    """Follows the reports of one pool."""
+
+    def __init__(self, region: str, pool: str) -> None:
+        self._region = region
+        self._pool = pool
+        self._in_checks = 0
+        # The totals when the last report was seen, and when the next one is due.
+        self._reports = 0
+        self._served = 0
+        self._due_at: float | None = None
+
+    def count_check_report(self) -> None:
+        self._in_checks += 1
+
+    def find(self, in_responses: int, served: int, now: float) -> Iterator[Problem]:
+        """Evaluate the pool's totals of reports in responses, and of successful requests."""
+        reports = in_responses + self._in_checks
+        if self._due_at is None or reports != self._reports:
+            self._reports = reports
+            self._served = served
+            self._due_at = now + (EXPIRY_S if reports else FIRST_REPORT_S)
+        elif now >= self._due_at and served - self._served >= SERVED_MIN:
+            text = (
+                f"pool {self._pool} in {self._region} uses round robin instead of `resource`: no "
+                "response or health check has a valid endpoint-load-metrics header"
+            )
+            component = str(OverrideTarget(self._region, self._pool))
+            yield Problem("load_reports_missing", component, text)

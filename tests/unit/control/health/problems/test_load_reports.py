@@ -1,0 +1,23 @@
+"""When the lack of load reports is a problem."""
+
+import pytest
+
+from gslb.control.health.problems.load_reports import MissingReports
+
+
+@pytest.mark.parametrize(
+    ("reports", "served", "now", "is_missing"),
+    [
+        pytest.param(0, 50, 5.0, False, id="new"),
+        pytest.param(0, 50, 15.0, True, id="never reported"),
+        pytest.param(0, 0, 86_400.0, False, id="standby"),
+        pytest.param(7, 1, 86_400.0, False, id="idle again"),
+        pytest.param(7, 50, 170.0, False, id="still valid"),
+        pytest.param(7, 50, 190.0, True, id="expired"),
+    ],
+)
+def test_it_takes_requests_without_a_valid_report(reports, served, now, is_missing):
+    detector = MissingReports("eu-west", "web")
+    assert not any(detector.find(reports, 1000, 0.0))
+    assert any(detector.find(reports, 1000 + served, now)) == is_missing
+    assert not any(detector.find(reports + 1, 1000 + served, now))
