@@ -52,6 +52,7 @@ nav:
           - Drain and override: howto/draining.md
           - Apply a change: howto/apply.md
           - Manage servers: howto/servers.md
+          - Deploy your application: howto/rolling-deployment.md
           - Install and upgrade: howto/deploy.md
           - Run drills: howto/drills.md
           - Back up and restore: howto/backup.md

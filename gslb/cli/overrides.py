@@ -6,6 +6,7 @@ import contextlib
 import shlex
 import time
 from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +19,7 @@ from gslb.cli import render
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, Responses, request_first, show
 from gslb.cli.cluster import find_access, node_urls
 from gslb.cli.options import duration, node_options, together
+from gslb.cli.server_wait import wait_for_servers
 from gslb.cli.terminal import escape, new_console
 from gslb.common.json_documents import json_fields
 from gslb.common.text import some_names
@@ -34,6 +36,16 @@ DRY_RUN_TIMEOUT_S = 30.0  # a dry run can wait for a busy node
 POLL_S = 0.5  # the interval for reading the progress of a drain
 _progress = new_console(stderr=True)  # standard output is reserved for what programs read
 
+
+def _wait_time(context: click.Context, option: click.Parameter, text: str | None) -> float | None:
+    """Refuse a time with which a command would succeed without having waited."""
+    wait_s = duration(context, option, text)
+    if text is not None and not wait_s:
+        raise click.UsageError("--wait needs a time above zero, such as 5m")
+    return wait_s
+
+
+wait_option = partial(click.option, "--wait", "wait_s", callback=_wait_time, metavar="TIME")
 override_options = together(
     node_options,
     click.option(
@@ -53,13 +65,7 @@ override_options = together(
 
 @click.command()
 @click.argument("target")
-@click.option(
-    "--wait",
-    "wait_s",
-    callback=duration,
-    metavar="TIME",
-    help="Wait until the region has no clients left, at most this long.",
-)
+@wait_option(help="Wait until the region or the server has no clients left, at most this long.")
 @click.option(
     "--sessions-until",
     metavar="TIME",
@@ -88,13 +94,28 @@ def drain(**options: Any) -> int:
 
 @click.command()
 @click.argument("target")
+@wait_option(
+    help="Keep a server drained until it passes its checks, and wait until it is up, at most this long."
+)
 @node_options
-def undrain(**options: Any) -> int:
+def undrain(wait_s: float | None, **options: Any) -> int:
     """Remove a drain or force override, so that health checks decide again.
 
     TARGET must be written exactly as in the override.
     """
-    return _override("auto", **options)
+    if wait_s is None:
+        return _override("auto", **options)
+    target = options["target"]
+    if not OverrideTarget.parse(target).pool:
+        raise click.UsageError("--wait is for a server or a pool, such as eu-west/web/web-1")
+    urls = node_urls(options["directory"], options["node"])
+    deadline = time.monotonic() + wait_s
+    if not wait_for_servers(urls, target, "healthy", deadline):
+        _progress.print("no override was removed")
+        return EXIT_FAILURE
+    if exit_code := _override("auto", **options):
+        return exit_code
+    return EXIT_OK if wait_for_servers(urls, target, "up", deadline) else EXIT_FAILURE
 
 
 @click.group()
@@ -105,12 +126,15 @@ def override() -> None:
 @override.command()
 @click.argument("state", type=click.Choice(["up", "down", "auto"]))
 @click.argument("target")
+@wait_option(help="Wait until a server that is forced down has no requests, at most this long.")
 @override_options
 def force(state: str, **options: Any) -> int:
     """Treat TARGET as up or down, regardless of its health checks.
 
     Use auto to remove the override. See gslb drain --help for TARGET.
     """
+    if options["wait_s"] and (state != "down" or not OverrideTarget.parse(options["target"]).pool):
+        raise click.UsageError("--wait is for a server or a pool that is forced down")
     return _override(state, **options)
 
 
@@ -148,8 +172,8 @@ def _override(
         target: What the override applies to.
         node: The admin URL of the only node to send it to.
         as_json: Whether to print JSON.
-        wait_s: How long to wait for a region to drain. If no ``fields`` are set, an active drain
-            is left as it is.
+        wait_s: How long to wait for the target to drain. If no ``fields`` are set, an active
+            drain is left as it is.
         dry_run: Whether to only print the cost of a drain.
         **fields: Further fields of the override.
 
@@ -158,14 +182,13 @@ def _override(
         or knows the target, or if the drain doesn't finish in time, 2 if a node refuses.
     """
     parsed_target = OverrideTarget.parse(target)
-    if wait_s and (parsed_target.pool or parsed_target.service):
-        raise click.UsageError(
-            "--wait is for a whole region; `gslb servers` shows the running requests of a server"
-        )
+    if wait_s and parsed_target.service:
+        raise click.UsageError("--wait is for a region, a pool or a server")
     urls = node_urls(directory, node, as_json=as_json)
     if len(urls) > 1 and find_access(directory):
         urls = _responding_first(urls)
-    if wait_s and not dry_run and not any(fields.values()) and _active_drains(urls, target):
+    only_waits = action == "drain" and not dry_run and not any(fields.values())
+    if wait_s and only_waits and _active_drains(urls, target):
         return _wait_for_drain(urls, target, wait_s)
 
     body = {key: value for key, value in fields.items() if value is not None and value is not False}
@@ -394,7 +417,7 @@ def _parse_percent(text: str) -> float | None:
 
 
 def _wait_for_drain(urls: Mapping[str, AdminUrl], target: str, timeout_s: float) -> int:
-    """Wait until the nodes of a region have finished draining, and the TTL has expired.
+    """Wait until servers are idle, or until a region has drained and its TTL has expired.
 
     A node on this host provides details. Otherwise the edges tell which nodes are still busy.
 
@@ -406,6 +429,8 @@ def _wait_for_drain(urls: Mapping[str, AdminUrl], target: str, timeout_s: float)
         GslbError: No node can tell whether there are such names.
     """
     deadline = time.monotonic() + timeout_s
+    if OverrideTarget.parse(target).pool:
+        return EXIT_OK if wait_for_servers(urls, target, "idle", deadline) else EXIT_FAILURE
     with _progress.status("") as spinner:
         while True:
             drains = {}

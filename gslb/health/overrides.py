@@ -89,6 +89,9 @@ def _canonical_target(text: str) -> str:
     return str(parse_target(text))
 
 
+Target = Annotated[str, Strict(), MaxLen(TARGET_MAX), AfterValidator(_canonical_target)]
+
+
 def region_of(target: object) -> str:
     """Return the region of a target, which may be a pattern; "" if `target` is not a string."""
     return OverrideTarget.parse(target).region if isinstance(target, str) else ""
@@ -160,7 +163,7 @@ class Override:
         is_resuming: The command of a pause has ended.
     """
 
-    target: Annotated[str, Strict(), MaxLen(TARGET_MAX), AfterValidator(_canonical_target)]
+    target: Target
     action: Annotated[str, Strict(), MaxLen(TEXT_MAX), Predicate(_is_action)]
     reason: Annotated[str, Strict(), MaxLen(TEXT_MAX)]
     author: Annotated[str, Strict(), MaxLen(TEXT_MAX)]

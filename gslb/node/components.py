@@ -54,6 +54,7 @@ from gslb.control.overrides.failback_monitor import FailbackMonitor
 from gslb.control.overrides.pauses.api import PauseApi
 from gslb.control.overrides.pauses.component import PauseControl
 from gslb.control.overrides.previews import OverridePreviews
+from gslb.control.overrides.server_wait_api import ServerWaits
 from gslb.control.plans.component import Plans
 from gslb.control.plans.prefix_tables import PrefixTables
 from gslb.control.problems.component import ProblemList
@@ -193,6 +194,7 @@ class Components:
             ConfigApi(context.node, plans),
             # Overrides
             self.drain,
+            self._server_waits,
             self.overrides,
             self.failback,
             self._override_api,
@@ -329,6 +331,9 @@ class Components:
             context, plans, members, self.overrides, self.regions.health
         )
         self.drain = DrainProgress(context, plans, publisher, members)
+        self._server_waits = ServerWaits(
+            context, plans, publisher, members, self.servers, self._server_stats
+        )
         self.pauses = PauseControl(
             context, publisher, members, self.overrides.overrides, self.servers, self.services
         )

@@ -256,6 +256,7 @@ class Recorder:
         self._run("override force", "up virginia")
         self._run("drain --dry-run", "virginia")
         self._run("drain", "virginia --break-glass")
+        cluster.api("/server-wait", id="0" * 16, target="dublin/web", until="idle")
         cluster.wait(3)
         self._run("undrain", "virginia")
         self._run("override weight", "mumbai 50% --for 1d --reason test")

@@ -61,9 +61,9 @@ def test_a_region_whose_servers_are_killed_fails_no_request(cluster):
     assert not client.failures
 
 
-def test_the_drain_of_a_server_cannot_be_waited_for(cluster):
-    arguments = "drain", "dublin/web/dublin-web-1", "--wait", "5s"
-    assert "gslb servers" in cluster.output(*arguments, on="dublin", exit_code=2)
+def test_the_drain_of_a_service_cannot_be_waited_for(cluster):
+    arguments = "drain", "www.example.com@dublin", "--wait", "5s"
+    assert "--wait is for" in cluster.output(*arguments, on="dublin", exit_code=2)
     assert node_status(cluster, "dublin")["overrides"] == []
 
 

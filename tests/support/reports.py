@@ -182,6 +182,8 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
         "earlier_events": [],
         "region_addresses": [[regions[0], "192.0.2.1", "down", "Connection refused"]],
         "service_addresses": [[f"{service}@{regions[0]}", "192.0.2.1", "unconfirmed", "timeout"]],
+        "server_waits": [{"id": "0" * 16, "target": f"{regions[0]}/web/web-1", "until": "idle"}],
+        "wait_progress": {"0" * 16: {"servers": 1, "pending": "web/web-1 is not drained"}},
         "queries_per_s": 12.5,
         "clients": [[0x510245, 40]],
         "history_requests": [to_json(request)],

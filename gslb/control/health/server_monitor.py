@@ -75,6 +75,7 @@ class WatchedServer:
         liveness: In a pool with a role, whether it responds to its checks at all.
         reason: The result of the last check, as text.
         at: The time of the last check on the monotonic clock.
+        passed_at: When the last check began; None unless it has passed.
         was_refused: Whether it was too busy for the last check. The next one follows soon, because
             only a check that gets into its queue shows that it isn't failing them on purpose.
         shedder: Decides whether it is overloaded.
@@ -94,6 +95,7 @@ class WatchedServer:
     liveness: Tracker | None
     reason: str = "not checked yet"
     at: float | None = None
+    passed_at: float | None = None
     was_refused: bool = False
     shedder: LoadShedder = field(default_factory=LoadShedder)
     is_timing_out: bool = False
@@ -269,6 +271,7 @@ class ServerMonitor(Component):
         if probe.load is not None and probe.load.has_utilisation:
             self._on_load(ServerKey.parse(str(key)), probe.load)
         watched.has_passed |= probe.ok
+        watched.passed_at = now - probe.took_s if probe.ok else None
         has_connected = probe.round_trip_s is not None
         watched.accepts = has_connected or not watched.is_checked_directly
         self._record_duration(str(key), probe, now)
@@ -584,6 +587,11 @@ class ServerMonitor(Component):
         """Return a server's state and reason by its checks alone; None if it isn't checked."""
         watched = self._watched.get(key)
         return None if watched is None else (watched.state, watched.reason)
+
+    def passed_at(self, key: str) -> float | None:
+        """Return when a server's last check began, if it has passed and the checks say up."""
+        watched = self._watched.get(key)
+        return watched.passed_at if watched and watched.state is State.UP else None
 
     def _rows_without_overrides(self) -> dict[str, MonitoredServer]:
         """Return the state of every server, without the overrides."""

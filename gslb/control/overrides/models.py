@@ -7,20 +7,26 @@ from dataclasses import dataclass, field
 from typing import Annotated, Literal
 
 from annotated_types import Ge, Le, MaxLen, MinLen
-from pydantic import Strict
+from pydantic import Strict, StringConstraints
 
+from gslb.admin.request_schema import QueryModel
 from gslb.common.lww_map import TOMBSTONES_PER_ENTRY
 from gslb.common.report_fields import Entries, ReportField, UnixMilliseconds, declare_field
+from gslb.control.overrides.server_wait import Condition, WaitProgress
 from gslb.health.overrides import (
     OVERRIDES_MAX,
     PERCENT_MAX,
     TEXT_MAX,
     ActiveOverride,
     Override,
+    Target,
     weight_action,
 )
 from gslb.model.keys import StrictModel, doc
 from gslb.model.units import Duration, DurationRange
+
+WAITS_MAX = 64  # the commands that may wait for servers at the same time
+WaitId = Annotated[str, StringConstraints(strict=True, max_length=16, pattern=r"^[0-9a-f]{16}$")]
 
 
 class OverrideRequest(StrictModel):
@@ -62,7 +68,25 @@ class OverrideRequest(StrictModel):
         return weight_action(self.percent) if self.action == "weight" else self.action
 
 
+class ServerWaitQuery(QueryModel):
+    """The parameters of `GET /server-wait`."""
+
+    id: Annotated[WaitId, doc("16 random hexadecimal digits, the same in each poll of one wait")]
+    target: Annotated[str, doc("`region/pool` or `region/pool/server`")]
+    until: Annotated[Condition, doc("`healthy` ignores overrides, and needs a new health check")]
+
+
 # Responses
+
+
+@dataclass(frozen=True, slots=True)
+class ServerWaitStatus:
+    """What the nodes have seen of some servers since the first poll."""
+
+    regions: Annotated[
+        Mapping[str, Mapping[str, WaitProgress | None]],
+        doc("by region and node; null for a node that hasn't answered"),
+    ]
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,6 +168,29 @@ class SavedServing:
 
 # Reports
 
+
+@dataclass(frozen=True, slots=True)
+class WaitRequest:
+    """A command that waits for servers: see `ServerWaitQuery`."""
+
+    id: WaitId
+    target: Target
+    until: Condition
+
+
+# The commands that poll the sender, and a region node's answers to those for its region.
+SERVER_WAITS: ReportField[tuple[WaitRequest, ...]] = declare_field(
+    "server_waits",
+    Annotated[tuple[WaitRequest, ...], Entries(WAITS_MAX)],
+    default=(),
+    from_any_region=True,
+)
+WAIT_PROGRESS: ReportField[Mapping[str, WaitProgress]] = declare_field(
+    "wait_progress",
+    Annotated[Mapping[WaitId, WaitProgress], Entries(WAITS_MAX)],
+    default={},
+    from_any_region=True,
+)
 # Other nodes accept a region node's overrides only for its own region: see store/senders.py.
 OVERRIDES: ReportField[tuple[Override, ...]] = declare_field(
     "overrides",
