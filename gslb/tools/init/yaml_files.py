@@ -178,6 +178,8 @@ def _region_lines(layout: ClusterLayout, region: NewRegion) -> list[str]:
         "  pools:\t# without `routes`, the only pool gets all requests",
         "    web:",
         f"      health: {{{check}, host: {flow(layout.domain)}}}",
+        # With the default `max_open`, a client that provokes errors could take out half of the pool.
+        "      breaker: {error_rate: 20%, max_open: 25%}\t# takes out a failing server, if there are 4 or more",
         "      servers:"
         + ("\t# beyond max_connections, requests wait in a queue" if limit else ""),
         *(

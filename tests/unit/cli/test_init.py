@@ -254,6 +254,12 @@ def test_check_warns_if_alerts_go_nowhere(cluster):
     assert "alerts go nowhere" in gslb(f"check {cluster[0]}/config").output
 
 
+def test_the_breaker_watches_the_error_rate_and_spares_most_servers(cluster):
+    config = load(cluster[0] / "config", environment=None)
+    breaker = config.balancers["frankfurt"].pools["web"].breaker
+    assert (breaker.error_rate, breaker.max_open) == (0.2, 0.25)
+
+
 def test_odd_but_valid_values_are_written_literally(here):
     path = "/a},x:{'\"\\y"
     email = "a#:{b}\\@example.com"
