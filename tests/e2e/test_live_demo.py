@@ -26,7 +26,7 @@ BROWSER = {"Accept": "text/html"}
 @pytest.fixture(scope="module")
 def started(tmp_path_factory):
     """A demo with two edges. Each test leaves all of its processes running."""
-    box = SmallSandbox(tmp_path_factory.mktemp("demo"))
+    box = SmallSandbox(tmp_path_factory.mktemp("demo"), full_stack=True)
     box.edge_2 = box.add_edge("edge-2")
     with live_demo(box) as demo:
         demo.wait_until_printed()

@@ -25,9 +25,10 @@ from gslb.runtime.shared_memory import DNS, Scoreboard
 from gslb.store.directory import StateDirectory
 from tests.support.config_file import parse
 from tests.support.config_files import write
+from tests.support.sample_files import basic_sample
 from tests.support.source_files import ROOT
 
-SAMPLE_FILES = {path.name: path.read_text() for path in (ROOT / "regions").glob("*.yaml")}
+SAMPLE_FILES = {path.name: basic_sample(path) for path in (ROOT / "regions").glob("*.yaml")}
 WORKERS = 2
 
 

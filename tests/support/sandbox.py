@@ -37,6 +37,7 @@ from gslb.tools.demo.cluster import Cluster
 from tests.support.config_file import ConfigFile
 from tests.support.constants import NO_GRADUAL_RETURN, constants_environment
 from tests.support.fork_server import ForkedProcess, ForkServer
+from tests.support.sample_files import basic_sample
 from tests.support.small_geo import small_geo
 from tests.support.wrong_clock import with_clock_site
 
@@ -166,8 +167,11 @@ def settled_status(admin_url: str) -> dict:
 class Sandbox:
     """The sample `regions/` with its own ports, in `folder`. `file` changes its settings, also while it runs."""
 
-    def __init__(self, folder: Path, files: Path = SAMPLE) -> None:
-        """`files`: a folder with another configuration, written for the same ports."""
+    def __init__(self, folder: Path, files: Path = SAMPLE, *, full_stack: bool = False) -> None:
+        """`files`: a folder with another configuration, written for the same ports.
+
+        `full_stack` keeps the optional features of the sample, such as sticky sessions.
+        """
         self.folder = folder
         self.config = folder / "regions"
         self.config.mkdir(parents=True)
@@ -176,7 +180,8 @@ class Sandbox:
         self.constants: dict[str, float] = dict(NO_GRADUAL_RETURN)
         self._clusters: list[Cluster] = []
         for source in sorted(files.glob("*.yaml")):
-            text = source.read_text().replace("../data/gslb-geo.mmdb", str(small_geo()))
+            text = source.read_text() if full_stack or files != SAMPLE else basic_sample(source)
+            text = text.replace("../data/gslb-geo.mmdb", str(small_geo()))
             text = re.sub(
                 r"(?<=127\.0\.0\.1:)\d{4,5}|(?<=port: )\d{4,5}",
                 lambda m: str(self._port(m[0])),

@@ -26,8 +26,8 @@ class SmallSandbox(Sandbox):
     An edge builds no tables of client subnets: see NO_PREFIX_TABLES.
     """
 
-    def __init__(self, folder: Path, *, ap_south: bool = False) -> None:
-        super().__init__(folder)
+    def __init__(self, folder: Path, *, ap_south: bool = False, full_stack: bool = False) -> None:
+        super().__init__(folder, full_stack=full_stack)
         if not ap_south:
             without_ap_south(self)
         self.file("gslb.yaml").update("probe", timeout="5s")
