@@ -67,10 +67,12 @@ nav:
           - Kubernetes: howto/kubernetes.md
           - Migrate a domain: howto/migration.md
           - Come from nginx, HAProxy or Traefik: howto/coming-from.md
+          - Recipes for the proxy: howto/recipes.md
           - Run behind a load balancer: howto/behind-a-balancer.md
           - One primary database: howto/leader.md
       - Contribute: repository/CONTRIBUTING.md
   - Reference:
+      - Features: reference/features.md
       - Configuration: reference/configuration.md
       - Problems: reference/problems.md
       - Health checks: reference/health.md

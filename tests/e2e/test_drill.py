@@ -17,6 +17,7 @@ from gslb.tools.demo.cluster import Cluster
 from gslb.tools.demo.ports import free_port
 from gslb.tools.drill import clients, run
 from tests.support.certificates import Authority
+from tests.support.features import example
 from tests.support.outside_contacts import OUTSIDE, write_with_outside_contacts
 from tests.support.sample_edits import serve_https
 from tests.support.sandbox import FORK_SERVER, patience, running, until
@@ -122,7 +123,8 @@ def test_clients_that_stay_in_their_fence_are_explained_and_fail_no_drill(box):
 
 
 def test_a_region_that_loses_its_servers_is_drilled_and_leaves_nothing_behind(box, tmp_path):
-    done = drill(box, "--kind", "servers", "--for", "6s", "--json")
+    _, *words = example("Failover drills and recovery time").split()
+    done = box.gslb_here(*words, "--json")
     assert done.stdout, done.stderr
     report = json.loads(done.stdout)
     assert done.exit_code == 0, report["violations"]

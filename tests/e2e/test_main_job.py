@@ -10,6 +10,7 @@ import pytest
 from gslb.admin import client
 from gslb.tools.demo.clients import get, query_dns
 from gslb.tools.demo.store import shared_store
+from tests.support.features import example
 from tests.support.sandbox import running, settled_status, until
 from tests.support.small_sandbox import SmallSandbox, wait_for_nodes
 
@@ -88,7 +89,8 @@ def healthy(started):
 
 
 def test_clients_get_the_nearest_region(healthy):
-    _, edges = healthy
+    cluster, edges = healthy
+    assert example("A balancer in each region") in " ".join(cluster.members["eu-west"].command)
 
     def answers() -> set[tuple[str, str]]:
         return {(edge.dns_region(BERLIN), edge.dns_region(PRINCETON)) for edge in edges}

@@ -26,10 +26,12 @@ from tests.simulation.processes import UNIX_TIME_AT_START_S, clock, current_proc
 from tests.simulation.programs import CLUSTER_KEY
 from tests.simulation.trace import NEAREST
 from tests.support.certificates import Authority
+from tests.support.config_file import parse
+from tests.support.features import example
 
 DAY_S = 86_400
 HTTPS_PORT = 443
-AUTOMATIC = {"address": f"0.0.0.0:{HTTPS_PORT}", "tls": {"certificates": "auto"}}
+AUTOMATIC = {"address": f"0.0.0.0:{HTTPS_PORT}"} | parse(example("Automatic certificates"))
 # OpenSSL reads the real clock. It accepts certificates whose validity covers these decades.
 DECADES_S = 40 * 365 * DAY_S
 

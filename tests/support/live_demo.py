@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.support.constants import constants_environment
+from tests.support.features import example
 from tests.support.sandbox import FORK_SERVER, until
 from tests.support.small_sandbox import SmallSandbox
 
@@ -35,7 +36,13 @@ class LiveDemo:
             box.constants
             | {"tools.demo.visitors.INTERVAL_S": 30.0, "tools.demo.clients.TIMEOUT_S": 10.0}
         )
-        command = [sys.executable, "-m", "gslb", "demo", "--config", str(box.config)]
+        command = [
+            sys.executable,
+            "-m",
+            *example("Interactive demo").split(),
+            "--config",
+            str(box.config),
+        ]
         launch = FORK_SERVER.popen if forked else subprocess.Popen
         with self._output.open("w") as out:
             self.process = launch(

@@ -26,6 +26,7 @@ from ruamel.yaml import YAML
 from gslb.cli.main import cli
 from gslb.cli.node import _explain_offline
 from gslb.config.schema.alerts import RulesSection
+from tests.support import features
 from tests.support.json_schema import schema_errors
 from tests.support.primary_designs import DESIGNS, apply_design
 
@@ -195,6 +196,36 @@ def test_a_design_for_one_primary_fits_the_cluster_of_the_tutorial(
     assert "warning" not in checked.output.lower()
 
 
+# The feature page
+
+
+def test_each_example_of_a_feature_has_a_test() -> None:
+    tested = {
+        name
+        for file in (ROOT / "tests").rglob("*.py")
+        for name in re.findall(r'\bexample\(\s*"(.+?)"\s*\)', file.read_text())
+    }
+    assert tested == features.FEATURES.keys()
+
+
+def test_ci_runs_the_examples_of_the_lab() -> None:
+    commands = features.example("Chaos tests") + "\n" + features.example("Load tests")
+    assert set(commands.splitlines()) <= set((ROOT / ".ci/run").read_text().splitlines())
+
+
+def test_the_figures_of_the_feature_page_are_those_of_their_sources() -> None:
+    assert len(features.AIMS) == 7
+    for row in features.AIMS.values():
+        source = (features.PAGE.parent / row["link"].partition("#")[0]).read_text()
+        figures = re.findall(r"\*\*(.+?)\*\*", row["text"])
+        assert [figure for figure in figures if figure not in source] == [], row["name"]
+
+    results = (ROOT / "docs/concepts/performance.md").read_text()
+    times_us = re.findall(r"\| full stack, HTTP/[\d.]+ \| (\d+) µs", results)
+    cores = " to ".join(f"{int(time_us) * 100_000 / 1e6:.0f}" for time_us in times_us)
+    assert f"{cores} cores" in features.AIMS["100,000 requests a second"]["text"]
+
+
 # Examples in Python
 
 
@@ -211,6 +242,7 @@ def test_the_example_of_an_algorithm_is_one(monkeypatch: pytest.MonkeyPatch) -> 
         for block in blocks("python")
         if block.where.startswith("docs/reference/algorithms.md") and "ALGORITHMS" in block.text
     )
+    assert features.example("Your own algorithm") in example.text
     exec(compile(example.text, example.where, "exec", dont_inherit=True), names)  # noqa: S102 - the page is ours
     servers = (Server("a", "127.0.0.1", 1), Server("b", "127.0.0.1", 2))
     picker = names["First"]().build(servers)

@@ -1,6 +1,7 @@
 """The bench's own parts: packets, wrong answers, the documents, and that nothing it starts outlives it."""
 
 import os
+import shlex
 import shutil
 import signal
 import socket
@@ -18,11 +19,13 @@ import pytest
 
 from gslb.balancer.proxy.proxy import Proxy
 from tests.lab.bench import dns_load, load, publish
+from tests.lab.bench.__main__ import GROUPS, parse_arguments
 from tests.lab.bench.comparison import Row, by_turns
 from tests.lab.bench.footprint import ROOT
 from tests.lab.bench.machine import NotMeasuredError, cpu_seconds, memory_mib, wait_for
 from tests.lab.bench.proxy import instructions, tracer, users
 from tests.lab.bench.proxy.scenarios import SCENARIOS
+from tests.support.features import example
 
 
 def read(packet):
@@ -170,6 +173,14 @@ def test_publishing_replaces_the_results_and_keeps_the_rest(tmp_path):
         ">20.0: 1,200 µs (1,200 to 1,200)<"
         in (tmp_path / "docs/concepts/performance.svg").read_text()
     )
+
+
+def test_the_benchmark_of_the_feature_page_gives_a_figure(monkeypatch):
+    _, _, variable = shlex.split(example("Benchmarks"))
+    monkeypatch.setattr(sys, "argv", ["bench", *variable.removeprefix("BENCH=").split()])
+    monkeypatch.setattr("tests.lab.bench.server_selection.PICKS", 100)
+    [group] = parse_arguments().only
+    assert "µs" in str(next(GROUPS[group](None, None)))
 
 
 def test_cpu_time_and_memory_are_read_from_this_kernel():

@@ -1,0 +1,138 @@
+"""Runs docs/howto/recipes.md, and the API call of servers.md, with other addresses and paths."""
+
+import base64
+import contextlib
+import http.client
+import json
+import re
+import subprocess
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from gslb.tools.demo.clients import get
+from tests.support.config_file import parse
+from tests.support.features import example
+from tests.support.reference_proxies import nginx_at
+from tests.support.sandbox import ROOT, free_port, running, until
+
+pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.needs("nginx")]
+
+PAGE = (ROOT / "docs/howto/recipes.md").read_text()
+APPLICATIONS = """
+server {
+    listen 10.0.1.1:8000;
+    listen 127.0.0.1:3000;
+    add_header Vary Cookie;
+    location / { return 200 "web $request_uri"; }
+    location = /ready { return 503; }
+}
+server {
+    listen 10.0.2.1:8000;
+    absolute_redirect off;
+    location / { return 200 "app $request_uri"; }
+    location = /private { return 302 /login; }
+}
+"""
+
+
+def block(page, heading, language):
+    return page.split(f"# {heading}\n")[1].split(f"```{language}\n")[1].split("```")[0]
+
+
+@pytest.fixture(scope="module")
+def localize(tmp_path_factory):
+    """Runs the servers of all recipes, and returns a function that puts them into a text."""
+    port = free_port()
+    with tempfile.TemporaryDirectory() as passwords:
+        Path(passwords).chmod(0o755)  # nginx's worker may be another user
+        Path(passwords, "htpasswd").write_text("ada:{PLAIN}secret\n")
+        new = {"10.0.": "127.0.", "8000": port, "3000": port, "/etc/nginx": passwords}
+
+        def replace(text):
+            return re.sub("|".join(map(re.escape, new)), lambda old: str(new[old[0]]), text)
+
+        servers = replace(APPLICATIONS + block(PAGE, "Asking for a password", "nginx"))
+        with nginx_at(tmp_path_factory.mktemp("nginx"), servers, "127.0.0.1", port):
+            yield replace
+
+
+@pytest.fixture
+def start(small, localize):
+    """Returns a function that starts eu-west with the recipe below a heading."""
+    with contextlib.ExitStack() as stack:
+
+        def start_recipe(heading):
+            settings = parse(localize(block(PAGE, heading, "yaml")))["balancer"]
+            settings["pools"]["web"]["servers"][0]["id"] = "web-1"
+            small.file("eu-west.yaml").update("balancer", workers=0, **settings)
+            stack.enter_context(running(small.cluster(), "eu-west"))
+            until(lambda: states(small) == {"up"}, 30, "the servers pass their checks")
+
+        yield start_recipe
+
+
+def states(box):
+    return {server["state"] for server in box.status("9471")["servers"].values()}
+
+
+def send(box, target, method="GET", **headers):
+    connection = http.client.HTTPConnection("127.0.0.1", box.ports["8101"], timeout=30)
+    with contextlib.closing(connection):
+        connection.request(method, target, headers={"Host": "www.example.com"} | headers)
+        response = connection.getresponse()
+        response.text = response.read().decode()
+        return response
+
+
+def test_cors_allows_only_the_listed_origins(small, start):
+    start("CORS for several origins")
+    for origin, is_allowed in {
+        "https://shop.example.com": True,
+        "https://admin.example.com": True,
+        "http://shop.example.com": False,
+        "https://shop.example.com.example.org": False,
+        "null": False,
+    }.items():
+        headers = {"Origin": origin, "Access-Control-Request-Method": "PUT"}
+        preflight = send(small, "/", "OPTIONS", **headers)
+        actual = send(small, "/", "PUT", Origin=origin)
+        assert ("PUT" in preflight.getheader("Access-Control-Allow-Methods", "")) is is_allowed
+        assert (actual.text, actual.getheader("Vary")) == ("web /", "Cookie, Origin")
+        for response in (preflight, actual):
+            allowed = response.getheader("Access-Control-Allow-Origin")
+            assert allowed == (origin if is_allowed else None)
+
+
+def test_an_application_is_served_below_a_path(small, start):
+    start("An application below a path")
+    redirects = {"/app": "/app/", "/app?a=b": "/app/?a=b", "/app/private": "/app/login"}
+    assert {path: send(small, path).getheader("Location") for path in redirects} == redirects
+    pages = {"/app/": "app /", "/app/users?a=b": "app /users?a=b", "/apple": "web /apple"}
+    assert {path: send(small, path).text for path in pages} == pages
+
+
+def test_only_the_right_password_reaches_the_application(small, start):
+    start("Asking for a password")
+    assert send(small, "/").getheader("WWW-Authenticate") == 'Basic realm="Staging"'
+    for login, status in {b"ada:secret": 200, b"ada:guess": 401}.items():
+        authorization = f"Basic {base64.b64encode(login).decode()}"
+        assert send(small, "/", Authorization=authorization).status == status
+
+
+@pytest.mark.needs("curl")
+def test_a_server_gets_its_own_health_check(small, start):
+    start("CORS for several origins")
+    command = block(
+        (ROOT / "docs/howto/servers.md").read_text(), "Settings of a single server", "sh"
+    )
+    version = json.loads(get(f"http://127.0.0.1:{small.ports['9471']}/version").body)
+    output = subprocess.check_output(
+        ["/bin/sh", "-c", command.replace("/run/gslb-region-eu-west", ".")],
+        cwd=Path(version["socket"]["path"]).parent,
+    )
+    assert (
+        json.loads(example("A server's check and protocol")).items() <= json.loads(output).items()
+    )
+    until(lambda: states(small) == {"down"}, 30, "/ready fails")
