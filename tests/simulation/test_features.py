@@ -37,6 +37,7 @@ from tests.simulation.http_clients import (
     request,
     responding_servers,
 )
+from tests.simulation.processes import clock
 from tests.simulation.programs import Server
 from tests.simulation.trace import NEAREST
 from tests.support.certificates import Authority
@@ -208,6 +209,13 @@ def test_random_takes_no_turns(cluster):
     assert b"22" in order
 
 
+def test_a_server_with_a_busy_cpu_gets_fewer_requests(cluster):
+    cluster.add(ONE, partial(ReportingServer, cpu=0.9))
+    cluster.add(TWO, ReportingServer)
+    serve(cluster, example("By CPU and memory"))
+    cluster.until(lambda: responding_servers(cluster, count=12)[TWO] >= 9, within_s=40, poll_s=2)
+
+
 # Servers
 
 
@@ -281,6 +289,17 @@ def test_a_failed_request_is_retried_on_another_server(cluster):
     serve(cluster, example("Retries on another server"))
     cluster.servers[ONE].status = 503
     assert in_use(cluster) == {TWO}
+
+
+def test_a_retry_waits_up_to_the_backoff(cluster):
+    serve(cluster, example("Backoff between retries"))
+    cluster.servers[ONE].status = 503
+    durations_s = []
+    for _ in range(10):
+        began_s = clock.elapsed_s
+        assert cluster.get("dublin").status == 200
+        durations_s.append(clock.elapsed_s - began_s)
+    assert 0.5 < max(durations_s) < 1.1
 
 
 def test_requests_beyond_the_capacity_wait_or_are_refused(cluster):
@@ -390,11 +409,16 @@ def test_operators_see_the_figures_of_each_server(cluster):
         cluster.get("dublin")
     cluster.wait(3)
     one, two = json.loads(run(cluster, example("Each server's figures")))["dublin"]["servers"]
-    assert one["state"] == "up"
+    assert (one["state"], one["cpu_usage"], one["memory_usage"]) == ("up", 0.1, 0.2)
     assert one["average_response_time"] == pytest.approx(0.2, abs=0.05)
     assert one["check_age_s"] < 3
     assert one["total_requests"] + two["total_requests"] == 9  # with that of the start
     assert (two["failed_requests"], two["active_connections"]) == (4, 0)
+
+    cluster.wait(70)
+    history = json.loads(run(cluster, example("Each server's history") + " --json"))
+    requests = {series["server"]: series["total"]["requests"] for series in history["servers"]}
+    assert requests == {ONE: one["total_requests"], TWO: two["total_requests"]}
 
 
 def test_errors_are_shown_and_cause_an_alert(cluster):
