@@ -191,14 +191,14 @@ class VoteTally:
     time. The methods take the `client_unit` of a request's client, and the request's target.
     """
 
-    __slots__ = ("_failed", "_networks", "_new_denials", "_overdue", "_passed_on")
+    __slots__ = ("_failed", "_networks", "_overdue", "_passed_on", "new_denials")
 
     def __init__(self) -> None:
         self._networks = defaultdict[int, _NetworkTally](_NetworkTally)
         self._failed = 0  # the failures that clients have seen
         self._passed_on = 0
         self._overdue: dict[int, Vote] = {}
-        self._new_denials: dict[int, int] = {}
+        self.new_denials: dict[int, int] = {}  # not in _NetworkTally, which successes create
 
     @property
     def requests(self) -> int:
@@ -255,7 +255,7 @@ class VoteTally:
 
     def add_new_denial(self, network: int) -> None:
         """Note that a refusal is due to a revision on trial. `add_refusal` has counted it."""
-        self._new_denials[network] = self._new_denials.get(network, 0) + 1
+        self.new_denials[network] = self.new_denials.get(network, 0) + 1
 
     @staticmethod
     def joint_votes(tallies: Collection[VoteTally]) -> tuple[Vote, ...]:
@@ -264,7 +264,7 @@ class VoteTally:
         Their own samples can't be added up, because a busier tally leaves out more networks.
         """
         tables = [tally._networks for tally in tallies]  # noqa: SLF001 - of its own class
-        denials = dict(chain.from_iterable(one._new_denials.items() for one in tallies))  # noqa: SLF001
+        denials = dict(chain.from_iterable(one.new_denials.items() for one in tallies))
         votes = []
         for network in _selection(dict.fromkeys(chain.from_iterable(tables))):
             parts = [table[network] for table in tables if network in table]

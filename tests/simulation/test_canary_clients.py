@@ -143,10 +143,10 @@ def test_one_client_cannot_veto_a_change(new_cluster):
 
 @pytest.mark.parametrize("restarts", [False, True])
 def test_a_wrong_access_rule_is_found_with_two_client_networks(new_cluster, restarts):
-    cluster = prepare(new_cluster, region_count=1)
+    cluster = prepare(new_cluster)
     cluster.nodes["dublin-a"].restarts_in_place = True
     visit(cluster, replace(DUBLIN, networks=2))
-    edit_routes(cluster, DENY)
+    edit_routes(cluster, DENY, "dublin")
     if restarts:
         cluster.file("dublin.yaml").append("balancer/listen", "0.0.0.0:81")
     for _ in range(2):
