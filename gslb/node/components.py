@@ -164,7 +164,7 @@ class Components:
                 bundles,
                 self.members,
                 self._precheck,
-                overrides=self.overrides,
+                overrides=self.overrides.overrides,
             ),
             HostFiles(context, self.reloads),
             GeoUpdates(plans),

@@ -23,7 +23,6 @@ from gslb.config.schema.config import Config
 from gslb.config.validate.notes import added_notes
 from gslb.control.cluster.members import Members
 from gslb.control.cluster.nodes.problems import misread_text
-from gslb.control.overrides.component import OverrideControl
 from gslb.control.plans.changed_settings import changed_settings
 from gslb.control.plans.plan_comparison import large_changes
 from gslb.control.rollout.bundles.component import BundleSync
@@ -41,6 +40,7 @@ from gslb.control.rollout.reload_api import describe_changes
 from gslb.control.rollout.route_changes import order_notes, region_changes
 from gslb.control.rollout.server_precheck import ServerPreCheck
 from gslb.errors import ChangeRefused
+from gslb.health.overrides import Overrides
 from gslb.model.findings import ConfigFinding, unaccepted
 from gslb.model.identifiers import NodeId
 from gslb.runtime.component import Component
@@ -70,7 +70,7 @@ class RolloutApi(Component):
         members: Members,
         precheck: ServerPreCheck,
         *,
-        overrides: OverrideControl,
+        overrides: Overrides,
     ) -> None:
         self._overrides = overrides
         self._context = context
@@ -130,7 +130,7 @@ class RolloutApi(Component):
         nodes = {*others, self._context.node}
         silent = {node for node, member in members.items() if not member.has_left} - nodes
         sites = {NodeId.parse(node).name for node in (*nodes, *silent)}
-        overrides = self._overrides.overrides.states(self._context.now_ms())
+        overrides = self._overrides.states(self._context.now_ms())
         return RolloutOverview(
             node=self._context.node,
             cluster=self._context.config.cluster,
