@@ -73,7 +73,7 @@ def prepare() -> None:
     # A child process builds these tables. Until it has finished, an edge uses the GeoIP database.
     prefix_table_builder.build = lambda _: asyncio.get_running_loop().create_future()
     signing.SignerProcess = InlineSigner
-    sockets.local_addresses = lambda _: [current_process.get().host.address]
+    sockets.local_addresses = lambda _: [current_process.get().host.address, "127.0.0.1"]
     answers.Thread = InlineThread
     reload.PROGRESS_S = None  # a real thread would print the progress, at real times
     hash_by_creation(FakeSocket)  # the subscribers of a channel are in a set
