@@ -178,11 +178,15 @@ class LeaderMonitor(Component):
         kept = {}
         for name, leader in leaders.items():
             confirmed = self._confirmed_services.get(name)
-            is_changed = confirmed is not None and confirmed.check != services[name].check
-            if leader.passing:
+            is_changed = (
+                confirmed is None
+                or not follows_leader(confirmed.steering)
+                or confirmed.check != services[name].check
+            )
+            if leader.passing or not is_changed:
                 kept[name] = leader
-            elif leader.region:
-                kept[name] = self._for_workers.get(name, leader) if is_changed else leader
+            elif name in self._for_workers:
+                kept[name] = self._for_workers[name]
         return kept
 
     def _with_cut_off(self, service: str, leader: Leadership, now: float) -> Leadership:
