@@ -62,9 +62,8 @@ class ErrorLevel:
         weights = [one.networks for one in levels]
         share = fmean([one.share for one in levels], weights)
         variance = fmean([one.spread**2 + (one.share - share) ** 2 for one in levels], weights)
-        served = _if_few({network for one in levels for network in one.served})
         votes = sum(one.votes for one in levels)
-        return cls(share, math.sqrt(variance), sum(weights), votes, served)
+        return cls(share, math.sqrt(variance), sum(weights), votes)
 
 
 @dataclass(frozen=True, slots=True)

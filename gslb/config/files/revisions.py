@@ -29,7 +29,8 @@ class Baseline:
         accepted: The findings that the operator has accepted. These don't end the trial.
         errors: The errors of the services whose clients are watched.
         served: By service, the client networks that changed rules must not deny.
-        is_from_peers: Whether these two are from the other regions of services that this one joins.
+        is_from_peers: Whether `errors` are from the other regions of services that this one joins.
+            Then every network counts for the services in `served`.
         answered: The services that an edge has answered without SERVFAIL, if they are watched.
         has_too_few_clients: Whether its clients should be watched, but can't be.
     """

@@ -89,7 +89,7 @@ class ClientWatch:
         return replace(
             staged,
             joins=judgement.joined_services(plans.config, new, region),
-            levels={name: levels[name] for name in busiest[:NAMES_MAX]},
+            levels={name: replace(levels[name], served=()) for name in busiest[:NAMES_MAX]},
         )
 
     def with_clients(
@@ -188,6 +188,7 @@ class ClientWatch:
     def _baseline_of_peers(self, candidate: CandidateRevision, now: float) -> Baseline | None:
         """Return the baseline of the joined services; None while an edge is still switching."""
         reported = defaultdict[str, list[ErrorLevel]](list)
+        heard = set()
         for member in self._members.known.values():  # a late heartbeat must not skip the comparison
             state = member.get(CONFIGURATION)
             if not (state and state.candidate and state.candidate.version == candidate.version):
@@ -195,18 +196,21 @@ class ClientWatch:
             is_switching = state.candidate.phase == "staged" or state.activating
             if is_switching and member.node in candidate.edges and member.is_alive(now):
                 return None
+            heard.add(member.region)
             for name in state.candidate.levels.keys() & candidate.joins.keys():
                 reported[name].append(state.candidate.levels[name])
 
         plan = self._plans.plan
         levels = {name: ErrorLevel.pooled(own) for name, own in reported.items()}
         levels = judgement.levels_to_watch(levels, candidate.accepted, plan)
-        ttl_s = max((plan.services[name].ttl_max_s for name in levels), default=0.0)
+        # A region that isn't heard may have clients, and its rules are known all the same.
+        watched = {*levels, *(name for name, peer in candidate.joins.items() if peer not in heard)}
+        ttl_s = max((plan.services[name].ttl_max_s for name in watched), default=0.0)
         return Baseline(
-            watch_s=min(ttl_s, TTL_MAX_S) + self._plans.config.reload.canary if levels else 0.0,
+            watch_s=min(ttl_s, TTL_MAX_S) + self._plans.config.reload.canary if watched else 0.0,
             accepted=candidate.accepted,
             errors=levels if judgement.has_enough_clients(levels) else {},
-            served=_served(levels, plan),
+            served=dict.fromkeys(watched, ()),
             is_from_peers=True,
             has_too_few_clients=self.has_too_few,
         )

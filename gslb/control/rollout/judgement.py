@@ -150,9 +150,11 @@ def worse_services(
             yield _finding(service, text)
 
         for service in sorted(baseline.served.keys() & votes.keys() - rises.keys()):
-            served = set(baseline.served[service])
-            if baseline.is_from_peers:  # most of their clients may stay there
-                served &= {vote.network for vote in votes[service]}
+            # A crawler that was served once must not outvote the clients. A region that joins a
+            # service has served nobody yet, so all count there.
+            served = {vote.network for vote in votes[service]}
+            if not baseline.is_from_peers:
+                served.intersection_update(baseline.served[service])
             denied = served & denied_networks(votes[service])
             if 2 * len(denied) > len(served):
                 text = (

@@ -140,4 +140,3 @@ def test_the_pooled_level_of_two_nodes_is_that_of_all_their_clients():
     pooled = ErrorLevel.pooled(list(levels({"a": good, "b": bad}).values()))
     joint = levels({"a": good + bad})["a"]
     assert (pooled.share, pooled.spread) == pytest.approx((joint.share, joint.spread))
-    assert pooled.served == joint.served == (0, 1, 2)

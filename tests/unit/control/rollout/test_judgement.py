@@ -57,13 +57,13 @@ def test_a_finding_says_what_the_clients_have_got():
 @pytest.mark.parametrize(
     ("denials", "is_from_peers", "is_found"),
     [
-        ({0: 20, 1: 20, 2: 2}, False, True),
-        ({0: 20, 1: 20, 2: 1}, False, False),  # a rare request of the third
-        ({0: 20}, False, False),  # the others have yet to return
-        ({0: 20, 7: 20, 8: 20, 9: 20}, False, False),  # strangers
+        ({0: 20, 1: 20, 2: 2, 3: 0}, False, True),
+        ({0: 20, 1: 20, 2: 1, 3: 0}, False, False),  # a rare request of the third
+        ({0: 20}, False, True),  # the others were passing by
+        ({0: 0, 7: 20, 8: 20, 9: 20}, False, False),  # strangers
         ({0: 20}, True, True),  # the others stay in their region
         ({0: 20, 1: 0}, True, False),
-        ({7: 20}, True, False),
+        ({7: 20}, True, True),
     ],
 )
 def test_new_denials_count_if_most_served_networks_get_them(denials, is_from_peers, is_found):
