@@ -361,7 +361,6 @@ def _commit(
     verb = "Roll back" if manifest.is_rollback else "Apply this to"
     session.confirm(f"{verb} the cluster {config.cluster}?", yes=options.yes)
 
-    readiness = session.probe_before() if options.urgency.has_canary else None
     session.refresh()  # the question may have taken long
     if (running := _running_apply(session)) and options.urgency.has_canary:
         raise Ended(
@@ -374,13 +373,15 @@ def _commit(
     )
     session.result.version = step.version
     session.say(f"Checking version {step.version} on all nodes.")
+    readiness = session.probe_before() if options.urgency.has_canary else None
+    known = {*session.heard, *_unreachable(session.views, session.heard)}
     commit = Commit(
         step=step,
         step_at=time.monotonic(),
         sites=_sites(session, config, options),
         without=options.without,
         affects_regions=any(preview.affects_regions for preview in previews),
-        edges=config.edges.keys(),
+        adds_edges=not config.edges.keys() <= known,
         regions=_region_changes(previews),
         urgency=options.urgency,
         canary_s=config.reload.canary,
@@ -407,7 +408,7 @@ def _commit(
         summary += f" Unreachable, and {outlook}: {names}."
         if revoked := ", ".join(_revoked(previews)):
             summary += f" Until then, they still trust {revoked}."
-    return summary
+    return summary + _new_holds(views, session.views)
 
 
 def _require_a_region(
@@ -476,7 +477,7 @@ def _failure(session: RolloutSession, commit: Commit) -> str:
 
 
 def _new_holds(before: Sequence[RolloutOverview], after: Sequence[RolloutOverview]) -> str:
-    """Return the lines about failovers during a commit that its rollback doesn't undo."""
+    """Return the lines about failovers during a commit that only an operator can undo."""
     holds = {target for view in after for target in view.holds}
     holds -= {target for view in before for target in view.holds}
     return "".join(

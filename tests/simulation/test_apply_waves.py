@@ -1,8 +1,11 @@
 """What the waves of `gslb apply` must show besides their error rates, and their order."""
 
+import contextlib
+
 import pytest
 
-from tests.simulation.bundles import during_apply, phase_at, versions
+from gslb.tools.demo.clients import NoAnswer
+from tests.simulation.bundles import during_apply, interrupted_apply, phase_at, versions
 from tests.simulation.canaries import (
     HARMLESS,
     apply,
@@ -42,7 +45,8 @@ def test_a_wrong_port_is_rolled_back_at_the_first_node_even_without_clients(new_
     before = versions(cluster)
     listen_on(cluster, 8080, "dublin", "virginia")
     cluster.deploy()  # the restart that rolls a node back must not pick these up
-    result = apply(cluster, exit_code=1)
+    assert "port-closed/dublin/80" in findings(apply(cluster, exit_code=2))
+    result = apply(cluster, "--accept", "port-closed", exit_code=1)
     assert findings(result) == [f"unreachable/dublin/{address('dublin-a')}"]
     assert {*users_of(cluster, result)} == {"dublin-a", "edge-1"}
     cluster.wait(5)
@@ -64,8 +68,64 @@ def test_a_region_is_probed_at_its_new_url(new_cluster, port, exit_code):
     cluster = visit(restartable(new_cluster))
     cluster.file("dublin.yaml").set("url", f"http://{address('dublin-a')}:8080")
     listen_on(cluster, port, "dublin")
-    result = apply(cluster, "--accept", "region-down/dublin", exit_code=exit_code)
+    result = apply(cluster, "--accept", "region-down,port-closed", exit_code=exit_code)
     assert findings(result) == [f"unreachable/dublin/{address('dublin-a')}"] * exit_code
+
+
+def test_a_new_zone_and_a_dead_edge_do_not_hide_a_wrong_dns_port(new_cluster):
+    cluster = visit(restartable(new_cluster, edge_count=3, region_count=1))
+    cluster.kill("edge-3")
+    settings = cluster.file("gslb.yaml")
+    zones = settings.get("zones")
+    settings.set("zones", {"a.org": {"nameservers": {"ns": [address("edge-1")]}}, **zones})
+    for edge in cluster.topology.edges:
+        settings.set(f"edges/{edge}/dns/listen", ["0.0.0.0:5353"])
+    result = apply(cluster, exit_code=1)
+    assert "unreachable/dns/edge-1" in findings(result)
+    assert "edge-2" not in users_of(cluster, result)
+
+
+def test_a_check_cannot_lose_its_route_before_the_edges_have_changed(new_cluster):
+    cluster = restartable(new_cluster, region_count=1)
+
+    def check_at(*paths):
+        check = {"type": "http", "path": paths[0]}
+        cluster.file("gslb.yaml").update(f"services/{NEAREST}", check=check)
+        routes = [{"match": {"path": path}, "pool": "web"} for path in (*paths, "/")]
+        cluster.file("dublin.yaml").set("balancer/routes", routes)
+
+    check_at("/old")
+    visit(cluster)
+    check_at("/new")
+    assert findings(apply(cluster, exit_code=2)) == ["early-removal/dublin"]
+    check_at("/new", "/old")
+    apply(cluster, exit_code=0)
+
+
+@pytest.mark.parametrize("options", [(), ("--without", "dublin")], ids=["busy", "hidden"])
+def test_a_joining_region_with_few_clients_must_not_deny_them(new_cluster, options):
+    cluster = restartable(new_cluster)
+    cluster.file("gslb.yaml").set(f"services/{NEAREST}/regions", ["dublin"])
+    visit(cluster, Crowd("dublin", 6, from_s=0), Crowd("virginia", 2, from_s=0, networks=3))
+    cluster.file("gslb.yaml").set(f"services/{NEAREST}/regions", ["dublin", "virginia"])
+    edit_routes(cluster, {"allow": ["172.16.0.0/12"]}, "virginia")
+    with cluster.partition("dublin-a", "redis") if options else contextlib.nullcontext():
+        result = apply(cluster, "--accept", "clients-move", *options, exit_code=1)
+    assert findings(result) == [f"more-errors/{NEAREST}"]
+
+
+def test_requests_still_wait_for_a_leader_during_an_unrelated_trial(new_cluster):
+    cluster = restartable(new_cluster)
+    for region in cluster.topology.regions:
+        set_primary(cluster, region, is_now=False)
+    check = {"type": "http", "path": PRIMARY_PATH, "expect": 200}
+    cluster.file("gslb.yaml").update(f"services/{NEAREST}", steering=["leader"], check=check)
+    cluster.start()
+    cluster.wait(6)
+    edit_routes(cluster, HARMLESS)
+    interrupted_apply(cluster, "dublin-a", after_s=2)
+    with pytest.raises(NoAnswer):
+        cluster.get("dublin-a")
 
 
 def test_the_check_of_a_service_must_still_pass_in_an_idle_region(new_cluster):
@@ -79,7 +139,8 @@ def test_the_check_of_a_service_must_still_pass_in_an_idle_region(new_cluster):
     assert findings(result) == [f"unreachable/virginia/{address('virginia-a')}/{NEAREST}"]
 
 
-def test_dead_nodes_a_broken_path_and_a_stop_do_not_abort_a_change(new_cluster):
+@pytest.mark.parametrize("options", [(), ("--without", "virginia/b")])
+def test_dead_nodes_a_broken_path_and_a_stop_do_not_abort_a_change(new_cluster, options):
     cluster = visit(restartable(new_cluster, edge_count=3, nodes_per_region=2))
     cluster.kill("dublin-b", "edge-3")
     cluster.wait(20)
@@ -90,7 +151,7 @@ def test_dead_nodes_a_broken_path_and_a_stop_do_not_abort_a_change(new_cluster):
             cluster.stop("virginia-b")
 
     with cluster.partition("edge-1", "dublin-a"), during_apply(cluster, scale_in):
-        apply(cluster, exit_code=0)
+        apply(cluster, *options, exit_code=0)
 
 
 def test_only_a_change_to_an_absent_region_needs_a_confirmation(new_cluster):

@@ -386,13 +386,15 @@ def test_a_failed_apply_names_the_hold_that_it_has_caused(new_cluster):
     cluster.wait(CALM_S)
     for region in cluster.topology.regions:
         cluster.file(f"{region}.yaml").set("balancer/listen", ["0.0.0.0:8080"])
-    output = cluster.output(*apply_command(cluster), exit_code=1)
+    output = cluster.output(*apply_command(cluster, "--accept", "port-closed"), exit_code=1)
     target = f"{NEAREST}@dublin"
     assert f"gslb undrain {target}" in output
     cluster.wait(RETURN_S)
     assert cluster.resolve() == ["virginia"]
 
-    assert target not in cluster.output(*apply_command(cluster), exit_code=1)
+    assert target not in cluster.output(
+        *apply_command(cluster, "--accept", "port-closed"), exit_code=1
+    )
     cluster.wait(RETURN_S)
     cluster.output("undrain", target)
     cluster.until(lambda: cluster.resolve() == ["dublin"], RETURN_S)

@@ -37,7 +37,7 @@ from gslb.control.rollout.models import (
 )
 from gslb.control.rollout.readiness_probes import own_dns_target, probe_once, readiness_targets
 from gslb.control.rollout.reload_api import describe_changes
-from gslb.control.rollout.route_changes import order_notes, region_changes
+from gslb.control.rollout.route_changes import closed_ports, early_removals, region_changes
 from gslb.control.rollout.server_precheck import ServerPreCheck
 from gslb.errors import ChangeRefused
 from gslb.health.overrides import Overrides
@@ -108,8 +108,8 @@ class RolloutApi(Component):
         )
         regions = query.regions.split(",")
         targets = await plans.in_thread(lambda: list(readiness_targets(config, plan, regions)))
-        listen = self._context.settings(config).dns_listen
-        targets += own_dns_target(config, self._context.node, listen)
+        listen = self._context.settings(plans.config).dns_listen
+        targets += own_dns_target(plans.config, self._context.node, listen)
         return ProbeRound(await probe_once(self._precheck, targets))
 
     def _probe_nothing(self) -> ProbeRound:
@@ -191,7 +191,7 @@ class RolloutApi(Component):
         notes = await plans.in_thread(lambda: added_notes(old, config))
         regions = await plans.in_thread(lambda: region_changes(old, config))
         if not manifest.skip_canary:
-            notes = [*order_notes(old, config, regions), *notes]
+            findings += [*closed_ports(old, config), *early_removals(old, config, regions)]
         differs = any(getattr(old, name) != getattr(config, name) for name in REGION_SETTINGS)
         return BundlePreview(
             settings=settings[:LISTED_MAX],

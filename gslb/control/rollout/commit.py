@@ -146,13 +146,14 @@ class Commit:
         step_at: When that step began.
         sites: The edges and regions that have a say, in the order of the configuration.
         without: The nodes of these that have none.
-        edges: All edges that the configuration names.
+        adds_edges: Whether it names edges that have never run. They are installed afterwards.
         affects_regions: Whether a node of a region must try it.
         regions: Which of them must try it, and when.
         canary_s: `reload.canary`.
         readiness: What the probes have shown; None if the attempt needs none.
         participants: The nodes that have begun to stage it.
         dropped: The nodes that are STOPPED or LEFT_BEHIND. They never decide again.
+        stops: All nodes that have announced their stop, including those without a say.
         nodes: The progress of each node; edges come first.
         passed_at: Since when all nodes of the current wave have passed.
         failure: Why the command has aborted, if no node has failed or was lost.
@@ -165,7 +166,7 @@ class Commit:
     step_at: float
     sites: Sequence[str]
     without: Collection[str] = ()
-    edges: Collection[str] = ()
+    adds_edges: bool = False
     affects_regions: bool = False
     urgency: Urgency = Urgency.NORMAL
     regions: RegionChanges = field(default_factory=RegionChanges)
@@ -174,6 +175,7 @@ class Commit:
     reports: Mapping[str, HeardState] = field(default_factory=dict)
     participants: frozenset[str] = frozenset()
     dropped: Mapping[str, Standing] = field(default_factory=dict)
+    stops: frozenset[str] = frozenset()
     nodes: Mapping[str, NodeProgress] = field(default_factory=dict)
     passed_at: float | None = None
     failure: str = ""
@@ -296,7 +298,7 @@ def _may_stop(commit: Commit, node: str) -> bool:
         edges = [other for other in others if not is_region_node(other)]
         edges_min = 2 if node in commit.step.nodes else 1  # the last one must not risk the same
         return len(edges) >= edges_min
-    if _is_affected(candidate) or candidate.phase == "checking":
+    if _is_affected(commit, node) or candidate.phase == "checking":
         return any(NodeId.parse(other).name == NodeId.parse(node).name for other in others)
     return any(map(is_region_node, others))
 
@@ -329,7 +331,7 @@ def _next_wave(commit: Commit, now: float) -> Commit:
     if commit.urgency.has_canary:
         turn = min(_turn(commit, node) for node in rest)
         rest = [node for node in rest if _turn(commit, node) is turn]
-        wave = _canaries(commit, rest) or _rest_of_restarting_region(commit, rest) or rest
+        wave = _rest_of_first_region(commit, rest) or _canaries(commit, rest) or rest
     return _with_step(commit, "try", now, (*commit.step.nodes, *wave))
 
 
@@ -360,11 +362,16 @@ def _rank(commit: Commit, node: str) -> tuple[bool, bool, int, str]:
     """The regions whose own settings change go first, and the unaffected nodes last."""
     candidate = commit.candidate_at(node)
     is_changed = candidate is not None and candidate.changes_region
-    is_affected = candidate is not None and _is_affected(candidate)
+    is_affected = _is_affected(commit, node)
     return not is_changed, not is_affected, commit.sites.index(NodeId.parse(node).name), node
 
 
-def _is_affected(candidate: CandidateState) -> bool:
+def _is_affected(commit: Commit, node: str) -> bool:
+    candidate = commit.candidate_at(node)
+    if candidate is None:
+        return False
+    if _turn(commit, node) is Turn.JOINING:  # a new check changes nothing at the node itself
+        return True
     return candidate.affects_clients or candidate.changes_region or candidate.needs_restart
 
 
@@ -375,7 +382,9 @@ def _canaries(commit: Commit, rest: Sequence[str]) -> list[str]:
     affected = {
         node: candidate
         for node in filter(is_region_node, (*tried, *rest))
-        if (candidate := commit.candidate_at(node)) and _is_affected(candidate)
+        if (candidate := commit.candidate_at(node))
+        and _is_affected(commit, node)
+        and _turn(commit, node) is _turn(commit, rest[0])
     }
     first_of_region: dict[str, str] = {}
     for node in affected:
@@ -389,19 +398,17 @@ def _canaries(commit: Commit, rest: Sequence[str]) -> list[str]:
     return untried if could_tell else untried[:1]
 
 
-def _rest_of_restarting_region(commit: Commit, rest: Sequence[str]) -> list[str]:
-    """Return the remaining nodes of one region, unless some region has restarted completely.
+def _rest_of_first_region(commit: Commit, rest: Sequence[str]) -> list[str]:
+    """Return the other nodes of the first region, if probes can't judge its canary alone.
 
-    Behind a shared address, they answer the probes for a canary that listens on the wrong port.
+    A changed check is due only when a region is complete. And behind a shared address, other nodes
+    answer for a canary that has restarted with a wrong listener.
     """
-    restarting = [
-        _region_of(node)
-        for node in filter(is_region_node, commit.step.nodes)
-        if (candidate := commit.candidate_at(node)) and candidate.needs_restart
-    ]
-    if not restarting or not {*restarting} <= {*map(_region_of, rest)}:
-        return []
-    return [node for node in rest if _region_of(node) == restarting[0]]
+    for node in filter(is_region_node, commit.step.nodes):
+        candidate = commit.candidate_at(node)
+        if _turn(commit, node) is Turn.JOINING or (candidate and candidate.needs_restart):
+            return [other for other in rest if _region_of(other) == _region_of(node)]
+    return []
 
 
 # Readiness probes
@@ -412,15 +419,14 @@ def wave_sites(commit: Commit) -> WaveSites:
     begun = {
         _region_of(node)
         for node in commit.deciding.intersection(commit.step.nodes)
-        if (candidate := commit.candidate_at(node))
-        and (_is_affected(candidate) or _region_of(node) in {None, *commit.regions.joining})
+        if _is_affected(commit, node) or not is_region_node(node)
     }
     incomplete = {*map(_region_of, _untried(commit))}
     if None in incomplete:  # a new region gets its certificates through the edges
         incomplete |= {*commit.regions.joining} - {*commit.regions.changed}
-    if not {*commit.edges} <= commit.deciding:  # a new edge is installed after the apply
+    if commit.adds_edges:
         incomplete.add(None)
-    return WaveSites(begun, begun - incomplete, {*map(_region_of, commit.dropped)})
+    return WaveSites(begun, begun - incomplete, {*map(_region_of, commit.stops)})
 
 
 def _is_ready(commit: Commit) -> bool:
@@ -467,7 +473,8 @@ def _with_reports(commit: Commit, reports: Mapping[str, HeardState], now: float)
         is_newer = report.heard_at >= merged.get(node, report).heard_at
         if is_newer and commit.standing(node) is not Standing.EXCLUDED:
             merged[node] = report
-    commit = replace(commit, reports=merged)
+    stops = commit.stops.union(node for node, report in reports.items() if report.has_stopped)
+    commit = replace(commit, reports=merged, stops=stops)
     if commit.step.action == "stage":
         joined = filter(commit.candidate_at, merged)
         commit = replace(commit, participants=commit.participants.union(joined))
@@ -540,8 +547,8 @@ def _passed(step: Manifest, candidate: CandidateState) -> NodeProgress:
     if candidate.watched_edges is not None and candidate.watched_edges < edges:
         return NodeProgress("trying", "waiting for the clients of the services that it joins")
     seen = candidate.seen
-    if seen is None:  # without a canary, or from an older version
-        return NodeProgress("passed")
+    if seen is None:  # also with `canary: 0s`, and from an older version
+        return NodeProgress("passed", "not tested" if step.skip_canary else "")
     traffic = f"{counted(seen.requests, 'request')} from {counted(seen.networks, 'network')}"
     return NodeProgress("passed", traffic if seen.requests else "probes only")
 

@@ -115,7 +115,9 @@ class TargetResult:
     finding: Annotated[str, doc("the value for `--accept`")]
     target: str
     region: Annotated[str | None, doc("null for a name server")] = None
-    service: Annotated[str | None, doc("set for the check of a service")] = None
+    scope: Annotated[str | None, doc("the service of a check, or an edge that probes itself")] = (
+        None
+    )
     ok: bool
     reason: str = ""
 

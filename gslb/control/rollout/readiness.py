@@ -32,7 +32,8 @@ class WaveSites(NamedTuple):
         begun: Those that the revision affects, and of which a node uses it.
         complete: Those of which all nodes do. Nothing says which node has which address, so only
             then must a new or changed target answer.
-        shrunk: Those of which a node was stopped. For the same reason, any one answer is enough.
+        shrunk: Those of which a node was stopped. For the same reason, each check need only pass
+            at one address.
     """
 
     begun: Collection[str | None]
@@ -96,14 +97,16 @@ class WaveReadiness:
         unchanged_up = {result.id for result in self.before if result.ok}
         was_up = {result.finding for result in self.before if result.ok}
         known = {result.finding for result in self.before}
-        answering = {result.region for result in self.results.values() if result.ok}
-        excused = answering.intersection(sites.shrunk)
+        answering = {(result.region, result.scope) for result in self.results.values() if result.ok}
 
         for result in self.results.values():
-            if result.ok or result.region in excused or is_accepted(result.finding, accepted):
+            may_be_stopped = (
+                result.region in sites.shrunk and (result.region, result.scope) in answering
+            )
+            if result.ok or may_be_stopped or is_accepted(result.finding, accepted):
                 continue
             # A service may be added before its application is deployed.
-            is_new = result.finding not in known and result.service is None
+            is_new = result.finding not in known and result.scope is None
             if result.id in unchanged_up and result.region in sites.begun:
                 yield result, KNOWN_MAX_S
             elif (is_new or result.finding in was_up) and result.region in sites.complete:

@@ -27,13 +27,13 @@ SERVICES_MAX = 20  # in each region; their checks reach the application all at o
 
 
 class ReadinessTarget(NamedTuple):
-    """A probe, with its name in messages and in a finding. `region` is None for a name server."""
+    """A probe, with its name in messages and in a finding. See TargetResult for the rest."""
 
     text: str
     subject: tuple[str, ...]
     probe: ProbeTarget
     region: str | None = None
-    service: str | None = None
+    scope: str | None = None
 
 
 def readiness_targets(
@@ -72,7 +72,7 @@ def own_dns_target(config: Config, edge: str, listen: Sequence[str]) -> Iterator
     if listen and config.zones:
         host, _ = split(listen[0])
         probe = name_server_target(min(config.zones), LOOPBACK.get(host, host), "TCP")
-        yield ReadinessTarget(f"port 53 of {edge}", ("dns", edge), probe)
+        yield ReadinessTarget(f"port 53 of {edge}", ("dns", edge), probe, scope=edge)
 
 
 def _at_each(target: ProbeTarget, addresses: Collection[str]) -> list[ProbeTarget]:
@@ -102,12 +102,14 @@ async def probe_once(
 def _described(target: ReadinessTarget, result: ProbeResult) -> TargetResult:
     probe = target.probe
     definition = repr((target.subject, probe.url, probe.check, probe.tls))
+    if target.region is None and target.scope:  # it follows the revision that the edge uses
+        definition = target.text
     return TargetResult(
         id=sha256(definition.encode()).hexdigest()[:16],
         finding=ConfigFinding.of("unreachable", *target.subject, text="").name,
         target=target.text,
         region=target.region,
-        service=target.service,
+        scope=target.scope,
         ok=result.ok,
         reason=result.reason,
     )

@@ -15,6 +15,8 @@ from gslb.config.validate.hosts import routes_serving
 from gslb.control.rollout.models import RegionChanges
 from gslb.model import Route
 from gslb.model.findings import ConfigFinding
+from gslb.model.server_address import unix_path
+from gslb.model.units import split_host_port
 
 RULES_SHOWN = 5
 
@@ -79,14 +81,28 @@ def _not_served(config: Config, other: Config, region: str) -> list[str]:
     ]
 
 
-def order_notes(old: Config, new: Config, changes: RegionChanges) -> Iterator[str]:
-    """Name the regions for which no order of the waves is safe."""
+def early_removals(old: Config, new: Config, changes: RegionChanges) -> Iterator[ConfigFinding]:
+    """Find the regions for which no order of the waves is safe."""
     for region in sorted({*changes.joining} & {*changes.leaving} & old.balancers.keys()):
-        if old.balancers[region].routes != new.balancers[region].routes:
-            yield (
-                f"{region} gains and loses names or checks at once, so it changes before the edges; "
-                "if it loses their routes, too, remove these in a later apply"
+        if any(route not in new.balancers[region].routes for route in old.balancers[region].routes):
+            text = (
+                f"{region} both gains and loses names or checks, so it changes before the edges, "
+                "which may still need its old routes; keep these until the next apply"
             )
+            yield ConfigFinding.of("early-removal", region, text=text)
+
+
+def closed_ports(old: Config, new: Config) -> Iterator[ConfigFinding]:
+    """Find the ports on which a region stops listening. Probes use only that of its `url`."""
+
+    def ports(config: Config, region: str) -> set[int]:
+        addresses = (listener.address for listener in config.balancers[region].listen)
+        return {split_host_port(address)[1] for address in addresses if not unix_path(address)}
+
+    for region in sorted(old.balancers.keys() & new.balancers.keys()):
+        for port in sorted(ports(old, region) - ports(new, region)):
+            text = f"{region} stops listening on port {port}"
+            yield ConfigFinding.of("port-closed", region, str(port), text=text)
 
 
 def _routes(config: Config, region: str) -> Sequence[Route]:

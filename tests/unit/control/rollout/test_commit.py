@@ -340,11 +340,28 @@ def test_a_change_that_only_restarts_nodes_reaches_one_region_first():
     assert waves_of(world)[0] == ["a/1", "edge-1"]
 
 
-def test_one_region_restarts_completely_before_the_last_wave():
+def test_one_region_restarts_completely_before_the_next_begins():
     world = World(1, 0.0)
     for name in ("a/1", "a/2"):
         world.nodes[name].effect = "needs_restart"
-    assert waves_of(world)[-2:] == [["a/2"], ["edge-2"]]
+    assert waves_of(world)[1:] == [["a/2"], ["b/1", "c/1"], ["edge-2"]]
+
+
+@pytest.mark.parametrize(
+    ("regions", "effect", "sizes"),
+    [
+        (RegionChanges(joining=["a", "b", "c"]), "is_judged", [1, 2, 4, 5, 6]),
+        (RegionChanges(leaving=["b", "c"]), "affects_clients", [2, 4, 5, 6]),
+    ],
+)
+def test_regions_that_join_or_leave_have_a_canary_of_their_own(regions, effect, sizes):
+    world = World(1, 0.0)
+    for node in world.nodes.values():
+        node.effect = effect
+    command = world.start("good")
+    command.commit = replace(command.commit, regions=regions)
+    world.settle()
+    assert list(map(len, world.waves[command.commit.step.version])) == sizes
 
 
 @pytest.mark.parametrize(("ttl_s", "wait_s"), [(60, 60), (86400, commits.TTL_WAIT_MAX_S)])

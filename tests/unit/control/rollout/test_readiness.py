@@ -27,7 +27,7 @@ def after_round(before, results, began_at=1.0):
         pytest.param([UP], replace(DOWN, id="3"), BEGUN, True, id="changed, nodes are missing"),
         pytest.param([UP], replace(DOWN, id="3"), COMPLETE, False, id="changed"),
         pytest.param([], DOWN, COMPLETE, False, id="new"),
-        pytest.param([], replace(DOWN, service="www"), COMPLETE, True, id="new service"),
+        pytest.param([], replace(DOWN, scope="www"), COMPLETE, True, id="new service"),
     ],
 )
 def test_which_targets_must_answer(before, result, sites, is_ready):
@@ -42,6 +42,8 @@ def test_after_a_node_was_stopped_one_address_must_still_answer():
     sites = BEGUN._replace(shrunk={"a"})
     assert after_round([UP, OTHER_UP], [DOWN, OTHER_UP]).is_ready(sites, ())
     assert not after_round([UP], [DOWN]).is_ready(sites, ())
+    failing_check = replace(DOWN, scope="www")
+    assert not after_round([UP, OTHER_UP], [failing_check, OTHER_UP]).is_ready(sites, ())
 
 
 @pytest.mark.parametrize(("before", "limit_s"), [([UP], KNOWN_MAX_S), ([], NEW_MAX_S)])
