@@ -12,6 +12,7 @@ from collections.abc import Collection
 from itertools import product
 from urllib.parse import unquote_to_bytes
 
+from gslb.http.client_address import parse_address
 from gslb.http.request import Request, host_name
 from gslb.http.signed_urls import is_presigned
 from gslb.model import Server, ServiceNames
@@ -135,8 +136,11 @@ def remove_server_origin(
 
     schemes = ("http", "https") if has_tls else ("http",)
     origins = origins_of(server, "", schemes)
-    if server.port not in own_ports:
-        origins |= {f"{scheme}://{host_name(host)}:{server.port}" for scheme in schemes}
+    if parse_address(server.host) is None:
+        # This may be the site's canonical name, and without it the redirect would loop.
+        origins -= {f"{scheme}://{server.host.lower()}" for scheme in schemes}
+    with_port = {f"{scheme}://{host_name(host)}:{server.port}" for scheme in schemes}
+    origins = origins - with_port if server.port in own_ports else origins | with_port
 
     rest = b"/" + head[match.end() :].removeprefix(b"/")
     is_of_server = match[1].decode("latin-1").lower() in origins

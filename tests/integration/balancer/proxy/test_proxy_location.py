@@ -5,7 +5,8 @@ from functools import partial
 
 import pytest
 
-from gslb.model import Rewrite, Route
+from gslb.balancer.routing.location import remove_server_origin
+from gslb.model import Rewrite, Route, Server
 from tests.support.proxy_harness import OK, one_response, plan_of, pool_of
 from tests.support.reference_proxies import nginx_at
 from tests.support.sandbox import free_port
@@ -77,3 +78,20 @@ async def test_a_redirect_to_the_port_of_a_listener_stays(start, backend):
     listeners = {f"[::1]:{server.port}": "", "unix:/run/gslb.sock": ""}
     running = await start(plan_of(pool_of([server]), listener_names=listeners))
     assert await location_of(running) == url
+
+
+@pytest.mark.parametrize(
+    ("host", "port", "origin", "stays"),
+    [
+        ("www.example.com", 443, "https://www.example.com", True),
+        ("example.com", 9002, "http://example.com:9002", True),
+        ("app", 9002, "http://app:9002", False),
+        ("10.0.1.1", 80, "http://10.0.1.1", False),
+        ("::1", 80, "http://[::1]", False),
+    ],
+)
+def test_a_server_may_have_a_public_name(host, port, origin, stays):
+    head = f"HTTP/1.1 301 X\r\nLocation: {origin}/a\r\n\r\n".encode()
+    server = Server("a", host, port)
+    corrected = remove_server_origin(head, "example.com", server, {80, 9002}, has_tls=True)
+    assert (corrected == head) is stays
