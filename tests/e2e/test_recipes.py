@@ -98,6 +98,7 @@ def test_cors_allows_only_the_listed_origins(small, start):
         headers = {"Origin": origin, "Access-Control-Request-Method": "PUT"}
         preflight = send(small, "/", "OPTIONS", **headers)
         actual = send(small, "/", "PUT", Origin=origin)
+        assert send(small, "/admin/users", Origin=origin).status == 403
         assert ("PUT" in preflight.getheader("Access-Control-Allow-Methods", "")) is is_allowed
         assert (actual.text, actual.getheader("Vary")) == ("web /", "Cookie, Origin")
         for response in (preflight, actual):
