@@ -285,10 +285,19 @@ def test_a_breaker_opens_after_five_failures_and_closes_after_a_minute(cluster):
     cluster.until(lambda: responding_servers(cluster)[ONE] == 4, within_s=20, poll_s=3)
 
 
-def test_a_failed_request_is_retried_on_another_server(cluster):
+def test_a_failed_request_is_retried_on_another_server(new_cluster):
+    cluster = new_cluster(region_count=1, servers_per_region=5)
+    configure(cluster)
+    remove_redis(cluster)
     serve(cluster, example("Retries on another server"))
+    servers = cluster.servers.values()
+    for server in servers:
+        server.statuses["/busy"] = 503
+    assert request(cluster, "dublin", path="/busy").status == 503
+    assert sum("GET /busy" in "".join(server.requests) for server in servers) == 4
+
     cluster.servers[ONE].status = 503
-    assert in_use(cluster) == {TWO}
+    assert in_use(cluster) == cluster.servers.keys() - {ONE}
 
 
 def test_a_retry_waits_up_to_the_backoff(cluster):
