@@ -14,11 +14,17 @@ from gslb.admin.access_file import AdminUrl
 from gslb.cli import render
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, is_local, request_any, show
 from gslb.cli.cluster import node_urls, region_urls
-from gslb.cli.history import TIMEOUT_S, format_time
+from gslb.cli.history import DAY_S, TIMEOUT_S, format_time
 from gslb.cli.terminal import escape
 from gslb.common.text import counted
 from gslb.control.status.history.period import period
-from gslb.control.traffic.history.models import RegionSeries, ServerMetrics, ServerSample
+from gslb.control.traffic.history.database import AGE_MAX_S
+from gslb.control.traffic.history.models import (
+    INTERVAL_S,
+    RegionSeries,
+    ServerMetrics,
+    ServerSample,
+)
 from gslb.errors import GslbError
 
 FIGURES = ("health", "requests", "failed", "active", "cpu", "memory", "mean")
@@ -41,6 +47,13 @@ def show_history(
     # A time of day is in the operator's time zone, which the node doesn't know.
     from_s, to_s = period(since, until or "", time.time())
     query = {name: value for name, value in filters.items() if value}
+    # `gslb servers` prints pool/server, and `gslb drain` takes region/pool/server.
+    if (server := query.get("server")) and "unix:" not in server:
+        query.update(
+            zip(("server", "pool", "region"), reversed(server.split("/", 2)), strict=False)
+        )
+    if to_s == from_s:
+        to_s += INTERVAL_S  # "from 16:20 until 16:20" means that minute
     query["from"] = f"{from_s:.3f}"
     if until:
         query["to"] = f"{to_s:.3f}"
@@ -57,10 +70,13 @@ def _print(metrics: ServerMetrics, *, with_steps: bool) -> None:
     for pool, group in groupby(metrics.servers, lambda series: f"{series.region}/{series.pool}"):
         servers = list(group)
         console.print(f"[bold]{escape(pool)}[/]")
-        console.print(_steps_table(servers[0]) if with_steps else _totals_table(servers))
+        console.print(_steps_table(servers[0]) if with_steps else _totals_table(servers, metrics))
 
-    if not metrics.servers:
-        console.print("No samples match. An idle server has none.")
+    if metrics.from_unix_s + INTERVAL_S < time.time() - AGE_MAX_S:
+        console.print(f"Samples are kept for at most {AGE_MAX_S // DAY_S} days.")
+    if not metrics.servers and metrics.to_unix_s > time.time() - AGE_MAX_S:
+        hint = "Check the id with `gslb servers`. " if with_steps else ""
+        console.print(f"No samples match. {hint}An idle server has none.")
     if any(series.is_partial for series in metrics.servers):
         console.print("* Only the requests of some nodes; --server shows all.")
     if metrics.omitted:
@@ -70,12 +86,12 @@ def _print(metrics: ServerMetrics, *, with_steps: bool) -> None:
         console.print(f"[yellow]samples of {escape(name)} may be missing[/]: {escape(error)}")
 
 
-def _totals_table(servers: Sequence[RegionSeries]) -> Table:
+def _totals_table(servers: Sequence[RegionSeries], metrics: ServerMetrics) -> Table:
     rows = render.table("  server", *FIGURES, "slowest")
     rows.columns[0].overflow = "fold"  # wrap instead of truncating
     for series in servers:
         name = f"  {escape(series.server)}{'*' if series.is_partial else ''}"
-        rows.add_row(name, *_figures(series.total), _slowest_step(series))
+        rows.add_row(name, *_figures(series.total), _slowest_step(series, metrics))
     return rows
 
 
@@ -86,11 +102,14 @@ def _steps_table(series: RegionSeries) -> Table:
     return rows
 
 
-def _slowest_step(series: RegionSeries) -> str:
+def _slowest_step(series: RegionSeries, metrics: ServerMetrics) -> str:
     slowest = max(series.samples, key=lambda sample: sample.average_s or 0, default=series.total)
     if slowest.average_s is None:
         return ""
-    return f"{_duration(slowest.average_s)} at {format_time(slowest.at_unix_s)}"
+    start = format_time(slowest.at_unix_s)
+    end = format_time(min(slowest.at_unix_s + metrics.step_s, metrics.to_unix_s))
+    when = f"at {start}" if metrics.step_s == INTERVAL_S else f"from {start} to {end}"
+    return f"{_duration(slowest.average_s)} {when}"
 
 
 def _figures(sample: ServerSample) -> tuple[str, ...]:

@@ -149,3 +149,21 @@ def test_cpu_and_memory_are_metrics_of_the_servers_that_report_them(region):
         assert region.metric(series, on="dublin") == share
         assert region.metric(series.replace("reporter", "dublin-web-1"), on="dublin") is None
         assert totals(region, f"{name}_usage")["reporter"] == share
+
+
+def test_a_busy_server_is_never_called_idle(region):
+    minute = next_minute(region)
+    responding_servers(region)
+    next_minute(region)
+
+    def since(arguments, exit_code=0):
+        return region.output(
+            "servers", "--since", *arguments.split(), on="dublin", exit_code=exit_code
+        )
+
+    for server in ("web/dublin-web-1", "dublin/web/dublin-web-1"):
+        assert "dublin-web-1" in since(f"1h --server {server}")
+    assert f"ms at {minute}" in since(f"{minute} --until {minute}")
+    assert "ms from " in since("6h")
+    assert "no pool 'typo'" in since("1h --pool typo", exit_code=2)
+    assert since("9d --until 8d").endswith("kept for at most 7 days.\n")

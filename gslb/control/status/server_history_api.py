@@ -124,13 +124,21 @@ class ServerHistoryApi(Component):
             listed, unlisted = await asyncio.to_thread(merge, region, own)
             servers += listed
             omitted += unlisted
+
+        # A pool that was removed may still have samples.
+        balancers = self._plans.config.balancers
+        pools = {pool for name in balancers.keys() & regions for pool in balancers[name].pools}
+        errors = self._errors(regions, replies)
+        if query.pool and query.pool not in pools and not servers and not errors:
+            message = f"no pool {query.pool!r} is configured, or has samples in this time"
+            raise ChangeRefused(message, 404, "pool")
         return ServerMetrics(
             from_unix_s=request.start_s,
             to_unix_s=to_s,
             step_s=request.step_s,
             servers=servers,
             omitted=omitted,
-            errors=self._errors(regions, replies),
+            errors=errors,
         )
 
     def _regions_of(self, request: HistoryRequest) -> Sequence[str]:
