@@ -20,6 +20,7 @@ FIELD = b"endpoint-load-metrics"
 REPORT_BYTES_MAX = 4096
 ENTRIES_MAX = 64
 UTILISATION_MAX = 100.0  # above 1 a server is overloaded; above this the value is an error
+UTILISATION_IDLE = 0.001  # replaces a reported 0, because the rate is divided by it
 RATE_MAX = 1e9  # per second
 
 _is_number = re.compile(r"\d{1,20}(?:\.\d{0,20})?(?:[eE][+-]?\d{1,3})?").fullmatch
@@ -56,11 +57,13 @@ class LoadReport:
     def utilisation(self, memory_factor: float) -> float | None:
         """Return the application's own measure, or else max(cpu, memory × memory_factor).
 
-        Returns None if nothing is reported. As in ORCA's protobuf, 0 counts as not reported.
+        Returns None if nothing is reported. As in ORCA's protobuf, a 0 yields to any other value.
         """
         if self.application:
             return self.application
-        return max(self.cpu or 0.0, (self.memory or 0.0) * memory_factor) or None
+        if busiest := max(self.cpu or 0.0, (self.memory or 0.0) * memory_factor):
+            return busiest
+        return UTILISATION_IDLE if 0 in (self.cpu, self.application) else None
 
 
 def parse_report(value: bytes) -> tuple[LoadReport | None, int]:

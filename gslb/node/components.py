@@ -290,7 +290,7 @@ class Components:
             self.evidence_changed.send,
         )
         self.leaders = LeaderMonitor(context, plans, self.regions.health, self.services)
-        self._load_reports = LoadReports(context.scoreboard, publisher)
+        self._load_reports = LoadReports(context.scoreboard, publisher, self._server_stats)
         self.servers = ServerMonitor(publisher, probe, self._server_stats, self._load_reports.add)
         self.capacity = CapacityMonitor(plans)
         self.spillover = SpilloverMonitor(

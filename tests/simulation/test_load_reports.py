@@ -7,7 +7,7 @@ import pytest
 from aiohttp import web
 
 from gslb.tools.demo.clients import get
-from tests.simulation.applications import Application
+from tests.simulation.applications import Application, Cloud
 from tests.simulation.cluster import address
 from tests.simulation.config_edits import remove_redis
 from tests.simulation.helpers import configure, start_without_edge
@@ -24,11 +24,12 @@ class Reporter(Application):
     def __init__(self, reports, host):
         super().__init__(host)
         self._reports = reports
+        self.status = 200
 
     async def respond(self, request):
         report = self._reports.get(request.path)
         headers = {"Endpoint-Load-Metrics": report} if report else {}
-        return web.Response(text=self.host.name, headers=headers)
+        return web.Response(status=self.status, text=self.host.name, headers=headers)
 
 
 def start(new_cluster, first, second):
@@ -68,7 +69,11 @@ def test_reports_in_checks_end_the_problem_and_spare_the_busy_server(new_cluster
     assert visit(cluster, port)["extra-2"] == 30
     assert MISSING in cluster.problems("dublin-a")
 
-    first["/health"], second["/health"] = IDLE, BUSY
+    second["/health"] = BUSY
+    assert visit(cluster, port)["extra-2"] == 30
+    assert MISSING in cluster.problems("dublin-a")
+
+    first["/health"] = "TEXT cpu_utilization=0"
     visit(cluster, port)
     assert MISSING not in cluster.problems("dublin-a")
     assert visit(cluster, port)["extra-2"] == pytest.approx(15, abs=2)
@@ -85,3 +90,29 @@ def test_reports_in_responses_alone_are_no_problem(new_cluster):
     cluster = start(new_cluster, reports, reports)
     visit(cluster)
     assert MISSING not in cluster.problems("dublin-a")
+
+
+def test_scaling_ignores_the_cpu_of_a_dead_server_and_limits_that_of_others(new_cluster):
+    cluster = new_cluster(region_count=1, servers_per_region=3)
+    configure(cluster)
+    remove_redis(cluster)
+    cluster.add("cloud", partial(Cloud, cluster=cluster), "192.0.2.7")
+    reports = IDLE, BUSY, "TEXT cpu_utilization=100"
+    dead, *_ = [
+        cluster.add(name, partial(Reporter, {"/health": report}))
+        for name, report in zip(cluster.servers, reports, strict=True)
+    ]
+    driver = {"webhook": "http://192.0.2.7/"}
+    scaling = {
+        "max": 3,
+        "window": "10s",
+        "up": {"cpu": "70%"},
+        "down": {"cpu": "30%"},
+        "driver": driver,
+    }
+    cluster.file("dublin.yaml").update("balancer/pools/web", scaling=scaling)
+    start_without_edge(cluster)
+    dead.status = 500
+    cluster.wait(30)
+    means = cluster.api("/scaling", on="dublin")["pools"]["web"]["means"]
+    assert means["cpu"] == pytest.approx(0.95)

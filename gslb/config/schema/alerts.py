@@ -246,7 +246,7 @@ class RulesSection(Section):
     )
     load_reports_missing: AlertRule = Field(
         AlertRule(for_s=300.0),
-        description="a pool with the algorithm `resource` serves requests, but no server reports its load",
+        description="a pool with the algorithm `resource` serves requests, but fewer than two servers report a load",
     )
     node_unreachable: AlertRule = Field(
         AlertRule(for_s=10.0),

@@ -8,8 +8,9 @@ counters from which control reads its CPU and memory.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
+from gslb.balancer.server_stats import ServerStats
 from gslb.common.telemetry import Counters
 from gslb.control.health.problems.load_reports import MissingReports
 from gslb.health.load_report import LoadReport
@@ -26,7 +27,13 @@ BATCH_S = 0.1  # so that thousands of servers don't wake each worker for each ch
 class LoadReports(Component):
     """Gets the reports from the ServerMonitor, which calls `add`."""
 
-    def __init__(self, scoreboard: Scoreboard, publisher: Publisher) -> None:
+    def __init__(
+        self,
+        scoreboard: Scoreboard,
+        publisher: Publisher,
+        stats_of: Callable[[ServerKey], ServerStats],
+    ) -> None:
+        self._stats_of = stats_of
         self._scoreboard = scoreboard
         self._publisher = publisher
         self._batch: dict[ServerKey, LoadReport] = {}
@@ -68,3 +75,8 @@ class LoadReports(Component):
             served = total("gslb_http_requests_total", pool=pool, code="2xx")
             served += total("gslb_tcp_connections_total", pool=pool, result="ok")
             yield from detector.find(reports, served, snapshot.now)
+
+            assert snapshot.plan.balancer is not None
+            servers = snapshot.plan.balancer.pools[pool].servers
+            stats = {one.id: self._stats_of(ServerKey(pool, one.id)) for one in servers}
+            yield from detector.find_sole_reporter(stats)

@@ -163,7 +163,7 @@ def test_no_json_raises(value):
         (LoadReport(cpu=0.6, memory=0.9), 0.6),
         (LoadReport(memory=0.9), 0.45),
         (LoadReport(cpu=0.3, application=0.0), 0.3),
-        (LoadReport(cpu=0.0), None),
+        (LoadReport(cpu=0.0), 0.001),
         (LoadReport(rate=5.0), None),
     ],
 )

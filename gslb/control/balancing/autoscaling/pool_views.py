@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import replace
 
 from gslb.balancer.server_stats import NOTHING, ServerStats
 from gslb.control.balancing.autoscaling.decisions import Load
@@ -68,11 +69,10 @@ class PoolViews:
         for name in names:
             pool = balancer.pools[name]
             declared = self._plans.declared_pools[name]
-            in_use = [
-                self._traffic.of(ServerKey(name, server.id))
-                for server in pool.servers
-                if not server.draining and server.weight
+            keys = [
+                ServerKey(name, one.id) for one in pool.servers if not one.draining and one.weight
             ]
+            in_use = [self._measure_server(key) for key in keys]
             # The requests of a server that has just been drained count, too: the others now get them.
             finished = [changes.get(ServerKey(name, server.id), NOTHING) for server in pool.servers]
             view = PoolView(
@@ -84,6 +84,12 @@ class PoolViews:
                 discovered=len(declared.servers) if pool.discovery is not None else 0,
             )
             yield name, view
+
+    def _measure_server(self, key: ServerKey) -> ServerStats:
+        """A server that is down or drained may still report its CPU, which would hide an overload."""
+        stats = self._traffic.of(key)
+        is_up = self._publisher.status.servers.get(str(key), State.UP) is State.UP
+        return stats if is_up else replace(stats, cpu=None)
 
     def _pool_servers(
         self, pool: Pool, declared: Pool, forced: set[str]
@@ -117,7 +123,8 @@ def _compute_load(
     """Compute a pool's load from its servers' gauges, and what they finished in `elapsed_s`."""
     responses = sum(change.answers for change in finished)
     response_time_s = sum(change.seconds for change in finished)
-    cpus = [stats.cpu for stats in in_use if stats.cpu is not None]
+    # One server that reports 100 for 100 % must not outweigh all others.
+    cpus = [min(stats.cpu, 1.0) for stats in in_use if stats.cpu is not None]
     divisor = max(active, 1)
     return Load(
         servers=len(in_use),

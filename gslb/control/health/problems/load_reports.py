@@ -1,4 +1,4 @@
-"""Detects a pool that should be balanced by load, but whose servers report none.
+"""Detects a pool that should be balanced by load, but in which fewer than two servers report it.
 
 An application that reports in its responses is silent while it is idle. So a standby that has served
 nothing for a day has no problem, and a pool that has just served 50 requests without a report has.
@@ -6,9 +6,10 @@ nothing for a day has no problem, and a pool that has just served 50 requests wi
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 from gslb.balancer.algorithms.resource import EXPIRY_S
+from gslb.balancer.server_stats import ServerStats
 from gslb.model.identifiers import OverrideTarget
 from gslb.model.problems import Problem
 
@@ -27,6 +28,8 @@ class MissingReports:
         self._reports = 0
         self._served = 0
         self._due_at: float | None = None
+        # The only server that reports, and what the others had served when it became that.
+        self._sole: tuple[str, int] | None = None
 
     def count_check_report(self) -> None:
         self._in_checks += 1
@@ -39,9 +42,25 @@ class MissingReports:
             self._served = served
             self._due_at = now + (EXPIRY_S if reports else FIRST_REPORT_S)
         elif now >= self._due_at and served - self._served >= SERVED_MIN:
-            text = (
-                f"pool {self._pool} in {self._region} uses round robin instead of `resource`: no "
-                "response or health check has a valid endpoint-load-metrics header"
+            yield self._problem(
+                "no response or health check has a valid endpoint-load-metrics header"
             )
-            component = str(OverrideTarget(self._region, self._pool))
-            yield Problem("load_reports_missing", component, text)
+
+    def find_sole_reporter(self, servers: Mapping[str, ServerStats]) -> Iterator[Problem]:
+        """Evaluate the servers, by id. Weights are relative, so one server's reports do nothing."""
+        reporters = [name for name, one in servers.items() if (one.cpu, one.memory) != (None, None)]
+        if len(reporters) != 1:
+            self._sole = None
+            return
+        (sole,) = reporters
+        served = sum(one.answers - one.errors for name, one in servers.items() if name != sole)
+        if self._sole is None or self._sole[0] != sole:
+            self._sole = sole, served
+        elif served - self._sole[1] >= SERVED_MIN:
+            yield self._problem(f"only {sole} reports its load")
+
+    def _problem(self, reason: str) -> Problem:
+        text = (
+            f"pool {self._pool} in {self._region} uses round robin instead of `resource`: {reason}"
+        )
+        return Problem("load_reports_missing", str(OverrideTarget(self._region, self._pool)), text)

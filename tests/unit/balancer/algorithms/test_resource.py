@@ -92,9 +92,7 @@ def test_fewer_than_two_is_round_robin_by_weight():
     assert shares(picker, 1.0) == near(s0=2 / 3, s1=1 / 3)
 
 
-@pytest.mark.parametrize(
-    "load", [LoadReport(), LoadReport(rate=9.0), LoadReport(cpu=0.0, rate=9.0), LoadReport(cpu=0.5)]
-)
+@pytest.mark.parametrize("load", [LoadReport(), LoadReport(rate=9.0), LoadReport(cpu=0.5)])
 def test_a_report_without_usable_figures_is_ignored(load):
     picker = Resource().build(servers(1, 1))
     report_past_blackout(picker, s0=BIG, s1=load)
@@ -110,8 +108,8 @@ HONEST = LoadReport(cpu=0.5, rate=100.0)
         (b"TEXT cpu_utilization=0.001, rps_fractional=100", 3 / 12),  # almost idle, it says
         (b"TEXT cpu_utilization=1e-300, rps_fractional=1e9", 3 / 12),
         (b"TEXT cpu_utilization=100, rps_fractional=0.001", 1 / 28),
+        (b"TEXT cpu_utilization=0, rps_fractional=100", 3 / 12),
         # no reports: it counts as the others
-        (b"TEXT cpu_utilization=0, rps_fractional=100", 1 / 10),
         (b"TEXT cpu_utilization=nan, rps_fractional=100", 1 / 10),
         (b"TEXT cpu_utilization=-0.5, rps_fractional=100", 1 / 10),
         (b"TEXT cpu_utilization=inf, rps_fractional=100", 1 / 10),

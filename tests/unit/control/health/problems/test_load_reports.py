@@ -2,6 +2,7 @@
 
 import pytest
 
+from gslb.balancer.server_stats import ServerStats
 from gslb.control.health.problems.load_reports import MissingReports
 
 
@@ -21,3 +22,14 @@ def test_it_takes_requests_without_a_valid_report(reports, served, now, is_missi
     assert not any(detector.find(reports, 1000, 0.0))
     assert any(detector.find(reports, 1000 + served, now)) == is_missing
     assert not any(detector.find(reports + 1, 1000 + served, now))
+
+
+def test_an_idle_or_failing_server_need_not_report():
+    detector = MissingReports("eu-west", "web")
+    for count in (0, 50):
+        servers = {
+            "busy": ServerStats(answers=count, cpu=0.5),
+            "backup": ServerStats(answers=1000),
+            "failing": ServerStats(answers=count, errors=count),
+        }
+        assert not any(detector.find_sole_reporter(servers))
