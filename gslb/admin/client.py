@@ -22,7 +22,7 @@ from pydantic import ValidationError
 from gslb import __version__
 from gslb.admin import unix_socket
 from gslb.admin.access_file import AccessUrl, AdminUrl, certificate_fingerprint
-from gslb.admin.operators import CONFIG, V1, full_path
+from gslb.admin.operators import PRIVILEGED_READS, V1, full_path
 from gslb.admin.responses import NodeVersion
 from gslb.balancer.own_address import is_loopback
 from gslb.common import logs
@@ -189,7 +189,8 @@ def _request(
             # Prefer the Unix socket for changes, tokens and HTTPS. While a node is down, another
             # account can bind its TCP address. Also, its certificate may have been issued for
             # another address. Without a token, only loopback may read over TCP.
-            is_anonymous_read = method == "GET" and path != V1 + CONFIG and not (token or secure)
+            is_privileged = method != "GET" or path.removeprefix(V1) in PRIVILEGED_READS
+            is_anonymous_read = not is_privileged and not (token or secure)
             is_on_loopback = not is_unix and is_loopback(connection.sock.getpeername()[0])
             prefers_unix = not (is_anonymous_read and is_on_loopback)
             if prefers_unix and not is_unix and not address.path.strip("/"):

@@ -34,6 +34,9 @@ DASHBOARD_PREFIX = "/page/"
 OPEN_PATHS = frozenset({"/healthz", "/readyz", "/version"})
 METRICS = "/metrics"
 CONFIG = "/config"
+SERVER_WAIT = "/server-wait"
+# A configured header or command may hold a token, and each wait takes one of a region's few slots.
+PRIVILEGED_READS = frozenset({CONFIG, SERVER_WAIT})
 STREAM = "/stream"  # lasts as long as a dashboard is open
 READING = frozenset({"GET", "HEAD"})  # the methods that change nothing
 
@@ -103,8 +106,8 @@ class AccessRequest:
 
     @property
     def is_privileged(self) -> bool:
-        """Whether it needs the scope `operate`. A configured header or command may hold a token."""
-        return self.changes or self.path == CONFIG
+        """Whether it needs the scope `operate`."""
+        return self.changes or self.path in PRIVILEGED_READS
 
     @property
     def from_dashboard(self) -> bool:

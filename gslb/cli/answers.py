@@ -37,10 +37,12 @@ class Failure:
     Attributes:
         message: The error.
         is_not_running: Whether the connection was refused.
+        is_denied: Whether the caller lacks the permission.
     """
 
     message: str
     is_not_running: bool = False
+    is_denied: bool = False
 
 
 @dataclass(slots=True)
@@ -69,7 +71,8 @@ class Responses(Generic[T]):
     def add_failure(self, name: str, error: GslbError) -> None:
         """Record that the request to a node failed."""
         is_not_running = isinstance(error, client.NodeUnreachable) and error.is_refused
-        self.failures[name] = Failure(str(error), is_not_running)
+        is_denied = isinstance(error, client.NodeRefused) and error.status in {401, 403}
+        self.failures[name] = Failure(str(error), is_not_running, is_denied)
         self.documents[name] = {"error": str(error)}
         if is_not_running:
             self.documents[name]["not_running"] = True

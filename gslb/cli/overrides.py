@@ -34,6 +34,11 @@ NOT_FOUND = 404
 COST_TIMEOUT_S = 3.0  # estimating the cost of a drain must not delay the override for longer
 DRY_RUN_TIMEOUT_S = 30.0  # a dry run can wait for a busy node
 POLL_S = 0.5  # the interval for reading the progress of a drain
+SPARE_WAIT_S = 20.0  # long enough for a node or a server that is just returning
+NOT_DRAINED = (
+    "Nothing was changed. If the pool has no other usable server, bring one up, or drain the region "
+    "instead. --break-glass skips this check."
+)
 _progress = new_console(stderr=True)  # standard output is reserved for what programs read
 
 
@@ -89,6 +94,16 @@ def drain(**options: Any) -> int:
     TARGET is region, region/pool, region/pool/server or service@region, and may contain the
     wildcards * and ?.
     """
+    target, wait_s = options["target"], options["wait_s"]
+    skips_check = options["break_glass"] or options["dry_run"]
+    if wait_s and OverrideTarget.parse(target).server and not skips_check:
+        # An edge doesn't know the states of servers, so its safety rules can't check this.
+        urls = node_urls(options["directory"], options["node"])
+        began_at = time.monotonic()
+        if not wait_for_servers(urls, target, "spare", began_at + min(wait_s, SPARE_WAIT_S)):
+            _progress.print(NOT_DRAINED)
+            return EXIT_FAILURE
+        options["wait_s"] = max(began_at + wait_s - time.monotonic(), POLL_S)
     return _override("drain", **options)
 
 

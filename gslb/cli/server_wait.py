@@ -11,6 +11,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping
 
 from gslb.admin.access_file import AdminUrl
+from gslb.admin.operators import SERVER_WAIT
 from gslb.cli.answers import request_all
 from gslb.cli.terminal import escape, new_console
 from gslb.common.text import some_names
@@ -33,7 +34,7 @@ def wait_for_servers(
     with _progress.status("") as spinner:
         while True:
             responses = request_all(
-                urls, "/server-wait", ServerWaitStatus, strict=False, timeout_s=TIMEOUT_S, **query
+                urls, SERVER_WAIT, ServerWaitStatus, strict=False, timeout_s=TIMEOUT_S, **query
             )
             answers = _merge(responses.received.values())
             pending = _pending(answers)
@@ -44,6 +45,9 @@ def wait_for_servers(
             if not responses.received:
                 pending = [f"{name}: {one.message}" for name, one in responses.failures.items()]
             text = escape("\n".join(pending))
+            if not responses.received and any(one.is_denied for one in responses.failures.values()):
+                _progress.print(text)
+                return False
             if time.monotonic() >= deadline:
                 _progress.print(f"{text}\n[red]timed out waiting for {escape(target)}[/]")
                 return False

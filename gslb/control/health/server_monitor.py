@@ -75,7 +75,7 @@ class WatchedServer:
         liveness: In a pool with a role, whether it responds to its checks at all.
         reason: The result of the last check, as text.
         at: The time of the last check on the monotonic clock.
-        passed_at: When the last check began; None unless it has passed.
+        passed_at: When the last check began; None unless it has passed, or has shown a standby.
         was_refused: Whether it was too busy for the last check. The next one follows soon, because
             only a check that gets into its queue shows that it isn't failing them on purpose.
         shedder: Decides whether it is overloaded.
@@ -293,6 +293,8 @@ class ServerMonitor(Component):
         # A primary that has yet to reach `rise` must not appear as a standby meanwhile.
         if watched.liveness is not None and not watched.tracker.recovering:
             watched.liveness.observe(probe.excerpt is not None, now)
+            if probe.excerpt is not None and watched.displayed_state == STANDBY:
+                watched.passed_at = now - probe.took_s
 
     def _record_duration(self, key: str, probe: ProbeResult, now: float) -> None:
         """Tell a server's LoadShedder whether a check has timed out."""
@@ -589,9 +591,17 @@ class ServerMonitor(Component):
         return None if watched is None else (watched.state, watched.reason)
 
     def passed_at(self, key: str) -> float | None:
-        """Return when a server's last check began, if it has passed and the checks say up."""
+        """Return when a server's last check began, if it has confirmed the state up or standby."""
         watched = self._watched.get(key)
-        return watched.passed_at if watched and watched.state is State.UP else None
+        if watched and (watched.state is State.UP or watched.displayed_state == STANDBY):
+            return watched.passed_at
+        return None
+
+    def is_standby(self, key: str) -> bool:
+        """Return whether a server would get requests if it became the primary."""
+        if key not in self._roles or key in self._overrides or key in self._draining_servers:
+            return False
+        return self._watched[key].displayed_state == STANDBY
 
     def _rows_without_overrides(self) -> dict[str, MonitoredServer]:
         """Return the state of every server, without the overrides."""

@@ -73,7 +73,12 @@ class ServerWaitQuery(QueryModel):
 
     id: Annotated[WaitId, doc("16 random hexadecimal digits, the same in each poll of one wait")]
     target: Annotated[str, doc("`region/pool` or `region/pool/server`")]
-    until: Annotated[Condition, doc("`healthy` ignores overrides, and needs a new health check")]
+    until: Annotated[
+        Condition,
+        doc(
+            "`spare`: the pool has other usable servers; `healthy` ignores overrides, and needs a new check"
+        ),
+    ]
 
 
 # Responses

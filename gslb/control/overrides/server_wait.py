@@ -1,8 +1,8 @@
-"""Decides when the servers that a command waits for are idle, healthy or up.
+"""Decides when the servers that a command waits for are spare, idle, healthy or up.
 
-`gslb drain eu-west/web/web-1 --wait 5m` waits for `idle`. If web-1 finishes its last request at
-10 s, a node confirms that at 12 s. `gslb undrain --wait` waits for `healthy`, removes the drain,
-and waits for `up`.
+`gslb drain eu-west/web/web-1 --wait 5m` checks that web-1 is `spare`, drains it, and waits for `idle`.
+If web-1 finishes its last request at 10 s, a node confirms that at 12 s. `gslb undrain --wait` waits
+for `healthy`, removes the drain, and waits for `up`.
 
 Only what a node sees after it has learned of the command counts. A server that is restarted between
 two checks never goes down, so its state alone says nothing about the new process.
@@ -22,7 +22,7 @@ from gslb.model.keys import doc
 QUIET_S = 2.0  # workers publish the number of active requests only once a second
 REASON_MAX = 300
 
-Condition = Literal["idle", "healthy", "up"]
+Condition = Literal["spare", "idle", "healthy", "up"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +43,9 @@ class ServerEvidence:
     Attributes:
         state: Its state, with overrides and maintenance.
         check_result: The result of its last health check, for display; None if it has no check.
-        passed_at: When that check began, if it has passed and the checks say that the server is up.
+        passed_at: When that check began, if it has confirmed that the server is up or a standby.
+        is_standby: Whether it is down only because it isn't the primary.
+        has_substitute: Whether its pool has a usable server that the command doesn't match.
         session_idle_s: After this time without a request, its sticky sessions count as ended.
     """
 
@@ -51,6 +53,8 @@ class ServerEvidence:
     stats: ServerStats
     check_result: str | None
     passed_at: float | None
+    is_standby: bool
+    has_substitute: bool
     is_breaker_open: bool
     session_idle_s: float | None
 
@@ -71,7 +75,9 @@ class ServerWait:
         self._quiet = {key: quiet for key, quiet in self._quiet.items() if key in servers}
         pending = None
         for key, server in servers.items():
-            if self._until == "idle":
+            if self._until == "spare":
+                reason = _why_not_spare(server)
+            elif self._until == "idle":
                 reason = self._why_not_idle(key, server, now, may_begin=are_workers_current)
             elif self._until == "healthy":
                 reason = self._why_not_healthy(server)
@@ -109,7 +115,14 @@ class ServerWait:
         return None
 
 
+def _why_not_spare(server: ServerEvidence) -> str | None:
+    is_needed = server.state is State.UP and not server.has_substitute
+    return "is needed: its pool would have no usable server left" if is_needed else None
+
+
 def _why_not_up(server: ServerEvidence) -> str | None:
+    if server.is_standby:
+        return None
     if server.state is not State.UP:
         return f"is {server.state}"
     return "has an open circuit breaker" if server.is_breaker_open else None

@@ -10,11 +10,14 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
 
 from gslb.admin.handlers import Operations
+from gslb.admin.operators import SERVER_WAIT
 from gslb.balancer.server_stats import ServerStats
 from gslb.common.json_documents import json_fields
+from gslb.common.text import some_names
 from gslb.control.cluster.members import Members
 from gslb.control.health.server_monitor import ServerMonitor
 from gslb.control.overrides.drain_progress import SESSION_IDLE_S
@@ -40,8 +43,8 @@ from gslb.runtime.shared_memory import STATUS_NUMBER
 
 LEASE_S = 15.0  # a command that hasn't polled for this time has ended
 INTERVAL_S = 0.5
-# The pause after each observation, as a multiple of the time that it took. Any reader of the API
-# may ask about thousands of servers, which must not take more than a tenth of control's time.
+# The pause after each observation, as a multiple of the time that it took. A command may ask
+# about thousands of servers, which must not take more than a tenth of control's time.
 PAUSE_FACTOR = 10
 
 
@@ -79,7 +82,11 @@ class ServerWaits(Component):
     # The node that a command polls
 
     def add_routes(self, api: Operations) -> None:
-        api.get("/server-wait", "Whether servers are idle, healthy or up at each node", self._poll)
+        api.get(
+            SERVER_WAIT,
+            "Whether servers are spare, idle, healthy or up at each node; it needs the scope `operate`",
+            self._poll,
+        )
 
     def _poll(self, query: ServerWaitQuery) -> ServerWaitStatus:
         now = time.monotonic()
@@ -111,17 +118,20 @@ class ServerWaits(Component):
         return [request for request, _ in self._polling.values()]
 
     def _answers(self, region: str, wait_id: str, now: float) -> dict[str, WaitProgress | None]:
-        answers = {}
-        for member in self._members.known.values():
-            if member.region != region:
-                continue
-            if member.is_alive(now):
-                answers[member.node] = member.get(WAIT_PROGRESS).get(wait_id)
-            elif not member.has_left:
-                answers[member.node] = None  # it may have lost only Redis, and still use the server
+        answers: dict[str, WaitProgress | None] = dict.fromkeys(self._silent_nodes(region, now))
+        for member in self._members.of_region(region, now):
+            answers[member.node] = member.get(WAIT_PROGRESS).get(wait_id)
         if region == self._context.region:
             answers[self._context.node] = self._progress.get(wait_id)
         return answers
+
+    def _silent_nodes(self, region: str, now: float) -> list[str]:
+        """Return the nodes that may have lost only Redis, and still use the servers."""
+        return [
+            member.node
+            for member in self._members.known.values()
+            if member.region == region and not member.is_alive(now) and not member.has_left
+        ]
 
     # The nodes of the region
 
@@ -142,6 +152,10 @@ class ServerWaits(Component):
                     self._servers(request), now, are_workers_current=self._are_workers_current()
                 )
                 await asyncio.sleep(PAUSE_FACTOR * (time.monotonic() - now))
+            # The polled node doesn't know those that fell silent before it started.
+            if silent := self._silent_nodes(self._context.region, time.monotonic()):
+                reason = f"doesn't hear {some_names(silent)}"
+                progress = {key: replace(one, pending=reason) for key, one in progress.items()}
             self._progress = progress
             await asyncio.sleep(INTERVAL_S)
 
@@ -162,20 +176,36 @@ class ServerWaits(Component):
     def _servers(self, request: WaitRequest) -> dict[ServerKey, ServerEvidence]:
         target = OverrideTarget.parse(request.target)
         pattern = str(ServerKey(target.pool, target.server or "*"))
-        keys = server_keys(self._plans.plan)
-        return {key: self._evidence(key) for key in keys if matches(pattern, str(key))}
+        keys = [key for key in server_keys(self._plans.plan) if matches(pattern, str(key))]
+        served_pools = {key.pool for key in set(self._usable_servers()).difference(keys)}
+        return {key: self._evidence(key, has_substitute=key.pool in served_pools) for key in keys}
 
-    def _evidence(self, key: ServerKey) -> ServerEvidence:
+    def _usable_servers(self) -> Iterator[ServerKey]:
+        balancer = self._plans.plan.balancer
+        assert balancer is not None
+        for pool in balancer.pools.values():
+            for server in pool.servers:
+                key = ServerKey(pool.name, server.id)
+                state = self._publisher.status.servers.get(str(key), State.UP)
+                if server.weight and state is State.UP and not self._is_breaker_open(key):
+                    yield key
+
+    def _is_breaker_open(self, key: ServerKey) -> bool:
+        breaker = self._publisher.status.breakers.get(str(key))
+        return breaker is not None and breaker.phase is BreakerPhase.OPEN
+
+    def _evidence(self, key: ServerKey, *, has_substitute: bool) -> ServerEvidence:
         balancer = self._plans.plan.balancer
         assert balancer is not None
         status = self._publisher.status
-        breaker = status.breakers.get(str(key))
         _, check_result = self._monitor.by_health(str(key)) or (None, None)
         return ServerEvidence(
             state=status.servers.get(str(key), State.UP),
             stats=self._stats_of(key),
             check_result=check_result,
             passed_at=self._monitor.passed_at(str(key)),
-            is_breaker_open=breaker is not None and breaker.phase is BreakerPhase.OPEN,
+            is_standby=self._monitor.is_standby(str(key)),
+            has_substitute=has_substitute,
+            is_breaker_open=self._is_breaker_open(key),
             session_idle_s=SESSION_IDLE_S if balancer.pools[key.pool].sticky else None,
         )

@@ -97,6 +97,14 @@ def test_reading_the_configuration_needs_the_same_rights_as_a_change():
     assert refused("GET", "/config", ADA) == ""
 
 
+def test_a_reader_cannot_take_the_slots_of_waiting_commands():
+    assert (
+        refused("GET", "/server-wait", headers={"Host": "localhost"}, is_local=True)
+        == "sign in: use sudo"
+    )
+    assert "set `scope: operate`" in refused("GET", "/server-wait", BOB)
+
+
 # Browsers
 
 

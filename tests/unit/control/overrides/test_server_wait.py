@@ -13,6 +13,8 @@ DRAINED = ServerEvidence(
     stats=ServerStats(),
     check_result="status 200",
     passed_at=1.0,
+    is_standby=False,
+    has_substitute=False,
     is_breaker_open=False,
     session_idle_s=None,
 )
