@@ -1,5 +1,6 @@
 """`gslb servers --since` shows what each server did, also where only an edge can be reached."""
 
+import contextlib
 import json
 import time
 
@@ -7,9 +8,10 @@ import pytest
 
 from gslb.control.status.server_history_api import ServerHistoryApi
 from gslb.control.traffic.history.models import HISTORY_REPLIES, HISTORY_REQUESTS
+from gslb.tools.demo.clients import NoAnswer, get
 from tests.simulation.cluster import address, admin_url
 from tests.simulation.config_edits import remove_redis
-from tests.simulation.helpers import configure, run_json
+from tests.simulation.helpers import configure, run_json, start_without_edge
 from tests.simulation.http_clients import responding_servers
 from tests.simulation.programs import Server
 
@@ -167,3 +169,20 @@ def test_a_busy_server_is_never_called_idle(region):
     assert "ms from " in since("6h")
     assert "no pool 'typo'" in since("1h --pool typo", exit_code=2)
     assert since("9d --until 8d").endswith("kept for at most 7 days.\n")
+
+
+@pytest.mark.parametrize(("delay_s", "patience_s", "failed"), [(600, 10, 2), (1, 0.1, 0)])
+def test_clients_that_give_up_count_only_against_a_slow_server(
+    new_cluster, delay_s, patience_s, failed
+):
+    cluster = new_cluster(region_count=1)
+    configure(cluster)
+    remove_redis(cluster)
+    cluster.file("dublin.yaml").update("balancer/pools/web", health={"type": "tcp"})
+    start_without_edge(cluster)
+    cluster.servers["dublin-web-2"].delay_s = delay_s
+    for _ in range(4):
+        with contextlib.suppress(NoAnswer):
+            get(f"http://{address('dublin-a')}/", timeout_s=patience_s)
+    next_minute(cluster)
+    assert totals(cluster, "failed_requests").get("dublin-web-2", 0) == failed

@@ -463,6 +463,8 @@ class Connection(ClientSide):
     def connection_lost(self, exc: Exception | None) -> None:
         """Cancel the current request, and break the reference cycles."""
         super().connection_lost(exc)
+        if self.request.server is not None and self.handler.exchange.is_slow:
+            self.request.count_abandoned()
         self.request.cancel()
         self.handler.close()
         del self.handler, self.request

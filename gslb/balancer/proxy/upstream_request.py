@@ -607,6 +607,17 @@ class UpstreamRequest:
         peer = self._downstream.peer.address
         self.runtime.failures.add(self.pool.name, server_id, kind, self.host, self.message, peer)
 
+    def count_abandoned(self) -> None:
+        """Count a slow try whose client has left, or a server that hangs would look idle.
+
+        The breaker isn't told, because any client can leave.
+        """
+        is_slow = self.runtime.clock() - self.tried_at > self.deadlines.timeouts.slow_s
+        reason = self.blamed("first_byte_timeout")
+        if self.phase == WAITING and is_slow and reason and self.pool and self.server:
+            self.pool.lost(self.server.id)
+            self.count_failure(reason)
+
     def protocol_switched(self, upstream: Upstream, data: bytes, head: ResponseHead) -> None:
         """Forward and count a 101 response. Raises HttpError if the client did not ask for it."""
         self._handler.protocol_switched(upstream, data, head)
