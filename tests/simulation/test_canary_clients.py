@@ -170,7 +170,7 @@ def test_requests_for_denied_paths_cannot_veto_a_change_with_few_clients(new_clu
     deny("/new")
     attack = replace(client, from_s=clock.elapsed_s + 3, paths=("/old",))
     start_crowds(cluster, attack, replace(attack, networks=1, paths=("/new",)))
-    apply(cluster, exit_code=0)
+    assert apply(cluster, exit_code=0)["seen"]["dublin/a"]["networks"] >= 2
 
 
 def test_a_change_goes_through_during_an_incident_that_began_before_it(new_cluster):
