@@ -19,6 +19,7 @@ from tests.simulation.crowds import Crowd
 from tests.simulation.faults import PRIMARY_PATH, set_primary
 from tests.simulation.outcomes import error_rate
 from tests.simulation.trace import NEAREST
+from tests.support.certificates import Authority
 
 OTHER = "other.example.com"
 
@@ -126,6 +127,28 @@ def test_requests_still_wait_for_a_leader_during_an_unrelated_trial(new_cluster)
     interrupted_apply(cluster, "dublin-a", after_s=2)
     with pytest.raises(NoAnswer):
         cluster.get("dublin-a")
+
+
+def test_an_untrusted_certificate_for_a_service_is_rolled_back(new_cluster, tmp_path):
+    cluster = restartable(new_cluster, region_count=1)
+    trusted = Authority(tmp_path / "trusted")
+    of_region = trusted.issue("dublin.example.com")
+
+    def serve_with(authority):
+        issued = of_region, authority.issue(NEAREST)
+        files = [{"certificate": str(one.certificate), "key": str(one.key)} for one in issued]
+        listener = {"address": "0.0.0.0:443", "tls": {"certificates": files}}
+        cluster.file("dublin.yaml").set("balancer/listen", ["0.0.0.0:80", listener])
+
+    cluster.file("gslb.yaml").update("", probe={"ca": str(trusted.file)})
+    cluster.file("dublin.yaml").set("url", "https://dublin.example.com")
+    serve_with(trusted)
+    visit(cluster)
+    edit_routes(cluster, HARMLESS)
+    apply(cluster, exit_code=0)
+    serve_with(Authority(tmp_path / "untrusted"))
+    result = apply(cluster, exit_code=1)
+    assert findings(result) == [f"unreachable/dublin/{address('dublin-a')}/{NEAREST}/tls"]
 
 
 def test_the_check_of_a_service_must_still_pass_in_an_idle_region(new_cluster):

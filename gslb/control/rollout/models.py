@@ -115,7 +115,7 @@ class TargetResult:
     finding: Annotated[str, doc("the value for `--accept`")]
     target: str
     region: Annotated[str | None, doc("null for a name server")] = None
-    scope: Annotated[str | None, doc("the service of a check, or an edge that probes itself")] = (
+    scope: Annotated[str | None, doc("a service's check or certificate, or an edge's own port")] = (
         None
     )
     ok: bool

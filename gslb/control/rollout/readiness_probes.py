@@ -6,24 +6,28 @@ import asyncio
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 from hashlib import sha256
+from itertools import starmap
 from typing import NamedTuple
 
 from gslb.config.schema.config import Config
 from gslb.control.health.name_servers import name_server_target, name_server_targets
 from gslb.control.health.region_monitor import region_target
-from gslb.control.health.service_monitor import service_probes, service_target
+from gslb.control.health.service_monitor import RATE_MAX, service_probes, service_target
 from gslb.control.rollout.models import TargetResult
 from gslb.control.rollout.readiness import ROUND_MAX_S
 from gslb.control.rollout.server_precheck import ServerPreCheck
 from gslb.health.check import ProbeResult
 from gslb.health.probing.probes import ProbeTarget
+from gslb.health.region_check import RegionCheck
 from gslb.health.services.probes import LOOPBACK
 from gslb.model import Plan
 from gslb.model.findings import ConfigFinding
 from gslb.runtime.sockets import split
 from gslb.steering.restrictions import follows_leader
 
-SERVICES_MAX = 20  # in each region; their checks reach the application all at once
+# A burst of TLS handshakes must not make the regular health checks time out.
+SERVICES_MAX = 60  # in all regions together
+SPREAD_MAX_S = 2.0
 
 
 class ReadinessTarget(NamedTuple):
@@ -54,9 +58,11 @@ def readiness_targets(
         for probe in _at_each(target, (*published, *internal) if published else ()):
             text = f"{name} at {probe.host} ({probe.url})"
             yield ReadinessTarget(text, (name, probe.host), probe, name)
+            if probe.tls is not None:
+                yield from _certificate_targets(config, plan, name, probe)
 
         services = [service for service, checked_in in sorted(checks) if checked_in == name]
-        for service in services[:SERVICES_MAX]:
+        for service in _first_services(services, config):
             check = checks[service, name]
             # A check that begins to find the leader counts as new: it should fail at a standby.
             purpose = ["leader"] if follows_leader(plan.services[service].chain) else []
@@ -65,6 +71,23 @@ def readiness_targets(
                 text = f"{service} in {name} at {probe.host}"
                 subject = name, probe.host, service, *purpose
                 yield ReadinessTarget(text, subject, probe, name, service)
+
+
+def _first_services(services: Sequence[str], config: Config) -> Sequence[str]:
+    return services[: max(1, SERVICES_MAX // len(config.balancers))]
+
+
+def _certificate_targets(
+    config: Config, plan: Plan, region: str, probe: ProbeTarget
+) -> Iterator[ReadinessTarget]:
+    """Repeat a region's probe with the names of its services. No canary sees a failed handshake."""
+    services = sorted(name for name, one in config.services.items() if region in one.regions)
+    for service in _first_services(services, config):
+        host = plan.services[service].public_name
+        named = replace(probe, check=RegionCheck(region=region, host=host), server_name=host)
+        text = f"HTTPS for {host} in {region} at {probe.host}"
+        subject = region, probe.host, service, "tls"
+        yield ReadinessTarget(text, subject, named, region, f"{service}/tls")
 
 
 def own_dns_target(config: Config, edge: str, listen: Sequence[str]) -> Iterator[ReadinessTarget]:
@@ -84,14 +107,15 @@ async def probe_once(
 ) -> list[TargetResult]:
     """Return the results within ROUND_MAX_S, except where this host has no route."""
 
-    async def probe(target: ReadinessTarget) -> ProbeResult:
+    async def probe(index: int, target: ReadinessTarget) -> ProbeResult:
         try:
             async with asyncio.timeout(ROUND_MAX_S):
+                await asyncio.sleep(index * min(1 / RATE_MAX, SPREAD_MAX_S / len(targets)))
                 return await precheck.probe(target.probe)
         except TimeoutError:
             return ProbeResult(False, "no response")
 
-    results = await asyncio.gather(*map(probe, targets))
+    results = await asyncio.gather(*starmap(probe, enumerate(targets)))
     return [
         _described(target, result)
         for target, result in zip(targets, results, strict=True)
