@@ -288,7 +288,7 @@ class _ServerConnection(asyncio.Protocol):
         self._transport = transport
 
     def data_received(self, data: bytes) -> None:
-        if not data.isascii() or b"\0" in data:  # a TLS handshake, or a binary PROXY header
+        if not data.isascii() or data.startswith(b"\r\n\r\n\0"):  # TLS, or a PROXY header
             self._transport.close()
             return
         *heads, self._received = (self._received + data.decode()).split("\r\n\r\n")
