@@ -241,7 +241,7 @@ class Scenario:
 
         regions = [region.name for region in self._sites]
         self._config("gslb").add(f"services/{service}", {"regions": regions})
-        apply_s = self._apply()
+        apply_s = self._apply(f"--accept untried/{site.name}")
         applied_s = time.monotonic()
         for region in running:
             self._wait_for_service(service, region)
@@ -455,8 +455,8 @@ class Scenario:
     def _config(self, name: str) -> ConfigFile:
         return ConfigFile(self._deployment.cluster / "config" / f"{name}.yaml")
 
-    def _apply(self) -> float:
-        return self._time(step_with("gslb apply").command)
+    def _apply(self, *options: str) -> float:
+        return self._time(" ".join([step_with("gslb apply").command, *options]))
 
     @contextlib.contextmanager
     def _drained(self, site: Site) -> Iterator[float]:
