@@ -609,6 +609,7 @@ def test_a_leaked_key_is_replaced_and_its_candidate_ends(new_cluster):
     first = apply(cluster, 1)
     upload(cluster, signed(cluster, FUTURE, parent=first))
     cluster.until(lambda: versions(cluster) == {FUTURE}, within_s=3)
+    change(cluster, 2)
     assert "replace the deploy key" in cluster.output(*apply_command(cluster), exit_code=2)
     later = "99990101000001-000000"
     upload(cluster, signed(cluster, later, action="stage", parent=FUTURE))
