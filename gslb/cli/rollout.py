@@ -40,7 +40,7 @@ from gslb.control.rollout.readiness import ROUND_MAX_S, WaveReadiness
 from gslb.errors import GslbError
 from gslb.health.client_errors import SeenTraffic
 from gslb.model.findings import ConfigFinding
-from gslb.model.identifiers import NodeId, is_region_node
+from gslb.model.identifiers import region_of_node
 
 T = TypeVar("T")
 
@@ -240,7 +240,7 @@ class RolloutSession:
 
     def probe_before(self) -> WaveReadiness | None:
         """Ask each edge what it reaches now. None if all are too old for that. Raises `GslbError`."""
-        regions = {NodeId.parse(node).name for node in filter(is_region_node, self.heard)}
+        regions = set(map(region_of_node, self.heard))
         results: list[TargetResult] = []
         has_failed = False
         for url, view in self.overviews.items():

@@ -30,7 +30,7 @@ from gslb.control.rollout.readiness import NEW_MAX_S, ROUND_MAX_S, WaveReadiness
 from gslb.control.rollout.transitions import ABORTED, LEASE_S
 from gslb.errors import GslbError
 from gslb.model.findings import ConfigFinding, unaccepted
-from gslb.model.identifiers import NodeId, is_region_node
+from gslb.model.identifiers import NodeId, is_region_node, region_of_node
 
 SILENT_S = 15.0  # a node that isn't heard for this long is gone
 RESTART_MAX_S = 60.0  # the same if nodes restart in place, perhaps also the edge that hears them
@@ -342,7 +342,7 @@ def _untried(commit: Commit) -> list[str]:
 
 
 def _region_of(node: str) -> str | None:
-    return NodeId.parse(node).name if is_region_node(node) else None
+    return region_of_node(node) or None
 
 
 def _turn(commit: Commit, node: str) -> Turn:

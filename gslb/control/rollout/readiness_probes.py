@@ -61,7 +61,7 @@ def readiness_targets(
             if probe.tls is not None:
                 yield from _certificate_targets(config, plan, name, probe)
 
-        services = [service for service, checked_in in sorted(checks) if checked_in == name]
+        services = sorted(service for service, checked_in in checks if checked_in == name)
         for service in _first_services(services, config):
             check = checks[service, name]
             # A check that begins to find the leader counts as new: it should fail at a standby.
