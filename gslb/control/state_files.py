@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator
 
-from gslb.model.problems import Problem
+from gslb.model.problems import Problem, Subject
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 
@@ -28,8 +28,7 @@ class StateFiles(Component):
         unsaved = self._directory.unsaved
         if unsaved:
             error = next(iter(unsaved.values()))
-            text = (
-                f"{self._node} can't save {', '.join(unsaved)} in {self._directory.path}: {error}"
-            )
-            # A full disk has the same component, so that both are one problem.
-            yield Problem("resource_shortage", f"{self._node} disk {self._directory.path}", text)
+            headline = f"{self._node} can't save {', '.join(unsaved)} in {self._directory.path}"
+            # A full disk has the same subject, so that both are one problem.
+            subject = Subject(node=self._node, aspect=f"disk {self._directory.path}")
+            yield Problem("resource_shortage", subject, headline, (error,))

@@ -6,6 +6,8 @@ import math
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
+from gslb.model.problems import Problem, Subject
+
 SHOWN_MAX = 20  # a node reports at most this many shortages
 WHERE_MAX = 100  # the maximum length of `Shortage.where`
 
@@ -99,12 +101,13 @@ def can_spare(measured: Iterable[Supply], amount: float) -> bool:
     return not find_shortages(replace(supply, left=supply.left - amount) for supply in measured)
 
 
-def describe(node: str, shortages: Iterable[Shortage]) -> dict[str, str]:
-    """Return a message for each shortage on a node, by the component of its problem."""
-    messages = {}
+def describe(node: str, shortages: Iterable[Shortage]) -> list[Problem]:
+    """Return a problem for each shortage on a node."""
+    problems = []
     for shortage in shortages:
         kind = KINDS[shortage.kind]
         amount = f"{shortage.percent_left} % {kind.text.format(shortage.where)}"
-        component = f"{node} {shortage.kind} {shortage.where}"
-        messages[component] = f"{node}: {amount} is left; {kind.remedy}"
-    return messages
+        subject = Subject(node=node, aspect=f"{shortage.kind} {shortage.where}")
+        headline = f"{node} has {amount} left"
+        problems.append(Problem("resource_shortage", subject, headline, (kind.remedy,)))
+    return problems

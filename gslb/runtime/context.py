@@ -23,6 +23,7 @@ from gslb.config.schema.config import Config
 from gslb.errors import UnknownName
 from gslb.model import Listener, Operator
 from gslb.model.identifiers import NodeId
+from gslb.model.problems import Problem
 from gslb.runtime.clock import NodeClock
 from gslb.runtime.sealed_memory import SealedMemory
 from gslb.runtime.shared_memory import CLOCK_WRONG_MS, Scoreboard
@@ -263,7 +264,7 @@ class NodeContext(NodeOptions):
     old_workers_s: float = 60.0
     revisions: Revisions = field(default_factory=Revisions)
     published: dict[str, SealedMemory] = field(default_factory=dict)
-    clock_problem: str = ""
+    clock_problem: Problem | None = None
     admin_listen: str = ""
     admin_problem: str = ""
     restart: Callable[[], None] | None = None

@@ -12,6 +12,7 @@ from gslb.control.status.component import node_facts
 from gslb.control.status.history.models import EventResponse
 from gslb.model import Location, Region, Service, State, Status
 from gslb.model.alerts import AlertLevel
+from tests.support.problems import about
 
 NOW_S = 1_798_085_577.0  # 2026-12-24 04:12:57 UTC
 FAILS = ["www", 100.0, 0.04, NOW_S - 4200, [["GB", 0.7], ["IE", 0.2]]]
@@ -26,7 +27,13 @@ def node(region: str = "", state: str = "up", *, at_s: float = NOW_S, **report: 
 
 def problem(text: str, level: AlertLevel = "ticket", command: str = "") -> ClusterProblem:
     return ClusterProblem(
-        "node_unreachable", "edge-1", level, NOW_S - 600, text, command, ("edge-1",)
+        "node_unreachable",
+        about("edge-1"),
+        level,
+        NOW_S - 600,
+        text,
+        command=command,
+        nodes=("edge-1",),
     )
 
 

@@ -32,7 +32,7 @@ from gslb.errors import TlsError
 from gslb.health.probing.runner import name_of as target_name
 from gslb.http.tls.material import CertificateInfo, CertifiedKey, TlsSecrets
 from gslb.model import KeyPair, Plan
-from gslb.model.problems import Problem
+from gslb.model.problems import Problem, Subject
 from gslb.runtime.component import Component, NodeSnapshot
 
 CHECK_INTERVAL_S = 2.0
@@ -254,8 +254,8 @@ class CertificateWatcher(Component):
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         for error in self.errors.values():
-            text = f"{self._node} can't use new certificate files: {error}"
-            yield Problem("certificate_renewal", self._node, text)
+            headline = f"{self._node} can't use new certificate files"
+            yield Problem("certificate_renewal", Subject(node=self._node), headline, (error,))
 
         now = time.time()
         uses = [

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from gslb.model.problems import Problem
+from gslb.model.problems import Problem, Subject
 
 DAY_S = 86_400
 USERS_SHOWN_MAX = 5
@@ -36,9 +36,10 @@ def expiring_certificates(uses: Iterable[CertificateUse], days: int) -> Iterator
         if len(expiring) > USERS_SHOWN_MAX:
             users += " …"
         days_left = expiring[-1].left_s / DAY_S
+        details = (f"used by {users}",)
         if days_left > 0:
-            text = f"the certificate {label} expires in {days_left:.1f} days; used by {users}"
-            yield Problem("certificate_renewal", label, text)
+            headline = f"The certificate {label} expires in {days_left:.1f} days"
+            yield Problem("certificate_renewal", Subject(aspect=label), headline, details)
         else:
-            text = f"the certificate {label} has expired; used by {users}"
-            yield Problem("certificate_renewal", label, text, "page")
+            headline = f"The certificate {label} has expired"
+            yield Problem("certificate_renewal", Subject(aspect=label), headline, details, "page")

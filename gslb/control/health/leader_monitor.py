@@ -225,7 +225,7 @@ class LeaderMonitor(Component):
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         if self._is_edge and not snapshot.is_starting:
             problems = unclear_leaders(snapshot.status.leaders)
-            yield from (one for one in problems if one.component not in self._checks.paused)
+            yield from (one for one in problems if one.subject.service not in self._checks.paused)
 
     def describe(self) -> LeadersSection:
         if not self._tracked_services:

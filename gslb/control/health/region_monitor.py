@@ -65,7 +65,7 @@ from gslb.model import (
     State,
     Status,
 )
-from gslb.model.problems import Problem
+from gslb.model.problems import Problem, Subject
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
@@ -457,8 +457,9 @@ class RegionMonitor(Component):
             is_running = name in self.health.split or self.health.self_report(name, snapshot.now)
             for address in snapshot.plan.regions[name].ipv4:
                 if is_running and own in (address, None) and private_source(address):
-                    text = f"{name} has never answered {{nodes}} at {address}; {HAIRPIN_REMEDY}"
-                    yield Problem("health_uncertain", address, text)
+                    headline = f"{name} has never answered {{nodes}} at {address}"
+                    subject = Subject(address=address)
+                    yield Problem("health_uncertain", subject, headline, (HAIRPIN_REMEDY,))
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         status = snapshot.status
@@ -483,7 +484,7 @@ class RegionMonitor(Component):
         yield from held_regions(self.health.mass_failure.held)
         yield from unconfirmed_regions(self.health.unconfirmed)
         for name, views in self.health.split.items():
-            yield observers_differ(name, views, self.health.reasons(name))
+            yield observers_differ(Subject(region=name), views, self.health.reasons(name))
         yield from self._nat_problems(snapshot)
         threshold = snapshot.rules.capacity_short.below
         installed = {

@@ -28,7 +28,7 @@ from gslb.control.plans.component import Plans
 from gslb.edge.dns.aliases import alias_targets, host_names, unproven_aliases, unproven_services
 from gslb.errors import ConfigProblem
 from gslb.model import TTL_MAX_S, Plan, Region, RegionAddresses, Service
-from gslb.model.problems import Problem
+from gslb.model.problems import Problem, Subject
 from gslb.model.units import port_of
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
@@ -279,13 +279,13 @@ class TargetNames(Component):
             affects_alias = name in self._aliases and resolved.has_failed
             if not (affects_region or affects_alias):
                 continue
-            text = f"the target {name} can't be resolved at {{nodes}}: {resolved.problem}"
+            headline = f"The target {name} can't be resolved at {{nodes}}"
             if resolved.at:
-                text += "; its last known addresses are in use"
-                yield Problem("target_unresolved", name, text)
+                details = (resolved.problem, "its last known addresses are in use")
+                yield Problem("target_unresolved", Subject(aspect=name), headline, details)
             else:
-                text += "; its ALIAS records have no address"
-                yield Problem("target_unresolved", name, text, "page")
+                details = (resolved.problem, "its ALIAS records have no address")
+                yield Problem("target_unresolved", Subject(aspect=name), headline, details, "page")
 
     def describe(self) -> TargetNamesSection:
         targets = {

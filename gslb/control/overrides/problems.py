@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from gslb.common.text import quoted, some_names
 from gslb.health.overrides import FAILBACK, Override, OverrideIndex
 from gslb.model import Service, State, Status
-from gslb.model.problems import Problem
+from gslb.model.problems import Aspect, Problem, Subject
 
 FORGOTTEN_AFTER_S = 86_400
 _EFFECTS = {"drain": "is drained", "up": "is forced up", "down": "is forced down"}
@@ -38,8 +38,9 @@ def forgotten_overrides(
             description = _describe(override, _format_date(unix_s - age_s, unix_s))
             descriptions.setdefault(override.target, []).append(description)
     for target, texts in descriptions.items():
-        text = f"{target} {'; it '.join(texts)}"
-        yield Problem("override_stale", f"{target} forgotten", text)
+        subject = Subject.of_target(target, aspect=Aspect.FORGOTTEN)
+        details = tuple(f"it {text}" for text in texts[1:])
+        yield Problem("override_stale", subject, f"{target} {texts[0]}", details)
 
 
 def _describe(override: Override, since: str) -> str:
@@ -75,12 +76,12 @@ def forced_up(failing: Iterable[tuple[Override, str, str]]) -> Iterator[Problem]
         name, error = next(iter(errors.items()))
         by = f" by {quoted(override.author)}" if override.author else ""
         if len(errors) == 1:
-            text = f"{name} is forced up{by}, but its check fails: {error}"
+            headline = f"{name} is forced up{by}, but its check fails"
         else:
             names = some_names(errors)
-            text = f"{target} is forced up{by}, but the checks of {names} fail: {error}"
-        # Only this component has no suffix, so only this problem continues a `region_down` alert.
-        yield Problem("override_stale", target, text)
+            headline = f"{target} is forced up{by}, but the checks of {names} fail"
+        # Only this subject has no aspect, so only this problem continues a `region_down` alert.
+        yield Problem("override_stale", Subject.of_target(target), headline, (error,))
 
 
 def failback_pending(active: Iterable[Override], status: Status, now_ms: int) -> Iterator[Problem]:
@@ -89,12 +90,10 @@ def failback_pending(active: Iterable[Override], status: Status, now_ms: int) ->
         health = status.of(override.parsed_target.service, override.parsed_target.region)
         is_settled = now_ms - override.since_ms >= HOLD_SETTLED_MS
         if override.is_hold and is_settled and (health is None or health.state is not State.DOWN):
-            target = override.target
-            text = (
-                f"{target} passes its checks, but is held for manual failback: "
-                "undrain it only when its data is up to date"
-            )
-            yield Problem("override_stale", f"{target} failback", text)
+            subject = Subject.of_target(override.target, aspect=Aspect.FAILBACK)
+            headline = f"{override.target} passes its checks, but is held for manual failback"
+            remedy = "undrain it only when its data is up to date"
+            yield Problem("override_stale", subject, headline, (remedy,))
 
 
 def only_held_left(
@@ -118,10 +117,11 @@ def only_held_left(
                 if override is not None:
                     affected.setdefault(override.target, []).append(service.name)
     for target, names in affected.items():
-        text = (
-            f"all regions of {some_names(names)} are down or held for manual failback, so clients "
-            f"stay with the one that served last; if the data of {target} is up to date, run: "
-            f"gslb undrain {shlex.quote(target)}"
+        headline = f"All regions of {some_names(names)} are down or held for manual failback"
+        details = (
+            "clients stay with the one that served last",
+            f"if the data of {target} is up to date, run: gslb undrain {shlex.quote(target)}",
         )
-        # The component belongs to no region, so that `region_down` doesn't hide the problem.
-        yield Problem("service_down", f"failback {target.replace('@', ' in ')}", text, "page")
+        # The subject belongs to no region, so that `region_down` doesn't hide the problem.
+        subject = Subject(aspect=f"failback {target.replace('@', ' in ')}")
+        yield Problem("service_down", subject, headline, details, "page")

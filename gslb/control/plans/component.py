@@ -38,7 +38,7 @@ from gslb.errors import ConfigError, ConfigProblem, UnknownName
 from gslb.http.probe_token import probe_tokens
 from gslb.model import UNIX, Balancer, Discovery, GeoSource, Plan, Pool, Server, ServerKey
 from gslb.model.answer_sample import AnswersResponse
-from gslb.model.problems import Problem
+from gslb.model.problems import Problem, Subject
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.runtime.link import unpack
@@ -449,8 +449,9 @@ class Plans(Component):
             geo_missing = snapshot.status.geo_missing
             yield geo_database_unusable(self.geo.problem, services, geo_missing=geo_missing)
         if self._context.admin_problem:
-            text = f"{{nodes}} serves without its admin address: {self._context.admin_problem}"
-            yield Problem("config_refused", "admin address", text)
+            headline = "{nodes} serves without its admin address"
+            details = (self._context.admin_problem,)
+            yield Problem("config_refused", Subject(aspect="admin address"), headline, details)
         if self.needs_restart and not self.revisions.restart:
             yield restart_needed(self._context.node, self.needs_restart)
 

@@ -5,14 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from gslb.model import Service
-from gslb.model.problems import Problem
+from gslb.model.problems import Problem, Subject
 from gslb.steering.restrictions import fences
 
 
 def restart_needed(node: str, keys: Sequence[str]) -> Problem:
     """Return the problem of a node on which a reload couldn't change the settings `keys`."""
-    text = f"{node} needs a restart: it still uses the old {', '.join(keys)}"
-    return Problem("node_differs", f"{node} settings", text)
+    subject = Subject(node=node, aspect="settings")
+    cause = f"it still uses the old {', '.join(keys)}"
+    return Problem("node_differs", subject, f"{node} needs a restart", (cause,))
 
 
 def geo_database_unusable(error: str, services: Iterable[Service], *, geo_missing: bool) -> Problem:
@@ -20,8 +21,9 @@ def geo_database_unusable(error: str, services: Iterable[Service], *, geo_missin
 
     It pages if there is no older database either (`geo_missing`), and a service has a fence.
     """
-    text = f"a new GeoIP database can't be used at {{nodes}}: {error}"
+    subject = Subject(aspect="GeoIP")
+    headline = "A new GeoIP database can't be used at {nodes}"
     if geo_missing and any(fences(service.chain) for service in services):
-        text += "; no client has a location, so every rule of a fence applies to all clients"
-        return Problem("config_refused", "GeoIP", text, "page")
-    return Problem("config_refused", "GeoIP", text)
+        effect = "no client has a location, so every rule of a fence applies to all clients"
+        return Problem("config_refused", subject, headline, (error, effect), "page")
+    return Problem("config_refused", subject, headline, (error,))

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from gslb.config.schema.config import Config
 from gslb.control.problems.merge import ClusterProblem
 from gslb.health.overrides import Override
-from gslb.model.identifiers import NodeId, OverrideTarget
+from gslb.model.identifiers import NodeId
 
 _OUTLIER_RULES = frozenset({"server_slow", "server_failing"})
 _CLAIM_RULES = frozenset({"claims_invalid", "claims_unready"})
@@ -51,14 +51,14 @@ class CommandBuilder:
 
     def _remedy(self, problem: ClusterProblem) -> list[str]:
         """Return the arguments of a command that changes something, if there is a safe one."""
-        target = problem.component.removesuffix(" failback").removesuffix(" forgotten")
-        if problem.stale:
+        target = problem.subject.target
+        if problem.stale or target is None:
             return []
         if problem.rule in _OUTLIER_RULES and self._is_known_server(problem):
             return ["drain", target]
         if problem.rule == "override_stale":
             overrides = [override for override in self.overrides if override.target == target]
-            if problem.component == target:  # it is forced up
+            if problem.subject.aspect is None:  # it is forced up
                 overrides = [override for override in overrides if override.action == "up"]
             else:
                 overrides = [override for override in overrides if not override.expires_ms]
@@ -70,21 +70,23 @@ class CommandBuilder:
 
     def _is_known_server(self, problem: ClusterProblem) -> bool:
         """Return whether this node knows the server. Otherwise it would refuse to drain it."""
-        target = OverrideTarget.parse(problem.component)
-        balancer = self.config.balancers.get(target.region)
-        if balancer is None or target.service or target.pool not in balancer.pools:
+        subject = problem.subject
+        balancer = self.config.balancers.get(subject.region) if subject.region else None
+        if balancer is None or subject.service or subject.pool not in balancer.pools:
             return False
         if self.node in problem.nodes:
-            return bool(target.server)
-        return any(server.name == target.server for server in balancer.pools[target.pool].servers)
+            return bool(subject.server)
+        return any(server.name == subject.server for server in balancer.pools[subject.pool].servers)
 
     def _inspection(self, problem: ClusterProblem) -> list[str]:
-        """Return the arguments of a command that only shows more about the component."""
+        """Return the arguments of a command that only shows more about the subject."""
         if problem.rule in _CLAIM_RULES:
             return ["zone", "claims"]
         config = self.config
         own_name = NodeId.parse(self.node).name
-        name = OverrideTarget.parse(problem.component.partition(" ")[0]).region
+        name = problem.subject.site or problem.subject.service
+        if name is None:
+            return []
         if problem.rule in _REGION_COMMANDS and name == own_name and name in config.balancers:
             return [*_REGION_COMMANDS[problem.rule].split(), "--region", name]
         if any(name in names for names in (config.regions, config.edges, config.services)):

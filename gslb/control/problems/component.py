@@ -12,7 +12,6 @@ from typing import NamedTuple
 from gslb.common.json_documents import from_json
 from gslb.common.logs import is_repeat
 from gslb.common.tasks import Contained
-from gslb.common.text import one_line
 from gslb.config.compile.plan import alert_rules
 from gslb.control.cluster.members import Member, Members
 from gslb.control.plans.component import Plans
@@ -21,12 +20,13 @@ from gslb.control.problems.merge import (
     ClusterProblem,
     Key,
     NodeProblems,
+    component_of,
     from_rows,
     merge,
-    site_of,
+    shortened,
     to_rows,
 )
-from gslb.control.problems.reports import PROBLEMS, ROWS_MAX, TEXT_MAX, ProblemRow
+from gslb.control.problems.reports import PROBLEMS, ROWS_MAX, ProblemRow
 from gslb.control.problems.symptoms import link_symptoms, without_symptoms
 from gslb.health.overrides import Override
 from gslb.model.alerts import AlertLevel, AlertRule
@@ -150,7 +150,7 @@ class ProblemList(Component):
         out_of_service = self._out_of_service()
         problems = {key: problem for key, problem in merged.items() if problem.rule in rules}
         for key, problem in problems.items():
-            if problem.level == "page" and site_of(problem.component) in out_of_service:
+            if problem.level == "page" and problem.subject.site in out_of_service:
                 problems[key] = replace(problem, level="ticket")
         problems = link_symptoms(problems, regions)
         roots = without_symptoms(problems)
@@ -174,6 +174,8 @@ class ProblemList(Component):
         """Return the problems of each node that may be running."""
         own_node = self._context.node
         by_node = {own_node: NodeProblems(region_of_node(own_node), True, self._own)}
+        config = self._plans.config
+        nodes = {own_node, *self._members.known, *config.edges}
         previous = self._converted
         self._converted = {}
         for node, member in self._members.known.items():
@@ -182,7 +184,8 @@ class ProblemList(Component):
             rows = member.get(PROBLEMS)
             converted = previous.get(node)
             if converted is None or converted.rows is not rows:
-                converted = _Converted(rows, from_rows(rows, self._context.unix_s()))
+                problems = from_rows(rows, self._context.unix_s(), config.regions, nodes)
+                converted = _Converted(rows, problems)
             self._converted[node] = converted
             is_recent = _is_reporting(member, now)
             by_node[node] = NodeProblems(member.region, is_recent, converted.problems)
@@ -200,7 +203,7 @@ class ProblemList(Component):
         for component in self._components:
             with Contained(f"problems in {type(component).__name__}"):
                 problems += component.find_problems(snapshot)
-        return {(one.rule, one_line(one.component)[:TEXT_MAX]): one for one in problems}
+        return {(one.rule, component_of(one.subject)): one for one in problems}
 
     def _detect(
         self, rules: Mapping[str, AlertRule], now: float, unix_s: float
@@ -215,7 +218,7 @@ class ProblemList(Component):
             if problem.rule not in rules:
                 continue
             level = problem.level or rules[problem.rule].level
-            if being_installed and site_of(problem.component) in being_installed:
+            if being_installed and problem.subject.site in being_installed:
                 level = "ticket"
             counts[problem.rule, level] += 1
             if counts[problem.rule, level] > RULE_PROBLEMS_MAX and key not in self._seen:
@@ -228,8 +231,18 @@ class ProblemList(Component):
             else:
                 since_unix_s = unix_s
             self._seen[key] = _Seen(since_unix_s, now)
-            text = one_line(problem.text)[:OWN_TEXT_MAX]
-            detected.append(ClusterProblem(*key, level, since_unix_s, text))
+            headline, *details = shortened((problem.headline, *problem.details), OWN_TEXT_MAX)
+            detected.append(
+                ClusterProblem(
+                    problem.rule,
+                    problem.subject,
+                    level,
+                    since_unix_s,
+                    headline,
+                    tuple(details),
+                    problem.state,
+                )
+            )
         self._seen = {
             key: seen for key, seen in self._seen.items() if now - seen.last_at <= GAP_MAX_S
         }
@@ -262,7 +275,7 @@ class ProblemList(Component):
         region = region_of_node(self._context.node)
         # `merge` ignores what a region says about another one.
         ignored = self._plans.config.regions.keys() - {region} if region else set()
-        problems = [problem for problem in self._own if site_of(problem.component) not in ignored]
+        problems = [problem for problem in self._own if problem.subject.site not in ignored]
         levels = {problem.key: problem.level for problem in problems}
         has_changed = levels != self._report_made_from
         newest_unix_s = max((problem.since_unix_s for problem in problems), default=0.0)

@@ -8,20 +8,22 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field, fields, replace
 from operator import attrgetter
 from statistics import median_low
 from typing import Annotated
 
-from gslb.common.text import some_names
-from gslb.control.problems.reports import ROWS_MAX, TEXT_MAX, ProblemRow
+from gslb.common.text import one_line, some_names
+from gslb.control.problems.reports import PARTS_MAX, ROWS_MAX, TEXT_MAX, ProblemRow
 from gslb.model.alerts import AlertLevel
-from gslb.model.identifiers import OverrideTarget, is_region_node
+from gslb.model.identifiers import is_region_node
 from gslb.model.keys import doc
+from gslb.model.problems import RECOVERED_PREFIX, ProblemState, Subject, format_text
 
 OLDEST_S = 30 * 86_400.0
 LEVELS = ("page", "ticket")
 Key = tuple[str, str]  # a rule and a component
+_SUBJECT_FIELDS = frozenset(one.name for one in fields(Subject))
 _SEPARATORS = re.compile(r"[ /@]+")
 
 
@@ -30,15 +32,26 @@ class ClusterProblem:
     """A problem of the cluster, merged from the reports of all nodes that see it."""
 
     rule: Annotated[str, doc("the name of its alert rule")]
-    component: Annotated[str, doc("the affected region, pool, server, service or node")]
+    subject: Subject
     level: AlertLevel
     since_unix_s: float
-    text: Annotated[str, doc("what is wrong, with the evidence")]
+    headline: Annotated[str, doc("what is wrong, in a short statement")]
+    details: Annotated[tuple[str, ...], doc("the evidence, and the remedy")] = ()
+    state: ProblemState = ProblemState.ACTIVE
     command: Annotated[str, doc("the command to run next; empty if there is none")] = ""
     nodes: Annotated[tuple[str, ...], doc("the nodes that report it")] = ()
-    stale: Annotated[bool, doc("all of these nodes are unreachable, so it may be resolved")] = False
     symptom_of: Annotated[Key | None, doc("the rule and the component of its root cause")] = None
     symptoms: Annotated[tuple[Key, ...], doc("the problems that this one causes")] = ()
+    # These follow from the above. They are fields so that the API has them.
+    component: Annotated[str, doc("the name of the subject")] = field(init=False, default="")
+    text: Annotated[str, doc("the headline and the details")] = field(init=False, default="")
+    stale: Annotated[bool, doc("the state is `stale`")] = field(init=False, default=False)
+
+    def __post_init__(self) -> None:
+        text = format_text(self.subject, self.headline, self.details, self.state)
+        object.__setattr__(self, "component", component_of(self.subject))
+        object.__setattr__(self, "text", text)
+        object.__setattr__(self, "stale", self.state is ProblemState.STALE)
 
     @property
     def key(self) -> Key:
@@ -52,6 +65,23 @@ class NodeProblems:
     region: str
     is_recent: bool
     problems: Sequence[ClusterProblem]
+
+
+def component_of(subject: Subject) -> str:
+    """Return the name of a subject as keys and reports have it."""
+    return one_line(subject.name)[:TEXT_MAX]
+
+
+def shortened(parts: Iterable[str], limit: int) -> list[str]:
+    """Cut a headline and its details to `limit` printable characters, including separators."""
+    headline, *details = parts
+    kept = [one_line(headline[:limit])]
+    for detail in filter(None, details):
+        limit -= len(kept[-1]) + len("; ")
+        if limit <= 0:
+            break
+        kept.append(one_line(detail[:limit]))
+    return kept
 
 
 def worst_level(*levels: AlertLevel) -> AlertLevel:
@@ -68,7 +98,7 @@ def worst_first(problems: Iterable[ClusterProblem]) -> list[ClusterProblem]:
     turns = Counter[object]()
 
     def rank(problem: ClusterProblem, rule: str = "") -> tuple[bool, int]:
-        site = site_of(problem.component)
+        site = problem.subject.site or problem.subject.service
         turns[problem.level, site, rule] += 1
         return problem.level != "page", turns[problem.level, site, rule]
 
@@ -81,31 +111,84 @@ def worst_first(problems: Iterable[ClusterProblem]) -> list[ClusterProblem]:
 
 def to_rows(problems: Iterable[ClusterProblem]) -> list[ProblemRow]:
     """Return problems as other nodes get them."""
-    return [
-        ProblemRow(*one.key, one.level, round(one.since_unix_s), one.text[:TEXT_MAX])
-        for one in worst_first(problems)[:ROWS_MAX]
-    ]
+    return [_to_row(problem) for problem in worst_first(problems)[:ROWS_MAX]]
 
 
-def from_rows(rows: Iterable[ProblemRow], unix_s: float) -> list[ClusterProblem]:
-    """Return the problems in another node's report. `unix_s` is the present time."""
-    return [
-        ClusterProblem(rule, component, level, min(max(since, unix_s - OLDEST_S), unix_s), text)
-        for rule, component, level, since, text in rows
-    ]
+def _to_row(problem: ClusterProblem) -> ProblemRow:
+    subject = problem.subject
+    spans = []
+    for count, part in enumerate((problem.headline, *problem.details)[:PARTS_MAX]):
+        end = len(format_text(subject, problem.headline, problem.details[:count], problem.state))
+        spans.append((end - len(part), end))
+    return ProblemRow(
+        *problem.key,
+        problem.level,
+        round(problem.since_unix_s),
+        problem.text[:TEXT_MAX],
+        {name: one_line(part)[:TEXT_MAX] for name, part in subject.parts().items()},
+        tuple(spans),
+        is_capitalized=problem.headline[:1].isupper(),
+        is_recovered=problem.state is ProblemState.RECOVERED,
+    )
 
 
-# The list of the cluster
+def from_rows(
+    rows: Iterable[ProblemRow], unix_s: float, regions: Collection[str], nodes: Collection[str]
+) -> list[ClusterProblem]:
+    """Return the problems in another node's report.
+
+    `unix_s` is the present time. `regions` and `nodes` are the names that this node knows.
+    """
+    problems = []
+    for row in rows:
+        parts = row.subject or {}
+        subject = Subject(**{name: parts[name] for name in _SUBJECT_FIELDS if parts.get(name)})
+        if component_of(subject) != row.component:
+            subject = _subject_from_name(row, regions, nodes)
+        texts = [row.text[start:end] for start, end in row.spans]
+        is_recovered = row.is_recovered
+        if not texts:  # from the previous version
+            texts = row.text.removeprefix(RECOVERED_PREFIX).split(": ", 1)
+            is_recovered = row.text.startswith(RECOVERED_PREFIX)
+        headline, *details = shortened(texts, TEXT_MAX)
+        if row.is_capitalized:
+            headline = headline[:1].upper() + headline[1:]
+        since_unix_s = min(max(row.since_unix_s, unix_s - OLDEST_S), unix_s)
+        state = ProblemState.RECOVERED if is_recovered else ProblemState.ACTIVE
+        problems.append(
+            ClusterProblem(
+                row.rule, subject, row.level, since_unix_s, headline, tuple(details), state
+            )
+        )
+    return problems
 
 
-def site_of(component: str) -> str:
-    """Return the edge or region of a component: `eu-west` for `eu-west/web` or `api@eu-west`.
+def _subject_from_name(
+    row: ProblemRow, regions: Collection[str], nodes: Collection[str]
+) -> Subject:
+    """Return a subject with the name in a row of the previous version, or of a faulty node."""
+    owner, _, rest = row.component.partition(" ")
+    if owner in nodes or row.rule == "node_unreachable":
+        subject = Subject(node=owner, aspect=rest or None)
+    elif row.rule in {"address_down", "health_uncertain"}:
+        subject = Subject.of_target(owner, address=rest or None)
+    else:
+        subject = Subject.of_target(owner, aspect=rest or None)
+    is_known = subject.node or subject.region in regions
+    return subject if is_known and subject.name == row.component else Subject(aspect=row.component)
 
-    For a component that belongs to neither, such as `cluster`, the result is its first word.
+
+def _site_in_name(component: str) -> str:
+    """Return the site for which a name from another node could pass, whatever its subject says.
+
+    `Subject(zone="us-east")` has no site, but it would be merged with the problems of that region.
     """
     # A node chooses the rest of its name, and `eu-west/a@us-east` must not pass for `us-east`.
     before_slash = component.lstrip(" /").partition("/")[0]
     return _SEPARATORS.split(before_slash.rpartition("@")[2].lstrip())[0]
+
+
+# The list of the cluster
 
 
 def merge(
@@ -131,7 +214,8 @@ def merge(
         # A region that has lost its link to another site must not make all nodes blame that site.
         other_sites = {*regions, *reporting_edges} - {report.region}
         for problem in report.problems:
-            if report.region and site_of(problem.component) in other_sites:
+            sites = (problem.subject.site, _site_in_name(problem.component))
+            if report.region and not other_sites.isdisjoint(sites):
                 continue
             if _is_current(node, report, problem, reporting_regions):
                 by_key.setdefault(problem.key, {})[node] = problem
@@ -143,13 +227,16 @@ def merge(
     merged = {}
     for key, by_node in by_key.items():
         nodes = sorted(by_node)
-        merged[key] = ClusterProblem(
-            *key,
+        shown = _best_report(own_node, by_node, recent)
+        headline, *details = _with_nodes((shown.headline, *shown.details), nodes)
+        merged[key] = replace(
+            shown,
             level=worst_level(*(problem.level for problem in by_node.values())),
             since_unix_s=_start(by_node),
-            text=_cut_off_text(by_node, by_region) or _text(own_node, by_node, recent),
+            headline=_cut_off_headline(shown, nodes, by_region) or headline,
+            details=tuple(details),
+            state=ProblemState.STALE if recent.keys().isdisjoint(nodes) else shown.state,
             nodes=tuple(nodes),
-            stale=recent.keys().isdisjoint(nodes),
         )
     return merged
 
@@ -162,7 +249,7 @@ def _is_current(
     Once a node stops reporting, only its problems about itself count, because other nodes have
     newer data. If it was the last node of its region, or the last edge, all of them still count.
     """
-    is_about_itself = f"{problem.component} ".startswith(f"{node} ")
+    is_about_itself = problem.subject.node == node
     return report.is_recent or is_about_itself or report.region not in reporting_regions
 
 
@@ -175,28 +262,36 @@ def _start(by_node: Mapping[str, ClusterProblem]) -> float:
     return median_low(times) if times else min(one.since_unix_s for one in by_node.values())
 
 
-def _text(own_node: str, by_node: Mapping[str, ClusterProblem], recent: Collection[str]) -> str:
-    """Return the text of this node, or else of one that still reports, preferably an edge."""
+def _best_report(
+    own_node: str, by_node: Mapping[str, ClusterProblem], recent: Collection[str]
+) -> ClusterProblem:
+    """Return the report of a node that still sees the problem: this one, or preferably an edge."""
 
-    def rank(node: str) -> tuple[bool, bool, bool]:
-        return node != own_node, node not in recent, is_region_node(node)
+    def rank(node: str) -> tuple[bool, ...]:
+        has_recovered = by_node[node].state is ProblemState.RECOVERED
+        return node not in recent, has_recovered, node != own_node, is_region_node(node)
 
-    return by_node[min(by_node, key=rank)].text.replace("{nodes}", some_names(by_node), 1)
+    return by_node[min(by_node, key=rank)]
 
 
-def _cut_off_text(
-    by_node: Mapping[str, ClusterProblem], by_region: Mapping[str, Sequence[str]]
-) -> str:
-    """Blame the reporting nodes for `servers_down` if the checks of their peers pass, else ""."""
-    first = next(iter(by_node.values()))
-    if first.rule != "servers_down":
-        return ""
-    target = OverrideTarget.parse(first.component)
-    peers = [node for node in by_region.get(target.region, ()) if node not in by_node]
+def _with_nodes(parts: Sequence[str], nodes: Collection[str]) -> list[str]:
+    """Fill in `{nodes}`. Only the first counts, so that a report can't multiply its size."""
+    filled = list(parts)
+    for index, part in enumerate(parts):
+        if "{nodes}" in part:
+            filled[index] = part.replace("{nodes}", some_names(nodes), 1)
+            break
+    return filled
+
+
+def _cut_off_headline(
+    problem: ClusterProblem, nodes: Collection[str], by_region: Mapping[str, Sequence[str]]
+) -> str | None:
+    """Blame the reporting nodes for `servers_down` if the checks of their peers pass."""
+    subject = problem.subject
+    if problem.rule != "servers_down" or subject.region is None:
+        return None
+    peers = [node for node in by_region.get(subject.region, ()) if node not in nodes]
     if not peers:
-        return ""
-    _, _, errors = first.text.partition(": ")
-    return (
-        f"{some_names(by_node)} can't reach servers of {target.pool}; "
-        f"{some_names(peers)} can: {errors}"
-    )
+        return None
+    return f"{some_names(nodes)} can't reach servers of {subject.pool}; {some_names(peers)} can"

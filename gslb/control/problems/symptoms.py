@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 
-from gslb.control.problems.merge import ClusterProblem, Key, site_of, worst_first
+from gslb.control.problems.merge import ClusterProblem, Key, worst_first
+from gslb.model.problems import Aspect, Subject
 
 # The symptoms of a region that is down, within this region.
 REGION_DOWN_SYMPTOMS = frozenset(
@@ -54,19 +54,17 @@ SYMPTOMS = {
     "node_missing": "name_server_unreachable",
     "host_overloaded": "name_server_unreachable",
 }
-# The component of such a symptom is the first parts of its cause's: `eu/web` for `eu/web/web-1`.
-_SCOPE_PARTS_MAX = 3
-_PART = re.compile(r"[^ /]+")
 
 
-def _causes_by_symptom(problems: Collection[ClusterProblem]) -> dict[tuple[str, ...], list[Key]]:
-    """Index the causes in SYMPTOMS, worst first, by their symptom's rule and component parts."""
-    causes: dict[tuple[str, ...], list[Key]] = {}
+def _causes_by_symptom(problems: Collection[ClusterProblem]) -> dict[Key, list[Key]]:
+    """Index the causes in SYMPTOMS, worst first, by the keys of the symptoms that they explain."""
+    causes: dict[Key, list[Key]] = {}
     present = {problem.rule for problem in problems}
     for root in worst_first(one for one in problems if SYMPTOMS.get(one.rule) in present):
-        parts = _PART.findall(root.component)[:_SCOPE_PARTS_MAX]
-        for count in range(1, len(parts) + 1):
-            causes.setdefault((SYMPTOMS[root.rule], *parts[:count]), []).append(root.key)
+        subject = root.subject
+        pool = Subject(region=subject.region, pool=subject.pool)
+        for scope in {subject, pool, Subject(region=subject.region)}:
+            causes.setdefault((SYMPTOMS[root.rule], scope.name), []).append(root.key)
     return causes
 
 
@@ -84,7 +82,7 @@ def link_symptoms(
     """Return all problems, with `symptom_of` and `symptoms` filled in.
 
     If a region is down because its servers are down, or its nodes were stopped or are overloaded,
-    that reason is appended to its text.
+    that reason is appended to its details.
 
     Args:
         problems: The merged problems.
@@ -94,13 +92,14 @@ def link_symptoms(
     overloaded = {node for rule, node in problems if rule == "host_overloaded"}
 
     def possible_causes(symptom: ClusterProblem) -> Iterator[Key]:
-        if symptom.rule in REGION_DOWN_SYMPTOMS and (site := site_of(symptom.component)) in regions:
-            yield "region_down", site
+        region = symptom.subject.region
+        if symptom.rule in REGION_DOWN_SYMPTOMS and region and region in regions:
+            yield "region_down", region
         if symptom.rule in {"error_rate", "latency"}:
             yield "pool_overloaded", symptom.component
-        yield from indexed.get((symptom.rule, *_PART.findall(symptom.component)), ())
+        yield from indexed.get(symptom.key, ())
         # An overload explains workers that are behind, but no crash.
-        is_behind = symptom.rule == "process_failed" and symptom.component.endswith(" workers")
+        is_behind = symptom.rule == "process_failed" and symptom.subject.aspect == Aspect.WORKERS
         is_timeout = is_behind or symptom.rule in SEEN_WHEN_OVERLOADED
         if is_timeout and overloaded.issuperset(symptom.nodes):
             yield from (("host_overloaded", node) for node in symptom.nodes)
@@ -118,15 +117,15 @@ def link_symptoms(
         symptoms.setdefault(root, []).append(key)
         linked[key] = replace(problems[key], symptom_of=root)
     for root, keys in symptoms.items():
-        text = problems[root].text
+        details = problems[root].details
         reasons = [
             problems[key].text
             for key in keys
             if key[0] in _REGION_DOWN_REASONS and causes[key] == root
         ]
         if root[0] == "region_down" and reasons:
-            text += f"; {reasons[0]}"
-        linked[root] = replace(linked[root], symptoms=tuple(sorted(keys)), text=text)
+            details += (reasons[0],)
+        linked[root] = replace(linked[root], symptoms=tuple(sorted(keys)), details=details)
     return linked
 
 

@@ -22,7 +22,7 @@ from gslb.config.files.texts import Revision
 from gslb.config.schema.config import Config
 from gslb.config.validate.notes import added_notes
 from gslb.control.cluster.members import Members
-from gslb.control.cluster.nodes.problems import misread_text
+from gslb.control.cluster.nodes.problems import misread_node
 from gslb.control.plans.changed_settings import changed_settings
 from gslb.control.plans.plan_comparison import large_changes
 from gslb.control.rollout.bundles.component import BundleSync
@@ -122,7 +122,7 @@ class RolloutApi(Component):
         others = {}
         for member in self._members.alive(now):
             if CONFIGURATION.name in member.invalid:  # its last good state would never change
-                reason = misread_text(self._context.node, member)
+                reason = misread_node(self._context.node, member).text
                 others[member.node] = ConfigurationState(refused=reason)
             elif not member.has_left and (state := member.get(CONFIGURATION)):
                 others[member.node] = state  # it arrives some time after the first heartbeat

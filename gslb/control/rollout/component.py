@@ -55,7 +55,7 @@ from gslb.control.rollout.models import (
 from gslb.control.rollout.server_precheck import ServerPreCheck
 from gslb.errors import ConfigError, ConfigProblem
 from gslb.model.findings import ConfigFinding, accept_option, refuse_unaccepted, unaccepted
-from gslb.model.problems import Problem
+from gslb.model.problems import Problem, Subject
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.runtime.shared_memory import HUPS, HUPS_ANSWERED, READY
@@ -824,15 +824,21 @@ class Rollout(Component):
         outdated = self.outdated(is_change=False)
         if outdated and revisions.is_outdated and (is_stuck or is_late):
             reason = refused or "it can't be fetched from any other node"
-            yield Problem("config_refused", self._context.node, f"{outdated}: {reason}", "page")
+            yield Problem(
+                "config_refused", Subject(node=self._context.node), outdated, (reason,), "page"
+            )
         elif refused:
-            text = f"the new configuration isn't in use at {{nodes}}: {refused}"
-            yield Problem("config_refused", "configuration", text)
+            headline = "The new configuration isn't in use at {nodes}"
+            yield Problem("config_refused", Subject(aspect="configuration"), headline, (refused,))
         elif outdated and is_late:  # no page, since it may be the first node of a new cluster
-            yield Problem("config_refused", self._context.node, outdated)
+            node = self._context.node
+            yield Problem(
+                "config_refused", Subject(node=node), f"{node} refuses tokens", (outdated,)
+            )
         if revisions.overruled:
-            text = f"{revisions.overruled}; merge both changes, and apply them"
-            yield Problem("config_refused", "concurrent changes", text)
+            headline = "A configuration change was lost"
+            details = (revisions.overruled, "merge both changes, and apply them")
+            yield Problem("config_refused", Subject(aspect="concurrent changes"), headline, details)
 
     def describe(self) -> RolloutStatus:
         return RolloutStatus(self.state(), ReloadCounts(**self._reload_counts))

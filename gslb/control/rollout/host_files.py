@@ -16,7 +16,7 @@ from gslb.config.load import load
 from gslb.config.schema.config import Config
 from gslb.control.rollout.component import Rollout
 from gslb.errors import ConfigError
-from gslb.model.problems import Problem
+from gslb.model.problems import Problem, Subject
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 
@@ -87,8 +87,9 @@ class HostFiles(Component):
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         if self._fault is not None:
-            text = (
-                "{nodes} couldn't rejoin the cluster after a loss of the state directory: the YAML "
-                f"files on the host {self._fault}; copy the current ones there, and reload"
+            headline = "{nodes} couldn't rejoin the cluster after a loss of the state directory"
+            details = (
+                f"the YAML files on the host {self._fault}",
+                "copy the current ones there, and reload",
             )
-            yield Problem("node_differs", "host files", text)
+            yield Problem("node_differs", Subject(aspect="host files"), headline, details)

@@ -11,7 +11,6 @@ from operator import attrgetter
 
 from gslb.common.json_documents import json_fields
 from gslb.common.text import NAMES_MAX, quoted, some_names
-from gslb.control.problems.merge import site_of
 from gslb.control.status.cluster_facts import ClusterFacts, NodeFacts, RegionFacts
 from gslb.control.status.cluster_responses import (
     BusyService,
@@ -94,7 +93,9 @@ def _recent_events(facts: ClusterFacts) -> list[EventResponse] | None:
 def _automatic_failback(facts: ClusterFacts) -> Iterator[str]:
     """Say which regions will get their clients back without a command."""
     rules = {"region_down", "region_degraded"}
-    failed = {site_of(problem.component) for problem in facts.problems if problem.rule in rules}
+    failed = {
+        one.subject.region for one in facts.problems if one.rule in rules and one.subject.region
+    }
     for service in facts.services:
         if service.is_active_passive:
             failed -= {region.name for region in service.regions}
@@ -125,7 +126,7 @@ def _condition(facts: ClusterFacts, name: str, status: RegionStatus) -> str:
         return "held"
     if status.state is not State.UP:
         return status.state.value
-    problems = [problem for problem in facts.problems if site_of(problem.component) == name]
+    problems = [problem for problem in facts.problems if problem.subject.site == name]
     if any(problem.rule == "region_degraded" for problem in problems):
         return "spillover"
     return "degraded" if any(problem.level == "page" for problem in problems) else State.UP.value

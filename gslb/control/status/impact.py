@@ -8,14 +8,13 @@ the result states the worst problem, and then what is unknown.
 
 from __future__ import annotations
 
-import re
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterator, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
 
 from gslb.common.text import NAMES_MAX, some_names
-from gslb.control.health.problems.pools import FAILING_SHARE, NOT_NOW
+from gslb.control.health.problems.pools import FAILING_SHARE
 from gslb.control.problems.merge import ClusterProblem
 from gslb.control.status.cluster_facts import ClusterFacts
 from gslb.control.status.cluster_responses import ClientImpact, ClusterServiceErrors, ImpactLevel
@@ -23,6 +22,7 @@ from gslb.control.status.traffic_flows import TrafficFlow, spillovers
 from gslb.control.traffic.models import FailingService, TrafficReport
 from gslb.model import Service, State, WhenAllDown
 from gslb.model.identifiers import NodeId, region_of_node
+from gslb.model.problems import ProblemState
 from gslb.steering.restrictions import fenced_groups, follows_leader
 
 _HEALTH_TEXTS = {
@@ -36,10 +36,6 @@ _NO_REQUESTS = "There are no recent requests"
 _ALL_PASS = f"All health checks pass. {_NO_REQUESTS}"
 # The problems that the measured impact describes, with newer figures.
 _MEASURED_RULES = frozenset({"region_degraded", "error_rate", "latency", "pool_overloaded"})
-# The statement with which the text of a problem begins. Quotations are kept whole.
-_STATEMENT = re.compile(r'(?:"[^"]*"|[^":;]|[:;](?! [^"]))*')
-# Any other first word of a problem may be a name, which must keep its case.
-_ORDINARY_WORD = re.compile(r"(a|all|in|no|node|only|pool|region|server|service|the|two|zone) ")
 
 
 def client_impact(facts: ClusterFacts) -> ClientImpact:
@@ -136,10 +132,11 @@ def _describe_worst_problem(facts: ClusterFacts, problems: Sequence[ClusterProbl
     worst = [problem for problem in current if problem.level == current[0].level]
     if down := _regions_down(worst):
         return _describe_failover(facts, down)
-    if all(problem.level == "ticket" and problem.text.startswith(NOT_NOW) for problem in worst):
+    if all(
+        problem.level == "ticket" and problem.state is ProblemState.RECOVERED for problem in worst
+    ):
         return f"{worst[0].component} has recovered within the last minute"
-    text: str = _STATEMENT.findall(worst[0].text)[0]
-    return text[0].upper() + text[1:] if _ORDINARY_WORD.match(text) else text
+    return worst[0].headline
 
 
 # Counted responses
@@ -430,9 +427,9 @@ def _gaps(facts: ClusterFacts) -> Iterator[tuple[str, str]]:
 
     # Clients may have cached such an address, and its node counts only the responses that it sends.
     with_failed_address = {
-        problem.component.partition(" ")[0]
+        problem.subject.target
         for problem in facts.problems
-        if problem.rule in {"address_down", "health_uncertain"} and " " in problem.component
+        if problem.subject.address and problem.subject.target
     }
     for name in sorted(with_failed_address.intersection(counted)):
         yield name, "Health checks fail for an address of {}; unanswered requests aren't counted"

@@ -37,7 +37,7 @@ from gslb.control.cluster.members import Members, ranked
 from gslb.control.hooks import HookFailed, call
 from gslb.errors import ChangeRefused, GslbError
 from gslb.model import MAINTENANCE, Balancer, Plan, ServerKey
-from gslb.model.problems import Problem
+from gslb.model.problems import Problem, Subject
 from gslb.model.units import iso_time
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
@@ -240,8 +240,9 @@ class Autoscaler(Component):
             if self._partition:
                 problems.append(self._partition)
             if problems:
-                text = f"pool {name} in {region} can't be scaled: {'; '.join(problems)}"
-                yield Problem("scaling_suspended", f"{region}/{name}", text)
+                headline = f"Pool {name} in {region} can't be scaled"
+                subject = Subject(region=region, pool=name)
+                yield Problem("scaling_suspended", subject, headline, tuple(problems))
 
     def gauge(self, put: Callable[..., None]) -> None:
         for pool, reconciler in self._reconcilers.items():

@@ -24,7 +24,7 @@ from gslb.control.cluster.members import Members
 from gslb.control.plans.component import Plans
 from gslb.errors import StoreUnavailable
 from gslb.model import Plan, RateLimit
-from gslb.model.problems import Problem
+from gslb.model.problems import Problem, Subject
 from gslb.model.regions import OwnHost
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
@@ -169,12 +169,14 @@ class SharedLimits(Component):
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         if self._redis is not None and self._redis.round_trip.exceeds(DISTANT_S):
             region = self._context.region
-            text = (
-                f"bursts can exceed the shared rate limits of {region}: their Redis is "
-                f"{self._redis.round_trip} away, more than {DISTANT_S * 1000:.0f} ms. "
-                "Put a Redis in this region into `balancer.limits_redis`"
+            headline = f"Bursts can exceed the shared rate limits of {region}"
+            details = (
+                f"their Redis is {self._redis.round_trip} away, more than {DISTANT_S * 1000:.0f} ms",
+                "put a Redis in this region into `balancer.limits_redis`",
             )
-            yield Problem("store_distant", f"{region} limits", text)
+            yield Problem(
+                "store_distant", Subject(region=region, aspect="limits"), headline, details
+            )
 
     def gauge(self, put: Callable[..., None]) -> None:
         for name, limit in self._limits.items():

@@ -23,7 +23,7 @@ from gslb.common.tasks import run_once
 from gslb.control.plans.component import Plans
 from gslb.errors import StoreUnavailable
 from gslb.model import Plan
-from gslb.model.problems import Problem
+from gslb.model.problems import Problem, Subject
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.runtime.messages import FoundSessions, Sessions, WantSessions
@@ -317,14 +317,16 @@ class SessionSync(Component):
         round_trip = self._store.nearest.round_trip
         if round_trip.exceeds(WAIT_MAX_S):
             region = self._context.region
-            text = (
-                f"sessions by key are lost when they move to {region} or between its nodes: "
-                f"the nearest Redis is {round_trip} away, and a lookup waits "
-                f"{WAIT_MAX_S * 1000:.0f} ms. Put a Redis in this region into `state.redis`"
+            headline = f"Sessions by key are lost when they move to {region} or between its nodes"
+            evidence = (
+                f"the nearest Redis is {round_trip} away, "
+                f"and a lookup waits {WAIT_MAX_S * 1000:.0f} ms"
             )
+            remedy = "put a Redis in this region into `state.redis`"
             if self._plans.config.state.sessions_redis:
-                text += ", and remove `state.sessions_redis`"
-            yield Problem("store_distant", f"{region} sessions", text)
+                remedy += ", and remove `state.sessions_redis`"
+            subject = Subject(region=region, aspect="sessions")
+            yield Problem("store_distant", subject, headline, (evidence, remedy))
 
     async def stop(self) -> None:
         self._save()

@@ -51,7 +51,7 @@ from gslb.control.plans.component import Plans
 from gslb.errors import TlsError
 from gslb.http.tls.material import CertifiedKey
 from gslb.model import KeyPair, Plan, RegionStatus, State, service_key
-from gslb.model.problems import Problem
+from gslb.model.problems import Problem, Subject
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 
@@ -478,12 +478,18 @@ class AutomaticCertificates(Component):
         in_use = {name: held.info for name in self._held_names if (held := self._in_use(name))}
         yield from unrenewed_certificates(in_use, self._context.unix_s())
         if self._is_waiting and (missing := self._missing()):
-            text = f"{node} takes no clients until it has a certificate for {some_names(missing)}"
-            yield Problem("certificate_renewal", f"{node} certificates", text)
+            headline = (
+                f"{node} takes no clients until it has a certificate for {some_names(missing)}"
+            )
+            yield Problem(
+                "certificate_renewal", Subject(node=node, aspect="certificates"), headline
+            )
         for name, reason in self._distrusted.items():
             if name in self._served_names:  # that of a removed name is only kept for a rollback
-                text = f"the new certificate for {name} isn't used at {{nodes}}: {reason}"
-                yield Problem("certificate_renewal", f"{name} chain", text)
+                headline = f"The new certificate for {name} isn't used at {{nodes}}"
+                yield Problem(
+                    "certificate_renewal", Subject(aspect=f"{name} chain"), headline, (reason,)
+                )
 
     def describe(self) -> AutomaticCertificatesStatus:
         return AutomaticCertificatesStatus([self._describe(name) for name in self._held_names])

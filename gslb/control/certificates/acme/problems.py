@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from gslb.common.text import some_names
 from gslb.control.certificates.acme.schedule import DAY_S
 from gslb.http.tls.material import CertificateInfo
-from gslb.model.problems import Problem
+from gslb.model.problems import Problem, Subject
 from gslb.model.units import rough_duration
 
 # Renewals begin when a quarter is left, at the latest.
@@ -25,15 +25,19 @@ def failed_orders(errors: Mapping[str, str]) -> Iterator[Problem]:
     for name, error in errors.items():
         by_error.setdefault(error, []).append(name)
     for error, names in by_error.items():
-        text = f"can't obtain a certificate for {some_names(names)}: {error}"
-        yield Problem("certificate_renewal", f"{min(names)} order", text)
+        headline = f"Can't obtain a certificate for {some_names(names)}"
+        yield Problem(
+            "certificate_renewal", Subject(aspect=f"{min(names)} order"), headline, (error,)
+        )
 
 
 def failed_revocations(names: Sequence[str], error: str) -> Iterator[Problem]:
     """Report the leaked certificates that the CA hasn't revoked."""
     if names and error:
-        text = f"can't revoke the leaked certificate for {some_names(names)}: {error}"
-        yield Problem("certificate_renewal", f"{min(names)} revocation", text)
+        headline = f"Can't revoke the leaked certificate for {some_names(names)}"
+        yield Problem(
+            "certificate_renewal", Subject(aspect=f"{min(names)} revocation"), headline, (error,)
+        )
 
 
 def unrenewed_certificates(in_use: Mapping[str, CertificateInfo], now: float) -> Iterator[Problem]:
@@ -44,6 +48,8 @@ def unrenewed_certificates(in_use: Mapping[str, CertificateInfo], now: float) ->
         if left_s >= TICKET_SHARE * lifetime_s:
             continue
         expiry = f"expires in {rough_duration(left_s)}" if left_s > 0 else "has expired"
-        text = f"the certificate for {name} wasn't renewed at {{nodes}}, and {expiry}"
+        headline = f"The certificate for {name} wasn't renewed at {{nodes}}, and {expiry}"
         pages = left_s < min(PAGE_SHARE * lifetime_s, PAGE_MAX_S)
-        yield Problem("certificate_renewal", name, text, "page" if pages else "")
+        yield Problem(
+            "certificate_renewal", Subject(aspect=name), headline, level="page" if pages else None
+        )

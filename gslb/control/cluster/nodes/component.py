@@ -115,8 +115,8 @@ class NodeMonitor(Component):
 
     def describe(self) -> NodeMonitorStatus:
         texts = (
-            *(difference.text for difference in self.differences),
-            *self._host.shortages.values(),
+            *(problem.text for problem in node_differences(self.differences)),
+            *(problem.text for problem in self._host.shortages),
         )
         return NodeMonitorStatus([text[:TEXT_MAX] for text in texts])
 

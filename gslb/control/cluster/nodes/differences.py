@@ -58,12 +58,14 @@ class Difference:
     Attributes:
         entry: The key of the entry.
         nodes: The nodes that differ from the majority; empty if there is no majority.
-        text: The description, with a remedy.
+        headline: What differs, and where.
+        remedy: What to do about it.
     """
 
     entry: str
     nodes: tuple[str, ...]
-    text: str
+    headline: str
+    remedy: str
 
 
 def comparable_entries(summary: Mapping[str, str], regions: Collection[str]) -> dict[str, str]:
@@ -119,11 +121,11 @@ class NodeComparison:
             if not lasting:
                 continue
             if has_majority:
-                text = _describe_minority(entry, lasting, values, majority)
+                headline = _describe_minority(entry, lasting, values, majority)
             else:
-                text = _describe_split(entry, live_values)
-            text += f"; {_REMEDIES.get(entry, _DEFAULT_REMEDY)}"
-            differences.append(Difference(entry, lasting if has_majority else (), text))
+                headline = _describe_split(entry, live_values)
+            remedy = _REMEDIES.get(entry, _DEFAULT_REMEDY)
+            differences.append(Difference(entry, lasting if has_majority else (), headline, remedy))
         self._since = since
         return differences
 
@@ -164,7 +166,7 @@ def _describe_minority(
     if entry in _PLAIN:
         detail = f" ({some_names({values[node] for node in nodes})}, not {majority})"
     return (
-        f"the {_title(entry)} of {some_names(nodes)} differs from that of {count} other nodes"
+        f"The {_title(entry)} of {some_names(nodes)} differs from that of {count} other nodes"
         f"{detail}"
     )
 
@@ -177,4 +179,4 @@ def _describe_split(entry: str, values: Mapping[str, str]) -> str:
         f"{value}: {some_names(nodes)}" if entry in _PLAIN else some_names(nodes)
         for value, nodes in groups.items()
     ]
-    return f"the {_title(entry)} differs between {' | '.join(listed[:NAMED_MAX])}"
+    return f"The {_title(entry)} differs between {' | '.join(listed[:NAMED_MAX])}"

@@ -26,12 +26,12 @@ log = logging.getLogger("gslb.control")
 
 
 class HostMonitor(Component):
-    """Periodically measures this host. `shortages` describes what runs out, by component."""
+    """Periodically measures this host. `shortages` describes what runs out."""
 
     def __init__(self, context: NodeContext, plans: Plans) -> None:
         self._context = context
         self._plans = plans
-        self.shortages: dict[str, str] = {}
+        self.shortages: list[Problem] = []
 
     async def run(self) -> None:
         while True:
@@ -42,15 +42,14 @@ class HostMonitor(Component):
 
     def update(self, measured: Iterable[Supply]) -> None:
         """Log each new shortage. One that freezes the host may be over before its alert is due."""
-        known = self.shortages
+        known = {problem.subject for problem in self.shortages}
         self.shortages = describe(self._context.node, find_shortages(measured))
-        for component, text in self.shortages.items():
-            if component not in known:
-                log.warning("%s", text)
+        for problem in self.shortages:
+            if problem.subject not in known:
+                log.warning("%s", problem.text)
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
-        for component, text in self.shortages.items():
-            yield Problem("resource_shortage", component, text)
+        yield from self.shortages
 
 
 def measure(context: NodeContext, plan: Plan) -> list[Supply]:

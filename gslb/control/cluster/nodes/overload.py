@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Iterator
 from statistics import median_high
 
-from gslb.model.problems import Problem
+from gslb.model.problems import Problem, Subject
 
 # A health check needs about ten turns of the event loop, and its usual timeout is a second.
 LATE_S = 0.1
@@ -36,8 +36,6 @@ class OverloadDetector:
     def problems(self, now: float) -> Iterator[Problem]:
         """Report if the host is overloaded, or has only just recovered."""
         if now - self._overloaded_at < RECOVERY_S:
-            text = (
-                f"the host of {self._node} is overloaded: "
-                f"the node's timers are {self._usual_delay_s:.1f} s late"
-            )
-            yield Problem("host_overloaded", self._node, text)
+            headline = f"The host of {self._node} is overloaded"
+            evidence = f"the node's timers are {self._usual_delay_s:.1f} s late"
+            yield Problem("host_overloaded", Subject(node=self._node), headline, (evidence,))

@@ -12,8 +12,9 @@ from gslb.common.text import quoted, some_names
 from gslb.control.cluster.members import Member
 from gslb.control.cluster.nodes.differences import Difference
 from gslb.control.cluster.nodes.models import SUMMARY
+from gslb.model.alerts import AlertLevel
 from gslb.model.identifiers import region_of_node
-from gslb.model.problems import Level, Problem
+from gslb.model.problems import Problem, Subject
 
 LOST_SHOWN_MAX = 10  # lost nodes of one region that have a problem of their own
 MISREAD_SHOWN_MAX = 5  # the same for the nodes with invalid reports
@@ -28,14 +29,14 @@ class Absence(NamedTuple):
         is_edge: Whether it is an edge.
         stopped: Whether its nodes have announced their stop. Otherwise, none has reported.
         author: Who stopped them; "" if unknown.
-        since: When they stopped, on the monotonic clock; 0 if unknown.
+        since: When they stopped, on the monotonic clock, if that is known.
     """
 
     name: str
     is_edge: bool
     stopped: bool
     author: str = ""
-    since: float = 0.0
+    since: float | None = None
 
 
 def absent_nodes(absent: Iterable[Absence], edges: Collection[str]) -> Iterator[Problem]:
@@ -43,29 +44,25 @@ def absent_nodes(absent: Iterable[Absence], edges: Collection[str]) -> Iterator[
 
     A node that has never reported may still be serving: it may use no Redis, or another one.
     """
-    if len(edges) > 1:
-        remaining = ""
-    elif edges:
-        remaining = f"; only {min(edges)} is left"
-    else:
-        remaining = "; no edge is left"
+    remaining: tuple[str, ...] = ()
+    if len(edges) < 2:
+        remaining = (f"only {min(edges)} is left" if edges else "no edge is left",)
     for absence in absent:
         name = absence.name
+        subject = Subject(node=name) if absence.is_edge else Subject(region=name)
         if not absence.stopped:
-            text = (
-                f"no reports from {name} have reached {{nodes}}: "
-                "it isn't running, or doesn't use the same Redis"
-            )
-            yield Problem("node_missing", name, text)
+            headline = f"No reports from {name} have reached {{nodes}}"
+            cause = "it isn't running, or doesn't use the same Redis"
+            yield Problem("node_missing", subject, headline, (cause,))
             continue
         by = f" by {quoted(absence.author)}" if absence.author else ""
         if absence.is_edge:
-            text = f"{name} was stopped{by}{remaining}"
-            level: Level = "" if edges else "page"
-            yield Problem("node_missing", name, text, level, absence.since)
+            headline = f"{name} was stopped{by}"
+            level: AlertLevel | None = None if edges else "page"
+            yield Problem("node_missing", subject, headline, remaining, level, absence.since)
         else:
-            text = f"the nodes of {name} were stopped{by}"
-            yield Problem("node_missing", name, text, since=absence.since)
+            headline = f"The nodes of {name} were stopped{by}"
+            yield Problem("node_missing", subject, headline, since=absence.since)
 
 
 def lost_nodes(
@@ -96,43 +93,46 @@ def lost_nodes(
         if region and shown[region] > LOST_SHOWN_MAX:
             continue
         clock = datetime.fromtimestamp(unix_s - (now - seen_at), UTC).strftime("%H:%M:%S")
+        subject = Subject(node=node)
         if not has_store:
-            text = (
-                f"node {node} became unreachable at {clock} UTC; "
-                "without Redis, {nodes} can't detect whether it is running again"
-            )
-            yield Problem("node_unreachable", node, text, since=seen_at)
+            headline = f"Node {node} became unreachable at {clock} UTC"
+            doubt = "without Redis, {nodes} can't detect whether it is running again"
+            yield Problem("node_unreachable", subject, headline, (doubt,), since=seen_at)
             continue
 
         peers = running_regions.count(region)
-        text = f"node {node} crashed or is unreachable; last seen at {clock} UTC"
+        headline = f"Node {node} crashed or is unreachable"
+        details = [f"last seen at {clock} UTC"]
         if region and lost_counts[region] > LOST_SHOWN_MAX:
-            text += f"; {lost_counts[region]} nodes of {region} are unreachable"
-        level: Level = ""
+            details.append(f"{lost_counts[region]} nodes of {region} are unreachable")
+        level: AlertLevel | None = None
         if peers < 2:
             kind = f"node of {region}" if region else "edge"
-            text += f"; {peers or 'no'} other {kind} is running"
+            details.append(f"{peers or 'no'} other {kind} is running")
             if not region or region_count == 1:
                 level = "page"
-        yield Problem("node_unreachable", node, text, level, since=seen_at)
+        yield Problem("node_unreachable", subject, headline, tuple(details), level, since=seen_at)
 
 
 def node_differences(differences: Iterable[Difference]) -> Iterator[Problem]:
     """Report what differs between nodes. Different cookie secrets page."""
     for difference in differences:
-        level: Level = "page" if difference.entry == "cookie" else ""
-        yield Problem("node_differs", difference.entry, difference.text, level)
+        level: AlertLevel | None = "page" if difference.entry == "cookie" else None
+        subject = Subject(aspect=difference.entry)
+        yield Problem("node_differs", subject, difference.headline, (difference.remedy,), level)
 
 
-def misread_text(node: str, member: Member) -> str:
+def misread_node(node: str, member: Member) -> Problem:
     """Say which values of a member are invalid for `node`, with the versions of both."""
     version = member.get(SUMMARY).get("version", "of an unknown version")
     remedy = "install the same version on both"
     if version == __version__:
         remedy = "they are different builds, or a report exceeds its limit"
-    return (
-        f"{node} (gslb {__version__}) can't read all that {member.node} (gslb {version}) reports: "
-        f"{some_names(member.invalid)}; {remedy}"
+    return Problem(
+        "node_differs",
+        Subject(node=member.node, aspect="reports"),
+        f"{node} (gslb {__version__}) can't read all that {member.node} (gslb {version}) reports",
+        (some_names(member.invalid), remedy),
     )
 
 
@@ -140,15 +140,16 @@ def misread_nodes(node: str, members: Iterable[Member]) -> Iterator[Problem]:
     """Report the members whose current reports `node` ignores, as a whole or in part."""
     misread = {member.node: member for member in members if member.invalid}
     for other in sorted(misread)[:MISREAD_SHOWN_MAX]:
-        yield Problem("node_differs", f"{other} reports", misread_text(node, misread[other]))
+        yield misread_node(node, misread[other])
 
 
 def old_geo_database(built_s: float, now_s: float) -> Iterator[Problem]:
     """Report a GeoIP database that is more than a year old. Both times are Unix time."""
     if now_s - built_s > GEO_AGE_MAX_S:
         day = datetime.fromtimestamp(built_s, UTC).strftime("%Y-%m-%d")
-        text = (
-            f"the GeoIP database of {day} at {{nodes}} is more than a year old, so some clients go "
-            "to a distant region: upgrade gslb, or set `geo.database` to a newer file"
+        headline = f"The GeoIP database of {day} at {{nodes}} is more than a year old"
+        details = (
+            "some clients go to a distant region",
+            "upgrade gslb, or set `geo.database` to a newer file",
         )
-        yield Problem("geo_database_old", "GeoIP", text)
+        yield Problem("geo_database_old", Subject(aspect="GeoIP"), headline, details)

@@ -7,7 +7,7 @@ from itertools import islice
 
 from gslb.control.cluster.counters import CounterChanges
 from gslb.control.cluster.nodes.models import FailedTask
-from gslb.model.problems import Problem
+from gslb.model.problems import Aspect, Problem, Subject
 
 FAILURE_WINDOW_S = 600.0  # a replaced process, a failed task or a loop is reported for this time
 OVERLOAD_WINDOW_S = 60.0  # a request over the front door's limit is reported for this time
@@ -30,25 +30,27 @@ class WorkerProblems:
         """Report one problem for all workers that are behind control, given a text for each."""
         if not descriptions:
             return
-        text = f"a worker of {self._node} is behind: {descriptions[0]}"
+        headline = f"A worker of {self._node} is behind"
+        details = [descriptions[0]]
         if len(descriptions) > 1:
-            text += f"; {len(descriptions) - 1} more workers are behind"
-        yield Problem("process_failed", f"{self._node} workers", text, "page")
+            details.append(f"{len(descriptions) - 1} more workers are behind")
+        subject = Subject(node=self._node, aspect=Aspect.WORKERS)
+        yield Problem("process_failed", subject, headline, tuple(details), "page")
 
     def replaced(self, count: int, now: float) -> Iterator[Problem]:
         """Report if the `count` of replaced processes has risen recently."""
         if self._counters.changed_within("processes", count, FAILURE_WINDOW_S, now):
-            text = f"a process of {self._node} crashed or hung and was replaced"
-            yield Problem("process_failed", self._node, text)
+            headline = f"A process of {self._node} crashed or hung and was replaced"
+            yield Problem("process_failed", Subject(node=self._node), headline)
 
     def redirect_loops(self, count: int, now: float) -> Iterator[Problem]:
         """Report if the `count` of loops has risen recently. One client suffices, so it never pages."""
         if self._counters.changed_within("loops", count, FAILURE_WINDOW_S, now):
-            text = (
-                f"a server behind {self._node} and the front door redirect clients to each other: "
-                "set the service's frontdoor.mode to proxy"
+            headline = (
+                f"A server behind {self._node} and the front door redirect clients to each other"
             )
-            yield Problem("redirect_loop", self._node, text, "ticket")
+            remedy = "set the service's frontdoor.mode to proxy"
+            yield Problem("redirect_loop", Subject(node=self._node), headline, (remedy,), "ticket")
 
     def frontdoor_full(
         self, over_limit: Mapping[str, int], max_rate: float, now: float
@@ -67,18 +69,17 @@ class WorkerProblems:
         if not effects:
             return
         node = self._node
-        text = (
-            f"{node} gets more requests than its workers can forward ({', and '.join(effects)}): "
-            "add workers or edges"
-        )
+        headline = f"{node} gets more requests than its workers can forward"
+        remedy = "add workers or edges"
         if max_rate:
-            text += f", or raise edge.frontdoor.max_rate ({max_rate}) if they have spare CPU time"
-        yield Problem("edge_overloaded", f"{node} requests", text)
+            remedy += f", or raise edge.frontdoor.max_rate ({max_rate}) if they have spare CPU time"
+        details = (", and ".join(effects), remedy)
+        yield Problem("edge_overloaded", Subject(node=node, aspect="requests"), headline, details)
 
 
 def failed_task_problems(tasks: Iterable[FailedTask]) -> Iterator[Problem]:
     """Report the first TASKS_MAX tasks."""
     for task in islice(tasks, TASKS_MAX):
         process = f"{task.process} of {{nodes}}"
-        text = f"{task.task} failed {task.failures} times in {process}: {task.error}"
-        yield Problem("process_failed", task.task, text)
+        headline = f"Task {task.task} failed {task.failures} times in {process}"
+        yield Problem("process_failed", Subject(aspect=task.task), headline, (task.error,))

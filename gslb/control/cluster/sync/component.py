@@ -19,7 +19,7 @@ from gslb.control.cluster.sync.problems import StoreProblems, duplicate_name
 from gslb.control.cluster.sync.store_sync import DUPLICATE_S, LocalNode, StoreSync
 from gslb.control.plans.component import Plans
 from gslb.model import Plan
-from gslb.model.problems import Problem
+from gslb.model.problems import Problem, Subject
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.runtime.shared_memory import CLOCK_WRONG_MS
@@ -41,7 +41,7 @@ class ReportSync(Component):
         self._components = components
         self._plans = plans
         self._risk = ""  # the risk that was logged last
-        self.own_key_problem = ""  # why other nodes ignore this one
+        self.own_key_problem: Problem | None = None  # why other nodes ignore this one
         self._problems = StoreProblems(context.node)
         self.farewell = True  # whether `stop` sends a last heartbeat
         self._dropped = Counter[str]()  # invalid entries, by the name of their value
@@ -128,14 +128,17 @@ class ReportSync(Component):
 
     def _check_own_key(self, senders: Senders) -> None:
         previous = self.own_key_problem
-        self.own_key_problem = ""
+        self.own_key_problem = None
         if senders.keys and self.signer.public_key not in senders.keys.get(self._context.name, ()):
-            self.own_key_problem = (
-                f"the other nodes ignore {self._context.node}: node_keys doesn't list its key"
+            self.own_key_problem = Problem(
+                "invalid_signature",
+                Subject(node=self._context.node),
+                f"The other nodes ignore {self._context.node}",
+                ("node_keys doesn't list its key",),
             )
             if not previous:
                 remedy = "list its public key, see gslb generate keys --help"
-                log.error(self.own_key_problem, extra={"remedy": remedy})
+                log.error(self.own_key_problem.text, extra={"remedy": remedy})
 
     def _senders(self) -> Senders:
         """Return the nodes that the configuration lists."""
@@ -168,7 +171,7 @@ class ReportSync(Component):
         if now - self.sync.duplicate_at < DUPLICATE_S:
             yield duplicate_name(node)
         if self._context.clock_problem:
-            yield Problem("clock_skew", node, self._context.clock_problem)
+            yield self._context.clock_problem
 
     def describe(self) -> StoreStatus:
         return StoreStatus(self.sync.outbox.incarnation, self.sync.endpoints())
@@ -187,14 +190,13 @@ class ReportSync(Component):
                 put("gslb_store_ignored_total", count, reason=reason, **labels)
 
 
-def _clock_problem(node: str, ahead_s: float, wrong_s: float) -> str:
+def _clock_problem(node: str, ahead_s: float, wrong_s: float) -> Problem | None:
     """Describe what is wrong with this host's clock. See ReplayGuard.clock_ahead_s."""
     if wrong_s:
         direction = "ahead of" if wrong_s > 0 else "behind"
-        return f"the clock of {node} is {abs(wrong_s):.0f} s {direction} most others"
+        headline = f"The clock of {node} is {abs(wrong_s):.0f} s {direction} most others"
+        return Problem("clock_skew", Subject(node=node), headline)
     if ahead_s:  # the median is halfway between this clock and the others
-        return (
-            f"the clocks of {node} and of another node differ by {abs(ahead_s) * 2:.0f} s: "
-            "one of them is wrong"
-        )
-    return ""
+        headline = f"The clocks of {node} and of another node differ by {abs(ahead_s) * 2:.0f} s"
+        return Problem("clock_skew", Subject(node=node), headline, ("one of them is wrong",))
+    return None

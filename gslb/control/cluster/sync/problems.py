@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from gslb.control.cluster.counters import CounterChanges
 from gslb.control.cluster.sync.models import StoreEndpointStatus
-from gslb.model.problems import Problem
+from gslb.model.problems import Problem, Subject
 
 NODES_MAX = 5  # nodes that have a problem of their own
 WRONG_SIGNATURE_WINDOW_S = 60.0  # a value with a wrong signature is reported for this time
@@ -15,20 +15,20 @@ WRONG_KEY_MIN_S = 3.0
 REMEDY = "give all nodes the intended `secrets.cluster`, and reload them (`gslb hosts install`)"
 
 
-def store_trouble(endpoint: StoreEndpointStatus) -> str:
-    """Return why a Redis server is unusable or full, else ""."""
+def store_trouble(endpoint: StoreEndpointStatus) -> Problem | None:
+    """Return a problem if a Redis server is unusable or full."""
     name = endpoint.endpoint
+    subject = Subject(aspect=name)
     reason = endpoint.reason
     if not endpoint.up and endpoint.failures:
         if reason.startswith((f"{name} is ", f"{name} refuses ")):  # see redis_client.py
-            return f"the shared store {reason}"
-        return f"the shared store can't be reached from {{nodes}}: {reason}"
+            return Problem("store_unreachable", subject, f"The shared store {reason}")
+        headline = "The shared store can't be reached from {nodes}"
+        return Problem("store_unreachable", subject, headline, (reason,))
     if endpoint.full:
-        return (
-            f"the shared store {name} is full, and sessions are removed to make room: "
-            "raise its `maxmemory`"
-        )
-    return ""
+        headline = f"The shared store {name} is full, and sessions are removed to make room"
+        return Problem("store_unreachable", subject, headline, ("raise its `maxmemory`",))
+    return None
 
 
 def wrong_keys(
@@ -45,9 +45,9 @@ def wrong_keys(
     agreeing = len({node, *accepted} - {*ignored})
     advice = f"{REMEDY}; if it is the same, `node_keys` lacks its key, or another program is writing to {endpoint}"
 
-    def key_differs(subject: str, others: int) -> Problem:
-        text = f"the cluster key of {subject} differs from that of {others} other nodes: {advice}"
-        return Problem("invalid_signature", subject, text)
+    def key_differs(name: str, others: int) -> Problem:
+        headline = f"The cluster key of {name} differs from that of {others} other nodes"
+        return Problem("invalid_signature", Subject(node=name), headline, (advice,))
 
     if len(ignored) > agreeing:
         yield key_differs(node, len(ignored))
@@ -57,7 +57,7 @@ def wrong_keys(
     if not ignored:
         yield Problem(
             "invalid_signature",
-            endpoint,
+            Subject(aspect=endpoint),
             f"{endpoint} has values that are signed with a key unknown to {node}",
         )
 
@@ -74,7 +74,7 @@ class StoreProblems:
         self,
         endpoints: Iterable[StoreEndpointStatus],
         accepted: Collection[str],
-        own_key_problem: str,
+        own_key_problem: Problem | None,
         now: float,
     ) -> Iterator[Problem]:
         """Report endpoints that can't be used, and recent values with a wrong signature.
@@ -82,13 +82,13 @@ class StoreProblems:
         Args:
             endpoints: The health of each endpoint.
             accepted: The nodes whose reports this node has accepted recently.
-            own_key_problem: Why the other nodes ignore this one; "" if they don't.
+            own_key_problem: Why the other nodes ignore this one, if they do.
             now: The time on the monotonic clock.
         """
         for endpoint in endpoints:
             name = endpoint.endpoint
             if trouble := store_trouble(endpoint):
-                yield Problem("store_unreachable", name, trouble)
+                yield trouble
             count = endpoint.ignored.get("signature", 0)
             # This node's own reports, or those of a node that was repaired, explain the count.
             if self._was_repaired(endpoint, now) or own_key_problem:
@@ -96,7 +96,7 @@ class StoreProblems:
             elif self._counters.changed_within(name, count, WRONG_SIGNATURE_WINDOW_S, now):
                 yield from wrong_keys(self._node, endpoint.unsigned, accepted, name)
         if own_key_problem:
-            yield Problem("invalid_signature", self._node, own_key_problem)
+            yield own_key_problem
 
     def _was_repaired(self, endpoint: StoreEndpointStatus, now: float) -> bool:
         """Return whether the last node with a wrong key has just got the right one."""
@@ -108,8 +108,6 @@ class StoreProblems:
 
 def duplicate_name(node: str) -> Problem:
     """Return the problem of a node whose name another node uses, too."""
-    text = (
-        f"two nodes are named {node}, and overwrite each other's reports: "
-        "give one of them a different --node-id"
-    )
-    return Problem("node_differs", node, text)
+    headline = f"Two nodes are named {node}, and overwrite each other's reports"
+    remedy = "give one of them a different --node-id"
+    return Problem("node_differs", Subject(node=node), headline, (remedy,))

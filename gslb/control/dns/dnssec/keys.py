@@ -28,7 +28,7 @@ from gslb.control.plans.component import Plans
 from gslb.errors import ConfigError, ConfigProblem
 from gslb.model import Plan
 from gslb.model.dnssec import ZoneKeys
-from gslb.model.problems import Problem
+from gslb.model.problems import Problem, Subject
 from gslb.model.public_keys import KeyRing
 from gslb.model.units import split_host_port
 from gslb.runtime.component import Component, NodeSnapshot
@@ -264,16 +264,17 @@ class DnssecKeys(Component):
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         for zone, error in self._file_errors.items():
-            text = f"{{nodes}} can't use the key files of {zone}: {error}"
             yield Problem(
-                "dnssec_failed", f"{zone} keys", text, "" if zone in self._keys else "page"
+                "dnssec_failed",
+                Subject(zone=zone, aspect="keys"),
+                f"{{nodes}} can't use the key files of {zone}",
+                (error,),
+                None if zone in self._keys else "page",
             )
         for zone in sorted(zone for zone, one in self._progress.items() if one.has_broken_chain):
-            text = (
-                f"the DS records of {zone} in the parent zone match no key at {{nodes}}: "
-                "validating resolvers answer SERVFAIL"
-            )
-            yield Problem("dnssec_ds", zone, text)
+            headline = f"The DS records of {zone} in the parent zone match no key at {{nodes}}"
+            effect = "validating resolvers answer SERVFAIL"
+            yield Problem("dnssec_ds", Subject(zone=zone), headline, (effect,))
 
     def describe(self) -> KeysStatus:
         zones = {zone: self._status(zone) for zone in self._keys.keys() & self._plans.config.zones}

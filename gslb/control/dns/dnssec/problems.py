@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from gslb.control.dns.dnssec.validity import DAY_S
-from gslb.model.problems import Problem
+from gslb.model.problems import Problem, Subject
 
 # With less time left, a signer that keeps failing is a page even if no record has changed.
 EXPIRY_PAGE_S = 14 * DAY_S
@@ -20,19 +20,22 @@ def signing_problem(
         left_s: The time until its first signature expires; None if it has none.
         has_unsigned_changes: Whether new records or addresses wait for the signer.
     """
+    subject = Subject(zone=zone)
     if left_s is None or left_s <= 0:
         state = f"{zone} has no signatures"
         if left_s is not None:
-            state = f"the signatures of {zone} have expired"
+            state = f"The signatures of {zone} have expired"
         reason = error or "the signer is still working"
-        text = f"{state} at {{nodes}}, so resolvers get SERVFAIL there: {reason}"
-        return Problem("dnssec_failed", zone, text, "page" if error else "")
+        headline = f"{state} at {{nodes}}, so resolvers get SERVFAIL there"
+        return Problem("dnssec_failed", subject, headline, (reason,), "page" if error else None)
     if not error:
         return None
 
     effect = f"its signatures stay valid for {left_s / DAY_S:.0f} days"
     if has_unsigned_changes:
         effect += ", and changes to it are not served"
-    text = f"{zone} can't be signed at {{nodes}}; {effect}: {error}"
+    headline = f"{zone} can't be signed at {{nodes}}"
     is_urgent = has_unsigned_changes or left_s < EXPIRY_PAGE_S
-    return Problem("dnssec_failed", zone, text, "page" if is_urgent else "")
+    return Problem(
+        "dnssec_failed", subject, headline, (effect, error), "page" if is_urgent else None
+    )

@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator
 from gslb.common.text import counted, some_names
 from gslb.edge.dns.floods.networks import Network, network_text
 from gslb.edge.dns.floods.report import SourceReport
-from gslb.model.problems import Problem
+from gslb.model.problems import Problem, Subject
 
 WINDOW_S = 10.0
 # Fewer truncated responses in the window are an ordinary burst, which TCP absorbs.
@@ -40,19 +40,25 @@ class FloodDetector:
                     f"in {WINDOW_S:.0f} s it dropped {of_unknown:,} from unknown sources and "
                     f"{of_known:,} from known resolvers ({counted(known, 'network')})"
                 )
-            text = f"{self._node} is flooded with DNS queries: {effect}"
+            headline = f"{self._node} is flooded with DNS queries"
+            details = [effect]
             if suspended:
-                text += f"; suspended for flooding: {some_names(map(network_text, suspended))}"
-            yield Problem("edge_overloaded", f"{self._node} queries", text)
+                details.append(
+                    f"suspended for flooding: {some_names(map(network_text, suspended))}"
+                )
+            subject = Subject(node=self._node, aspect="queries")
+            yield Problem("edge_overloaded", subject, headline, tuple(details))
 
         limited = sum(report.limited for report in reports)
         if limited >= LIMITED_MIN:
             networks = {network_text(report.last_limited) for report in reports if report.limited}
-            text = (
-                f"{self._node} limits large DNS responses: in {WINDOW_S:.0f} s it truncated "
-                f"{limited:,}, such as those to {some_names(networks)}"
+            headline = f"{self._node} limits large DNS responses"
+            effect = (
+                f"in {WINDOW_S:.0f} s it truncated {limited:,}, "
+                f"such as those to {some_names(networks)}"
             )
-            yield Problem("edge_overloaded", f"{self._node} responses", text)
+            subject = Subject(node=self._node, aspect="responses")
+            yield Problem("edge_overloaded", subject, headline, (effect,))
 
     def _expire(self, now: float) -> None:
         while self._reports and now - self._reports[0][0] > WINDOW_S:

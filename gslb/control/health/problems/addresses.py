@@ -9,7 +9,7 @@ from gslb.health.address_view import AddressHealth
 from gslb.health.targets import AddressState
 from gslb.model import State
 from gslb.model.identifiers import OverrideTarget
-from gslb.model.problems import Problem
+from gslb.model.problems import Problem, Subject
 from gslb.model.regions import family_of
 
 _FAILING = (AddressState.DOWN, AddressState.UNCONFIRMED)
@@ -27,16 +27,21 @@ def address_problems(health: AddressHealth, ignored: Collection[str] = ()) -> It
     for key, status in health.omitted():
         if status.state is not State.DOWN or key.owner in ignored:
             continue
+        subject = Subject.of_target(key.owner, address=key.address)
         owner = owner_text(key.owner)
         family = family_of(key.address)
         if usable[key.owner].lost == family and key.address not in health.sets[key.owner].internal:
-            text = f"{owner} is down for IPv{family}: {key.address}: {status.reason}"
+            owner = owner if subject.service else f"Region {subject.region}"
+            headline = f"{owner} is down for IPv{family}"
+            details = [f"{key.address}: {status.reason}"]
             if health.sets[key.owner].is_active_passive:
-                text += "; it stays in the answers of services with a leader or a manual failback"
-            yield Problem("address_down", " ".join(key), text, "page")
+                details.append(
+                    "it stays in the answers of services with a leader or a manual failback"
+                )
+            yield Problem("address_down", subject, headline, tuple(details), "page")
         else:
-            text = f"{key.address} of {owner} is down, and excluded from answers: {status.reason}"
-            yield Problem("address_down", " ".join(key), text)
+            headline = f"{key.address} of {owner} is down, and excluded from answers"
+            yield Problem("address_down", subject, headline, (status.reason,))
     yield from _unreached_addresses(health, ignored)
 
 
@@ -56,18 +61,20 @@ def _unreached_addresses(health: AddressHealth, ignored: Collection[str]) -> Ite
         outside = [vantage for vantage in votes if vantage not in health.on_its_host(key)]
         failing = [vantage for vantage in outside if votes[vantage].state in _FAILING]
         observers = [vantage for vantage in failing if (key.owner, vantage) in connected]
-        if observers and failing == outside:
-            text = (
+        if not observers:
+            continue
+        subject = Subject.of_target(key.owner, address=key.address)
+        if failing == outside:
+            headline = (
                 f"{some_names(failing)} can't reach {key.address} of {owner_text(key.owner)}, or "
-                f"any other IPv{family_of(key.address)} address; it stays in the answers, because "
-                f"the fault may be at either end: {health.failure(key)}"
+                f"any other IPv{family_of(key.address)} address"
             )
-            yield Problem("address_down", " ".join(key), text, "page")
+            effect = "it stays in the answers, because the fault may be at either end"
+            yield Problem("address_down", subject, headline, (effect, health.failure(key)), "page")
         # A region that has lost an address family has its own problem, and can't blame others.
         elif any((vantage, family_of(key.address)) not in lost for vantage in observers):
             reason = quoted(votes[observers[0]].reason)
-            text = (
-                f"{some_names(observers)} can't reach {key.address} of {owner_text(key.owner)}: "
-                f"{reason} (others can)"
+            headline = (
+                f"{some_names(observers)} can't reach {key.address} of {owner_text(key.owner)}"
             )
-            yield Problem("health_uncertain", " ".join(key), text)
+            yield Problem("health_uncertain", subject, headline, (f"{reason} (others can)",))

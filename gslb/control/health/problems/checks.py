@@ -6,8 +6,7 @@ from collections.abc import Iterator, Mapping
 
 from gslb.common.text import some_names
 from gslb.health.primaries import Primaries
-from gslb.model.identifiers import OverrideTarget
-from gslb.model.problems import Problem
+from gslb.model.problems import Problem, Subject
 
 REASONS_MAX = 3  # reasons that one text names
 
@@ -34,13 +33,14 @@ def servers_down(
     """
     details = _by_reason({server: reason for server, (reason, _) in down.items()})
     verb = "is" if len(down) == 1 else "are"
-    text = f"{len(down)} of {count} servers of {pool} in {region} {verb} down: {details}"
+    headline = f"{len(down)} of {count} servers of {pool} in {region} {verb} down"
     remaining = count - len(down)
     return Problem(
         "servers_down",
-        str(OverrideTarget(region, pool)),
-        text,
-        "" if remaining >= threshold * count else "page",
+        Subject(region=region, pool=pool),
+        headline,
+        details,
+        None if remaining >= threshold * count else "page",
         since=min(since for _, since in down.values()),
     )
 
@@ -49,16 +49,16 @@ def unclear_primary(
     region: str, pool: str, primaries: Primaries, results: Mapping[str, str]
 ) -> Iterator[Problem]:
     """Report a pool with a role unless it has one primary. `results` has each server's check."""
-    component = str(OverrideTarget(region, pool))
-    subject = f"pool {pool} in {region}"
-    details = _by_reason(results) or "it has no servers"
+    subject = Subject(region=region, pool=pool)
+    details = _by_reason(results) or ("it has no servers",)
     if primaries is Primaries.NONE:
-        yield Problem("no_leader", component, f"{subject} has no primary: {details}")
+        yield Problem("no_leader", subject, f"Pool {pool} in {region} has no primary", details)
     elif primaries is Primaries.SEVERAL:
-        yield Problem("several_leaders", component, f"{subject} has several primaries: {details}")
+        headline = f"Pool {pool} in {region} has several primaries"
+        yield Problem("several_leaders", subject, headline, details)
 
 
-def _by_reason(results: Mapping[str, str]) -> str:
+def _by_reason(results: Mapping[str, str]) -> tuple[str, ...]:
     """List the most frequent results of checks, each with its servers."""
     servers_by_reason: dict[str, list[str]] = {}
     for server, reason in results.items():
@@ -66,7 +66,7 @@ def _by_reason(results: Mapping[str, str]) -> str:
     reasons = sorted(
         servers_by_reason, key=lambda reason: (-len(servers_by_reason[reason]), reason)
     )
-    return "; ".join(
+    return tuple(
         f"{some_names(servers_by_reason[reason])}: {reason}" for reason in reasons[:REASONS_MAX]
     )
 
@@ -74,5 +74,5 @@ def _by_reason(results: Mapping[str, str]) -> str:
 def region_capacity_short(region: str, healthy: float, threshold: float) -> Iterator[Problem]:
     """Report if the `healthy` share of a region's servers, by weight, is below `threshold`."""
     if healthy < threshold:
-        text = f"{healthy:.0%} of the server capacity of {region} is available"
-        yield Problem("capacity_short", region, text)
+        headline = f"{healthy:.0%} of the server capacity of {region} is available"
+        yield Problem("capacity_short", Subject(region=region), headline)

@@ -10,8 +10,7 @@ from collections.abc import Iterator, Mapping
 
 from gslb.balancer.algorithms.resource import EXPIRY_S
 from gslb.balancer.server_stats import ServerStats
-from gslb.model.identifiers import OverrideTarget
-from gslb.model.problems import Problem
+from gslb.model.problems import Problem, Subject
 
 FIRST_REPORT_S = 10.0  # how long a new pool has for its first report
 SERVED_MIN = 10  # requests or TCP connections since the last report
@@ -60,7 +59,6 @@ class MissingReports:
             yield self._problem(f"only {sole} reports its load")
 
     def _problem(self, reason: str) -> Problem:
-        text = (
-            f"pool {self._pool} in {self._region} uses round robin instead of `resource`: {reason}"
-        )
-        return Problem("load_reports_missing", str(OverrideTarget(self._region, self._pool)), text)
+        subject = Subject(region=self._region, pool=self._pool)
+        headline = f"Pool {self._pool} in {self._region} uses round robin instead of `resource`"
+        return Problem("load_reports_missing", subject, headline, (reason,))

@@ -9,7 +9,7 @@ from gslb.common.text import quoted
 from gslb.control.health.problems.observers import observers_differ
 from gslb.model import State
 from gslb.model.identifiers import NodeId
-from gslb.model.problems import Problem
+from gslb.model.problems import Problem, Subject
 
 TRANSPORTS = ("UDP", "TCP")
 
@@ -48,24 +48,24 @@ def silent_name_servers(
         for server, view in observer_views.items():
             if view.node != observer:
                 by_server.setdefault(server, {})[observer] = view
-    silent: dict[str, dict[NameServerAddress, str]] = {}
+    silent: dict[Subject, dict[NameServerAddress, str]] = {}
     for server, by_observer in by_server.items():
         reasons = {observer: view.reason for observer, view in by_observer.items() if view.reason}
         if _is_silent(by_observer):
-            component = _component(server, by_observer)
-            silent.setdefault(component, {})[server] = min(reasons.values())
+            silent.setdefault(_subject(server, by_observer), {})[server] = min(reasons.values())
         elif reasons:
             states = {
                 observer: State.DOWN if observer in reasons else State.UP
                 for observer in by_observer
             }
-            yield observers_differ(f"{server.host} over {server.transport}", states, reasons)
+            subject = Subject(aspect=f"{server.host} over {server.transport}")
+            yield observers_differ(subject, states, reasons)
     udp_hosts = {server.host for server in by_server if server.transport == "UDP"}
     answering = udp_hosts - {
         server.host for errors in silent.values() for server in errors if server.transport == "UDP"
     }
-    for component, errors in silent.items():
-        yield _silent_problem(component, errors, len(answering))
+    for subject, errors in silent.items():
+        yield _silent_problem(subject, errors, len(answering))
 
 
 def _is_silent(views: Mapping[str, NameServerView]) -> bool:
@@ -83,20 +83,22 @@ def _is_majority(votes: Sequence[bool]) -> bool:
     return 2 * sum(votes) > len(votes)
 
 
-def _component(server: NameServerAddress, views: Mapping[str, NameServerView]) -> str:
+def _subject(server: NameServerAddress, views: Mapping[str, NameServerView]) -> Subject:
     """Return the node behind a name server, or its host name if the address is anycast."""
     node, *others = {view.node for view in views.values()}
-    return node if node and not others else server.host
+    return Subject(node=node) if node and not others else Subject(aspect=server.host)
 
 
 def _silent_problem(
-    component: str, errors: Mapping[NameServerAddress, str], answering: int
+    subject: Subject, errors: Mapping[NameServerAddress, str], answering: int
 ) -> Problem:
     """Return the problem for one name server; `answering` others still answer over UDP."""
     transports = {server.transport for server in errors}
     over = "" if len(transports) > 1 else f" over {min(transports)}"
     addresses = ", ".join(sorted({server.address for server in errors}))
     error = quoted(min(errors.values()))
-    text = f"{component} doesn't answer DNS at {addresses}{over}: {error}"
+    headline = f"{subject.name} doesn't answer DNS at {addresses}{over}"
     pages = "UDP" in transports and answering < 2
-    return Problem("name_server_unreachable", component, text, "page" if pages else "")
+    return Problem(
+        "name_server_unreachable", subject, headline, (error,), "page" if pages else None
+    )

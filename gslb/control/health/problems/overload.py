@@ -20,7 +20,7 @@ from gslb.common.telemetry import MICROSECONDS
 from gslb.common.text import counted
 from gslb.model import Server
 from gslb.model.balancing import max_connections_for
-from gslb.model.problems import Problem
+from gslb.model.problems import Problem, Subject
 
 EXCESS = 1.2  # a pool is behind if it gets this many times the requests that it answers
 STEPS_MIN = 2  # a burst, or the beginning of a hang, lasts for only one step
@@ -118,24 +118,25 @@ class PoolOverload:
     def problem(self, region: str, pool: str) -> Problem | None:
         if not self._steps_to_report:
             return None
-        text = f"pool {pool} is overloaded at {{nodes}}"
+        headline = f"Pool {pool} is overloaded at {{nodes}}"
         if not self._had_backlog and self._answers < USUAL_SHARE * max(1, self._usual_answers):
-            text += (
-                ": long requests use up `max_connections`; look for WebSockets, long polls, lost "
-                "servers, or a slow dependency such as a database"
+            evidence = "long requests use up `max_connections`"
+            remedy = (
+                "look for WebSockets, long polls, lost servers, "
+                "or a slow dependency such as a database"
             )
         # The load has jumped, or has slowly grown beyond what the servers can do.
         elif _exceeds(self._requests, self._usual_answers) or self._steps_at_capacity >= STEPS_MIN:
             gets = counted(round(self._requests / self._load.step_s), "request")
             answers = round(self._answers / self._load.step_s)
-            text += f": per node, it gets up to {gets} a second, and answers {answers}; {self._remedy()}"
+            evidence = f"per node, it gets up to {gets} a second, and answers {answers}"
+            remedy = self._remedy()
         else:
             # Its throughput has fallen, so a limit from it would be too low after the repair.
-            text += (
-                ", although it gets about as many requests as before; look for lost "
-                "servers, or a slow dependency such as a database"
-            )
-        return Problem("pool_overloaded", f"{region}/{pool}", text)
+            evidence = "it gets about as many requests as before"
+            remedy = "look for lost servers, or a slow dependency such as a database"
+        subject = Subject(region=region, pool=pool)
+        return Problem("pool_overloaded", subject, headline, (evidence, remedy))
 
     def _remedy(self) -> str:
         if not self._had_backlog:

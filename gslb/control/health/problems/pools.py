@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
 
 from gslb.balancer.failed_requests import NEARLY_ALL
 from gslb.balancer.passive_health import PassiveHealth
@@ -15,7 +16,7 @@ from gslb.control.traffic.summary import PERCENTILES
 from gslb.health.hang import OVERDUE_FACTOR
 from gslb.health.passive_checks import COUNTED_S, RequestCounts, has_few_sources
 from gslb.model import ServicePool, Spillover
-from gslb.model.problems import Problem
+from gslb.model.problems import Problem, ProblemState, Subject
 
 # A service is reported as failing from this share and this number of failed requests in a minute.
 FAILING_SHARE = 0.005
@@ -31,7 +32,6 @@ UNEVEN = 2.0
 # The numbers of a minute outlast the fault, so a problem pages only if those of this time show it,
 # too. It is shorter than the default `for`, or the alert would page after the repair.
 RECENT_S = 20.0
-NOT_NOW = "in the last minute, but not right now"
 LATENCY_RATE_MIN = 1.0  # requests a second; with fewer, a batch job decides the percentile
 
 HANG_HINT = f"most requests have no response after {OVERDUE_FACTOR} times timeouts.slow"
@@ -67,24 +67,27 @@ def failing_pools(
             continue
         if not is_significant(counts.failed, counts.requests / COUNTED_S, rule.requests):
             continue
-        text = f"{counts.error_rate:.1%} of the requests to pool {pool} fail at {{nodes}}"
+        subject = Subject(region=region, pool=pool)
+        headline = f"{counts.error_rate:.1%} of the requests to pool {pool} fail at {{nodes}}"
         if source := common_source(pool):
-            text += f", nearly all of them {source}"
+            headline += f", nearly all of them {source}"
+        details: tuple[str, ...] = ()
         if fault := common_fault(pool):
-            text += f"; {fault}"
+            details = (fault,)
         elif any(key.pool == pool for key in passive_health.hanging()):
-            text += f"; {HANG_HINT}"
+            details = (HANG_HINT,)
         elif counts.slow >= NEARLY_ALL * counts.failed:
             hint = SPILLOVER_HINTS[passive_health.spillover_of(pool)]
-            text += f"; requests wait longer than timeouts.slow; {hint}"
+            details = ("requests wait longer than timeouts.slow", hint)
         recent = recent or passive_health.delivered_by_pool(now - RECENT_S)
         share = recent[pool].error_rate
         votes = passive_health.votes_of_pool(pool, now - RECENT_S, now)
         if share > rule.above and has_few_sources(votes, share, rule.above):
-            text += "; these are the errors of a few client networks, or abandoned long polls"
-            yield Problem("error_rate", f"{region}/{pool}", text, "ticket")
+            details += ("these are the errors of a few client networks, or abandoned long polls",)
+            yield Problem("error_rate", subject, headline, details, "ticket")
         else:
-            yield _problem("error_rate", f"{region}/{pool}", text, is_current=share > rule.above)
+            problem = Problem("error_rate", subject, headline, details)
+            yield problem if share > rule.above else _recovered(problem)
 
 
 def slow_pools(
@@ -104,21 +107,22 @@ def slow_pools(
         if _exceeds_latency(traffic, summary.window_s, rules):
             percentile = rules.latency.percentile
             latency_s = getattr(traffic, percentile)
-            text = f"pool {pool} is slow at {{nodes}}: {percentile} is {latency_s:.2f} s"
+            subject = Subject(region=region, pool=pool)
+            headline = f"Pool {pool} is slow at {{nodes}}"
+            evidence = f"{percentile} is {latency_s:.2f} s"
             if passive_health.long_poll_share(pool, now) > 1.0 - dict(PERCENTILES)[percentile]:
-                text += ", because one URL is always slow, as with long polling"
-                yield Problem("latency", f"{region}/{pool}", text, "ticket")
+                evidence += ", because one URL is always slow, as with long polling"
+                yield Problem("latency", subject, headline, (evidence,), "ticket")
                 continue
-            text += f"; {SPILLOVER_HINTS[passive_health.spillover_of(pool)]}"
+            hint = SPILLOVER_HINTS[passive_health.spillover_of(pool)]
             recent = recent or summarize(RECENT_S)
             is_current = (getattr(recent.pools[pool], percentile) or 0.0) > rules.latency.above
-            yield _problem("latency", f"{region}/{pool}", text, is_current=is_current)
+            problem = Problem("latency", subject, headline, (evidence, hint))
+            yield problem if is_current else _recovered(problem)
 
 
-def _problem(rule: str, component: str, text: str, *, is_current: bool) -> Problem:
-    if is_current:
-        return Problem(rule, component, text)
-    return Problem(rule, component, f"{NOT_NOW}, {text}", "ticket")
+def _recovered(problem: Problem) -> Problem:
+    return replace(problem, level="ticket", state=ProblemState.RECOVERED)
 
 
 def _exceeds_latency(traffic: RequestStatistics, window_s: float, rules: RulesSection) -> bool:

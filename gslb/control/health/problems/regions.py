@@ -7,7 +7,8 @@ from collections.abc import Collection, Iterator, Mapping
 from gslb.common.text import some_names
 from gslb.health.region_view import RegionHealth
 from gslb.model import Region, State, Status
-from gslb.model.problems import Level, Problem
+from gslb.model.alerts import AlertLevel
+from gslb.model.problems import Problem, Subject
 
 # After maintenance, a region has this long to pass its checks. Its clients are still elsewhere.
 RETURN_MAX_S = 60.0
@@ -49,30 +50,31 @@ class RegionLosses:
                 continue
             if is_starting and name not in self._seen_up:
                 continue
-            text = f"region {name} is down: {region.reason}"
-            level: Level = "ticket" if now < self._returns_until.get(name, now) else ""
-            problems.append(Problem("region_down", name, text, level))
+            headline = f"Region {name} is down"
+            is_returning = now < self._returns_until.get(name, now)
+            level: AlertLevel | None = "ticket" if is_returning else None
+            problems.append(
+                Problem("region_down", Subject(region=name), headline, (region.reason,), level)
+            )
         return problems
 
 
 def held_regions(reasons: Mapping[str, str]) -> Iterator[Problem]:
     """Report regions that keep their state because all fail at once."""
     for name, reason in reasons.items():
-        yield Problem(
-            "mass_failure",
-            name,
-            f"region {name} fails its checks, but failover is delayed: {reason}",
-        )
+        headline = f"Region {name} fails its checks, but failover is delayed"
+        yield Problem("mass_failure", Subject(region=name), headline, (reason,))
 
 
 def unconfirmed_regions(names: Collection[str]) -> Iterator[Problem]:
     """Report regions that only their own host reaches, while no other region is any better."""
     if names:
-        text = (
-            f"no other host can reach {some_names(names)}: clients stay there, because no region "
-            "is confirmed from outside its host. Check the firewalls and the link between the hosts"
+        headline = f"No other host can reach {some_names(names)}"
+        details = (
+            "clients stay there, because no region is confirmed from outside its host",
+            "check the firewalls and the link between the hosts",
         )
-        yield Problem("mass_failure", "hosts", text)
+        yield Problem("mass_failure", Subject(aspect="hosts"), headline, details)
 
 
 def targets_short(
@@ -81,8 +83,8 @@ def targets_short(
     """Page for `LostTargets.lasting`. No `error_rate` would tell if the clients of these regions fail."""
     for name, region in status.regions.items():
         if region.state is State.UP and healthy.get(name, 1.0) < threshold:
-            text = f"only {healthy[name]:.0%} of the targets of {name} are up"
-            yield Problem("capacity_short", name, text, "page")
+            headline = f"Only {healthy[name]:.0%} of the targets of {name} are up"
+            yield Problem("capacity_short", Subject(region=name), headline, level="page")
 
 
 def cluster_capacity_short(
@@ -108,8 +110,8 @@ def cluster_capacity_short(
         if not is_down:
             available += weight * region_status.traffic_weight.total
     if total and available < threshold * total:
-        text = f"only {available / total:.0%} of the regions' capacity can take clients"
-        yield Problem("capacity_short", "cluster", text, "page")
+        headline = f"Only {available / total:.0%} of the regions' capacity can take clients"
+        yield Problem("capacity_short", Subject(aspect="cluster"), headline, level="page")
 
 
 def missing_evidence(
@@ -126,9 +128,12 @@ def missing_evidence(
     """
     # If a region node observes only one other region, that region is lost, and the edges report it.
     if health.isolated and (is_edge or len(health.observations) > 1):
-        text = f"no region can be reached from {{nodes}}; {health.failures()}"
-        level: Level = "ticket" if health.observations.keys() <= set(new) else ""
-        yield Problem("mass_failure", "regions", text, level)
+        headline = "No region can be reached from {nodes}"
+        level: AlertLevel | None = "ticket" if health.observations.keys() <= set(new) else None
+        yield Problem(
+            "mass_failure", Subject(aspect="regions"), headline, (health.failures(),), level
+        )
     elif status.stale and not is_starting:
-        text = "the last known state of a region is in use at {nodes}: there is no recent probe or report"
-        yield Problem("health_uncertain", "regions", text)
+        headline = "The last known state of a region is in use at {nodes}"
+        cause = "there is no recent probe or report"
+        yield Problem("health_uncertain", Subject(aspect="regions"), headline, (cause,))

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from gslb.common.text import some_names
 from gslb.model import Leadership, Service, State, Status
-from gslb.model.problems import Problem
+from gslb.model.problems import Problem, Subject
 from gslb.steering.restrictions import fenced_groups
 
 
@@ -34,9 +34,11 @@ def fences_down(
         fence = ", ".join(sorted(regions))
         yield Problem(
             "service_down",
-            f"fence {fence}",  # belongs to no region, so that `region_down` doesn't hide it
-            f"all regions in the fence of {some_names(names)} for {some_names(all_locations)} "
-            f"are down: {fence}",
+            # It belongs to no region, so that `region_down` doesn't hide it.
+            Subject(aspect=f"fence {fence}"),
+            f"All regions in the fence of {some_names(names)} for {some_names(all_locations)} "
+            "are down",
+            (fence,),
             "ticket" if regions.issubset(new) else "page",
         )
 
@@ -49,6 +51,7 @@ def unclear_leaders(leaders: Mapping[str, Leadership]) -> Iterator[Problem]:
         several = len(leader.passing) > 1
         yield Problem(
             "several_leaders" if several else "no_leader",
-            service,
-            f"{service} has {'several leaders' if several else 'no leader'}: {leader.reason}",
+            Subject(service=service),
+            f"{service} has {'several leaders' if several else 'no leader'}",
+            (leader.reason,),
         )

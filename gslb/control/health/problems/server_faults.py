@@ -11,8 +11,8 @@ from gslb.common.text import quoted
 from gslb.control.health.problems.servers import Outlier, PoolWindow
 from gslb.http.client_address import NOBODY, parse_address
 from gslb.model import Pool
-from gslb.model.identifiers import OverrideTarget, ServerKey
-from gslb.model.problems import Problem
+from gslb.model.identifiers import ServerKey
+from gslb.model.problems import Problem, Subject
 
 SEPARATE_MAX = 3  # if more servers of a pool have the same fault, they are one problem
 NAMED_MAX = 3
@@ -207,23 +207,17 @@ def problems_of(region: str, faults: Iterable[ServerFault]) -> Iterator[Problem]
             else:
                 usual = _format_share(fault.outlier.usual)
             comparison = f"{fault.outlier.server} in {region} {fault.behavior}, its peers {usual}"
-            component = str(OverrideTarget(region, pool, fault.outlier.server))
-            yield Problem(
-                rule,
-                component,
-                "; ".join((comparison, *fault.notes)),
-            )
+            subject = Subject(region=region, pool=pool, server=fault.outlier.server)
+            yield Problem(rule, subject, comparison, tuple(fault.notes))
 
 
 def _pool_problem(rule: str, region: str, pool: str, group: Sequence[ServerFault]) -> Problem:
-    component = str(OverrideTarget(region, pool))
+    subject = Subject(region=region, pool=pool)
     worst = max(group, key=lambda fault: fault.outlier.value)
     names = ", ".join(fault.outlier.server for fault in group[:NAMED_MAX])
-    text = (
-        f"{len(group)} servers of {component} perform worse than their peers: {names} …; "
-        f"{worst.outlier.server} {worst.behavior}"
-    )
-    return Problem(rule, component, text)
+    headline = f"{len(group)} servers of {subject.name} perform worse than their peers"
+    details = (f"{names} …", f"{worst.outlier.server} {worst.behavior}")
+    return Problem(rule, subject, headline, details)
 
 
 def _format_share(share: float) -> str:

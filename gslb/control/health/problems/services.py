@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Iterator
 from gslb.common.text import some_names
 from gslb.model import Service, State, Status
 from gslb.model.identifiers import service_key
-from gslb.model.problems import Problem
+from gslb.model.problems import Problem, Subject
 
 # Long enough to install a cluster, and to repeat the order of a certificate twice.
 UNSERVED_GRACE_S = 300.0
@@ -35,8 +35,9 @@ class UnservedServices:
         overdue = [name for name, since in self._since.items() if now - since >= UNSERVED_GRACE_S]
         if not overdue:
             return []
-        text = f"no region can serve {some_names(overdue)}; {reasons[min(overdue)]}"
-        return [Problem("service_down", "services", text, "page")]
+        headline = f"No region can serve {some_names(overdue)}"
+        details = (reasons[min(overdue)],)
+        return [Problem("service_down", Subject(aspect="services"), headline, details, "page")]
 
 
 def _why_unserved(service: Service, status: Status, new: Collection[str]) -> str:
@@ -73,16 +74,17 @@ def services_down(
 
 def _service_down(service: Service, region: str, reason: str, status: Status) -> Problem:
     remaining = _usable_regions(service, status)
-    text = f"service {service.name} is down in region {region}"
+    headline = f"Service {service.name} is down in region {region}"
     if not remaining:
-        text += ", and has no region left"
+        headline += ", and has no region left"
     elif len(remaining) == 1:
-        text += f", and has only {remaining[0]} left"
+        headline += f", and has only {remaining[0]} left"
     return Problem(
         "service_down",
-        service_key(service.name, region),
-        f"{text}: {reason}",
-        level="page" if len(remaining) <= 1 else "",
+        Subject(service=service.name, region=region),
+        headline,
+        (reason,),
+        level="page" if len(remaining) <= 1 else None,
     )
 
 

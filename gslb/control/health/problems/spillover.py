@@ -8,7 +8,7 @@ from gslb.common.text import some_names
 from gslb.control.health.problems.pools import SPILLOVER_HINTS
 from gslb.control.health.responses import SpilloverRow
 from gslb.model import Spillover, SpilloverCause
-from gslb.model.problems import Problem
+from gslb.model.problems import Problem, Subject
 
 # A pool that keeps less is nearly as lost as a region that is down: the next failure hits clients.
 PAGES_BELOW = 0.5
@@ -23,16 +23,17 @@ def moving_pools(region: str, rows: Iterable[SpilloverRow]) -> Iterator[Problem]
     for pool, services in by_pool.items():
         worst = min(services, key=lambda row: row.share)
         names = some_names([row.service for row in services if row.service])
-        subject = f"{names} in " if names else ""
+        scope = f"{names} in pool {pool}" if names else f"pool {pool}"
         # Texts are renewed only twice a minute, so a percentage here would contradict the headline.
-        text = (
-            f"{region} {worst.cause.predicate}: spillover is active for {subject}pool {pool} "
-            f"at {{nodes}}; {worst.reason}"
-        )
+        headline = f"{region} {worst.cause.predicate}"
+        details = [f"spillover is active for {scope} at {{nodes}}", worst.reason]
         if worst.cause is SpilloverCause.SLOW:
-            text += f"; {SPILLOVER_HINTS[Spillover.ALWAYS]}"
+            details.append(SPILLOVER_HINTS[Spillover.ALWAYS])
         pages = worst.share < PAGES_BELOW and worst.cause in {
             SpilloverCause.ERRORS,
             SpilloverCause.SLOW,
         }
-        yield Problem("region_degraded", f"{region}/{pool}", text, "page" if pages else "")
+        subject = Subject(region=region, pool=pool)
+        yield Problem(
+            "region_degraded", subject, headline, tuple(details), "page" if pages else None
+        )

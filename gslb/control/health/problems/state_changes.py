@@ -10,7 +10,8 @@ from collections import deque
 from collections.abc import Collection, Iterator, Mapping
 
 from gslb.model import State
-from gslb.model.problems import Problem
+from gslb.model.identifiers import ServerKey
+from gslb.model.problems import Aspect, Problem, Subject
 
 WINDOW_S = 600.0
 # A deployment and its rollback restart each server twice, which is four changes.
@@ -63,16 +64,17 @@ def flapping_regions(counts: Mapping[str, int]) -> Iterator[Problem]:
     """Report regions with FLAPPING_MIN state changes or more; `counts` is from StateChanges."""
     for name, count in counts.items():
         if count >= FLAPPING_MIN:
-            yield _flapping(f"region {name}", "region", name, count)
+            yield _flapping(Subject(region=name, aspect=Aspect.FLAPPING), f"Region {name}", count)
 
 
 def flapping_servers(region: str, counts: Mapping[str, int]) -> Iterator[Problem]:
     """Do the same for the servers of a region, by `pool/server id`."""
     for key, count in counts.items():
         if count >= FLAPPING_MIN:
-            yield _flapping(f"{region} server {key}", "server", key, count)
+            pool, server = ServerKey.parse(key)
+            subject = Subject(region=region, pool=pool, server=server, aspect=Aspect.FLAPPING)
+            yield _flapping(subject, f"{server} of {pool} in {region}", count)
 
 
-def _flapping(component: str, kind: str, name: str, count: int) -> Problem:
-    text = f"{kind} {name} changed its state {count} times in ten minutes"
-    return Problem("flapping", component, text)
+def _flapping(subject: Subject, title: str, count: int) -> Problem:
+    return Problem("flapping", subject, f"{title} changed its state {count} times in ten minutes")

@@ -16,10 +16,11 @@ from gslb.runtime.shared_memory import CLOCK_WRONG_MS
 from tests.support.alert_services import Alertmanager
 from tests.support.manual_clock import ManualClock
 from tests.support.members import hear
+from tests.support.problems import about
 from tests.support.proxy_harness import until
 
-LOST = Problem("region_down", "eu", "region eu is down")
-US = Problem("region_down", "us", "region us is down")
+LOST = Problem("region_down", about("eu"), "region eu is down")
+US = Problem("region_down", about("us"), "region us is down")
 RECEIVERS = {"ops": {"exec": ["/bin/true"]}}
 
 
@@ -139,7 +140,7 @@ async def test_receivers_choose_a_level_and_hear_the_end_of_what_they_have_heard
             "desk": {"exec": ["/bin/true"], "level": "ticket"},
         }
     )
-    node.found = [Problem("store_unreachable", "redis-1", "it is away"), LOST]
+    node.found = [Problem("store_unreachable", about("redis-1"), "it is away"), LOST]
     assert node.tick(0.0) == [("duty", "firing", "region_down", "eu")]
     assert node.tick(30.0) == [("desk", "firing", "store_unreachable", "redis-1")]
     node.found = []
@@ -152,7 +153,7 @@ async def test_receivers_choose_a_level_and_hear_the_end_of_what_they_have_heard
 
 async def test_a_region_with_an_override_never_pages(make):
     node = make({"duty": {"exec": ["/bin/true"], "level": "page"}})
-    node.found, node.out_of_service = [Problem("error_rate", "eu web", "8 % fail")], {"eu"}
+    node.found, node.out_of_service = [Problem("error_rate", about("eu web"), "8 % fail")], {"eu"}
     assert node.tick(0.0) == node.tick(99.0) == []
     assert node.problems.problems[0].level == "ticket"
     node.out_of_service = set()
@@ -162,8 +163,8 @@ async def test_a_region_with_an_override_never_pages(make):
 
 async def test_a_long_ticket_does_not_let_a_short_fault_page(make):
     node = make({"duty": {"exec": ["/bin/true"], "level": "page"}})
-    scanner = Problem("error_rate", "eu web", "only a few client networks", "ticket")
-    deployment = Problem("error_rate", "eu web", "40 % fail")
+    scanner = Problem("error_rate", about("eu web"), "only a few client networks", "ticket")
+    deployment = Problem("error_rate", about("eu web"), "40 % fail")
     for at_s, problem in ((0, scanner), (99, scanner), (100, deployment), (125, deployment)):
         node.found = [problem]
         assert node.tick(at_s) == []
@@ -220,7 +221,7 @@ async def test_reported_problem_text_is_refreshed_less_often_as_the_problem_ages
     told = set()
     for half_seconds in range(600):
         now = clock.now = half_seconds / 2
-        node.found[:] = [Problem("error_rate", "eu web", f"{now} % fail")]
+        node.found[:] = [Problem("error_rate", about("eu web"), f"{now} % fail")]
         node.problems.update(now)
         ((*_, text),) = node.problems.report()["problems"]
         told.add(text)
@@ -260,7 +261,7 @@ async def test_a_starting_node_waits_a_limited_time_to_learn_what_was_sent(make)
 
 
 def pages(count):
-    return [Problem("service_down", f"s{number}@eu", "", "page") for number in range(count)]
+    return [Problem("service_down", about(f"s{number}@eu"), "", "page") for number in range(count)]
 
 
 async def test_one_rule_has_a_limit_that_displaces_no_known_problem_and_no_other_rule(make, caplog):

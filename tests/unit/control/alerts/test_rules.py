@@ -20,10 +20,12 @@ from gslb.control.alerts.rules import (
 )
 from gslb.control.problems.merge import ClusterProblem
 from gslb.model.alerts import AlertRule
+from gslb.model.problems import ProblemState
+from tests.support.problems import about
 
 
 def problem(rule, component, text="", level="ticket", **fields):
-    return ClusterProblem(rule, component, level, 0.0, text, **fields)
+    return ClusterProblem(rule, about(component), level, 0.0, text, **fields)
 
 
 LOST = problem("region_down", "eu", "region eu is down", "page")
@@ -102,7 +104,7 @@ def test_a_symptom_that_outlives_its_problem_is_sent():
 def test_stale_problem_neither_fires_nor_resolves_an_alert():
     alerts = Alerts("c")
     assert run(alerts, [1] * 6) == [(5, "firing")]
-    silent = replace(LOST, stale=True)
+    silent = replace(LOST, state=ProblemState.STALE)
     assert all(alerts.update([silent], RULES, float(second)) == [] for second in range(6, 99))
     assert all(Alerts("c").update([silent], RULES, float(second)) == [] for second in range(99))
 
@@ -258,7 +260,7 @@ def test_a_problem_that_begins_anew_waits_again():
 
     def fires(now, since):
         problem = ClusterProblem(
-            "servers_down", "eu/web", "ticket", since, "1 of 9 servers is down"
+            "servers_down", about("eu/web"), "ticket", since, "1 of 9 servers is down"
         )
         return [one.status for one in alerts.update([problem], rules, now, now)]
 
@@ -269,10 +271,10 @@ def test_a_problem_that_begins_anew_waits_again():
 def test_an_alert_that_waits_longer_than_its_rule_says_what_explains_it():
     alerts, lost = (
         Alerts("cluster"),
-        ClusterProblem("region_down", "eu", "page", 0.0, "region eu is down"),
+        ClusterProblem("region_down", about("eu"), "page", 0.0, "region eu is down"),
     )
     node = ClusterProblem(
-        "node_unreachable", "eu/a", "ticket", 0.0, "node eu/a died", symptom_of=lost.key
+        "node_unreachable", about("eu/a"), "ticket", 0.0, "node eu/a died", symptom_of=lost.key
     )
     rules = {"region_down": AlertRule(), "node_unreachable": AlertRule(for_s=10.0)}
     for now in (0.0, 31.0):

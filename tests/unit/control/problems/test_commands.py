@@ -14,6 +14,7 @@ from gslb.control.problems.commands import CommandBuilder
 from gslb.control.problems.merge import ClusterProblem
 from gslb.health.overrides import Overrides
 from tests.support.config_files import write
+from tests.support.problems import about
 
 FILES = {
     "gslb.yaml": """\
@@ -50,7 +51,9 @@ def command(config, rule, component, *, on="edge-1", by="eu/a", stale=False):
     overrides = Overrides("edge-1")
     for target, action in (("u*", "drain"), ("eu", "weight:10"), ("eu/web/a", "up")):
         overrides.set(target, action, reason="", author="ada", now_ms=1)
-    problem = replace(ClusterProblem(rule, component, "page", 0.0, ""), nodes=(by,), stale=stale)
+    problem = replace(
+        ClusterProblem(rule, about(component), "page", 0.0, ""), nodes=(by,), stale=stale
+    )
     return CommandBuilder(on, config, overrides.active(2)).command_for(problem)
 
 

@@ -16,9 +16,10 @@ from gslb.control.problems.merge import (
     to_rows,
 )
 from gslb.control.problems.reports import PROBLEMS, ROWS_MAX
+from tests.support.problems import about
 
 REDIS = ClusterProblem(
-    "store_unreachable", "redis-1", "ticket", 100.0, "redis-1 can't be reached from {nodes}"
+    "store_unreachable", about("redis-1"), "ticket", 100.0, "redis-1 can't be reached from {nodes}"
 )
 REGIONS = ("eu", "us")
 
@@ -131,7 +132,7 @@ def test_the_text_of_this_node_is_preferred_and_then_that_of_an_edge():
     assert merged("edge1", edge1=[], **problems)[REDIS.key].text == "tokyo"
 
 
-DOWN = ClusterProblem("servers_down", "eu/web", "page", 0.0, "1 is down: a: lost")
+DOWN = ClusterProblem("servers_down", about("eu/web"), "page", 0.0, "1 is down: a: lost")
 
 
 @pytest.mark.parametrize(
@@ -149,6 +150,8 @@ def test_a_node_is_blamed_only_if_a_peer_is_known_to_reach_the_servers(peer, is_
 
 
 def test_the_loss_of_a_region_is_reported_despite_its_many_older_pages():
-    services = [ClusterProblem("service_down", f"s{n}@eu", "page", 0.0, "") for n in range(99)]
-    lost = ClusterProblem("region_down", "eu", "page", 9.0, "")
+    services = [
+        ClusterProblem("service_down", about(f"s{n}@eu"), "page", 0.0, "") for n in range(99)
+    ]
+    lost = ClusterProblem("region_down", about("eu"), "page", 9.0, "")
     assert [row.rule for row in to_rows([*services, lost])[:2]] == ["service_down", "region_down"]

@@ -6,6 +6,8 @@ import pytest
 
 from gslb.control.problems.merge import ClusterProblem
 from gslb.control.problems.symptoms import link_symptoms, without_symptoms
+from gslb.model.problems import ProblemState
+from tests.support.problems import about
 
 REGIONS = ("eu", "us")
 EU = "region_down", "eu"
@@ -44,7 +46,7 @@ def test_explains_matches_root_causes_to_their_symptoms(problem, symptom, explai
 
 def made(*rows):
     return {
-        (rule, component): ClusterProblem(rule, component, level, 0.0, text)
+        (rule, component): ClusterProblem(rule, about(component), level, 0.0, text)
         for rule, component, level, text in rows
     }
 
@@ -71,8 +73,8 @@ def linked_to(*problems):
     return linked[problems[-1].key].symptom_of
 
 
-OVERLOAD = ClusterProblem("host_overloaded", "eu/a", "ticket", 0.0, "", nodes=("eu/a",))
-NO_REDIS = ClusterProblem("store_unreachable", "redis", "ticket", 0.0, "", nodes=("eu/a",))
+OVERLOAD = ClusterProblem("host_overloaded", about("eu/a"), "ticket", 0.0, "", nodes=("eu/a",))
+NO_REDIS = ClusterProblem("store_unreachable", about("redis"), "ticket", 0.0, "", nodes=("eu/a",))
 
 
 def test_a_timeout_is_a_symptom_if_only_overloaded_nodes_see_it():
@@ -89,7 +91,7 @@ def test_a_stale_problem_hides_no_current_one():
     overload = replace(OVERLOAD, component="edge-1", nodes=("edge-1",))
     silent = replace(overload, rule="name_server_unreachable", nodes=("edge-2",))
     assert linked_to(overload, silent) == overload.key
-    assert linked_to(replace(overload, stale=True), silent) is None
+    assert linked_to(replace(overload, state=ProblemState.STALE), silent) is None
 
 
 def test_the_name_of_a_node_does_not_move_it_to_another_site():

@@ -1,0 +1,11 @@
+"""A short notation for the subjects of problems."""
+
+from gslb.model.problems import Subject
+
+
+def about(name: str) -> Subject:
+    """`edge-1` and `eu/a` (one letter) are nodes; the rest is as in overrides, plus an aspect."""
+    owner, _, aspect = name.partition(" ")
+    if owner.startswith("edge") or len(owner.partition("/")[2]) == 1:
+        return Subject(node=owner, aspect=aspect or None)
+    return Subject.of_target(owner, aspect=aspect or None)
