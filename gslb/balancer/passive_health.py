@@ -151,7 +151,7 @@ class PassiveHealth:
     ) -> None:
         load = 0
         for sample in samples:
-            if sample.group.served not in {Served.BY_NODE, Served.BY_SERVER}:
+            if sample.group.served not in {Served.BY_NODE, Served.BY_SERVER, Served.NOT_YET}:
                 self.windows[sample.group].add(sample, now)
             if sample.group.served in _SERVED_HERE:
                 load += sample.load

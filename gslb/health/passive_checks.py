@@ -57,6 +57,7 @@ class Served(Enum):
     # HERE and AS_GUEST for all pools of a service, with gslb's own responses. Steering ignores this.
     BY_NODE = auto()
     BY_SERVER = auto()  # by one server whose checks time out; only for load_shedding.py
+    NOT_YET = auto()  # those that wait for a primary or in a pause right now; only for the status
 
 
 class RequestGroup(NamedTuple):

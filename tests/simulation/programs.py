@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import contextvars
 import math
 import random
@@ -276,6 +277,32 @@ class FiniteServer(Server):
         is_slow = self.slow_share and random.random() < self.slow_share
         self._respond(transport, status, self.delay_s + is_slow * SLOW_PAGE_S)
         self._work()
+
+
+class ServerWithDatabase(Server):
+    """For each request, it opens a connection to `database`, where a `Server` plays the primary.
+
+    Health checks don't use the database.
+    """
+
+    def __init__(self, host: Host, database: tuple[str, int]) -> None:
+        super().__init__(host)
+        self._database = database
+
+    def receive(self, head: str, transport: asyncio.Transport) -> None:
+        if head.split()[1] in self.statuses:
+            super().receive(head, transport)
+        else:
+            self.process.start(self._query(transport))
+
+    async def _query(self, transport: asyncio.Transport) -> None:
+        reply = b""
+        with contextlib.suppress(OSError):
+            reader, writer = await asyncio.open_connection(*self._database)
+            with contextlib.closing(writer):
+                writer.write(b"GET /primary HTTP/1.1\r\n\r\n")
+                reply = await reader.readline()
+        self._respond(transport, 200 if reply.startswith(b"HTTP/1.1 200") else 500)
 
 
 class _ServerConnection(asyncio.Protocol):

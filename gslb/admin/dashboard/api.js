@@ -341,11 +341,13 @@ export function regions(service = "") {
   const isMeasured = !service && state.cluster.regions.some((region) => region.received !== null);
   return state.cluster.regions.map((region) => {
     const hasLoad = region.capacity && region.requests_per_s !== null;
+    // DNS may go on naming a region that is down, such as the last leader.
+    const estimate = region.condition === "down" ? 0 : served[region.name];
     return {
       ...region,
       share: current[region.name] || 0,
       sentShare: (isMeasured ? region.received : current[region.name]) || 0,
-      servedShare: (isMeasured ? region.served : served[region.name]) || 0,
+      servedShare: (isMeasured ? region.served : estimate) || 0,
       previousShare: previous[region.name] || 0,
       load: hasLoad ? region.requests_per_s / region.capacity : null,
       problem: state.cluster.problems.find((problem) => isInRegion(problem, region.name)),

@@ -468,13 +468,14 @@ class Proxy:
         for pool in self.pools.values():
             pool.resume_held()
 
-        tcp_pools = self.runtime.balancer.tcp_pools
-        is_database_missing = any(self.pools[name].awaits_primary for name in tcp_pools)
-        if is_database_missing or self.primary_gate.has_waits:
+        without_primary = {name for name, pool in self.pools.items() if pool.awaits_primary}
+        if without_primary or self.primary_gate.has_waits:
+            is_database_missing = not without_primary.isdisjoint(self.runtime.balancer.tcp_pools)
             self._recall_queued()
             exchanges = [each.handler.exchange for each in self._routed_connections()]
             self.primary_gate.excuse(exchanges, is_database_missing=is_database_missing)
             self._pauses.report(exchanges)
+            self.meter.count_waiting(exchanges)
 
     def _measure_load(self, late_s: float, now: float) -> None:
         """Decide whether new requests wait in a run queue. `late_s` is how late the sweep is."""

@@ -12,7 +12,7 @@ A slow request may fail later, and a gRPC call at its end. That is then added to
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import lru_cache
 from http import HTTPStatus
 
@@ -76,6 +76,7 @@ class RequestMeter:
         self._tallies_here: dict[tuple[ProxyPool, str], VoteTally] = {}
         self._session_failures: dict[bytes, int] = {}
         self._refusals = Counter[tuple[ServicePool, str]]()  # by pool and region
+        self._waiting = Counter[ServicePool]()
 
     def configure(self, plan: Plan) -> None:
         assert plan.balancer is not None
@@ -107,6 +108,10 @@ class RequestMeter:
             votes = VoteTally.joint_votes(tallies)
             counts = RequestCounts(sum(tally.requests for tally in tallies))
             samples.append(RequestSample(_by_node(service), counts, 0, votes))
+        for key, count in self._waiting.items():
+            group = RequestGroup(*key, Served.NOT_YET)
+            samples.append(RequestSample(group, RequestCounts(count), 0, ()))
+        self._waiting.clear()
         self._tallies.clear()
         self._keys.clear()
         self._tallies_here.clear()
@@ -277,6 +282,21 @@ class RequestMeter:
         self._tally_of(exchange).add_overdue(network_of(exchange.address), exchange.target)
         if self.spillover_of(exchange).is_outage:
             self._count_session_failure(exchange)
+
+    def count_waiting(self, exchanges: Iterable[HttpExchange]) -> None:
+        """Count the requests that are held here, or that would be slow if they weren't excused.
+
+        They have no outcome yet, so nothing else would tell an operator about them.
+        """
+
+        def waits(exchange: HttpExchange) -> bool:
+            request = exchange.request
+            if request.phase not in BEFORE_RESPONSE or exchange.forwarded_to:
+                return False
+            is_late = self._clock() - request.started > exchange.route.deadlines.timeouts.slow_s
+            return exchange.is_waiting or (is_late and exchange.is_delay_excused)
+
+        self._waiting = Counter(map(self.key_of, filter(waits, exchanges)))
 
     def count_connection(self, pool: ProxyPool, address: bytes, *, has_server: bool) -> None:
         """Count a connection to a TCP listener. Nothing is known about what happens on it."""

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from ipaddress import ip_address
 
 from gslb.http.request import host_name
 from gslb.model import Plan, Route
+from gslb.model.regions import is_private
+from gslb.model.units import split_host_port
 
 
 class PoolServices:
@@ -56,6 +59,36 @@ def services_of_pools(plan: Plan) -> Mapping[str, str]:
     """
     services = PoolServices(plan)
     return {pool: services.only_service(pool) or f"pool {pool}" for pool in services.by_pool}
+
+
+def internal_pools(plan: Plan) -> set[str]:
+    """Return the TCP pools whose connections come from the region's servers, and not from clients.
+
+    Beside HTTP pools, this is taken to be a primary database, or a pool that clients can't reach:
+    it listens only on local addresses, which neither DNS nor an HTTP listener uses.
+    """
+    balancer = plan.balancer
+    assert balancer is not None
+    routed = {pool for route in balancer.routes for pool in route.pools}
+    if not (routed and balancer.tcp_pools):
+        return set()
+    region = plan.regions[balancer.region]
+    for_clients = {*region.ipv4, *region.ipv6}
+    for_clients.update(host for host, pool in _listen_hosts(plan) if not pool)
+    reachable = {
+        pool
+        for host, pool in _listen_hosts(plan)
+        if host in for_clients or not (is_private(host) or ip_address(host).is_loopback)
+    }
+    tcp_only = set(balancer.tcp_pools) - routed
+    return {pool for pool in tcp_only if balancer.pools[pool].role or pool not in reachable}
+
+
+def _listen_hosts(plan: Plan) -> Iterator[tuple[str, str | None]]:
+    """Yield the IP address of each listener that has one, with its TCP pool."""
+    for listener in plan.listeners:
+        if not listener.address.startswith("unix:"):
+            yield split_host_port(listener.address)[0], listener.pool
 
 
 def _services_by_pool(plan: Plan, local: frozenset[str]) -> Mapping[str, frozenset[str]]:

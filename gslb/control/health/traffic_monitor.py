@@ -11,18 +11,21 @@ from collections import Counter, deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cache, partial
+from itertools import cycle
 from operator import sub
+from typing import TypeVar
 
 from gslb.balancer.availability import eligible, of_pool
 from gslb.balancer.failed_requests import NEARLY_ALL, FailedRequest, common_path
 from gslb.balancer.passive_health import MEASURED_S, PassiveHealth, summed_by
-from gslb.balancer.routing.pool_services import services_of_pools
+from gslb.balancer.routing.pool_services import internal_pools, services_of_pools
 from gslb.control.health.problems.overload import LoadStep, PoolOverload
 from gslb.control.health.problems.pools import (
     current_failures,
     dominant_client,
     failing_pools,
     has_new_client_errors,
+    is_failing,
     shared_status,
     slow_pools,
 )
@@ -44,6 +47,7 @@ from gslb.control.traffic.models import (
     ServersInUse,
     ServiceRate,
     TrafficReport,
+    WaitingService,
 )
 from gslb.control.traffic.sampler import SAMPLE_INTERVAL_S, TrafficSampler
 from gslb.control.traffic.summary import (
@@ -59,7 +63,7 @@ from gslb.model.identifiers import ServerKey
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
-from gslb.runtime.messages import FailedRequests
+from gslb.runtime.messages import FailedRequests, RequestSamples
 from gslb.runtime.publisher import Publisher
 
 SAMPLES_PER_COMPARISON = 2
@@ -70,7 +74,9 @@ COMPARE_S = SAMPLES_PER_COMPARISON * SAMPLE_INTERVAL_S
 WINDOW_STEPS = (2, 1)
 KINDS_MAX = 10_000  # kinds of failed requests that are stored at a time
 COUNTRIES_MAX = 3
+WAITING_FRESH_S = 2.0  # a worker counts its waiting requests once a second, unless it has none
 
+_Key = TypeVar("_Key", ServicePool, RequestGroup)
 _CountsByGroup = dict[RequestGroup, RequestCounts]
 
 
@@ -107,25 +113,41 @@ class TrafficMonitor(Component):
         self._faults: dict[tuple[str, str], ServerFault] = {}
         self._overloads: dict[str, PoolOverload] = {}  # by pool
         self._problems: list[Problem] = []
-        # By their kind: when errors began, in Unix seconds.
-        self._errors_since: dict[str, dict[ServicePool, int]] = {}
+        # For each list in the report: when its rows appeared, in Unix seconds.
+        self._listed_since: dict[str, dict[ServicePool, int]] = {}
+        # By worker: the time of its last message, and the requests that were waiting then.
+        self._waiting: dict[int, tuple[float, Mapping[ServicePool, int]]] = {}
+        self._internal_pools: set[str] = set()
         self._services: Mapping[str, str] = {}  # by pool
         self._report: TrafficReport | None = None
         publisher.on(FailedRequests, self._receive_failures)
+        publisher.on(RequestSamples, self._receive_waiting)
 
     def configure(self, plan: Plan) -> None:
         if plan.balancer is not None:
             self._services = services_of_pools(plan)
+            self._internal_pools = internal_pools(plan)
 
     def _receive_failures(self, _slot: int, message: FailedRequests) -> None:
         now = time.monotonic()
         self._failures.extend((now, request, count) for request, count in message.counts)
 
+    def _receive_waiting(self, slot: int, message: RequestSamples) -> None:
+        samples = (one for one in message.samples if one.group.served is Served.NOT_YET)
+        counts = {sample.group.key: sample.counts.requests for sample in samples}
+        self._waiting[slot] = time.monotonic(), counts
+
     async def run(self) -> None:
-        while self._traffic is not None:
-            newest_first = list(self._traffic.samples)[::-SAMPLES_PER_COMPARISON]
-            self.compare(newest_first[::-1], time.monotonic())
-            await self._traffic.wait(SAMPLES_PER_COMPARISON)
+        if self._traffic is None:
+            return
+        for step in cycle(range(SAMPLES_PER_COMPARISON)):
+            samples = list(self._traffic.samples)[::-SAMPLES_PER_COMPARISON][::-1]
+            if step == 0:
+                self.compare(samples, time.monotonic())
+            elif self._report is not None and (self._report.failing or self._report.recovered):
+                # All nodes fetch each new report, so it comes more often only in an incident.
+                self._report = self._build_report(samples, time.monotonic())
+            await self._traffic.wait()
 
     # Servers
 
@@ -239,8 +261,17 @@ class TrafficMonitor(Component):
         """Return the traffic summary that `report` sends to the other nodes."""
         old, new = samples[0], samples[-1]
         window_s = max(new.at - old.at, COMPARE_S)
-        delivered = cache(lambda last_s: self._passive_health.delivered(now - last_s))
-        failing = current_failures(delivered, window_s, COMPARE_S)
+
+        @cache
+        def delivered(last_s: float) -> dict[ServicePool, RequestCounts]:
+            return self._of_clients(self._passive_health.delivered(now - last_s))
+
+        failing = current_failures(delivered, window_s, SAMPLE_INTERVAL_S)
+        recovered = {
+            key: (counts.failed, counts.requests, window_s)
+            for key, counts in delivered(window_s).items()
+            if key not in failing and is_failing(counts.failed, counts.requests)
+        }
         recent = delivered(COMPARE_S)
         slow = {
             key: (counts.slow, counts.requests, COMPARE_S)
@@ -258,19 +289,23 @@ class TrafficMonitor(Component):
 
         last = samples[-2] if len(samples) > 1 else old
         total = RequestCounts.sum(recent.values())
-        by_group = self._passive_health.counts(now - MEASURED_S)
+        by_group = self._of_clients(self._passive_health.counts(now - MEASURED_S))
         return TrafficReport(
             requests_per_s=round(total.requests / COMPARE_S, 3),
             error_rate=round(total.error_rate, 5) if total.requests else None,
-            times=list(response_times(last, new)),
+            times=list(response_times(last, new, new.pools.keys() - self._internal_pools)),
             services=self._busiest_services(recent),
-            failing=self._error_rows("failed", failing),
+            failing=self._error_rows("failed", failing, interrupted=recovered),
+            recovered=self._error_rows("recovered", recovered),
             client_errors=self._error_rows("4xx", rejecting),
             slow=self._error_rows("slow", slow),
             forwarded=self._forwarded_services(by_group),
             received_per_s=_received(by_group).requests / MEASURED_S,
             forwarded_per_s=_forwarded_per_s(by_group),
         )
+
+    def _of_clients(self, counts: Mapping[_Key, RequestCounts]) -> dict[_Key, RequestCounts]:
+        return {key: one for key, one in counts.items() if key.pool not in self._internal_pools}
 
     def _busiest_services(
         self, recent: Mapping[ServicePool, RequestCounts]
@@ -321,18 +356,39 @@ class TrafficMonitor(Component):
     def _label(self, key: ServicePool) -> str:
         return key.service or self._services.get(key.pool, key.pool)
 
+    def _since(self, kind: str, keys: Iterable[ServicePool]) -> Mapping[ServicePool, int]:
+        """Return since when each key has been in a list of the report. Forget all others."""
+        known = self._listed_since.get(kind, {})
+        self._listed_since[kind] = {
+            key: known.get(key, int(self._context.unix_s())) for key in keys
+        }
+        return self._listed_since[kind]
+
+    def _waiting_rows(self, now: float) -> tuple[WaitingService, ...]:
+        waiting = Counter[ServicePool]()
+        for at, counts in self._waiting.values():
+            if now - at <= WAITING_FRESH_S:
+                waiting.update(counts)
+        since = self._since("waiting", waiting)
+        return tuple(
+            WaitingService(self._label(key), count, since[key])
+            for key, count in waiting.most_common(ROWS_MAX)
+        )
+
     def _error_rows(
-        self, kind: str, errors: Mapping[ServicePool, tuple[int, int, float]]
+        self,
+        kind: str,
+        errors: Mapping[ServicePool, tuple[int, int, float]],
+        interrupted: Iterable[ServicePool] = (),
     ) -> tuple[FailingService, ...]:
         """Return the rows of the pools with the most errors, and remember when these began.
 
         Args:
-            kind: "failed", "slow" or "4xx". The clients are only known for the first.
+            kind: "failed", "recovered", "slow" or "4xx". The clients are only known for the first.
             errors: The number of errors and of all requests, and the time in which they were counted.
+            interrupted: Those that get no row, but keep their start in case the errors return.
         """
-        known = self._errors_since.get(kind, {})
-        since = {key: known.get(key, int(self._context.unix_s())) for key in errors}
-        self._errors_since[kind] = since
+        since = self._since(kind, (*errors, *interrupted))
         worst = sorted(errors.items(), key=lambda item: -item[1][0] / item[1][2])[:ROWS_MAX]
         return tuple(
             FailingService(
@@ -348,9 +404,10 @@ class TrafficMonitor(Component):
     def report(self) -> Mapping[str, object]:
         if self._report is None:
             return {}
-        # The servers must agree with the problems, so they don't wait for the next comparison.
+        # These must agree with the problems, so they don't wait for the next comparison.
         servers, failing_open = self._server_summary()
-        report = replace(self._report, servers=servers, failing_open=failing_open)
+        waiting = self._waiting_rows(time.monotonic())
+        report = replace(self._report, servers=servers, failing_open=failing_open, waiting=waiting)
         return {TRAFFIC.name: report.to_payload()}
 
     def _server_summary(self) -> tuple[ServersInUse, tuple[str, ...]]:

@@ -92,6 +92,15 @@ class FailingService:
 
 
 @dataclass(frozen=True, slots=True)
+class WaitingService:
+    """A service whose requests wait at one node, for a primary or for the end of a pause."""
+
+    service: Label
+    requests: Count
+    since_unix_s: UnixSeconds
+
+
+@dataclass(frozen=True, slots=True)
 class ForwardedService:
     """A service whose clients one node sends to other regions, and what they get.
 
@@ -123,13 +132,17 @@ class ServersInUse:
 
 @dataclass(frozen=True, slots=True)
 class TrafficReport:
-    """The recent requests of one region node. None means unknown.
+    """The recent requests of the clients of one region node. None means unknown.
+
+    It leaves out the connections of the region's own servers: see `internal_pools`.
 
     Attributes:
         requests_per_s: Those that its own servers handle, including for other regions.
         times: The response times.
         services: The busiest services.
         failing: The services whose requests fail here.
+        recovered: Those whose requests have failed within the last minute, but no longer do.
+        waiting: Those whose requests wait right now.
         client_errors: The services with more 4xx responses than usual.
         slow: The services with many slow requests. `error_rate` is the share of those.
         forwarded: The services whose clients are sent to other regions.
@@ -146,6 +159,8 @@ class TrafficReport:
         None
     )
     failing: OrDefault[Annotated[tuple[Row[FailingService], ...], Entries(ROWS_MAX)]] = ()
+    recovered: OrDefault[Annotated[tuple[Row[FailingService], ...], Entries(ROWS_MAX)]] = ()
+    waiting: OrDefault[Annotated[tuple[Row[WaitingService], ...], Entries(ROWS_MAX)]] = ()
     client_errors: OrDefault[Annotated[tuple[Row[FailingService], ...], Entries(ROWS_MAX)]] = ()
     slow: OrDefault[Annotated[tuple[Row[FailingService], ...], Entries(ROWS_MAX)]] = ()
     forwarded: OrDefault[Annotated[tuple[Row[ForwardedService], ...], Entries(ROWS_MAX)]] = ()

@@ -126,9 +126,7 @@ def _statistics(
     )
 
 
-def response_times(old: TrafficSample, new: TrafficSample) -> Histogram:
-    """Return the response times of all requests between two samples."""
-    changes = (
-        change_between(old.pools.get(name, PoolSample()), pool) for name, pool in new.pools.items()
-    )
+def response_times(old: TrafficSample, new: TrafficSample, pools: Iterable[str]) -> Histogram:
+    """Return the response times of some pools between two samples."""
+    changes = (change_between(old.pools.get(name, PoolSample()), new.pools[name]) for name in pools)
     return from_counts(_sum(changes).times[:BUCKETS])

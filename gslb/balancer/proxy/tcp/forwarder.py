@@ -337,7 +337,7 @@ class TcpSession:
         if self._pool.runtime.draining:
             return True
         poll = select.poll()
-        poll.register(self._client, select.POLLRDHUP)
+        poll.register(self._client.fileno(), select.POLLRDHUP)
         return bool(poll.poll(0))
 
     async def _connect(self, server: Server, timeout_s: float) -> tuple[socket.socket | None, str]:

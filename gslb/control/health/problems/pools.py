@@ -5,7 +5,11 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
+<<<<<<< Updated upstream
 from dataclasses import replace
+=======
+from operator import sub
+>>>>>>> Stashed changes
 
 from gslb.balancer.failed_requests import NEARLY_ALL
 from gslb.balancer.passive_health import PassiveHealth
@@ -21,8 +25,8 @@ from gslb.model.problems import Problem, ProblemState, Subject
 # A service is reported as failing from this share and this number of failed requests in a minute.
 FAILING_SHARE = 0.005
 FAILING_MIN = 5
-# If this many failures are expected, fewer than FAILING_MIN occur by chance once in 1,000 times.
-RECOVERY_EVIDENCE = 15
+# If so many failures are expected, at most 0, 1, 2, 3 or 4 occur by chance once in 1,000 times.
+RECOVERY_EVIDENCE = (7, 10, 12, 14, 15)
 # Every site has 4xx responses. Their share must rise by this much to be reported.
 CLIENT_ERRORS_RISE = 0.1
 # A fault is shared if at least the share MOST_SERVERS of the servers fail, and none fails more than
@@ -163,25 +167,28 @@ def current_failures(
     """Return the failures, the requests and the measured time of each service that fails now.
 
     A minute's error rate understates a new fault, and outlasts its repair. So this uses the shortest
-    time that shows either the fault or its end: one step for a busy service, more for a quiet one.
+    time that shows either the fault or its end. If 30 requests have failed in the worst step, one
+    step without a failure shows the end. If only 2 have, it takes four steps.
 
     Args:
         delivered: Returns the requests of so many recent seconds.
         window_s: The longest time.
-        step_s: The shortest time.
+        step_s: The shortest time. An error rate is measured over at least two steps.
     """
-    times_s = [step_s * steps for steps in range(1, round(window_s / step_s))]
+    times_s = [step_s * steps for steps in range(1, round(window_s / step_s))] + [window_s]
     failing = {}
     for key, total in delivered(window_s).items():
         if not is_failing(total.failed, total.requests):
             continue
-        for last_s in (*times_s, window_s):
+        sums = [delivered(last_s)[key].failed for last_s in times_s]
+        worst_step = max(map(sub, sums, [0, *sums]))
+        for steps, last_s in enumerate(times_s, start=1):
             recent = delivered(last_s)[key]
-            if is_failing(recent.failed, recent.requests):
+            if not is_failing(recent.failed, recent.requests):
+                if steps * worst_step >= RECOVERY_EVIDENCE[min(recent.failed, FAILING_MIN - 1)]:
+                    break
+            elif steps > 1:
                 failing[key] = recent.failed, recent.requests, last_s
-                break
-            earlier_rate = (total.failed - recent.failed) / max(1, total.requests - recent.requests)
-            if earlier_rate * recent.requests >= RECOVERY_EVIDENCE:
                 break
     return failing
 

@@ -1,6 +1,7 @@
 import pytest
 
 from gslb.balancer.routing.pool_services import (
+    internal_pools,
     services_of_pools,
 )
 from gslb.model import (
@@ -12,6 +13,7 @@ from gslb.model import (
     Route,
     Service,
 )
+from gslb.model.listeners import Listener
 
 EU = Region("eu", Location(50.0, 8.0), ("192.0.2.1",), (), "https://eu.example.com")
 US = Region("us", Location(40.0, -75.0), ("192.0.2.2",), (), "https://us.example.com")
@@ -67,3 +69,25 @@ def test_a_pool_has_the_service_of_its_routes(routes, expected):
 
 def test_an_edge_has_no_pools():
     assert services_of_pools(Plan("c", 1, {}, {}, {})) == {}
+
+
+@pytest.mark.parametrize(
+    ("http", "tcp", "role", "routed", "is_internal"),
+    [
+        ("0.0.0.0:80", "127.0.0.1:5432", None, "web", True),
+        ("0.0.0.0:80", "[::1]:5432", None, "web", True),
+        ("0.0.0.0:80", "10.0.0.1:5432", None, "web", True),
+        ("0.0.0.0:80", "unix:/run/db.sock", None, "web", True),
+        ("0.0.0.0:80", "0.0.0.0:5432", "primary", "web", True),
+        ("0.0.0.0:80", "0.0.0.0:25", None, "web", False),
+        ("10.0.0.1:80", "10.0.0.1:25", None, "web", False),  # behind NAT
+        ("0.0.0.0:80", "127.0.0.1:5432", "primary", "db", False),
+        ("0.0.0.0:80", "0.0.0.0:5432", "primary", None, False),  # the database is the service
+    ],
+)
+def test_a_tcp_pool_is_internal_if_only_servers_use_it(http, tcp, role, routed, is_internal):
+    pools = {"web": Pool("web", (), None), "db": Pool("db", (), None, role=role)}
+    balancer = Balancer("eu", (Route(routed),) if routed else (), pools, tcp_pools=("db",))
+    listeners = Listener(http), Listener(tcp, pool="db")
+    plan = Plan("c", 1, {"eu": EU}, {}, {}, balancer=balancer, listeners=listeners)
+    assert internal_pools(plan) == ({"db"} if is_internal else set())

@@ -117,12 +117,13 @@ def test_only_a_clear_rise_of_4xx_responses_is_reported(errors, requests, usual_
 @pytest.mark.parametrize(
     ("requests", "failed_newest_first", "expected"),
     [
-        (100, [30, 0, 0, 0, 0, 0], (30, 100, 10)),
+        (100, [30, 0, 0, 0, 0, 0], (30, 200, 20)),
+        (30, [0, 2, 8, 0, 0, 0], None),
         (100, [0, 30, 30, 30, 30, 30], None),
         (100, [0, 0, 0, 0, 0, 6], None),
         (10, [0, 1, 1, 1, 1, 1], (5, 60, 60)),
     ],
-    ids=["new", "repaired", "long over", "quiet"],
+    ids=["new", "short", "repaired", "long over", "quiet"],
 )
 def test_the_error_rate_is_that_of_the_shortest_conclusive_time(
     requests, failed_newest_first, expected
