@@ -5,11 +5,8 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
-<<<<<<< Updated upstream
 from dataclasses import replace
-=======
 from operator import sub
->>>>>>> Stashed changes
 
 from gslb.balancer.failed_requests import NEARLY_ALL
 from gslb.balancer.passive_health import PassiveHealth
