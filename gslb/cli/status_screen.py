@@ -114,7 +114,8 @@ class StatusScreen:
         since = f", since {self._time(impact.since_unix_s)}" if impact.since_unix_s else ""
         more = f"; and {impact.others} more" if impact.others else ""
         sentences = [f"{impact.text}{since}{more}."] if impact.text else []
-        sentences += [f"{text}." for text in (*self._cluster.notices, *impact.unknown)]
+        further = impact.cause, *self._cluster.notices, *impact.unknown
+        sentences += [f"{text}." for text in further if text]
         style = {"page": CRITICAL, "unknown": WARNING}.get(impact.level, TITLE)
         lines: list[Line] = []
         for sentence in sentences:
@@ -295,6 +296,7 @@ def change_key(cluster: ClusterResponse) -> Hashable:
     """Return a value that changes when the state does, ignoring measurements, which always do."""
     return (
         cluster.impact.level,
+        cluster.impact.subject,
         tuple(cluster.impact.unknown),
         len(cluster.notices),
         cluster.isolation_reason,

@@ -69,7 +69,7 @@ function totals() {
 }
 
 function summary() {
-  const { level, text, since_unix_s, others, unknown } = state.cluster.impact;
+  const { level, text, cause, since_unix_s, others, unknown } = state.cluster.impact;
   const details = [...state.cluster.notices, ...unknown];
   const [worst] = state.cluster.problems;
   let iconName = level;
@@ -92,6 +92,7 @@ function summary() {
         {},
         since,
         others > 0 && `${others} more like this. `,
+        cause && h("b", {}, `${cause}. `),
         details.map(sentence).join(" "),
       ),
     ),

@@ -103,7 +103,7 @@ class AlertManager(Component):
         members.watch(self._merge_notifications, NOTIFICATIONS)
         members.watch(self._merge_silences, SILENCES)
         # Returns how clients are affected. The status provides it, and is created later.
-        self.known_impact: Callable[[], str] = lambda: ""
+        self.known_impact: Callable[[], str | None] = lambda: None
 
     def _restore(self, saved: JsonObject) -> None:
         """Pass each part of the state file to its owner, which validates it."""
@@ -225,7 +225,7 @@ class AlertManager(Component):
 
     def _notification(self, events: Sequence[AlertEvent]) -> Notification:
         dashboard_url = self._plans.config.admin.url or ""
-        impact = self.known_impact()
+        impact = self.known_impact() or ""
         alerts = []
         for event in events:
             clients = impact if event.status == "firing" and event.level == "page" else ""

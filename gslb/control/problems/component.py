@@ -152,7 +152,7 @@ class ProblemList(Component):
         for key, problem in problems.items():
             if problem.level == "page" and problem.subject.site in out_of_service:
                 problems[key] = replace(problem, level="ticket")
-        problems = link_symptoms(problems, regions)
+        problems = link_symptoms(problems, regions, self._context.unix_s())
         roots = without_symptoms(problems)
         if len(roots) > SHOWN_MAX:
             _log_omission("the status of %s lists only the worst problems", self._context.node)

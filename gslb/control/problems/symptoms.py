@@ -1,12 +1,22 @@
-"""Links symptoms to their root causes. Only a root cause is listed and sent as an alert."""
+"""Links symptoms to their root causes. Only a root cause is listed and sent as an alert.
+
+Most symptoms have the subject of their cause, or lie within it: the servers of a region that is down
+are down, too. The loss of a whole site reaches further. No setting says what is at a site, so it is
+recognized by the time. If Frankfurt goes down at 03:02:00, these are one problem with it:
+
+- edge-1 and its Redis, last heard at 03:01:57, for as long as Frankfurt stays down;
+- the lack of a primary in New York since 03:02:01, and the errors there, but only until 03:03:00.
+  If they last longer, the failover has failed, which is news for whoever was paged.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 
+from gslb.common.text import some_names
 from gslb.control.problems.merge import ClusterProblem, Key, worst_first
-from gslb.model.problems import Aspect, Subject
+from gslb.model.problems import Aspect, ProblemState, Subject
 
 # The symptoms of a region that is down, within this region.
 REGION_DOWN_SYMPTOMS = frozenset(
@@ -54,6 +64,22 @@ SYMPTOMS = {
     "node_missing": "name_server_unreachable",
     "host_overloaded": "name_server_unreachable",
 }
+# What is lost with a site, and how far apart the detections of one loss can be.
+_AT_SITE = frozenset({"node_unreachable", "name_server_unreachable", "store_unreachable"})
+SIMULTANEOUS_S = 20.0
+# What the other sites see until they have taken over, and how long a database may need for that.
+_DURING_FAILOVER = frozenset({"no_leader", "error_rate", "latency", "health_uncertain"})
+FAILOVER_MAX_S = 60.0
+
+
+def _follows_loss(symptom: ClusterProblem, loss: ClusterProblem, unix_s: float) -> bool:
+    """Return whether a problem outside a region belongs to the `region_down` of that region."""
+    delay_s = symptom.since_unix_s - loss.since_unix_s
+    if symptom.rule in _AT_SITE:
+        return symptom.subject.region is None and abs(delay_s) <= SIMULTANEOUS_S
+    if symptom.rule not in _DURING_FAILOVER or not -SIMULTANEOUS_S <= delay_s <= FAILOVER_MAX_S:
+        return False
+    return symptom.state is ProblemState.RECOVERED or unix_s - loss.since_unix_s <= FAILOVER_MAX_S
 
 
 def _causes_by_symptom(problems: Collection[ClusterProblem]) -> dict[Key, list[Key]]:
@@ -77,19 +103,23 @@ def _may_hide(root: ClusterProblem, symptom: ClusterProblem) -> bool:
 
 
 def link_symptoms(
-    problems: Mapping[Key, ClusterProblem], regions: Collection[str]
+    problems: Mapping[Key, ClusterProblem], regions: Collection[str], unix_s: float
 ) -> dict[Key, ClusterProblem]:
     """Return all problems, with `symptom_of` and `symptoms` filled in.
 
     If a region is down because its servers are down, or its nodes were stopped or are overloaded,
-    that reason is appended to its details.
+    that reason is appended to its details. So are its symptoms outside the region.
 
     Args:
         problems: The merged problems.
         regions: The names of all regions.
+        unix_s: The present time.
     """
     indexed = _causes_by_symptom(problems.values())
     overloaded = {node for rule, node in problems if rule == "host_overloaded"}
+    losses = [
+        problems["region_down", name] for name in regions if ("region_down", name) in problems
+    ]
 
     def possible_causes(symptom: ClusterProblem) -> Iterator[Key]:
         region = symptom.subject.region
@@ -103,6 +133,7 @@ def link_symptoms(
         is_timeout = is_behind or symptom.rule in SEEN_WHEN_OVERLOADED
         if is_timeout and overloaded.issuperset(symptom.nodes):
             yield from (("host_overloaded", node) for node in symptom.nodes)
+        yield from (loss.key for loss in losses if _follows_loss(symptom, loss, unix_s))
 
     causes: dict[Key, Key] = {}
     for key, problem in problems.items():
@@ -118,15 +149,21 @@ def link_symptoms(
         linked[key] = replace(problems[key], symptom_of=root)
     for root, keys in symptoms.items():
         details = problems[root].details
-        reasons = [
-            problems[key].text
-            for key in keys
-            if key[0] in _REGION_DOWN_REASONS and causes[key] == root
-        ]
-        if root[0] == "region_down" and reasons:
-            details += (reasons[0],)
+        if problems[root].rule == "region_down":
+            direct = [problems[key] for key in keys if causes[key] == root]
+            details += tuple(_describe_symptoms(problems[root], direct))
         linked[root] = replace(linked[root], symptoms=tuple(sorted(keys)), details=details)
     return linked
+
+
+def _describe_symptoms(loss: ClusterProblem, symptoms: Sequence[ClusterProblem]) -> Iterator[str]:
+    """Say why a region is down, and name what an operator wouldn't expect to be gone with it."""
+    yield from [one.text for one in symptoms if one.rule in _REGION_DOWN_REASONS][:1]
+    outside = [one for one in symptoms if one.subject.region != loss.subject.region]
+    if lost := {one.component for one in outside if one.rule in _AT_SITE}:
+        yield f"lost at the same time: {some_names(lost)}"
+    if waiting := {one.component for one in outside if one.rule == "no_leader"}:
+        yield f"without a primary since then: {some_names(waiting)}"
 
 
 def without_symptoms(problems: Mapping[Key, ClusterProblem]) -> list[ClusterProblem]:

@@ -14,6 +14,7 @@ from gslb.control.problems.merge import ClusterProblem
 from gslb.control.status.history.models import EventResponse
 from gslb.model import State
 from gslb.model.keys import doc
+from gslb.model.problems import Subject
 
 ImpactLevel = Literal["page", "unknown", "ok"]
 
@@ -30,9 +31,11 @@ class ClientImpact:
         ),
     ]
     text: Annotated[
-        str, doc("the worst impact, or else the worst problem; empty if nothing is known")
+        str, doc("what clients get, or else the largest problem; empty if nothing is known")
     ]
+    subject: Annotated[Subject | None, doc("what `text` is about, if that is one thing")] = None
     since_unix_s: float | None = None
+    cause: Annotated[str | None, doc("the largest problem, unless `text` states it")] = None
     others: Annotated[int, doc("the number of further impacts of the same kind")] = 0
     unknown: Annotated[Sequence[str], doc("sentences that say where there is no data")] = ()
 
@@ -91,6 +94,7 @@ class ClusterServiceErrors:
     """A service whose requests fail, summed over the nodes of one region that report this."""
 
     service: str
+    region: str = ""
     where: Annotated[str, doc("the region, or those of its nodes that report this")]
     requests_per_s: float
     error_rate: float

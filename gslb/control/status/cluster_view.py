@@ -42,6 +42,7 @@ from gslb.control.status.traffic_flows import (
 from gslb.control.traffic.latency import Histogram, merge, p95_of
 from gslb.control.traffic.models import SERVICES_MAX, ServiceRate, TrafficReport
 from gslb.model import RegionStatus, State
+from gslb.model.identifiers import OverrideTarget
 
 EVENTS_MAX = 10
 EVENTS_AGE_S = 3600.0  # events are shown from this long before now, or before the oldest problem
@@ -99,7 +100,8 @@ def _automatic_failback(facts: ClusterFacts) -> Iterator[str]:
     for service in facts.services:
         if service.is_active_passive:
             failed -= {region.name for region in service.regions}
-    failed -= {override.target.rpartition("@")[2] for override in facts.overrides}
+    targets = (OverrideTarget.parse(override.target) for override in facts.overrides)
+    failed -= {target.region for target in targets if not target.pool}
     if failed:
         yield f"Clients return to {some_names(failed)} automatically after a recovery"
 

@@ -1,6 +1,7 @@
 """Serves `GET /cluster` and `GET /nodes`.
 
-The responses are built in cluster_view.py.
+This collects what the node knows as ClusterFacts, from which cluster_view.py builds the responses.
+The alerts and the history get their figures from the same facts, so that all of them agree.
 """
 
 from __future__ import annotations
@@ -107,8 +108,8 @@ class ClusterMonitor(Component):
             events = None
         return cluster_view(self._facts(events, time.monotonic()))
 
-    def known_impact(self) -> str:
-        """Return how clients are affected, or "" if there is no evidence that they may be."""
+    def known_impact(self) -> str | None:
+        """Return how clients are affected, if there is evidence that they may be."""
         return impact_for_alerts(self._facts([], time.monotonic()))
 
     def describe_spillovers(self, service: str) -> list[str]:
@@ -121,7 +122,7 @@ class ClusterMonitor(Component):
         return ClusterFacts(
             node=self._context.node,
             now_s=self._context.unix_s(),
-            isolation_reason=self._isolation_reason(),
+            isolation_reason=self._isolation_reason() or "",
             nodes=self._nodes(now),
             edges=self._plans.config.edges.keys(),
             regions=self._region_facts(),
@@ -141,13 +142,13 @@ class ClusterMonitor(Component):
             reason=quoted(override.reason),
             since_unix_s=unix_s(min(override.since_ms, now_ms)),
             until_unix_s=unix_s(override.expires_ms) if override.expires_ms else None,
-            health=self._describe_health(override.target),
+            health=self._describe_health(override.target) or "",
         )
 
-    def _isolation_reason(self) -> str:
-        """Return why this node receives no reports, or "" if it does."""
+    def _isolation_reason(self) -> str | None:
+        """Return why this node receives no reports, or None if it does."""
         if self._members.is_connected:
-            return ""
+            return None
         if "state.redis" in self._plans.needs_restart:
             return "the configured Redis is used only after a restart"
         return (
@@ -265,8 +266,8 @@ class ClusterMonitor(Component):
                     texts[override.target] = _health_text(*health)
         return {OVERRIDDEN_HEALTH.name: texts} if texts else {}
 
-    def _describe_health(self, target: str) -> str:
-        """Describe the health of a target without its override. Return "" if it is unknown."""
+    def _describe_health(self, target: str) -> str | None:
+        """Describe the health of a target without its override, if it is known."""
         now = time.monotonic()
         checked = self._by_health(target)
         if checked is not None and checked[0] is not State.UP:
@@ -275,7 +276,7 @@ class ClusterMonitor(Component):
         others = self._members.values(OVERRIDDEN_HEALTH, now).values()
         texts = [health[target] for health in (own, *others) if target in health]
         if checked is None:
-            return texts[0] if texts else ""
+            return texts[0] if texts else None
         if texts:
             # One node with servers is enough for a region.
             return HEALTHY if HEALTHY in texts else texts[0]

@@ -1,17 +1,37 @@
-"""Decides what the status, the dashboard and the alerts say about the impact on clients.
+"""Decides the headline of the status, the dashboard and the alerts.
 
-There are two kinds of evidence: the outcomes that region nodes have counted, and the health by
-which steering chooses regions. The rule of a problem is no evidence: a region that is down may have
-no clients, and a service whose check fails may still serve all of them. Where evidence is missing,
-the result states the worst problem, and then what is unknown.
+It first says what the clients of the services get now, and since when. The first of these applies:
+
+1. Their requests fail, or wait for a primary.
+2. No region or no edge is left for them.
+3. Another region serves them, because their own is slow or failing.
+4. They get far more 4xx responses than usual.
+5. Their requests are slow.
+6. Their requests no longer fail, or the error rate is normal. This isn't said while something else
+   pages: clients may then fail where nothing counts them, as with an expired certificate.
+
+Then it names the cause. Pages come before tickets, and within each the largest subject comes first:
+a site, a region or an edge, a pool, a server. If none of the above applies, the cause stands alone.
+
+For example, Frankfurt has the primary database, and loses power at 03:02:
+
+    www in new-york: 40 requests wait for a primary, since 03:02.
+    frankfurt is down, together with edge-1. Its clients now go to new-york.
+
+Once New York has taken over, only the second line remains.
+
+The evidence for the first part is what region nodes have counted, and the health by which steering
+chooses regions. A problem is no evidence: a region that is down may have no clients, and a service
+whose check fails may still serve all of them.
 """
 
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
+from operator import attrgetter
 
 from gslb.common.text import NAMES_MAX, some_names
 from gslb.control.health.problems.pools import FAILING_SHARE
@@ -20,9 +40,10 @@ from gslb.control.status.cluster_facts import ClusterFacts
 from gslb.control.status.cluster_responses import ClientImpact, ClusterServiceErrors, ImpactLevel
 from gslb.control.status.traffic_flows import TrafficFlow, spillovers
 from gslb.control.traffic.models import FailingService, TrafficReport
+from gslb.health.overrides import PAUSE
 from gslb.model import Service, State, WhenAllDown
-from gslb.model.identifiers import NodeId, region_of_node
-from gslb.model.problems import ProblemState
+from gslb.model.identifiers import OverrideTarget, region_of_node
+from gslb.model.problems import ProblemState, Subject
 from gslb.steering.restrictions import fenced_groups, follows_leader
 
 _HEALTH_TEXTS = {
@@ -34,37 +55,64 @@ _HEALTH_TEXTS = {
 _NO_ERRORS = "The measured error rate is normal"
 _NO_REQUESTS = "There are no recent requests"
 _ALL_PASS = f"All health checks pass. {_NO_REQUESTS}"
-# The problems that the measured impact describes, with newer figures.
-_MEASURED_RULES = frozenset({"region_degraded", "error_rate", "latency", "pool_overloaded"})
+# The problems that the measured impact describes, with newer figures. Only an overload is a cause.
+_EFFECT_RULES = frozenset({"region_degraded", "error_rate", "latency"})
+_MEASURED_RULES = _EFFECT_RULES | {"pool_overloaded"}
+_FAILURE_RULES = _MEASURED_RULES | {"server_failing"}
+# The requests that wait now are compared with those that fail in this time.
+_COMPARED_S = 10.0
+
+_RowsOf = Callable[[TrafficReport], Sequence[FailingService]]
 
 
 def client_impact(facts: ClusterFacts) -> ClientImpact:
-    """Return the worst impact for which there is evidence, and the gaps in that evidence."""
+    """Return the headline, and the gaps in its evidence."""
     unknown = _describe_gaps(facts)
-    impact = evident_impact(facts)
-    return replace(impact, unknown=unknown) if impact else _without_evidence(facts, unknown)
+    impact = _evident_impact(facts)
+    return replace(impact, unknown=unknown) if impact else _without_impact(facts, unknown)
 
 
-def impact_for_alerts(facts: ClusterFacts) -> str:
-    """Return the headline if it says what happens to clients, or else ""."""
-    if impact := evident_impact(facts):
+def impact_for_alerts(facts: ClusterFacts) -> str | None:
+    """Return the headline if it says what happens to clients."""
+    if impact := _evident_impact(facts):
         return impact.text
     down = _regions_down(facts.problems)
-    return _describe_failover(facts, down) if down else ""
+    return _describe_failover(facts, down) if down else None
 
 
-def evident_impact(facts: ClusterFacts) -> ClientImpact | None:
-    """Return the worst impact for which there is evidence, if any."""
+def _evident_impact(facts: ClusterFacts) -> ClientImpact | None:
+    """Apply the rules 1 to 5, and add the cause."""
     # What the servers of a region deliver isn't the impact if its clients are served elsewhere.
     moves = spillovers(facts)
+    impact = (
+        _failing_or_waiting(facts, moves)
+        or _unserved(facts)
+        or (_of_spillover(facts, moves, 0) if moves else None)
+        or _of_rows(facts, attrgetter("client_errors"), "get a 4xx status")
+        or _of_rows(facts, attrgetter("slow"), "are slow")
+    )
+    if impact is None:
+        return None
+    cause = _largest(facts, [one for one in facts.problems if _may_cause(one, impact)])
+    return replace(impact, cause=_describe_problem(facts, cause)) if cause else impact
+
+
+def _failing_or_waiting(facts: ClusterFacts, moves: Sequence[TrafficFlow]) -> ClientImpact | None:
     failing = _without_spillover(failing_services(facts), moves)
-    worst_per_s = max((errors.requests_per_s * errors.error_rate for errors in failing), default=0)
-    if failing and not (moves and moves[0].failed_per_s >= worst_per_s):
-        return _of_errors("page", failing, "fail")
-    of_moves = _after_pages(facts, _of_spillover(facts, moves, len(failing))) if moves else None
-    if of_moves is not None and (failing or of_moves.level == "page"):
-        return of_moves
-    # These have the level "unknown": clients may reach a region that is cut off from the cluster.
+    failed_per_s = failing[0].requests_per_s * failing[0].error_rate if failing else 0.0
+    moved_failed_per_s = moves[0].failed_per_s if moves else 0.0
+    if waiting := _waiting(facts, more_than=_COMPARED_S * max(failed_per_s, moved_failed_per_s)):
+        return waiting
+    if failed_per_s > moved_failed_per_s:
+        return _of_errors(facts, "page", failing, "fail")
+    if not moves:
+        return None
+    of_moves = _of_spillover(facts, moves, len(failing))
+    return of_moves if failing or of_moves.level == "page" else None
+
+
+def _unserved(facts: ClusterFacts) -> ClientImpact | None:
+    """The level is "unknown", because clients may reach a site that is cut off from the cluster."""
     states = {region.state for region in facts.regions.values()}
     if states == {State.DOWN} and not facts.counted_regions():
         doubt = f", or {facts.node} is cut off from the network" if facts.isolation_reason else ""
@@ -75,68 +123,102 @@ def evident_impact(facts: ClusterFacts) -> ClientImpact | None:
     if facts.edges and set(facts.edges) == set(_silent_edges(facts)):
         text = "No edge is reporting, so DNS queries may get no answer"
         return ClientImpact(level="unknown", text=text)
-    if of_moves is not None:
-        return of_moves
-    # A 4xx status may be the fault of a deployment, or of the clients themselves.
-    if rejecting := _summed_errors(facts, lambda traffic: traffic.client_errors):
-        return _after_pages(facts, _of_errors("unknown", rejecting, "get a 4xx status"))
-    if slow := _summed_errors(facts, lambda traffic: traffic.slow):
-        return _after_pages(facts, _of_errors("unknown", slow, "are slow"))
     return None
 
 
-def _after_pages(facts: ClusterFacts, impact: ClientImpact) -> ClientImpact:
-    """Put a problem that pages before an impact that may be minor, such as a small spillover."""
-    pages = [
-        one for one in facts.problems if one.level == "page" and one.rule not in _MEASURED_RULES
-    ]
-    headline = _describe_worst_problem(facts, pages)
-    return replace(impact, text=f"{headline}. {impact.text}") if headline else impact
-
-
-def _without_evidence(facts: ClusterFacts, unknown: Sequence[str]) -> ClientImpact:
-    """Return the result if no impact was found. Problems may have one that isn't counted."""
+def _without_impact(facts: ClusterFacts, unknown: Sequence[str]) -> ClientImpact:
+    """Apply rule 6, or else state the largest problem."""
     counted = facts.counted_regions()
-    has_requests = any(traffic.requests_per_s for _, _, traffic in facts.traffic_reports())
-    may_be_affected = any(problem.level == "page" for problem in facts.problems) or any(
+    pages = {problem.rule for problem in facts.problems if problem.level == "page"}
+    may_be_affected = pages or any(
         region.state in {State.DOWN, State.UNKNOWN}
         for name, region in facts.regions.items()
         if name not in counted
     )
-    if headline := _describe_worst_problem(facts, facts.problems):
-        text = headline
-        # A problem can begin before the next report of traffic shows its errors.
-        is_normal = all(problem.rule not in _MEASURED_RULES for problem in facts.problems)
-        if has_requests and is_normal and not unknown:
-            unknown = [f"{_NO_ERRORS}, but excludes failed connections"]
-    elif not counted:
-        text = ""
-    elif not has_requests:
-        text = _NO_REQUESTS if unknown or facts.problems else _ALL_PASS
-    elif unknown or facts.problems:
-        text = _NO_ERRORS
+    level: ImpactLevel = "unknown" if may_be_affected else "ok"
+    if recovery := _recovery(facts):
+        # The measured problems are about a longer time, and would contradict it.
+        cause = _largest(facts, [one for one in facts.problems if not _has_ended(facts, one)])
+        if cause is None or cause.level != "page":
+            return replace(recovery, level=level, unknown=unknown)
     else:
-        text = "No client impact"
-    return ClientImpact(level="unknown" if may_be_affected else "ok", text=text, unknown=unknown)
+        cause = _largest(facts, facts.problems)
+
+    has_requests = any(traffic.requests_per_s for _, _, traffic in facts.traffic_reports())
+    if cause is None:
+        is_complete = not (unknown or facts.problems)
+        if has_requests:
+            text = "No client impact" if is_complete else _NO_ERRORS
+        else:
+            text = _ALL_PASS if is_complete else _NO_REQUESTS
+        return ClientImpact(level=level, text=text if counted else "", unknown=unknown)
+
+    text = _describe_problem(facts, cause)
+    # A problem can begin before the next report of traffic shows its errors.
+    is_normal = all(problem.rule not in _MEASURED_RULES for problem in facts.problems)
+    if has_requests and is_normal and not unknown:
+        if level == "ok":
+            return ClientImpact(level=level, text=_NO_ERRORS, cause=text)
+        unknown = [f"{_NO_ERRORS}, but excludes failed connections"]
+    since_unix_s = cause.since_unix_s if cause.state is ProblemState.ACTIVE else None
+    return ClientImpact(
+        level=level, text=text, subject=cause.subject, since_unix_s=since_unix_s, unknown=unknown
+    )
 
 
-def _regions_down(problems: Sequence[ClusterProblem]) -> set[str]:
+# The cause
+
+
+def _may_cause(problem: ClusterProblem, impact: ClientImpact) -> bool:
+    """Return whether a problem pages, or is about servers in the region of the impact."""
+    if problem.rule in _EFFECT_RULES or impact.subject is None:
+        return False
+    is_nearby = problem.subject.pool is not None and problem.subject.region == impact.subject.region
+    return problem.level == "page" or is_nearby
+
+
+def _has_ended(facts: ClusterFacts, problem: ClusterProblem) -> bool:
+    """Return whether a problem is about the failed requests of a region that has recovered."""
+    recovered = {region for _, region, traffic in facts.traffic_reports() if traffic.recovered}
+    return problem.rule in _FAILURE_RULES and problem.subject.region in recovered
+
+
+def _largest(facts: ClusterFacts, problems: Iterable[ClusterProblem]) -> ClusterProblem | None:
+    def rank(problem: ClusterProblem) -> tuple[bool, ...]:
+        return (
+            problem.level == "page",
+            problem.state is ProblemState.ACTIVE,
+            bool(_lost_edges(facts, [problem])),
+            problem.rule == "region_down",
+            problem.subject.pool is None,
+            problem.subject.server is None,
+        )
+
+    return max((problem for problem in problems if not problem.stale), key=rank, default=None)
+
+
+def _regions_down(problems: Iterable[ClusterProblem]) -> set[str]:
     return {one.component for one in problems if one.rule == "region_down" and not one.stale}
 
 
-def _describe_worst_problem(facts: ClusterFacts, problems: Sequence[ClusterProblem]) -> str:
-    """Return the worst current problem without its details; "" if there is none."""
-    current = [problem for problem in problems if not problem.stale]
-    if not current:
-        return ""
-    worst = [problem for problem in current if problem.level == current[0].level]
-    if down := _regions_down(worst):
-        return _describe_failover(facts, down)
-    if all(
-        problem.level == "ticket" and problem.state is ProblemState.RECOVERED for problem in worst
-    ):
-        return f"{worst[0].component} has recovered within the last minute"
-    return worst[0].headline
+def _lost_edges(facts: ClusterFacts, problems: Iterable[ClusterProblem]) -> set[str]:
+    """Return the edges that were lost with a region. Together, they are a site: see symptoms.py."""
+    return {
+        name
+        for problem in problems
+        if problem.rule == "region_down"
+        for rule, name in problem.symptoms
+        if rule == "node_unreachable" and name in facts.edges
+    }
+
+
+def _describe_problem(facts: ClusterFacts, problem: ClusterProblem) -> str:
+    if problem.rule == "region_down":
+        peers = (one for one in facts.problems if one.level == problem.level)
+        return _describe_failover(facts, _regions_down(peers))
+    if problem.state is ProblemState.RECOVERED:
+        return f"{problem.component} has recovered within the last minute"
+    return problem.headline
 
 
 # Counted responses
@@ -160,9 +242,7 @@ def failing_clients(facts: ClusterFacts) -> list[ClusterServiceErrors]:
     return _summed_errors(facts, rows_of)
 
 
-def _summed_errors(
-    facts: ClusterFacts, rows_of: Callable[[TrafficReport], Sequence[FailingService]]
-) -> list[ClusterServiceErrors]:
+def _summed_errors(facts: ClusterFacts, rows_of: _RowsOf) -> list[ClusterServiceErrors]:
     """Add up one kind of errors by service and region, worst first.
 
     Regions aren't added up, so that the numbers of one can't hide the errors of another.
@@ -184,6 +264,7 @@ def _summed_errors(
         services.append(
             ClusterServiceErrors(
                 service=service,
+                region=region,
                 where=region if len(by_node) == running[region] else some_names(by_node),
                 requests_per_s=round(requests_per_s, 3),
                 error_rate=failed_per_s / requests_per_s,
@@ -203,8 +284,58 @@ def _main_country(rows: Collection[FailingService], failed_per_s: float) -> str 
     return next((country for country, rate in rates.items() if rate > failed_per_s / 2), None)
 
 
+def _subject(facts: ClusterFacts, label: str, region: str) -> Subject:
+    """A report labels requests with their pool if their service is unknown."""
+    is_service = any(service.name == label for service in facts.services)
+    return Subject(region=region, service=label if is_service else None)
+
+
+def _waiting(facts: ClusterFacts, more_than: float) -> ClientImpact | None:
+    """Describe the service and region with the most waiting requests, if there are so many."""
+    counts = Counter[tuple[str, str]]()
+    starts = defaultdict[tuple[str, str], list[float]](list)
+    for _, region, traffic in facts.traffic_reports():
+        for row in traffic.waiting:
+            counts[row.service, region] += row.requests
+            starts[row.service, region].append(row.since_unix_s)
+    if max(counts.values(), default=0) <= more_than:
+        return None
+    [((service, region), count)] = counts.most_common(1)
+    is_paused = any(
+        override.action == PAUSE and OverrideTarget.parse(override.target).service == service
+        for override in facts.overrides
+    )
+    requests = "1 request waits" if count == 1 else f"{count:,} requests wait"
+    return ClientImpact(
+        level="unknown",  # it depends on the patience of the clients
+        text=f"{service} in {region}: {requests} for {'a pause to end' if is_paused else 'a primary'}",
+        subject=_subject(facts, service, region),
+        since_unix_s=min(facts.now_s, *starts[service, region]),
+        others=len(counts) - 1,
+    )
+
+
+def _recovery(facts: ClusterFacts) -> ClientImpact | None:
+    recovered = _summed_errors(facts, attrgetter("recovered"))
+    if not recovered:
+        return None
+    worst = recovered[0]
+    return ClientImpact(
+        level="ok",
+        text=f"{worst.service} in {worst.where}: requests no longer fail",
+        subject=_subject(facts, worst.service, worst.region),
+        since_unix_s=worst.since_unix_s,
+    )
+
+
+def _of_rows(facts: ClusterFacts, rows_of: _RowsOf, predicate: str) -> ClientImpact | None:
+    """The level is "unknown": slow requests and 4xx responses may be the clients' own doing."""
+    errors = _summed_errors(facts, rows_of)
+    return _of_errors(facts, "unknown", errors, predicate) if errors else None
+
+
 def _of_errors(
-    level: ImpactLevel, errors: Sequence[ClusterServiceErrors], predicate: str
+    facts: ClusterFacts, level: ImpactLevel, errors: Sequence[ClusterServiceErrors], predicate: str
 ) -> ClientImpact:
     """Describe the worst errors like `www in eu-west: 4 % of the requests fail, mostly from GB`."""
     worst, *others = errors
@@ -215,12 +346,16 @@ def _of_errors(
     places: dict[str, str] = {}
     for row in sorted(errors, key=lambda row: row.service != worst.service):
         service = "" if row.service == worst.service else f" ({row.service})"
-        places.setdefault(NodeId.parse(row.where).name, row.where + service)
+        places.setdefault(row.region, row.where + service)
     if elsewhere := list(places.values())[1:]:
         text += f"; also in {some_names(elsewhere)}"
     other_services = {row.service for row in others} - {worst.service}
     return ClientImpact(
-        level=level, text=text, since_unix_s=worst.since_unix_s, others=len(other_services)
+        level=level,
+        text=text,
+        subject=_subject(facts, worst.service, worst.region),
+        since_unix_s=worst.since_unix_s,
+        others=len(other_services),
     )
 
 
@@ -237,14 +372,14 @@ def slow_beside_spillover(facts: ClusterFacts) -> Iterator[str]:
     if flows := spillovers(facts):
         slow = _summed_errors(facts, lambda traffic: traffic.slow)
         if staying := _without_spillover(slow, flows):
-            yield _of_errors("unknown", staying, "are slow").text
+            yield _of_errors(facts, "unknown", staying, "are slow").text
 
 
 def _without_spillover(
     errors: Sequence[ClusterServiceErrors], flows: Sequence[TrafficFlow]
 ) -> list[ClusterServiceErrors]:
     moved = {(service, flow.region) for flow in flows for service in flow.services}
-    return [row for row in errors if (row.service, NodeId.parse(row.where).name) not in moved]
+    return [row for row in errors if (row.service, row.region) not in moved]
 
 
 def _of_spillover(facts: ClusterFacts, flows: Sequence[TrafficFlow], others: int) -> ClientImpact:
@@ -264,7 +399,18 @@ def _of_spillover(facts: ClusterFacts, flows: Sequence[TrafficFlow], others: int
     failing = f"{percent(error_rate)} still get an error" if error_rate else "no request fails"
     text = f"{subject}. {percent(flow.served_elsewhere)} {served}, and {failing}"
     level: ImpactLevel = "page" if error_rate > FAILING_SHARE else "unknown"
-    return ClientImpact(level=level, text=text, others=others + len(flows) - 1)
+    starts = (
+        problem.since_unix_s
+        for problem in facts.problems
+        if problem.rule == "region_degraded" and problem.subject.region == flow.region
+    )
+    return ClientImpact(
+        level=level,
+        text=text,
+        subject=Subject(region=flow.region),
+        since_unix_s=min(starts, default=None),
+        others=others + len(flows) - 1,
+    )
 
 
 def _named(regions: Collection[str]) -> str:
@@ -293,13 +439,20 @@ def _describe_failover(facts: ClusterFacts, down: AbstractSet[str]) -> str:
     """Name the regions that are down, and those to which their clients go."""
     verb, pronoun = ("is", "Its") if len(down) == 1 else ("are", "Their")
     text = f"{some_names(down)} {verb} down"
+    if edges := _lost_edges(facts, (one for one in facts.problems if one.component in down)):
+        text += f", together with {some_names(edges)}"
     if stranded := _stranded_clients(facts, counted=set()):
         return f"{text}. No healthy region is left for {stranded[0]}"
 
     remaining = set()
     for service in facts.services:
         regions = {region.name for region in service.regions}
-        if regions.isdisjoint(down) or follows_leader(service.chain):
+        if regions.isdisjoint(down):
+            continue
+        if follows_leader(service.chain):
+            leader = facts.status.leaders.get(service.name)
+            if leader is not None and leader.is_settled:
+                remaining |= {leader.region} - down
             continue
         for region in regions - down:
             status = facts.status.of(service.name, region)
