@@ -12,6 +12,7 @@ import math
 import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
+from enum import StrEnum
 from typing import Annotated
 
 from annotated_types import Ge, Le, MaxLen, Predicate
@@ -57,12 +58,12 @@ _PART = r"[A-Za-z0-9_.*?:\[\]-]{1,253}"
 _TARGET_PATTERN = re.compile(rf"{_PART}(?:/{_PART}){{0,2}}|{_PART}@{_PART}")
 
 
-def parse_target(text: str, service_of: Callable[[str], str] = str) -> OverrideTarget:
+def parse_target(text: str, service_of: Callable[[str], str | None] = str) -> OverrideTarget:
     """Validate a target, and return it with the canonical name of its service.
 
     Args:
         text: The target.
-        service_of: Returns the service that a host name belongs to, or "". By default, names are
+        service_of: Returns the service that a host name belongs to, or None. By default, names are
             left as they are.
 
     Raises:
@@ -92,9 +93,9 @@ def _canonical_target(text: str) -> str:
 Target = Annotated[str, Strict(), MaxLen(TARGET_MAX), AfterValidator(_canonical_target)]
 
 
-def region_of(target: object) -> str:
-    """Return the region of a target, which may be a pattern; "" if `target` is not a string."""
-    return OverrideTarget.parse(target).region if isinstance(target, str) else ""
+def region_of(target: object) -> str | None:
+    """Return the region of a target, which may be a pattern; None if `target` is not a string."""
+    return OverrideTarget.parse(target).region if isinstance(target, str) else None
 
 
 def weight_action(percent: float | None) -> str:
@@ -412,7 +413,7 @@ class OverrideIndex:
             return None
         return latest_match((self._active[index] for index in sorted(positions)), name)
 
-    def of_service(self, service: str, region: str) -> Override | None:
+    def of_service(self, service: str | None, region: str) -> Override | None:
         """Return the last override of a service in a region, or else of the region."""
         own = self.latest(service_key(service, region)) if service else None
         return own or self.latest(region)
@@ -423,6 +424,15 @@ class OverrideIndex:
         return of_server or self.latest(str(OverrideTarget(region, pool)))
 
 
+class ExclusionReason(StrEnum):
+    """Why a region takes no new clients. Messages show the values."""
+
+    DRAINED = "drain"
+    FORCED_DOWN = "down"
+    UNHEALTHY = "unhealthy"
+    ZERO_WEIGHT = "weight 0"
+
+
 class Exclusions:
     """Which regions take no new clients at one moment. A lookup is cheap enough for each name."""
 
@@ -430,25 +440,22 @@ class Exclusions:
         self._states = OverrideIndex(overrides.states(now_ms))
         self._weights = OverrideIndex(overrides.weights(now_ms))
 
-    def reason(self, region: str, health: State, service: str = "") -> str:
-        """Explain why a region takes no new clients, or no new clients of `service`.
-
-        Returns:
-            A reason for messages: "drain", "down", "unhealthy" or "weight 0". It is empty if the
-            region does take new clients.
-        """
+    def reason(
+        self, region: str, health: State, service: str | None = None
+    ) -> ExclusionReason | None:
+        """Return why a region takes no new clients (of `service`); None if it takes them."""
         override = self._states.of_service(service, region)
         if override is not None and override.action != "up":
-            return override.action
+            return ExclusionReason(override.action)
         if override is None and health is State.DOWN:
-            return "unhealthy"
+            return ExclusionReason.UNHEALTHY
 
         targets = [region, service_key(service, region)] if service else [region]
         for target in targets:
             override = self._weights.latest(target)
             if override is not None and not override.weight:
-                return "weight 0"
-        return ""
+                return ExclusionReason.ZERO_WEIGHT
+        return None
 
 
 def matches(pattern: str, name: str) -> bool:
@@ -488,9 +495,9 @@ class SafetyRule:
 
 
 def violated_rule(
-    rules: Iterable[SafetyRule], capacities: Mapping[str, float], out: Mapping[str, str]
-) -> str:
-    """Return the message of the first safety rule that is violated; "" if none is.
+    rules: Iterable[SafetyRule], capacities: Mapping[str, float], out: Mapping[str, ExclusionReason]
+) -> str | None:
+    """Return the message of the first safety rule that is violated; None if none is.
 
     Args:
         rules: The safety rules.
@@ -513,4 +520,4 @@ def violated_rule(
                 f"{remaining / total:.0%} of the capacity would remain, "
                 f"but the minimum is {rule.capacity:.0%}"
             )
-    return ""
+    return None

@@ -77,8 +77,8 @@ class OverrideApi(Component):
         self._control.apply(body, target, violation)
         return self._list_overrides()
 
-    def check(self, body: OverrideRequest) -> tuple[OverrideTarget, str]:
-        """Return the normalized target, and the safety rule that the change would break, or "".
+    def check(self, body: OverrideRequest) -> tuple[OverrideTarget, str | None]:
+        """Return the normalized target, and the safety rule that the change would break, if any.
 
         Raises:
             ChangeRefused: The change is invalid.

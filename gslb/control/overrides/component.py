@@ -92,13 +92,13 @@ class OverrideControl(Component):
 
     # Changes
 
-    def apply(self, change: OverrideRequest, target: OverrideTarget, violation: str) -> None:
+    def apply(self, change: OverrideRequest, target: OverrideTarget, violation: str | None) -> None:
         """Set or remove an override, save it, and make a new Status.
 
         Args:
             change: The operator's request, which OverrideApi has checked.
             target: Its normalized target.
-            violation: The safety rule that the operator breaks with it; "" if none.
+            violation: The safety rule that the operator breaks with it, if any.
 
         Raises:
             ChangeRefused: There are too many overrides, or this one would end a hold unnoticed.
@@ -161,7 +161,7 @@ class OverrideControl(Component):
                 )
                 self._emit_change(removal, "")
 
-    def _emit_change(self, override: Override, violation: str) -> None:
+    def _emit_change(self, override: Override, violation: str | None) -> None:
         """Log an event for an override that an operator has set or removed."""
         details: JsonObject = {}
         if override.action.endswith("auto"):

@@ -60,7 +60,7 @@ class OverridePreviews:
         self._costs = costs
 
     async def preview(
-        self, change: OverrideRequest, target: OverrideTarget, violation: str
+        self, change: OverrideRequest, target: OverrideTarget, violation: str | None
     ) -> OverridePreview:
         """Return which clients would move where, the new loads, and who would be logged out.
 
@@ -68,7 +68,7 @@ class OverridePreviews:
         """
         action = change.full_action
         preview = OverridePreview(
-            target=str(target), action=action, allowed=not violation, violation=violation
+            target=str(target), action=action, allowed=not violation, violation=violation or ""
         )
         if target.pool:  # servers share the requests of their pool, so no client moves
             return preview

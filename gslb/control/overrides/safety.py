@@ -11,7 +11,14 @@ from functools import cached_property
 
 from gslb.common.text import some_names
 from gslb.errors import ChangeRefused
-from gslb.health.overrides import WEIGHT, Exclusions, Overrides, SafetyRule, violated_rule
+from gslb.health.overrides import (
+    WEIGHT,
+    ExclusionReason,
+    Exclusions,
+    Overrides,
+    SafetyRule,
+    violated_rule,
+)
 from gslb.health.services.leadership import possible_leaders
 from gslb.model import Leadership, OverrideTarget, Plan, State, Status
 from gslb.model.steering import ClaimReadiness, Claims, RegionClaim, Service
@@ -26,7 +33,7 @@ class SafetyCheck:
 
     Create an instance for each request, and call `violation`. It applies the override to a copy of
     the current ones. Each `_check_…` method then returns a message if that copy breaks its rule,
-    and "" otherwise.
+    and None otherwise.
 
     Attributes:
         plan: The current Plan.
@@ -44,8 +51,8 @@ class SafetyCheck:
     current: Overrides
     now_ms: int
 
-    def violation(self, target: OverrideTarget, action: str) -> str:
-        """Return the message of the first rule that this override would break; "" if none.
+    def violation(self, target: OverrideTarget, action: str) -> str | None:
+        """Return the message of the first rule that this override would break, if any.
 
         Overrides of servers never break one.
 
@@ -53,7 +60,7 @@ class SafetyCheck:
             ChangeRefused: There are too many overrides to add this one.
         """
         if target.pool or action not in _EXCLUDING_ACTIONS:
-            return ""
+            return None
         if action == "drain":
             claims = self._claims_against_drain(target)
             if len(claims) < len(self.status.claims):
@@ -90,7 +97,7 @@ class SafetyCheck:
         def is_withheld(name: str, claim: RegionClaim) -> bool:
             is_ready = claim.readiness is not ClaimReadiness.NONE
             reason = self._before.reason(claim.region, State.UP, name)
-            return is_ready and reason in {"drain", "weight 0"}
+            return is_ready and reason in {ExclusionReason.DRAINED, ExclusionReason.ZERO_WEIGHT}
 
         return {
             name: claims
@@ -98,16 +105,16 @@ class SafetyCheck:
             if name == target.service or any(is_withheld(name, claim) for claim in claims)
         }
 
-    def _check_configured_rules(self, proposed: Exclusions, target: OverrideTarget) -> str:
+    def _check_configured_rules(self, proposed: Exclusions, target: OverrideTarget) -> str | None:
         """Check the rules under the key `safety` of the configuration."""
         if target.service:  # these rules are about whole regions
-            return ""
+            return None
         capacities = {name: region.capacity for name, region in self.plan.regions.items()}
         return violated_rule(
             self.rules, capacities, self._unavailable_regions(proposed, self.plan.regions)
         )
 
-    def _check_fences(self, proposed: Exclusions, services: Iterable[Service]) -> str:
+    def _check_fences(self, proposed: Exclusions, services: Iterable[Service]) -> str | None:
         """Check that every fence keeps a region, since its clients can go nowhere else."""
         for service in services:
             if service.home:
@@ -120,7 +127,7 @@ class SafetyCheck:
                         "region left, and its clients would still be sent to "
                         f"{_format_reasons(unavailable)}"
                     )
-        return ""
+        return None
 
     def _empties_fence(self, proposed: Exclusions, regions: Collection[str], service: str) -> bool:
         """Return whether `proposed` takes out the last of these regions.
@@ -134,7 +141,7 @@ class SafetyCheck:
             return not self._are_all_taken_out(self._before, regions, service)
         return not self._are_all_unavailable(self._before, regions, service)
 
-    def _check_leaders(self, proposed: Exclusions, action: str) -> str:
+    def _check_leaders(self, proposed: Exclusions, action: str) -> str | None:
         """Check that no service loses its leader, since its clients can go nowhere else.
 
         The health of its region doesn't matter: a leader keeps its clients while it is down, too.
@@ -151,11 +158,11 @@ class SafetyCheck:
                 if region == leadership.region:
                     return f"{region} is {effect}: switch over first"
                 return f"{region} may be {effect}: see gslb explain"
-        return ""
+        return None
 
     def _check_last_region(
         self, proposed: Exclusions, services: Iterable[Service], target: OverrideTarget
-    ) -> str:
+    ) -> str | None:
         """Check that every service keeps a region.
 
         A service without any would fail open, and send clients to all of its regions again.
@@ -176,7 +183,7 @@ class SafetyCheck:
                     f"{service.name} would have no region left, and so send clients to all of "
                     f"them: {_format_reasons(unavailable)}"
                 )
-        return ""
+        return None
 
     def _protected_services(self) -> Iterator[Service]:
         """Yield the services, and claimed names as services of the regions that claim them."""
@@ -200,7 +207,7 @@ class SafetyCheck:
 
     def _unavailable_regions(
         self, overrides: Exclusions, regions: Iterable[str], service: str = ""
-    ) -> dict[str, str]:
+    ) -> dict[str, ExclusionReason]:
         """Return the regions that take no new clients (of `service`), each with the reason."""
         reasons = {}
         for name in regions:
@@ -216,7 +223,7 @@ class SafetyCheck:
 
     def _is_taken_out(self, overrides: Exclusions, region: str, service: str) -> bool:
         """Return whether `overrides` keep new clients from a region, even if it is healthy."""
-        return bool(overrides.reason(region, State.UP, service))
+        return overrides.reason(region, State.UP, service) is not None
 
     def _are_all_taken_out(
         self, overrides: Exclusions, regions: Iterable[str], service: str
@@ -224,5 +231,5 @@ class SafetyCheck:
         return all(self._is_taken_out(overrides, region, service) for region in regions)
 
 
-def _format_reasons(reasons: Mapping[str, str]) -> str:
+def _format_reasons(reasons: Mapping[str, ExclusionReason]) -> str:
     return ", ".join(f"{name} ({reason})" for name, reason in reasons.items())

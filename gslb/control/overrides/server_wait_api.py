@@ -33,7 +33,7 @@ from gslb.control.overrides.models import (
 from gslb.control.overrides.server_wait import ServerEvidence, ServerWait, WaitProgress
 from gslb.control.plans.component import Plans
 from gslb.errors import ChangeRefused
-from gslb.health.overrides import matches, parse_target, region_of
+from gslb.health.overrides import matches, parse_target
 from gslb.model import OverrideTarget, ServerKey, State
 from gslb.model.breakers import BreakerPhase
 from gslb.runtime.component import Component
@@ -165,7 +165,11 @@ class ServerWaits(Component):
         for member in reversed(self._members.known.values()):
             requests += member.get(SERVER_WAITS)
         region = self._context.region
-        ours = [one for one in dict.fromkeys(requests) if matches(region_of(one.target), region)]
+        ours = [
+            one
+            for one in dict.fromkeys(requests)
+            if matches(OverrideTarget.parse(one.target).region, region)
+        ]
         return ours[:WAITS_MAX]
 
     def _are_workers_current(self) -> bool:

@@ -58,7 +58,7 @@ def test_what_is_no_target(text):
     ],
 )
 def test_a_host_name_stands_for_its_service_but_a_pattern_does_not(host, service):
-    target = parse_target(f"{host}@eu", lambda name: "" if name == "new.test" else "www.test")
+    target = parse_target(f"{host}@eu", lambda name: None if name == "new.test" else "www.test")
     assert target.service == service
 
 
@@ -151,16 +151,16 @@ def test_override_ends_exactly_at_its_expiry():
 @pytest.mark.parametrize(
     ("actions", "health", "reason"),
     [
-        ({}, State.UP, ""),
+        ({}, State.UP, None),
         ({}, State.DOWN, "unhealthy"),
-        ({"eu": "up"}, State.DOWN, ""),
+        ({"eu": "up"}, State.DOWN, None),
         ({"eu": "drain"}, State.UP, "drain"),
         ({"www@eu": "down"}, State.UP, "down"),
-        ({"www@eu": "up", "eu": "drain"}, State.UP, ""),
-        ({"api@eu": "down"}, State.UP, ""),
+        ({"www@eu": "up", "eu": "drain"}, State.UP, None),
+        ({"api@eu": "down"}, State.UP, None),
         ({"eu": "weight:0"}, State.UP, "weight 0"),
         ({"www@eu": "weight:0"}, State.UP, "weight 0"),
-        ({"eu": "weight:1"}, State.UP, ""),
+        ({"eu": "weight:1"}, State.UP, None),
     ],
 )
 def test_why_a_region_takes_no_new_clients_of_a_service(actions, health, reason):
@@ -172,7 +172,7 @@ def test_why_a_region_takes_no_new_clients_of_a_service(actions, health, reason)
 
 def test_an_override_for_all_services_does_not_exclude_the_region_itself():
     for action in ("drain", "weight:0"):
-        assert Exclusions(with_override("*@eu", action), NOW).reason("eu", State.UP) == ""
+        assert Exclusions(with_override("*@eu", action), NOW).reason("eu", State.UP) is None
 
 
 def test_a_drain_says_how_long_resolvers_may_still_send_clients():
@@ -364,7 +364,7 @@ CAPACITIES = {"eu": 100, "us": 100, "ap": 50}
 )
 def test_rules(rule, out, expected):
     violation = violated_rule([rule], CAPACITIES, out)
-    assert (expected in violation) if expected else violation == ""
+    assert (expected in violation) if expected else violation is None
 
 
 def test_override_with_action_auto_is_inactive():

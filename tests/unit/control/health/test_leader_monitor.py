@@ -246,31 +246,34 @@ def test_taking_out_the_leader_needs_break_glass_whatever_the_health_of_its_regi
     edge = start()
     edge.regions["west"] = RegionStatus(state)
     assert edge.sees(west=True, east=False).rule_against(*order) == IS_LEADER
-    assert edge.rule_against("drain", "east") == ""
+    assert edge.rule_against("drain", "east") is None
 
 
 def test_a_leader_whose_check_fails_may_be_drained(start):
-    assert start().sees(west=True, east=False).sees(west=False).rule_against("drain", "west") == ""
+    assert (
+        start().sees(west=True, east=False).sees(west=False).rule_against("drain", "west") is None
+    )
 
 
 def test_in_a_split_brain_only_force_down_moves_the_name_and_so_needs_no_break_glass(start):
     edge = start().sees(west=True, east=False).sees(east=True)
     assert edge.rule_against("drain", "west") == IS_LEADER
-    assert edge.rule_against("down", f"{DB}@west") == edge.rule_against("drain", "east") == ""
+    assert edge.rule_against("down", f"{DB}@west") is None
+    assert edge.rule_against("drain", "east") is None
 
 
 def test_a_region_node_takes_its_own_region_for_the_leader_unless_another_one_passes(start):
     node = start("west/a")
     assert node.rule_against("drain", "west").startswith(MAY_LEAD)
     assert node.sees(east=False).rule_against("down", "west").startswith(MAY_LEAD)
-    assert node.rule_against("drain", "east") == ""
-    assert node.sees(east=True).rule_against("drain", "west") == ""
+    assert node.rule_against("drain", "east") is None
+    assert node.sees(east=True).rule_against("drain", "west") is None
     assert node.rule_against("drain", "east").startswith("east may be the leader")
-    assert node.rule_against("down", f"{DB}@east") == "", "west may pass, too"
+    assert node.rule_against("down", f"{DB}@east") is None, "west may pass, too"
     assert not node.leader.region, "it steers nobody by a guess"
 
 
-@pytest.mark.parametrize(("state", "rule"), [(State.UP, IS_LEADER), (State.DOWN, "")])
+@pytest.mark.parametrize(("state", "rule"), [(State.UP, IS_LEADER), (State.DOWN, None)])
 def test_a_region_node_learns_from_other_observers_whether_its_own_region_leads(start, state, rule):
     node = start("west/a").sees(east=False).hears(west=state, east=State.DOWN)
     assert node.rule_against("drain", "west") == rule

@@ -18,13 +18,13 @@ def check(*down, rules=()):
 
 def test_regions_that_are_down_count_against_a_rule():
     rules = [SafetyRule(keep_up=2, of=tuple(REGIONS))]
-    assert check(rules=rules).violation(OverrideTarget.parse("eu"), "drain") == ""
+    assert check(rules=rules).violation(OverrideTarget.parse("eu"), "drain") is None
     assert (
         check("us", rules=rules)
         .violation(OverrideTarget.parse("eu"), "drain")
         .endswith("eu (drain), us (unhealthy)")
     )
-    assert check("us", rules=rules).violation(OverrideTarget.parse("www@eu"), "drain") == "", (
+    assert check("us", rules=rules).violation(OverrideTarget.parse("www@eu"), "drain") is None, (
         "it is about whole regions"
     )
 
@@ -41,6 +41,7 @@ def test_regions_that_are_down_count_against_a_rule():
 def test_only_what_stops_new_clients_can_take_the_last_region(target, action, is_refused):
     safety = check("us", "ap")
     assert (
-        "www would have no region left" in safety.violation(OverrideTarget.parse(target), action)
+        "www would have no region left"
+        in (safety.violation(OverrideTarget.parse(target), action) or "")
     ) is is_refused
     assert safety.current.rows() == []
