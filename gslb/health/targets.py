@@ -85,7 +85,7 @@ class AddressVote(NamedTuple):
     """One observer's view of an address, with the reason unless it is up."""
 
     state: AddressState
-    reason: str = ""
+    reason: str = ""  # reports have a text in every vote: see ReportedVote
 
 
 class Network(NamedTuple):
@@ -220,15 +220,15 @@ class Targets:
         published = self._addresses.published
         for addresses in (published.ipv4, published.ipv6):
             alive = [address for address in addresses if not self._targets[address].is_down]
-            serving = [address for address in alive if not self._self_reported(address)]
+            serving = [address for address in alive if not self._why_draining(address)]
             if alive:
                 return tuple(serving or alive)
         return published.ipv4 or published.ipv6
 
-    def _self_reported(self, address: str) -> str:
-        """Return why the node at an address wants no clients; "" if it does."""
+    def _why_draining(self, address: str) -> str | None:
+        """Return why the node at an address wants no clients; None if it does."""
         report = self._targets[address].report
-        return _SELF_REPORT_REASONS.get(report.state, "") if report else ""
+        return _SELF_REPORT_REASONS.get(report.state) if report else None
 
     # Votes
 
@@ -262,8 +262,9 @@ class Targets:
     def _vote(self, address: str) -> AddressVote | None:
         target = self._targets[address]
         if target.tracker.state is State.UP:
-            reason = self._self_reported(address)
-            return AddressVote(AddressState.DRAINING if reason else AddressState.UP, reason)
+            if reason := self._why_draining(address):
+                return AddressVote(AddressState.DRAINING, reason)
+            return AddressVote(AddressState.UP)
         if not (target.is_down and self._can_check(target)):
             return None
         if self._is_confirmed(target):

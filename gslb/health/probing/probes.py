@@ -102,7 +102,7 @@ class ProbeTarget:
     own_host: OwnHost = UNKNOWN_HOST
     inverted: bool = False
     token: str = field(default="", repr=False)
-    signature: str = field(default="", repr=False)
+    signature: str | None = field(default=None, repr=False)
     round_trip_s: float | None = None
     notes: ProbeNotes = field(default_factory=ProbeNotes, compare=False, repr=False)
 
@@ -131,7 +131,7 @@ async def send_request(
             "Connection": "close",
         }
         if target.token:
-            fields[probe_token.FIELD] = target.token + target.signature
+            fields[probe_token.FIELD] = target.token + (target.signature or "")
 
         lines = "".join(f"{name}: {value}\r\n" for name, value in fields.items())
         path = parts.path.rstrip("/") + request.path

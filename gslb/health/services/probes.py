@@ -84,10 +84,10 @@ class ServiceProbe:
             return ServiceGrpcCheck(self.check.service, self.check.authority, token)
         return self.check
 
-    def signature(self, secret: bytes) -> str:
-        """Return `ProbeTarget.signature`; "" unless this is an `http` check."""
+    def signature(self, secret: bytes) -> str | None:
+        """Return `ProbeTarget.signature`; None unless this is an `http` check."""
         if not isinstance(self.check, HttpCheck):
-            return ""
+            return None
         check = self.check
         return check_signature(
             secret, check.method.encode(), check.host, check.path.encode()

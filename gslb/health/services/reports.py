@@ -68,12 +68,12 @@ SERVICE_CHECKS: ReportField[ServiceReport | None] = declare_field(
 
 @dataclass(frozen=True, slots=True)
 class ServiceView:
-    """The results of one observer's checks. `down` has the reasons; some may be empty."""
+    """The results of one observer's checks. `down` has the reasons that the report includes."""
 
     vantage: str
     report: ServiceReport
     up: frozenset[Pair] = frozenset()
-    down: Mapping[Pair, str] = field(default_factory=dict)
+    down: Mapping[Pair, str | None] = field(default_factory=dict)
 
 
 def write_report(results: Iterable[tuple[Pair, State, str]], regions: Iterable[str]) -> JsonObject:
@@ -94,14 +94,14 @@ def write_report(results: Iterable[tuple[Pair, State, str]], regions: Iterable[s
 def read_report(vantage: str, report: ServiceReport) -> ServiceView:
     """Decode a report."""
     up: set[Pair] = set()
-    down: dict[Pair, str] = {}
+    down: dict[Pair, str | None] = {}
     services_max = CHECKS_MAX // max(1, len(report.regions))
     for service, letters in islice(report.states.items(), services_max):
         for region, letter in zip(report.regions, letters, strict=False):
             if letter == "u":
                 up.add((service, region))
             elif letter == "d":
-                down[service, region] = ""
+                down[service, region] = None
     for service, region, reason in report.failures:
         if (service, region) in down:
             down[service, region] = reason

@@ -299,7 +299,7 @@ class ServiceHealth:
     def _evaluate_pair(
         self, pair: Pair, views: Mapping[str, ServiceView], *, own: bool, isolated: bool
     ) -> RegionStatus:
-        states, reason = self._collect_votes(pair, views, own=own)
+        states, last_probe = self._collect_votes(pair, views, own=own)
         observation = self.observations.get(pair)
         before = State.DOWN if pair in self.down else State.UP
         is_changing = (
@@ -318,7 +318,7 @@ class ServiceHealth:
             recovering=observation is not None and observation.tracker.recovering,
             sees_up=observation is not None and observation.tracker.state is State.UP,
         )
-        return replace(status, reason=status.reason + reason)
+        return _with_last_probe(status, last_probe)
 
     def _is_unprobed(self, region: str) -> bool:
         return bool(self.vantage) and self.vantage not in self._region_observers[region]
@@ -344,7 +344,7 @@ class ServiceHealth:
             own = observation.has_ever_responded
             if observation.tracker.state is State.UP:
                 views = {}  # a leader that others don't reach still serves the clients that do
-        states, reason = self._collect_votes(pair, views, own=own)
+        states, last_probe = self._collect_votes(pair, views, own=own)
         if states.get(vantage) is State.UNKNOWN:
             # All checks so far have failed. Count that as down at once, so that a node that has
             # just started doesn't wait for `fall` failures.
@@ -359,12 +359,12 @@ class ServiceHealth:
             before=before,
             changes_in_s=0.0 if observation is not None and observation.tracker.changing else None,
         )
-        return replace(status, reason=status.reason + reason)
+        return _with_last_probe(status, last_probe)
 
     def _collect_votes(
         self, pair: Pair, views: Mapping[str, ServiceView], *, own: bool
-    ) -> tuple[dict[str, State], str]:
-        """Return the state that each vantage sees, and a check's result to append to the reason."""
+    ) -> tuple[dict[str, State], str | None]:
+        """Return the state that each vantage sees, and the result of one probe, if any is known."""
         reports = (
             (view.vantage, {pair: State.DOWN if pair in view.down else State.UP})
             for view in views.values()
@@ -372,20 +372,20 @@ class ServiceHealth:
         )
         states = votes_on(pair, collect_votes(reports, best_state_first))
         failures = (
-            f"; last probe from {node}: {quoted(view.down[pair])}"
+            f"last probe from {node}: {quoted(failure)}"
             for node, view in views.items()
-            if view.down.get(pair)
+            if (failure := view.down.get(pair))
         )
-        reason = next(failures, "")
+        last_probe = next(failures, None)
 
         # This node's own result takes precedence, both at its vantage and as the reason.
         observation = self.observations.get(pair)
         if observation is not None and observation.ok is not None and own:
             states[self.vantage or self.node] = observation.tracker.state
-            reason = f"; last probe from {self.node}: {observation.reason}"
+            last_probe = f"last probe from {self.node}: {observation.reason}"
             if observation.ok and observation.tracker.state is State.DOWN:
-                reason += f"; recovering after {observation.failure}"
-        return states, reason
+                last_probe += f"; recovering after {observation.failure}"
+        return states, last_probe
 
     def responds(self, pair: Pair) -> bool:
         """Whether this node's last check got a response, even a wrong one."""
@@ -459,6 +459,12 @@ class ServiceHealth:
                     status = replace(status, changes_in_s=0.0)
                 statuses[service_key(service.name, region.name)] = status
         return statuses
+
+
+def _with_last_probe(status: RegionStatus, last_probe: str | None) -> RegionStatus:
+    if last_probe is None:
+        return status
+    return replace(status, reason=f"{status.reason}; {last_probe}")
 
 
 def choose(
