@@ -66,6 +66,14 @@ class Command:
 
 
 @dataclass(frozen=True, slots=True)
+class PeerCertificate:
+    """The certificate that a target has presented. `label` names it in alerts."""
+
+    label: str
+    expires_in_s: float
+
+
+@dataclass(frozen=True, slots=True)
 class ProbeReply:
     """A reply that arrived in time. All fields are empty if the probe only connects.
 
@@ -73,15 +81,13 @@ class ProbeReply:
         status: The HTTP status, or the exit status of a command.
         headers: The header fields, with names in lower case.
         body: At most BODY_MAX_BYTES of the body.
-        expires_in_s: How long the certificate is still valid; None if there is none.
-        certificate: The label of the certificate.
+        certificate: None without TLS, or if it wasn't verified.
     """
 
     status: int = 0
     headers: dict[str, str] = field(default_factory=dict)
     body: bytes = b""
-    expires_in_s: float | None = None
-    certificate: str = ""
+    certificate: PeerCertificate | None = None
 
 
 ProbeAction = ProbeRequest | Exchange | Handshake | Command | None
@@ -110,8 +116,7 @@ class ProbeResult:
         ok: Whether the probe succeeded.
         reason: The reason, in one line.
         excerpt: See Result. None if no reply arrived.
-        expires_in_s: How long the certificate is still valid; None if there is none.
-        certificate: The label of the certificate.
+        certificate: None without TLS, or if it wasn't verified.
         round_trip_s: The duration of the TCP handshake, if it succeeded at the first attempt.
         may_be_overload: The target accepted the connection, and then timed out or responded 503.
         lacks_route: This host has no route or no source address for the target, as without IPv6.
@@ -122,8 +127,7 @@ class ProbeResult:
     ok: bool
     reason: str
     excerpt: bytes | None = None
-    expires_in_s: float | None = None
-    certificate: str = ""
+    certificate: PeerCertificate | None = None
     round_trip_s: float | None = None
     may_be_overload: bool = False
     lacks_route: bool = False

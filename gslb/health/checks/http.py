@@ -109,9 +109,9 @@ class HttpCheck:
             return Result(False, f"status {reply.status}, expected {self.expect}")
         if self.body and self.body.encode() not in reply.body[:BODY_MAX_BYTES]:
             return Result(False, f"status {reply.status}, but the body lacks {self.body[:40]!r}")
-        if reply.expires_in_s is None:
+        if reply.certificate is None:
             return Result(True, f"status {reply.status}")
-        days = reply.expires_in_s / DAY_S
+        days = reply.certificate.expires_in_s / DAY_S
         if days < 0:  # the handshake accepts this with `verify: false`
             return Result(False, "its certificate has expired")
         return Result(True, f"status {reply.status}, its certificate is valid for {int(days)} days")

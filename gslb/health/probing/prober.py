@@ -119,7 +119,6 @@ class Prober:
             result.ok,
             result.reason,
             result.excerpt[:EXCERPT_MAX_BYTES],
-            reply.expires_in_s,
             reply.certificate,
             may_be_overload=reply.status == 503,
             load=load,

@@ -26,6 +26,7 @@ from gslb.health.check import (
     Check,
     Command,
     Exchange,
+    PeerCertificate,
     ProbeReply,
     ProbeRequest,
 )
@@ -47,7 +48,6 @@ _READ_BYTES = 65_536
 _BYTES_RECEIVED_OFFSET = 128
 _OUT_OF_ORDER_OFFSET = 224
 _TCP_INFO_BYTES = 228
-_Certificate = tuple[float | None, str]  # see `peer_certificate`
 
 
 @dataclass(slots=True)
@@ -231,7 +231,7 @@ async def exchange(
             if not more:
                 break
             data += more
-        return ProbeReply(0, {}, data[:BODY_MAX_BYTES], *certificate)
+        return ProbeReply(0, {}, data[:BODY_MAX_BYTES], certificate)
     finally:
         writer.transport.abort()
 
@@ -250,19 +250,16 @@ async def connect(target: ProbeTarget, context: ssl.SSLContext | None) -> ProbeR
     """Connect to the first address, over TLS if there is a `context`. Raises OSError."""
     _, writer = await _open_connection(replace(target, addresses=target.addresses[:1]), context)
     try:
-        return ProbeReply(0, {}, b"", *peer_certificate(writer.transport))
+        return ProbeReply(certificate=peer_certificate(writer.transport))
     finally:
         writer.transport.abort()
 
 
-def peer_certificate(transport: asyncio.BaseTransport) -> _Certificate:
-    """Return for how many seconds the peer's certificate is still valid, and its label.
-
-    Returns (None, "") without TLS, or if the certificate was not verified.
-    """
+def peer_certificate(transport: asyncio.BaseTransport) -> PeerCertificate | None:
+    """Return the peer's certificate; None without TLS, or if it wasn't verified."""
     certificate = transport.get_extra_info("peercert")
     if not certificate:
-        return None, ""
+        return None
 
     # List the names in the same order as http/tls/certificates.py does, so that the labels match.
     names = sorted(certificate.get("subjectAltName", ()), key=lambda entry: entry[0] != "DNS")
@@ -275,11 +272,11 @@ def peer_certificate(transport: asyncio.BaseTransport) -> _Certificate:
 
     expires = ssl.cert_time_to_seconds(certificate["notAfter"])
     label = CertificateInfo(tuple([name for _, name in names] or common_names), 0.0, expires).label
-    return expires - time.time(), label
+    return PeerCertificate(label, expires - time.time())
 
 
 async def _read_response(
-    reader: asyncio.StreamReader, certificate: _Certificate, *, to_head: bool
+    reader: asyncio.StreamReader, certificate: PeerCertificate | None, *, to_head: bool
 ) -> ProbeReply:
     """Read the head of a response, and at most BODY_MAX_BYTES of its body."""
     # Read until the head of the final response is complete.
@@ -335,7 +332,7 @@ async def _read_response(
 
     if length >= 0:
         del body[length:]
-    return ProbeReply(head.status, headers, bytes(body[:BODY_MAX_BYTES]), *certificate)
+    return ProbeReply(head.status, headers, bytes(body[:BODY_MAX_BYTES]), certificate)
 
 
 async def _read_more(reader: asyncio.StreamReader) -> bytes:

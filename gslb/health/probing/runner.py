@@ -22,7 +22,7 @@ from typing import NamedTuple
 
 from gslb.common.distance import RoundTrip
 from gslb.common.tasks import Contained, keep_running
-from gslb.health.check import Check, ProbeResult
+from gslb.health.check import Check, PeerCertificate, ProbeResult
 from gslb.health.probing.prober import Prober
 from gslb.health.probing.probes import ProbeTarget
 from gslb.model import ServerTls
@@ -48,8 +48,8 @@ class _ProbeGroup:
         target: The probe to send.
         members: The targets that get its results, by key.
         task: The task that sends the probes, or None until it is started.
-        certificate_expires_at: When the certificate in the last reply expires.
-        certificate: The label of that certificate.
+        certificate: The certificate in the last reply, if it had one.
+        replied_at: When that reply arrived.
         last_result: The result of the last probe, which new members get at once.
         ended_at: When that probe ended.
         due_event: Is set when the next probe is due.
@@ -60,8 +60,8 @@ class _ProbeGroup:
     target: ProbeTarget
     members: dict[Hashable, ProbeTarget] = field(default_factory=dict)
     task: asyncio.Task[None] | None = None
-    certificate_expires_at: float | None = None
-    certificate: str = ""
+    certificate: PeerCertificate | None = None
+    replied_at: float = 0.0
     last_result: ProbeResult | None = None
     ended_at: float = 0.0
     due_event: asyncio.Event = field(default_factory=asyncio.Event)
@@ -250,9 +250,10 @@ class ProbeRunner:
         """Yield each key, the seconds until its certificate expires, and the label of that."""
         now = self._clock()
         for group in self._groups.values():
-            if group.certificate_expires_at is not None:
+            if group.certificate is not None:
+                expires_at = group.replied_at + group.certificate.expires_in_s
                 for key in group.members:
-                    yield key, group.certificate_expires_at - now, group.certificate
+                    yield key, expires_at - now, group.certificate.label
 
     def round_trips(self) -> Iterator[tuple[Hashable, float]]:
         """Yield each key whose round-trip time has been measured, and that time in seconds."""
@@ -305,9 +306,7 @@ class ProbeRunner:
 
         # A probe without a reply says nothing about the certificate, so keep what is known.
         if result.excerpt is not None:
-            group.certificate_expires_at = None
-            if result.expires_in_s is not None:
-                group.certificate_expires_at = now + result.expires_in_s
+            group.replied_at = now
             group.certificate = result.certificate
 
         group.last_result = replace(result, took_s=now - started)

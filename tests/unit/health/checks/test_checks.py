@@ -4,7 +4,7 @@ from h2.connection import H2Connection
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gslb.health.check import DAY_S, ProbeReply, Result
+from gslb.health.check import DAY_S, PeerCertificate, ProbeReply, Result
 from gslb.health.checks.dns import DnsCheck
 from gslb.health.checks.exec import ExecCheck
 from gslb.health.checks.grpc import FRAMES_MAX, GrpcCheck
@@ -107,7 +107,9 @@ def test_an_answer_of_the_dns_is_whole_when_its_length_says_so():
 
 @pytest.mark.parametrize(("days", "ok"), [(0.1, True), (-1.0, False)])
 def test_a_certificate_must_not_have_expired(days, ok):
-    assert TlsCheck().evaluate(ProbeReply(expires_in_s=days * DAY_S)).ok is ok
+    assert (
+        TlsCheck().evaluate(ProbeReply(certificate=PeerCertificate("www", days * DAY_S))).ok is ok
+    )
     assert not TlsCheck().evaluate(ProbeReply()).ok
 
 
@@ -146,11 +148,11 @@ def test_the_number_of_headers_is_limited():
 
 
 def test_a_certificate_fails_the_check_only_once_it_has_expired():
-    soon = ProbeReply(200, expires_in_s=3 * DAY_S + 60)
+    soon = ProbeReply(200, certificate=PeerCertificate("www", 3 * DAY_S + 60))
     assert HttpCheck().evaluate(soon) == Result(
         True, "status 200, its certificate is valid for 3 days"
     )
-    assert not HttpCheck().evaluate(ProbeReply(200, expires_in_s=-60.0)).ok
+    assert not HttpCheck().evaluate(ProbeReply(200, certificate=PeerCertificate("www", -60.0))).ok
 
 
 # Exec
