@@ -135,9 +135,14 @@ class ProbeResult:
     load: LoadReport | None = None
 
     @property
+    def has_replied(self) -> bool:
+        """Whether a reply has arrived. Even a wrong one shows that the target is reachable."""
+        return self.excerpt is not None
+
+    @property
     def failed_while_running(self) -> bool:
         """Whether the probe failed although the target is there, as when it lacks its database."""
-        return not self.ok and (self.excerpt is not None or self.may_be_overload)
+        return not self.ok and (self.has_replied or self.may_be_overload)
 
 
 class Check(Protocol):

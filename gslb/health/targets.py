@@ -335,7 +335,7 @@ class Targets:
     def _record_failure(self, target: _Target, probe: ProbeResult, now: float) -> None:
         target.tracker.observe(False, now)
         target.failure = probe.reason
-        target.is_confirmed |= probe.excerpt is not None
+        target.is_confirmed |= probe.has_replied
         if target.failing_since is None:
             target.failing_since = now
 
@@ -351,7 +351,7 @@ class Targets:
         best = None
         if reports:
             best = min(reports, key=lambda report: tuple(SelfReportState).index(report.state)).body
-        elif any(result.probe.excerpt is not None for result in results.values()):
+        elif any(result.probe.has_replied for result in results.values()):
             best = b""  # even an error proves that this node's network works
         started = min(result.sent_at for result in results.values())
         return ProbeResult(bool(answering), reason, best, took_s=now - started)

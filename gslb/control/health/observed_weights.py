@@ -63,7 +63,7 @@ class ObservedWeights:
             return False
         may_be_overload = result.may_be_overload and name not in self._unrelieved
         return self._weights[name].record_failure(
-            now, may_be_overload=may_be_overload, has_replied=result.excerpt is not None
+            now, may_be_overload=may_be_overload, has_replied=result.has_replied
         )
 
     def evidence(

@@ -279,7 +279,7 @@ class ServerMonitor(Component):
             watched.reason = f"{probe.reason}; ignored because of a pause"
             return
         is_excused = self._is_excused(str(key), probe, now)
-        watched.was_refused = is_excused and probe.excerpt is not None
+        watched.was_refused = is_excused and probe.has_replied
         if is_excused:
             watched.reason = (
                 f"{probe.reason}; ignored, because its pool is busy and it answers requests"
@@ -292,8 +292,8 @@ class ServerMonitor(Component):
         watched.reason = probe.reason
         # A primary that has yet to reach `rise` must not appear as a standby meanwhile.
         if watched.liveness is not None and not watched.tracker.recovering:
-            watched.liveness.observe(probe.excerpt is not None, now)
-            if probe.excerpt is not None and watched.displayed_state == STANDBY:
+            watched.liveness.observe(probe.has_replied, now)
+            if probe.has_replied and watched.displayed_state == STANDBY:
                 watched.passed_at = now - probe.took_s
 
     def _record_duration(self, key: str, probe: ProbeResult, now: float) -> None:
@@ -348,16 +348,17 @@ class ServerMonitor(Component):
         stats = self._stats_of(server_key)
         answers = stats.answers - stats.errors
         timeout_share = probe.took_s / watched.health.timeout_s
-        has_replied = probe.excerpt is not None
         # A server that has died accepts no connection, whatever it did before.
-        is_working = probe.may_be_overload and not has_replied and watched.shedder.is_working(now)
+        is_working = (
+            probe.may_be_overload and not probe.has_replied and watched.shedder.is_working(now)
+        )
         busy.record(
             server,
             answers,
             timeout_share,
             now,
             passed=probe.ok,
-            has_replied=has_replied,
+            has_replied=probe.has_replied,
             is_working=is_working,
         )
         if is_working and watched.shedder.is_overloaded:

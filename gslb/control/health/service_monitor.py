@@ -190,7 +190,7 @@ class ServiceMonitor(Component):
             observation.abstains = self._regions.health.observations[region].abstains
         if observation.abstains:
             return
-        responded = probe.ok or probe.excerpt is not None
+        responded = probe.ok or probe.has_replied
         if self.health.record_probe(pair, probe.ok, probe.reason, now, responded=responded):
             self._has_new_results = True
 

@@ -305,7 +305,7 @@ class ProbeRunner:
             group.round_trip.add(result.round_trip_s)
 
         # A probe without a reply says nothing about the certificate, so keep what is known.
-        if result.excerpt is not None:
+        if result.has_replied:
             group.replied_at = now
             group.certificate = result.certificate
 
