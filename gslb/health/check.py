@@ -9,7 +9,7 @@ probes.
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Annotated, Any, ClassVar, Protocol
+from typing import Annotated, Any, ClassVar, Protocol, Self, runtime_checkable
 
 from annotated_types import Ge, Le
 
@@ -35,7 +35,7 @@ class ProbeRequest:
 class Exchange:
     """Bytes to send once connected.
 
-    The reply is read until the check's method `is_complete` returns true, or until it ends.
+    The reply is read until `ExchangeCheck.is_complete` returns true, or until it ends.
 
     Attributes:
         send: The bytes to send.
@@ -156,12 +156,31 @@ class Check(Protocol):
     def request(self) -> ProbeAction:
         """Return what the probe does, or None if it only connects.
 
-        A check that returns an Exchange also has a method `is_complete(data)`, which returns
-        whether the whole reply has arrived.
+        A check that returns an Exchange must be an ExchangeCheck.
         """
 
     def evaluate(self, reply: ProbeReply) -> Result:
         """Evaluate a complete reply that arrived in time."""
+
+
+class ExchangeCheck(Check, Protocol):
+    """A check that sends raw bytes, so that only it knows where the reply ends."""
+
+    def is_complete(self, data: bytes) -> bool:
+        """Whether `data` is the whole reply."""
+
+
+@runtime_checkable
+class HostCheck(Protocol):
+    """A check whose request names a host. For a service, that defaults to the service's name."""
+
+    host_option: ClassVar[str]  # the key that sets the host in the configuration
+
+    def has_host(self) -> bool:
+        """Whether that key is set."""
+
+    def with_host(self, host: str) -> Self:
+        """Return a copy that requests this host."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,8 +11,7 @@ from gslb.config.schema.plugins import KeyPath
 from gslb.config.schema.region import RegionFile, by_family
 from gslb.config.schema.services import ServiceSection
 from gslb.config.validate.zones import path_of
-from gslb.health.check import CheckRule
-from gslb.health.services.probes import HOST_OPTIONS
+from gslb.health.check import CheckRule, HostCheck
 from gslb.model import host_of
 from gslb.steering.restrictions import follows_leader
 
@@ -117,11 +116,10 @@ def _check_host(
     document: Document, path: KeyPath, name: str, service: ServiceSection, rule: CheckRule
 ) -> None:
     """Require a host for a wildcard's check, since servers may answer 404 for unknown names."""
-    nameless = (
-        any(getattr(rule.check, option, None) == "" for option in HOST_OPTIONS) and not rule.url
-    )
-    if nameless and not all("*" not in service.urls.get(region, "*") for region in service.regions):
-        option = next(key for key in HOST_OPTIONS if hasattr(rule.check, key))
+    if not isinstance(rule.check, HostCheck) or rule.check.has_host() or rule.url:
+        return
+    if not all("*" not in service.urls.get(region, "*") for region in service.regions):
+        option = rule.check.host_option
         message = "a wildcard has no host that its check could request"
         remedy = f"name one that always exists: {option}: {host_of(name).replace('any', 'www', 1)}"
         document.add_at((*path, "check"), message, remedy)

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import re
 import struct
-from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, ClassVar, Self
 
 from gslb.health.check import CHECKS, Exchange, ProbeAction, ProbeReply, Result
 from gslb.http.grpc import HEALTH_CHECK_PATH
@@ -55,6 +55,8 @@ class GrpcCheck:
     service: str = ""
     authority: str = ""
 
+    host_option: ClassVar[str] = "authority"
+
     def __post_init__(self) -> None:
         if not _NAME(self.service) or len(self.service) > NAME_MAX:
             raise ValueError(
@@ -66,6 +68,12 @@ class GrpcCheck:
     def metadata(self) -> tuple[tuple[str, str], ...]:
         """Return the fields of the call that gRPC doesn't prescribe."""
         return (("user-agent", "gslb-health"),)
+
+    def has_host(self) -> bool:
+        return bool(self.authority)
+
+    def with_host(self, host: str) -> Self:
+        return replace(self, authority=host)
 
     def request(self) -> ProbeAction:
         return Exchange(_start_call(self).data_to_send(), alpn="h2")

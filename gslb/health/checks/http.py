@@ -7,7 +7,8 @@ to the client.
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from typing import ClassVar, Self
 
 from gslb.common.text import quoted
 from gslb.health.check import (
@@ -54,6 +55,8 @@ class HttpCheck:
     body: str = ""
     headers: tuple[str, ...] = ()
 
+    host_option: ClassVar[str] = "host"
+
     def __post_init__(self) -> None:
         if not _PATH(self.path) or len(self.path) > TEXT_MAX:
             raise ValueError(
@@ -90,6 +93,12 @@ class HttpCheck:
         """Return `expect` as pairs of the first and the last status."""
         parts = (part.strip().partition("-") for part in str(self.expect).split(","))
         return tuple((int(low), int(high or low)) for low, _, high in parts)
+
+    def has_host(self) -> bool:
+        return bool(self.host)
+
+    def with_host(self, host: str) -> Self:
+        return replace(self, host=host)
 
     def request(self) -> ProbeRequest:
         fields = {"Host": self.host} if self.host else {}

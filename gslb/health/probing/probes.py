@@ -16,6 +16,7 @@ import struct
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
+from typing import cast
 from urllib.parse import urlsplit
 
 from gslb.common.nat import local_address
@@ -26,6 +27,7 @@ from gslb.health.check import (
     Check,
     Command,
     Exchange,
+    ExchangeCheck,
     PeerCertificate,
     ProbeReply,
     ProbeRequest,
@@ -219,7 +221,7 @@ async def exchange(
         return await _exchange_datagram(target, action.send)
 
     reader, writer = await _open_connection(target, context)
-    is_complete = target.check.is_complete  # type: ignore[attr-defined]  # see Check.request
+    is_complete = cast("ExchangeCheck", target.check).is_complete
     try:
         certificate = peer_certificate(writer.transport)
         writer.write(action.send)

@@ -16,7 +16,7 @@ from dataclasses import dataclass, field, fields, replace
 from typing import Any, ClassVar
 from urllib.parse import urlsplit
 
-from gslb.health.check import CheckRule, Command, ProbeReply, ProbeRequest, Result
+from gslb.health.check import CheckRule, Command, HostCheck, ProbeReply, ProbeRequest, Result
 from gslb.health.checks.grpc import GrpcCheck
 from gslb.health.checks.http import HttpCheck
 from gslb.health.probe_options import ProbeOptions
@@ -28,7 +28,6 @@ from gslb.model.units import host_port, port_of
 from gslb.steering.restrictions import follows_leader
 
 Pair = tuple[str, str]  # a service and a region
-HOST_OPTIONS = ("host", "authority")  # options of checks that send a host
 LOOPBACK = {"0.0.0.0": "127.0.0.1", "::": "::1"}  # by wildcard address
 
 
@@ -118,9 +117,8 @@ def service_probe(
     if type(check) is HttpCheck:
         settings = {option.name: getattr(check, option.name) for option in fields(check)}
         check = ServiceHttpCheck(**settings)
-    for option in HOST_OPTIONS:
-        if getattr(check, option, None) == "":
-            check = replace(check, **{option: host_port(name, url.port) if url.port else name})
+    if isinstance(check, HostCheck) and not check.has_host():
+        check = check.with_host(host_port(name, url.port) if url.port else name)
     port = port_of(url)
     sends_sni = url.scheme == "https" and request is not None and not isinstance(request, Command)
     own_addresses = AddressSet(
