@@ -263,7 +263,7 @@ class RegionHealth:
     def _fresh_peers(self, now: float) -> list[Voter]:
         return [peer for peer in self.peers.values() if now - peer.heard_at <= FRESH_S]
 
-    def reaches_beyond(self, region: str, now: float) -> bool:
+    def reaches_beyond(self, region: str | None, now: float) -> bool:
         """Whether another region responds to probes, or a node outside this region is heard."""
         others = (one for name, one in self.observations.items() if name != region)
         responds = any(one.ok or one.answered for one in others)

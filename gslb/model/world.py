@@ -156,7 +156,7 @@ class Leadership:
     """The leader of a service with the policy ``leader``; see health/services/leadership.py.
 
     Attributes:
-        region: The leader, or the last single leader, or "" if none was ever known.
+        region: The leader, or the last single leader, or None if none was ever known.
         reason: The reason, in one line.
         checks: For each region, whether the service's check passes (UP), fails (DOWN) or has no
             result.
@@ -164,7 +164,7 @@ class Leadership:
             know its successor, so DNS gives no answer.
     """
 
-    region: str = ""
+    region: str | None = None
     reason: str = "no check has a result on this node, so the leader is unknown"
     checks: Mapping[str, RegionStatus] = field(default_factory=dict)
     is_cut_off: bool = False

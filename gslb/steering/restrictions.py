@@ -68,9 +68,9 @@ def restriction(
     if follows_leader(service.chain):  # such a chain has no other policy
         leadership = status.leaders.get(service.name) or Leadership()
         # A resolver can ask another edge, but a client of the front door can't.
-        has_answer = leadership.region and not (for_dns and leadership.is_cut_off)
+        leader = None if for_dns and leadership.is_cut_off else leadership.region
         return Restriction(
-            frozenset([leadership.region] if has_answer else []),
+            frozenset([leader] if leader else []),
             Leader.name,
             leadership.reason,
             may_change=not leadership.is_settled,

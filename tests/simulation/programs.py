@@ -145,7 +145,7 @@ class Node(Program):
         """Return the leader that control last gave to the workers. Unlike the API, this never blocks."""
         if self._control is None:
             return None
-        return self._control.publisher.status.leaders.get(service, Leadership()).region or None
+        return self._control.publisher.status.leaders.get(service, Leadership()).region
 
     def hang_up(self) -> None:
         """Make the node reload, as SIGHUP does."""

@@ -138,7 +138,12 @@ class LeaderMonitor(Component):
             ]
             leader = find_leader(last, self._check_results(service), forced_down)
             is_replaced = last in leader.checks and last not in {leader.region, *leader.passing}
-            if is_replaced and self._checks.health.may_pass_unnoticed(name, last, leader.region):
+            if (
+                last
+                and leader.region
+                and is_replaced
+                and self._checks.health.may_pass_unnoticed(name, last, leader.region)
+            ):
                 reason = f"the check may still pass in {last}, which was the last single leader"
                 leader = Leadership(last, reason, leader.checks)
             by_service[name] = self._with_cut_off(name, leader, now) if self._is_edge else leader
@@ -231,7 +236,7 @@ class LeaderMonitor(Component):
         if not self._tracked_services:
             return LeadersSection()
         leaders = {
-            name: ServiceLeader(leader.region or None, leader.passing, leader.reason)
+            name: ServiceLeader(leader.region, leader.passing, leader.reason)
             for name, leader in self._leaders.items()
         }
         return LeadersSection(leaders)

@@ -17,12 +17,12 @@ CUT_OFF_S = 10.0  # a busy node may send no probes and read no heartbeats for se
 
 
 def find_leader(
-    last: str, checks: Mapping[str, RegionStatus], forced_down: Collection[str] = ()
+    last: str | None, checks: Mapping[str, RegionStatus], forced_down: Collection[str] = ()
 ) -> Leadership:
     """Return the leadership of one service.
 
     Args:
-        last: The last single leader; "" if none is known.
+        last: The last single leader, if one is known.
         checks: For each region of the service, whether its check passes (UP), fails (DOWN) or has
             no result yet.
         forced_down: The regions that an override forces down. This only decides between several
@@ -45,7 +45,7 @@ def find_leader(
         problem = "the check passes in no region"
     if last in checks:
         return Leadership(last, f"{problem}; {last} was the last single leader", checks)
-    return Leadership("", f"{problem}, and no leader was ever known", checks)
+    return Leadership(None, f"{problem}, and no leader was ever known", checks)
 
 
 def with_cut_off(leadership: Leadership, responding: Collection[str], alone_s: float) -> Leadership:

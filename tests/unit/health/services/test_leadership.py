@@ -15,7 +15,7 @@ def checks(results):
 @pytest.mark.parametrize(
     ("last", "results", "leader"),
     [
-        ("", "-+-", "b"),
+        (None, "-+-", "b"),
         ("a", "-+-", "b"),
         ("b", "---", "b"),
         ("b", "++-", "b"),
@@ -23,10 +23,10 @@ def checks(results):
         ("b", "???", "b"),
         ("b", "+?-", "b"),
         ("b", "+-?", "b"),  # the unknown one may pass, too
-        ("", "---", ""),
-        ("", "++-", ""),
-        ("", "+??", ""),
-        ("removed", "---", ""),
+        (None, "---", None),
+        (None, "++-", None),
+        (None, "+??", None),
+        ("removed", "---", None),
     ],
 )
 def test_the_leader_changes_only_if_one_check_passes_and_all_others_fail(last, results, leader):
