@@ -120,7 +120,7 @@ class AddressHealth:
         return [
             ReportedVote(owner, address, vote.state, vote.reason[:REASON_MAX])
             for owner, targets in self.targets.items()
-            if self.sets[owner].region != self.regions.vantage  # no region votes on itself
+            if self.sets[owner].region != self.regions.region  # no region votes on itself
             for address, vote in targets.votes().items()
         ]
 
@@ -183,7 +183,7 @@ class AddressHealth:
 
     @property
     def _vantage(self) -> str:
-        return self.regions.vantage or self.regions.node
+        return self.regions.vantage
 
     def _is_awaited(self, key: OwnedAddress) -> bool:
         """Return whether this node, which checks an address, has no evidence about it yet."""

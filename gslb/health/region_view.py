@@ -133,7 +133,7 @@ class RegionHealth:
 
     Attributes:
         node: This observer's name.
-        vantage: The region that this observer belongs to and doesn't probe, or "" at an edge.
+        region: The region that this observer belongs to and doesn't probe, or None at an edge.
         peers: The table of the other nodes, which has their views and self-reports.
         names: The regions that get a status.
         observations: The results of this observer's probes, for those of them that it probes.
@@ -158,7 +158,7 @@ class RegionHealth:
 
     node: str
     options: ProbeOptions
-    vantage: str = ""
+    region: str | None = None
     peers: Mapping[str, Voter] = field(default_factory=dict)
     names: Sequence[str] = ()
     observations: dict[str, RegionObservation] = field(default_factory=dict)
@@ -183,6 +183,11 @@ class RegionHealth:
     suspects: tuple[str, ...] = ()
     mass_failure: MassFailureGuard = field(default_factory=MassFailureGuard)
     stale: bool = False
+
+    @property
+    def vantage(self) -> str:
+        """The name under which this observer votes: that of its region, or its own at an edge."""
+        return self.region or self.node
 
     def restore(self, states: Mapping[str, State]) -> None:
         """Restore the last known good states after a restart. They count until evidence arrives."""
@@ -316,7 +321,7 @@ class RegionHealth:
         }
         own_failures = self.own_failures()
         if name in own_failures:
-            reasons[self.vantage or self.node] = own_failures[name]
+            reasons[self.vantage] = own_failures[name]
         return reasons
 
     def failures(self) -> str:
@@ -535,11 +540,10 @@ class RegionHealth:
 
     def _sees_nothing(self, vantages: Mapping[str, Mapping[str, State]]) -> bool:
         """Whether all probes fail without a response, and no other vantage sees a region up."""
-        own_vantage = self.vantage or self.node
         return self._reaches_no_region() and not any(
             State.UP in states.values()
             for vantage, states in vantages.items()
-            if vantage != own_vantage
+            if vantage != self.vantage
         )
 
     def _update_isolation(self, isolated: bool, now: float) -> bool:
@@ -567,8 +571,8 @@ class RegionHealth:
 
     def _views_by_vantage(self, now: float) -> dict[str, dict[str, State]]:
         """Return the fresh views by vantage, including this observer's but not those of suspects."""
-        regions = {*self.names, self.vantage} - {""}
-        views = [(self.vantage or self.node, self.own_view())]
+        regions = {*self.names, self.region} if self.region else {*self.names}
+        views = [(self.vantage, self.own_view())]
         voters = (peer for peer in self._fresh_peers(now) if peer.get(VIEW))
         views += [(peer.region or peer.node, _view_of(peer)) for peer in voters]
         known = ((vantage, _known(view, regions)) for vantage, view in views)
@@ -596,7 +600,7 @@ class RegionHealth:
         up = _seen_up(vantages)
         answered_at = now - self.mass_failure.together_s
         probes = {name: LastProbes(answered_at if name in up else None) for name in self.names}
-        if (self.vantage or self.node) not in self.suspects:
+        if self.vantage not in self.suspects:
             probes |= {name: observation.last for name, observation in self.observations.items()}
         return probes
 

@@ -19,7 +19,7 @@ ROUND_S = 2.0
 class Judge:
     def __init__(self, **shared_hosts):
         self.members = Members("edge-1", has_store=True)
-        regions = RegionHealth("edge-1", ProbeOptions(), "", self.members.known)
+        regions = RegionHealth("edge-1", ProbeOptions(), None, self.members.known)
         regions.shared_hosts = shared_hosts
         regions.mass_failure.together_s = ROUND_S
         self.health = AddressHealth(regions, REGION_ADDRESSES)

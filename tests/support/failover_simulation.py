@@ -65,7 +65,7 @@ class Simulation:
         self.count = itertools.count()
         for node, vantage in self.observers.items():
             watched = [name for name in self.regions if name != vantage]
-            health = self.health[node] = RegionHealth(node, ProbeOptions(), vantage)
+            health = self.health[node] = RegionHealth(node, ProbeOptions(), vantage or None)
             health.configure(watched, ProbeOptions())
             for name in watched:
                 self.at(self.rng.random(), lambda node=node, name=name: self.probe(node, name))

@@ -51,11 +51,10 @@ class AddressMonitor:
     def configure(self, sets: Mapping[str, AddressSet], probed: Mapping[str, ProbeOptions]) -> None:
         """Judge the addresses of these owners, of which this node checks those in `probed`."""
         regions = self.health.regions
-        vantage = regions.vantage or regions.node
         targets = {owner: self.targets.get(owner) or Targets(self.reach) for owner in probed}
         for owner, options in probed.items():
-            is_own = sets[owner].region == regions.vantage
-            is_on_this_host = is_own or vantage in regions.shared_hosts.get(owner, ())
+            is_own = sets[owner].region == regions.region
+            is_on_this_host = is_own or regions.vantage in regions.shared_hosts.get(owner, ())
             targets[owner].configure(sets[owner], options, is_on_this_host=is_on_this_host)
         self.health.configure(sets, targets)
 

@@ -117,7 +117,9 @@ class RegionMonitor(Component):
         members.watch(lambda _: view_changed(), VIEW)
         members.watch(self._on_self_report, REGION_STATE)
         self._context = context
-        self.health = RegionHealth(context.node, ProbeOptions(), context.region, members.known)
+        self.health = RegionHealth(
+            context.node, ProbeOptions(), context.region or None, members.known
+        )
         self.probes = Probes(self.record_probe, self._is_changing, probe=probe)
         self._outages = LostRegions()
         self._weights = ObservedWeights(self.health)
@@ -144,7 +146,7 @@ class RegionMonitor(Component):
         }
         self._fences = groups_by_key(plan.services.values())
         regions = {
-            name: region for name, region in plan.regions.items() if name != self.health.vantage
+            name: region for name, region in plan.regions.items() if name != self.health.region
         }
         sections = self._plans.config.regions
         # Regions with another balancer have their own check.

@@ -71,7 +71,7 @@ class ServiceMonitor(Component):
         self._members = members
         members.watch(lambda _: self._read_votes(time.monotonic()), SERVICE_CHECKS)
         self._is_edge = context.role == "edge"
-        self.health = ServiceHealth(context.node, regions.health.vantage)
+        self.health = ServiceHealth(context.node, regions.health.region)
         self.probes = Probes(self._record_result, self._is_changing, rate_max=RATE_MAX, probe=probe)
         self._configured_probes: dict[Pair, ServiceProbe] = {}
         self._target_keys: Collection[Hashable] = ()
@@ -88,11 +88,11 @@ class ServiceMonitor(Component):
         self.paused: Collection[str] = ()  # the services that may lack a database: see PauseControl
 
     def configure(self, plan: Plan) -> None:
-        self.health.vantage = self._regions.health.vantage
+        self.health.region = self._regions.health.region
         options = self._regions.health.options
         self._configured_probes = service_probes(self._plans.config, plan, options)
         # Workers must know the leader even without Redis, so this node can't rely on other observers.
-        home = self.health.vantage
+        home = self.health.region
         always_checked = {
             (name, region)
             for name, region in self._configured_probes
@@ -156,7 +156,7 @@ class ServiceMonitor(Component):
         direct = direct_addresses(region, plan.services)
         if not (section.targets or is_same_host or direct):
             return ()
-        if region.name == self.health.vantage:
+        if region.name == self.health.region:
             local = listener_address(region.url, plan.listeners)
             if local is not None:
                 return (local,)

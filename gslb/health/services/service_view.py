@@ -73,7 +73,7 @@ class ServiceHealth:
 
     Attributes:
         node: This observer's name.
-        vantage: The region that this observer belongs to, or "" at an edge.
+        region: The region that this observer belongs to, or None at an edge.
         shared: Maps each pair to the pair whose check it uses, because pairs with equal probes
             share one. See `shared` in probes.py.
         options: The probe options of each pair that any node checks.
@@ -83,7 +83,7 @@ class ServiceHealth:
     """
 
     node: str
-    vantage: str = ""
+    region: str | None = None
     shared: Mapping[Pair, Pair] = field(default_factory=dict)
     options: Mapping[Pair, ProbeOptions] = field(default_factory=dict)
     observations: dict[Pair, ServiceObservation] = field(default_factory=dict)
@@ -101,6 +101,11 @@ class ServiceHealth:
     # The inputs of that evaluation that affect all pairs: the suspects, whether this node was
     # isolated, and the regions that were evaluated. If they change, nothing is reused.
     _last_inputs: tuple[set[str], bool, set[str]] | None = None
+
+    @property
+    def vantage(self) -> str:
+        """The name under which this observer votes: that of its region, or its own at an edge."""
+        return self.region or self.node
 
     def configure(
         self,
@@ -133,7 +138,7 @@ class ServiceHealth:
     def _current_observers(self) -> dict[str, str]:
         """Return the vantage of each observer."""
         observers = {node: view.vantage for node, view in self.views.items()}
-        observers[self.node] = self.vantage or self.node
+        observers[self.node] = self.vantage
         return observers
 
     def _assign_checks(self) -> None:
@@ -229,9 +234,9 @@ class ServiceHealth:
             results = (
                 (pair, observation.tracker.state, observation.failure)
                 for pair, observation in sorted(self.observations.items())
-                if pair[1] != self.vantage
+                if pair[1] != self.region
             )
-            regions = {region for _, region in self.observations} - {self.vantage}
+            regions = {region for _, region in self.observations if region != self.region}
             self._report = write_report(results, regions)
         return self._report
 
@@ -252,7 +257,7 @@ class ServiceHealth:
             suspects: The vantages whose views don't count.
             isolated: Whether this node reaches no region.
         """
-        own = (self.vantage or self.node) not in suspects
+        own = self.vantage not in suspects
         open_regions = {
             name
             for name, status in regions.items()
@@ -321,7 +326,7 @@ class ServiceHealth:
         return _with_last_probe(status, last_probe)
 
     def _is_unprobed(self, region: str) -> bool:
-        return bool(self.vantage) and self.vantage not in self._region_observers[region]
+        return self.region is not None and self.region not in self._region_observers[region]
 
     def result(self, pair: Pair, suspects: Collection[str], before: State | None) -> RegionStatus:
         """Return whether a check passes (UP) or fails (DOWN) by vote; UNKNOWN without any votes.
@@ -335,20 +340,19 @@ class ServiceHealth:
             before: The last result. A tie keeps it if it was DOWN.
         """
         pair = self.shared.get(pair, pair)
-        vantage = self.vantage or self.node
         views = {node: view for node, view in self.views.items() if view.vantage not in suspects}
-        own = vantage not in suspects
+        own = self.vantage not in suspects
         observation = self.observations.get(pair)
-        if observation is not None and pair[1] == self.vantage:
+        if observation is not None and pair[1] == self.region:
             # A check that never had a response may have no path, as behind NAT without hairpinning.
             own = observation.has_ever_responded
             if observation.tracker.state is State.UP:
                 views = {}  # a leader that others don't reach still serves the clients that do
         states, last_probe = self._collect_votes(pair, views, own=own)
-        if states.get(vantage) is State.UNKNOWN:
+        if states.get(self.vantage) is State.UNKNOWN:
             # All checks so far have failed. Count that as down at once, so that a node that has
             # just started doesn't wait for `fall` failures.
-            states[vantage] = State.DOWN
+            states[self.vantage] = State.DOWN
 
         status = decide_status(
             override=None,
@@ -381,7 +385,7 @@ class ServiceHealth:
         # This node's own result takes precedence, both at its vantage and as the reason.
         observation = self.observations.get(pair)
         if observation is not None and observation.ok is not None and own:
-            states[self.vantage or self.node] = observation.tracker.state
+            states[self.vantage] = observation.tracker.state
             last_probe = f"last probe from {self.node}: {observation.reason}"
             if observation.ok and observation.tracker.state is State.DOWN:
                 last_probe += f"; recovering after {observation.failure}"
@@ -398,7 +402,7 @@ class ServiceHealth:
         if observation is None:
             return False
         is_silent = observation.tracker.state is State.DOWN and not observation.has_ever_responded
-        return observation.abstains or (is_silent and pair[1] == self.vantage)
+        return observation.abstains or (is_silent and pair[1] == self.region)
 
     def may_pass_unnoticed(self, service: str, failing: str, passing: str) -> bool:
         """Whether a check may fail in one region and pass in another only by this node's network.
@@ -423,7 +427,7 @@ class ServiceHealth:
         vantages = {view.vantage for view in self.views.values() if pair in view.down}
         observation = self.observations.get(pair)
         if observation is not None and observation.tracker.state is State.DOWN:
-            vantages.add(self.vantage or self.node)
+            vantages.add(self.vantage)
         return len(vantages) > 1
 
     def statuses(

@@ -20,8 +20,8 @@ REGIONS = tuple(Region(name, Location(0, 0), (), (), "") for name in UP)
 API = Service("api", REGIONS, ())
 
 
-def observer(node="edge-1", pairs=(EU, US), vantage=""):
-    health = ServiceHealth(node, vantage)
+def observer(node="edge-1", pairs=(EU, US), region=None):
+    health = ServiceHealth(node, region)
     health.configure(
         {pair: pair for pair in pairs},
         dict.fromkeys(pairs, OPTIONS),
@@ -254,7 +254,7 @@ def test_a_vote_on_a_service_that_this_node_does_not_know_is_ignored():
 
 
 def test_a_service_in_a_region_that_only_others_probe_is_tried_again_without_votes():
-    health = observer("ap/a", vantage="ap")
+    health = observer("ap/a", region="ap")
     edge = observer()
     probe(edge, EU, False, False, False)
     for now, expected in ((1.0, {"api@eu"}), (1.1 + FRESH_S, set())):
