@@ -96,7 +96,7 @@ class _Scope(NamedTuple):
         spillover: The strictest setting of these.
         regions: The other regions to which they may be moved.
         can_forward: Whether `region_failover` allows that.
-        ttl_s: How long DNS takes to move their clients.
+        ttl_s: How long DNS takes to move their clients; None if they never move.
         is_tcp: The pool has a TCP listener, and its weight applies to all these services.
     """
 
@@ -104,7 +104,7 @@ class _Scope(NamedTuple):
     spillover: Spillover = Spillover.OFF
     regions: Collection[str] = ()
     can_forward: bool = False
-    ttl_s: float = 0.0
+    ttl_s: float | None = None
     is_tcp: bool = False
 
 
@@ -281,7 +281,7 @@ class PassiveHealth:
                 others=self._reported_scores(key, scope, cluster),
                 full=self.full_regions.get(key, ()),
                 load=load,
-                dns_ttl_s=0.0 if _forwards(scope, controller) else scope.ttl_s,
+                dns_ttl_s=None if _forwards(scope, controller) else scope.ttl_s,
                 needs_outage=scope.spillover is not Spillover.ALWAYS,
             )
             controller.update(evidence, now)

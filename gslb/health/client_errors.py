@@ -31,7 +31,7 @@ from gslb.health.passive_checks import (
 
 ALL_SERVICES = "*"
 MARGIN = 0.1  # the least rise of the share of errors that counts against a revision
-CLEAR_ERRORS = 3.5  # every service is tested all the time, so a rise needs many standard errors
+CLEAR_SIGMAS = 3.5  # every service is tested all the time, so a rise needs many standard errors
 SERVED_MAX = 4 * NETWORKS_MIN  # with more networks, a mistake reaches enough of them for a Rise
 COUNTED_MAX = 10_000  # networks in a TrafficCounter
 
@@ -116,7 +116,7 @@ class Rise:
     @property
     def is_clear(self) -> bool:
         """Whether neither chance nor a few clients explain it."""
-        is_large = self.size >= max(MARGIN, CLEAR_ERRORS * self.error)
+        is_large = self.size >= max(MARGIN, CLEAR_SIGMAS * self.error)
         return is_large and self.worse_networks >= NETWORKS_MIN
 
 

@@ -52,10 +52,10 @@ from gslb.model.traffic_weights import SpilloverCause
 MARGIN = 0.05
 FAILURE_MARGIN = 0.01  # a region with this many more failures is no remedy for slowness
 LAST_NETWORKS_MIN = 2
-START_ERRORS = 3.5
-TRIAL_ERRORS = 2.5
-CUT_ERRORS = 2.0
-FAILURE_ERRORS = 1.0  # for FAILURE_MARGIN
+START_SIGMAS = 3.5
+TRIAL_SIGMAS = 2.5
+CUT_SIGMAS = 2.0
+FAILURE_SIGMAS = 1.0  # for FAILURE_MARGIN
 START_S = 3.0  # other regions report a common fault within this time
 
 TRIAL_NETWORKS = 12  # a trial takes more only if a low error rate couldn't be told from chance
@@ -130,7 +130,7 @@ class PoolEvidence:
         others: The regions that may take them, each with the score that it reports for its own.
         full: Those of them that have no room now (health/full_pool.py).
         load: The region's load as a share of its `capacity`; 0 without one.
-        dns_ttl_s: 0 if the node can forward them. Otherwise, how long DNS takes to move them.
+        dns_ttl_s: How long DNS takes to move them, if the node can't forward them.
         needs_outage: Whether the service has `spillover: outage`, and not `always`.
     """
 
@@ -139,8 +139,18 @@ class PoolEvidence:
     others: Mapping[str, Score] = field(default_factory=dict)
     full: Collection[str] = ()
     load: float = 0.0
-    dns_ttl_s: float = 0.0
+    dns_ttl_s: float | None = None
     needs_outage: bool = False
+
+    @property
+    def is_dns_only(self) -> bool:
+        """Whether only DNS can move the clients, as with TCP."""
+        return self.dns_ttl_s is not None
+
+    @property
+    def move_delay_s(self) -> float:
+        """How long the clients take to follow a new weight."""
+        return self.dns_ttl_s or 0.0
 
     def against_us(self, score: Score) -> Score:
         """Return the part of a score of this pool that may move its clients."""
@@ -306,7 +316,7 @@ class SpilloverController:
         return expected
 
     def _find_worse(
-        self, evidence: PoolEvidence, errors: float, now: float, since: float = -math.inf
+        self, evidence: PoolEvidence, sigmas: float, now: float, since: float = -math.inf
     ) -> Score | None:
         """Return our score after `since`, if it may move clients and is clearly worse than elsewhere.
 
@@ -315,7 +325,7 @@ class SpilloverController:
         if evidence.needs_outage and not self.is_outage:
             return None
         recent = evidence.against_us(evidence.here.score(now, since))
-        if recent.bad < MARGIN or (evidence.dns_ttl_s and recent.failed < FAILED_MIN_FOR_DNS):
+        if recent.bad < MARGIN or (evidence.is_dns_only and recent.failed < FAILED_MIN_FOR_DNS):
             return None
         expected = self._expected(evidence, now, PRECISE_VOTES)
         best = max(expected.values(), key=partial(_gain, recent))
@@ -327,7 +337,7 @@ class SpilloverController:
             # Late in a move, fewer than NETWORKS_MIN may be left, and they must not be stuck here.
             most = max(LAST_NETWORKS_MIN, score.networks / 2)
             networks_min = min(NETWORKS_MIN, most) if self.phase is Phase.MOVING else NETWORKS_MIN
-            if _is_worse_than_expected(score, best, errors, networks_min):
+            if _is_worse_than_expected(score, best, sigmas, networks_min):
                 return None if _is_over(score, evidence) else score
         return None
 
@@ -355,13 +365,13 @@ class SpilloverController:
         self._worse_since = min(self._worse_since, now - 1.0)
         if not _has_passed(START_S, self._worse_since, now):
             return
-        worse = self._find_worse(evidence, START_ERRORS, now)
+        worse = self._find_worse(evidence, START_SIGMAS, now)
         if worse is None:
             return
 
         self._explain(worse, expected)
         better = [name for name, other in expected.items() if _gain(worse, other) >= MARGIN]
-        if evidence.dns_ttl_s:
+        if evidence.is_dns_only:
             self._begin(Phase.MOVING, better, now)
         else:
             self._begin(Phase.TRYING, better, now)
@@ -435,10 +445,10 @@ class SpilloverController:
         if is_overdue and hits_most and moved.bad_networks < NETWORKS_MIN <= good_networks:
             moved = Score(networks=good_networks)
 
-        errors = CUT_ERRORS if is_overdue else TRIAL_ERRORS
-        is_better = _exceeds(before, moved, errors) and not _fails_more(moved, before)
+        sigmas = CUT_SIGMAS if is_overdue else TRIAL_SIGMAS
+        is_better = _exceeds(before, moved, sigmas) and not _fails_more(moved, before)
         has_settled = _has_passed(settle_s, self._began_at, now)
-        if is_better or (has_settled and _exceeds(before.failures, moved.failures, errors)):
+        if is_better or (has_settled and _exceeds(before.failures, moved.failures, sigmas)):
             self.phase = Phase.MOVING
             other.known = Score()  # an earlier trial is refuted
         elif is_overdue or (was_reached and _is_as_bad(moved, before)):
@@ -449,7 +459,7 @@ class SpilloverController:
 
     def _adjust_weight(self, evidence: PoolEvidence, elapsed_s: float, now: float) -> None:
         """Cut the weight, raise it, or hold it. The first rule that applies decides."""
-        may_cut = _has_passed(STEP_S + evidence.dns_ttl_s, self._cut_at, now)
+        may_cut = _has_passed(STEP_S + evidence.move_delay_s, self._cut_at, now)
         may_rise = evidence.load < RELAXED_LOAD
         if evidence.load > 1.0:
             if may_cut:
@@ -458,14 +468,14 @@ class SpilloverController:
             self._cut_for_fault(fault, self._expected(evidence, now), now)
         elif may_rise and self._should_return_fast(evidence, now):
             self._rise_fast(elapsed_s, now)
-        elif may_rise and not self._find_worse(evidence, CUT_ERRORS, now):
+        elif may_rise and not self._find_worse(evidence, CUT_SIGMAS, now):
             self._rise_slowly(elapsed_s, now)
         else:
             self._held_at = now
 
     def _find_lasting_fault(self, evidence: PoolEvidence, now: float) -> Score | None:
         # Results from before the last cut has had its effect must not lead to another one.
-        worse = self._find_worse(evidence, CUT_ERRORS, now, self._cut_at + evidence.dns_ttl_s)
+        worse = self._find_worse(evidence, CUT_SIGMAS, now, self._cut_at + evidence.move_delay_s)
         return None if worse is None or _is_fading(worse, evidence) else worse
 
     def _cut_for_capacity(self, load: float, now: float) -> None:
@@ -495,7 +505,7 @@ class SpilloverController:
         votes = (one.votes(now, self._began_at, PRECISE_VOTES) for one in evidence.moved.values())
         there = Score.of(chain.from_iterable(votes)).failures
         # This takes the same evidence as the start of a trial, so it is as hard to forge.
-        fails_there = _is_worse_than_expected(there, Score(), START_ERRORS, NETWORKS_MIN)
+        fails_there = _is_worse_than_expected(there, Score(), START_SIGMAS, NETWORKS_MIN)
         # That evidence fades as the clients return, which must not stop them halfway.
         is_urgent = fails_there or self.returns_fast
         return is_urgent and _has_recovered(self._before, evidence.here, there)
@@ -554,7 +564,7 @@ class SpilloverController:
     # DNS
 
     def _update_dns_weight(self, evidence: PoolEvidence, now: float, *, is_rising: bool) -> None:
-        if evidence.dns_ttl_s:
+        if evidence.is_dns_only:
             self.weight = max(self.weight, DNS_ONLY_STEP)
             self.dns_weight = _rounded_up(self.weight, DNS_ONLY_STEP)
             return
@@ -577,7 +587,7 @@ class SpilloverController:
 # Comparing two scores
 
 
-def _exceeds(score: Score, other: Score, errors: float, margin: float = MARGIN) -> bool:
+def _exceeds(score: Score, other: Score, sigmas: float, margin: float = MARGIN) -> bool:
     """Whether a score exceeds another by the margin, and by this many standard errors.
 
     A few votes that are all alike have no spread by chance, so the larger spread counts for both. A
@@ -586,11 +596,11 @@ def _exceeds(score: Score, other: Score, errors: float, margin: float = MARGIN) 
     spread = max(score.spread, other.spread)
     counts = score.networks or other.networks or 1, other.networks or score.networks or 1
     error = spread * math.sqrt(sum(1 / count for count in counts))
-    return score.bad - other.bad >= max(margin, errors * error)
+    return score.bad - other.bad >= max(margin, sigmas * error)
 
 
 def _fails_more(there: Score, here: Score) -> bool:
-    return _exceeds(there.failures, here.failures, FAILURE_ERRORS, FAILURE_MARGIN)
+    return _exceeds(there.failures, here.failures, FAILURE_SIGMAS, FAILURE_MARGIN)
 
 
 def _measures(here: Score, there: Score) -> list[tuple[Score, Score]]:
@@ -615,11 +625,11 @@ def _stands_out(here: Score, there: Score) -> bool:
     )
 
 
-def _is_worse_than_expected(here: Score, there: Score, errors: float, networks_min: float) -> bool:
+def _is_worse_than_expected(here: Score, there: Score, sigmas: float, networks_min: float) -> bool:
     """Whether we are clearly worse than a region, whose score is certain if it is 0."""
     return any(
         ours.bad_networks >= networks_min
-        and _exceeds(ours, theirs if theirs.bad else Score(networks=PRECISE_VOTES), errors)
+        and _exceeds(ours, theirs if theirs.bad else Score(networks=PRECISE_VOTES), sigmas)
         for ours, theirs in _measures(here, there)
     )
 
@@ -665,7 +675,7 @@ def _is_fading(fault: Score, evidence: PoolEvidence) -> bool:
 
 def _trial_size(fault: Score) -> float:
     """Return how many networks it takes to show that another region is free of this fault."""
-    return max(TRIAL_NETWORKS, (TRIAL_ERRORS * fault.spread / fault.bad) ** 2)
+    return max(TRIAL_NETWORKS, (TRIAL_SIGMAS * fault.spread / fault.bad) ** 2)
 
 
 def _widespread_part(score: Score, precise: Score) -> Score:

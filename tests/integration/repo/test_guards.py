@@ -329,7 +329,7 @@ GUARDS = [
     Guard(
         20,
         "gslb/health/spillover_controller.py",
-        "is_better = _exceeds(before, moved, errors) and not _fails_more(moved, before)",
+        "is_better = _exceeds(before, moved, sigmas) and not _fails_more(moved, before)",
         "is_better = True",
         "tests/unit/health/test_spillover_controller.py",
     ),
