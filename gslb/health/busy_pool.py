@@ -7,6 +7,10 @@ down. So a failed check doesn't count if both of these are true:
 - The server is busy: it answers requests, and its checks have to wait.
 - Most servers of its pool are busy. Those that fail their checks without being busy count against
   this. Otherwise the last server would take all the load, and keep the pool from failing open.
+
+For example, three servers answer requests, and their checks have a timeout of 1 s. One check times
+out. If the other two take 0.6 s, all three servers are busy, and the failure is *excused*. If they
+take 10 ms, the fault is that server's own, and the failure counts.
 """
 
 from __future__ import annotations

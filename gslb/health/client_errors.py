@@ -5,6 +5,11 @@ an error, too, because that is what a wrong route or access rule produces. And o
 itself delivers counts, since forwarding to another region would hide its fault.
 
 Each client network has one vote, so a few clients can make a revision look neither bad nor good.
+
+A *level* is the share of errors of a service before the revision, and a *rise* is the change since.
+For example, 100 networks send one request each, and 2 get a 404. With the new revision, 30 do. That
+rise is *clear*: it is at least 10 points, affects at least five networks, and is 5.4 standard
+errors, where 3.5 rule out chance. A rise to 13 is only 3 standard errors, and isn't clear.
 """
 
 from __future__ import annotations
@@ -100,7 +105,7 @@ class Rise:
         after: The share that they have.
         error: The standard error of the difference.
         networks: How many networks have voted since.
-        worse_networks: How many of them account for the rise, at least by half of it.
+        worse_networks: How many of them have a rise of their own of more than half the mean.
     """
 
     before: float

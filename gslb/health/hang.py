@@ -18,8 +18,8 @@ from gslb.health.passive_checks import RECENT_VOTES, PathHistory, SampleWindow, 
 
 OVERDUE_FACTOR = 5
 HANGING_SHARE = 0.5
-# A pool is quick while less of its requests are slow. The gap to HANGING_SHARE keeps a steady share
-# of long polls from crossing both by chance.
+# A pool is quick while less than this share of its requests is slow. The gap to HANGING_SHARE keeps
+# a steady share of long polls from crossing both by chance.
 QUICK_BELOW = 1 / 3
 QUICK_UPDATES_MAX = 300  # after five minutes, slowness is usual for a pool
 
@@ -28,8 +28,9 @@ class HangDetector:
     """Watches one service and pool. Call `update` once a second."""
 
     def __init__(self) -> None:
-        # Slow seconds are subtracted. A single quick one proves nothing, because even a pool of long
-        # polls has no slow request in its first seconds.
+        # The quick seconds minus the slow ones. The pool "used to be quick" while this is above 0.
+        # A flag would not do, because even a pool of long polls has no slow request in its first
+        # seconds.
         self._quick_updates = 0
 
     def update(

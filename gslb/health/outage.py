@@ -2,6 +2,13 @@
 
 With `spillover: outage`, only an outage moves clients. In every mode, only an outage takes them away
 from the regions of their `geo`, `cidr` or `asn` rule.
+
+An *outage* is an error rate of at least 20 % for 10 s, in at least five client networks. The rate
+is that of a score (passive_checks.py). For example, with clients in 100 networks:
+
+- 30 % of the requests fail. That is an outage after 11 s, because the score lags by a second.
+- A deployment fails all requests for 5 s. That is too short.
+- 10 % fail for a minute. That is too few.
 """
 
 from __future__ import annotations
@@ -38,8 +45,9 @@ class OutageDetector:
 
     def update(self, window: SampleWindow, elapsed_s: float, now: float) -> bool:
         """Return whether OUTAGE_ERROR_RATE of the requests have been failing for OUTAGE_S."""
-        # At night, a few scanners may be a fifth of the networks. If their failures counted, the time
-        # would have passed long before a short deployment adds the missing networks.
+        # While only a few networks fail, take them for scanners, and leave them out. At night, they
+        # may be a fifth of all networks. They would keep the timer at OUTAGE_S, and the first
+        # second of a deployment would then be an outage.
         votes = window.votes(now, now - OUTAGE_S, PRECISE_VOTES)
         failing = {vote.network for vote in votes if vote.failed}
         if len(failing) < NETWORKS_MIN:
@@ -55,7 +63,8 @@ class OutageDetector:
         if not is_failing or self._failing_s < OUTAGE_S:
             return False
 
-        # The score of a quiet pool covers a long time, and so outlasts a short fault.
+        # In a quiet pool, the recent score goes far back, and stays high after a short fault. So
+        # confirm it with only the votes since the timer started.
         since_start = window.score(now, self._began_at, PRECISE_VOTES)
         return (
             since_start.failed >= OUTAGE_ERROR_RATE and since_start.failed_networks >= NETWORKS_MIN

@@ -1,14 +1,27 @@
-"""Passive health checks, which judge real requests. docs/concepts/outcomes.md has the design.
+"""Measures how many real requests fail or are slow, in a way that one client can't distort.
 
-A request is *bad* if it fails or is slow.
+Spillover, load shedding and rollouts act on this measurement. If it simply counted requests,
+whoever sends the most could move all other clients. So it gives each client network the same
+influence. docs/concepts/outcomes.md describes this for operators.
 
-Each worker counts its requests in a `VoteTally` for each `RequestGroup`, and sends control an
-`RequestSample` of it once a second. Control keeps the recent samples of all workers in an
-`SampleWindow`, which gives two kinds of results:
+- A request is *bad* if it fails, or is *slow*: its response hasn't begun after `timeouts.slow`.
+- A *network* is the /24 or /48 of a client.
+- A *vote* has the counts of one network's requests, at one worker in one second.
+- A *sample* has the votes of that second for one `RequestGroup`, such as a service in a pool.
+- A *score* is the mean of the networks' rates of bad requests.
 
-- `RequestCounts` count requests. They are for people, who ask how many requests fail.
-- A `Score` counts client networks, with one vote for each. It is for decisions: whoever sends most
-  of the requests must not be able to move everybody else.
+    each worker                         control
+    VoteTally ── RequestSample, 1/s ──► SampleWindow ─┬─► RequestCounts, for people
+                                                      └─► Score, for decisions
+
+For example, a crawler sends 900 requests that all fail, and 99 other networks send one good request
+each. `RequestCounts.error_rate` is 900 / 999, or 90 %, which the status shows. But one network has
+the rate 1 and 99 have the rate 0, so `Score.bad` is 1 %, and no clients move. If half of the
+requests of the 99 fail, too, the score is about 50 %.
+
+A request may be counted in two steps, so that a hang shows before it ends. One that times out after
+30 s adds to `requests`, `slow` and `bad` at 2 s, and only to `failed` at 30 s. So a vote can have
+more failures than requests.
 """
 
 from __future__ import annotations
@@ -30,13 +43,13 @@ SAMPLED_MAX = 100
 COUNTED_S = 60.0  # requests are counted for this long
 VOTES_S = 120.0  # a quiet pool needs this long to hear from enough networks
 
-# The score of the present covers RECENT_S, or else as long as it takes to get this many votes. One
-# network has a vote in each sample in which it appears.
+# A *recent* score covers RECENT_S. In a quiet pool, it goes further back until it has RECENT_VOTES.
 RECENT_S = 2.0
 RECENT_VOTES = 20
-# A small difference takes this many votes to be told from chance.
+# A *precise* score goes back until it has this many votes, to tell a small difference from chance.
 PRECISE_VOTES = 400
-# Fewer networks with bad requests may be some crawlers, or a stranger, and are evidence of nothing.
+# Bad requests are evidence of a fault only if they come from this many networks. Fewer may be
+# crawlers, or an attacker.
 NETWORKS_MIN = 5
 
 # See `PathHistory`.
@@ -50,7 +63,7 @@ class Served(Enum):
     """Where a request was served, and why."""
 
     HERE = auto()
-    AS_GUEST = auto()  # here, for another region, which counts it as its own client's
+    AS_GUEST = auto()  # here, after another region has forwarded it; that region counts it, too
     MOVED = auto()  # in another region, because the pool keeps only a share of its clients
     ELSEWHERE = auto()  # in another region, for a drain, a session, or the lack of a server
     RETRIED = auto()  # in another region, by a retry or a hedge; it is counted as HERE, too
@@ -104,8 +117,7 @@ class Vote(NamedTuple):
     Attributes:
         network: Its `client_unit`.
         bad: Its requests that were slow, or have failed before that.
-        failed: Those that have failed here, also if another region has served them after all. A slow
-            request may fail in a later sample than the one that has counted it.
+        failed: Those that have failed here, even if a retry in another region has succeeded.
         good_path: The path of its last good request, if it had one.
         slow_path: The same for a slow request.
         failed_path: The same for a failure.
@@ -138,9 +150,9 @@ class RequestSample(NamedTuple):
     Attributes:
         load: Like `counts.requests`, but with a limit for each network; 0 without a `capacity`.
         votes: Those of all networks, or of an even selection of them.
-        networks_per_vote: 1, or more for a selection.
-        overdue: The requests that have just become overdue (health/hang.py), as the failures of
-            separate votes. Each stands for `networks_per_vote`, too.
+        networks_per_vote: How many networks each vote stands for: 3 if every third was selected.
+        overdue: The requests that have just become overdue (health/hang.py), in votes of their own
+            that count them as `failed`. These are selected at the same rate as `votes`.
     """
 
     group: RequestGroup
@@ -152,7 +164,11 @@ class RequestSample(NamedTuple):
 
 
 class _NetworkTally:
-    """Becomes the Vote of a network. Targets are shortened only for the votes that are sent."""
+    """The counters from which the Vote of one network is made.
+
+    Every request updates one, so it has plain slots, and stores targets as they are. Only the votes
+    that are sent pay for `path_prefix`, which takes and returns b"" if there was no such request.
+    """
 
     __slots__ = (
         "abandoned",
@@ -199,7 +215,8 @@ class VoteTally:
         self._failed = 0  # the failures that clients have seen
         self._passed_on = 0
         self._overdue: dict[int, Vote] = {}
-        self.new_denials: dict[int, int] = {}  # not in _NetworkTally, which successes create
+        # By network. A further slot in _NetworkTally would cost time on the hot path.
+        self.new_denials: dict[int, int] = {}
 
     @property
     def requests(self) -> int:
@@ -227,7 +244,11 @@ class VoteTally:
         )
 
     def add_failure(self, network: int, target: bytes, *, is_seen: bool = True) -> None:
-        """Count a failed request. One that its client doesn't see as such only votes as failed."""
+        """Count a failed request.
+
+        `is_seen` is false if its client gets no error, as after a retry in another region. The
+        failure then counts for the Score, but not in RequestCounts.
+        """
         self._networks[network].requests += 1
         self.turn_failed(network, target, was_slow=False, is_seen=is_seen)
 
@@ -242,7 +263,10 @@ class VoteTally:
         self._failed += is_seen
 
     def add_passed_on(self, network: int, target: bytes) -> None:
-        """Let a request vote that couldn't be served here, but is served and counted elsewhere."""
+        """Count a request that was forwarded because this pool couldn't serve it.
+
+        It is a failure for the Score. RequestCounts leave it out, because another group has it.
+        """
         self.add_failure(network, target, is_seen=False)
         self._passed_on += 1
 
@@ -304,7 +328,10 @@ class VoteTally:
 
 
 def _selection(networks: Collection[int]) -> Iterable[int]:
-    """Select networks from the whole second, because slow requests are found in bursts."""
+    """Select every nth network, so that at most SAMPLED_MAX are left.
+
+    The first SAMPLED_MAX would be a biased sample, because workers find slow requests in bursts.
+    """
     return islice(networks, 0, None, _stride(networks))
 
 
@@ -314,16 +341,16 @@ def _stride(networks: Collection[int]) -> int:
 
 @dataclass(frozen=True, slots=True)
 class Score:
-    """The rate of bad requests, averaged over client networks. Each network's own rate is its vote.
+    """The rate of bad requests, averaged over client networks.
 
     Attributes:
-        bad: The mean of the votes, from 0 to 1.
+        bad: The mean of the networks' rates, from 0 to 1.
         failed: The same if only failures count, including those of slow requests.
         slow: The same if only slow responses count.
         networks: How many have voted.
         bad_networks: How many of them had a bad request.
         failed_networks: How many had a failure.
-        spread: The standard deviation of the votes.
+        spread: The standard deviation of the networks' rates.
         failed_spread: The same if only failures count.
     """
 
@@ -347,9 +374,10 @@ class Score:
         count = len(voters)
         shares = [vote.bad / vote.requests for vote in voters]
         bad = sum(shares) / count
-        # A request that hangs is counted when it becomes slow, and fails much later. Its network may
-        # have sent nothing since, so the failures of all networks are set against the present voters.
-        # They can't exceed the bad requests, or they would outlast the fault.
+        # A request that hangs is counted when it becomes slow, and fails much later. By then, its
+        # network may have no request in these votes, so failures are taken from `merged`, and not
+        # from `voters`. Their rate is capped at `bad`, or late timeouts would count against a pool
+        # that has recovered.
         failures = [vote.failed / max(vote.failed, vote.requests) for vote in merged if vote.failed]
         failed = min(bad, sum(failures) / count)
         return cls(
@@ -380,7 +408,7 @@ class Score:
 
 
 def _spread(shares: Collection[float], mean: float) -> float:
-    """Return the standard deviation of votes with this mean. Those that are 0 may be left out."""
+    """Return the standard deviation of rates with this mean. Those that are 0 may be left out."""
     if not mean:
         return 0.0
     mean_square = mean * sum(share**2 for share in shares) / sum(shares)
@@ -390,8 +418,10 @@ def _spread(shares: Collection[float], mean: float) -> float:
 def has_few_sources(votes: Iterable[Vote], error_rate: float, tolerated: float) -> bool:
     """Whether a few networks account for the failures, while the others hardly have any.
 
-    They must be far fewer than the networks that would have a failure if all requests had the same
-    chance. So a service with only a few clients, which all get errors, doesn't count as one of these.
+    "A few" is less than NETWORKS_MIN, and less than half of the networks that would have a failure
+    if errors struck at random. In the module's example, an error rate of 90 % would hit about 90
+    networks, but hits one, so this is true. For a service whose only three clients all get errors,
+    it is false.
 
     Args:
         votes: Those of some period. They may be a selection that lacks the few networks.
@@ -433,8 +463,10 @@ class PathHistory:
     Long polls are always slow, and an old link may always get a 500. They would be no better in another
     region. But if the only URL of an API stops working, that is a fault like any other.
 
-    A path has worked once it has had WORKING_BALANCE more good votes than bad ones. The PATHS_MAX
-    paths that were requested last are remembered.
+    The *balance* of a path is its good votes minus its bad ones. Once that reaches WORKING_BALANCE,
+    the path *has worked*, and no later failure changes this. It never falls below BALANCE_MIN, so
+    a repaired path needs at most 25 good votes. The PATHS_MAX paths that were requested last are
+    remembered.
     """
 
     def __init__(self) -> None:
@@ -475,8 +507,9 @@ class PathHistory:
     def always_bad(self, votes: Collection[Vote]) -> frozenset[bytes]:
         """Return the slowest and the most failing one of the paths that have never worked.
 
-        There are only these two, and none if they get nearly all requests, so that a node that starts
-        during a fault still notices that.
+        Scores ignore their bad requests. But for a node that starts during a fault, no path has
+        ever worked, and it must still notice the fault. So this returns at most two paths, and none
+        if they get more than IGNORED_SHARE_MAX of the requests.
         """
         requests = {vote.network: vote.requests for vote in _by_network(votes)}
         slow = defaultdict[bytes, float](float)
@@ -536,7 +569,7 @@ class SampleWindow:
             self._forget_oldest()
 
     def forget_votes(self, until: float) -> None:
-        """Forget the votes up to a time, because what they have judged has changed."""
+        """Forget the votes up to a time, such as those from before a region got its servers back."""
         while self._votes and self._votes[0][0] <= until:
             self._forget_oldest()
 

@@ -1,28 +1,54 @@
-"""Decides what fraction of its clients a pool keeps (its weight), and where the others go.
+"""Decides what fraction of its clients a pool keeps, and where the others go.
 
-docs/concepts/outcomes.md has the design. The controller has three phases:
+A pool can pass its health checks while real requests fail or are slow. Sending clients to another
+region helps only if they fare better there, so the controller measures that before it moves many.
+balancer/passive_health.py runs one controller for each service and pool, and the workers carry out
+the result. docs/concepts/outcomes.md describes this for operators.
+
+- The *weight* is the fraction of the client networks that this node serves itself. A *cut* lowers
+  it by a factor: a cut of 0.5 halves it.
+- A *destination* is a region to which the other networks are forwarded.
+- A *trial* forwards a few networks, to compare their results with those here.
+- A *score* is the rate of bad (failed or slow) requests, averaged over client networks. A *vote* is
+  one network's part in it. See passive_checks.py.
 
     KEEPING ── clearly worse than another region ──► TRYING ─── it is better there ─────► MOVING
        ▲                                               │                                    │
        └─────────────── it is no better ───────────────┘                                    │
        └────────────────────────────── the weight has risen to 1 ───────────────────────────┘
 
-With `spillover: outage`, only failures count against this pool, and only once they are an outage
-(health/outage.py). Slow responses still count against the other regions.
+For example, eu-west has clients in 100 networks, and `spillover: outage`. Half of its requests
+begin to fail, while us-east reports no errors:
 
-A failure is always worse than a slow success. So failures are compared first, and slowness decides
-only between places whose failures are alike.
+    time   phase    weight
+      0 s  KEEPING  1.00    The fault begins.
+     10 s  TRYING   0.88    It is an outage now (outage.py). 12 networks go to us-east.
+     11 s  MOVING   0.88    Their requests succeed there.
+     12 s           0.44    Half of the requests here still fail, so the weight is halved,
+     14 s           0.22    and again every 2 s.
+     80 s           0.00    DNS has followed. It still sends 25 % here, which are forwarded.
+    100 s           0.00    The fault ends. Workers keep 1 in 50 requests here to notice that.
+    108 s           0.01    Enough of these have succeeded. The weight rises by 0.01 a second.
+    207 s  KEEPING  1.00    All clients are back.
 
-A load above the region's `capacity` leads to MOVING without a trial. So do failures in a region that
-can't forward.
+Had the 12 networks failed in us-east, too, they would have come back, and the next trial would have
+waited for a minute.
 
-While it moves clients, the weight falls by a factor and rises by a constant, as TCP's congestion
-window does (Chiu, Jain: Analysis of the increase and decrease algorithms for congestion avoidance,
-1989). Under overload, it thereby stays just below what the pool can serve, which nobody has to know.
+The weight falls by a factor and rises by a constant, as TCP's congestion window does (Chiu, Jain:
+Analysis of the increase and decrease algorithms for congestion avoidance, 1989). If the fault is an
+overload, the errors end once enough clients have left. The weight then stays just below what the
+pool can serve, which nobody has to configure.
 
-A slow return protects a pool that has just recovered, but it is free only while its clients are served
-elsewhere. If they fail there, as writes do at a read-only standby, they return in 10 s instead of 100.
-Should the pool then fail again, that was too fast for it, and the next return is slow.
+Other cases differ from the example:
+
+- With `spillover: always`, slow requests and lower error rates move clients, too. A failure is
+  always worse than a slow success, so slowness decides only between regions whose error rates are
+  alike. The slowness of a destination counts against it in both modes.
+- A load above the region's `capacity` leads to MOVING without a trial. So do failures in a region
+  that can't forward, whose clients only DNS can move.
+- A slow return protects a pool that has just recovered. But if its clients fail at the destination,
+  as writes do at a read-only standby, they return in 10 s instead of 100. If the pool then fails
+  again (a *relapse*), that was too fast for it, and the next return is slow.
 """
 
 from __future__ import annotations
@@ -45,23 +71,25 @@ from gslb.health.passive_checks import (
 )
 from gslb.model.traffic_weights import SpilloverCause
 
-# What "clearly worse" means: by MARGIN, with bad requests from NETWORKS_MIN networks, and by a
-# number of standard errors. That is highest at the start, which is tested every second for every
-# pool. If the bad requests are confined to some networks, as those of an attacker are, the spread
-# of the votes is so large that it takes about a dozen of them.
+# A pool is "clearly worse" than another region if its score is higher by MARGIN, NETWORKS_MIN
+# networks have bad requests, and chance doesn't explain the difference.
 MARGIN = 0.05
 FAILURE_MARGIN = 0.01  # a region with this many more failures is no remedy for slowness
-LAST_NETWORKS_MIN = 2
+LAST_NETWORKS_MIN = 2  # NETWORKS_MIN falls to this as the pool runs out of clients
+
+# How many standard errors a difference needs to rule out chance: see `_exceeds`. Starting a trial
+# needs the most, because that is tested every second for every pool. This also hinders an attacker:
+# if some of 100 networks always fail and the others never do, it takes 14 of them.
 START_SIGMAS = 3.5
-TRIAL_SIGMAS = 2.5
-CUT_SIGMAS = 2.0
+TRIAL_SIGMAS = 2.5  # for a destination to pass its trial
+CUT_SIGMAS = 2.0  # for a further cut, or to pass a trial after TRIAL_S
 FAILURE_SIGMAS = 1.0  # for FAILURE_MARGIN
-START_S = 3.0  # other regions report a common fault within this time
+START_S = 3.0  # the wait before a trial, in which other regions can report the same fault
 
 TRIAL_NETWORKS = 12  # a trial takes more only if a low error rate couldn't be told from chance
 TRIAL_SHARE_MAX = 0.5
 TRIED_NETWORKS_MIN = 3  # fewer say nothing about another region
-AS_BAD = 0.75  # a trial ends early if the score there is this part of ours
+AS_BAD = 0.75  # a trial fails early if the score there exceeds this fraction of ours
 SETTLE_S = 10.0  # until then, a request that is slow in a trial may yet fail
 TRIAL_S = 30.0  # a difference that takes longer to show isn't worth a move
 PAUSE_MIN_S = 60.0  # before a region is tried again; it doubles each time
@@ -78,12 +106,15 @@ CUTS_MAX = 6  # they stop growing after so many, at about a half
 CUT_MAX = 0.75
 RISE_PER_S = 0.01
 FAST_RISE_PER_S = 0.1
-# A fault is over if the last votes show less than OVER_PART of it. There must be enough of them that
-# it would have caused OVER_BAD_VOTES, and at least RECOVERED_VOTES: few requests stay during a fault.
+# A fault is over when the score of the latest votes is below OVER_PART of the fault's. The lower
+# its rate, the more votes it takes to be sure: so many that OVER_BAD_VOTES of them would have been
+# bad, and at least RECOVERED_VOTES. That is 10 votes after an error rate of 50 %, and 50 after one
+# of 10 %.
 RECOVERED_VOTES = 10
 OVER_BAD_VOTES = 5
 OVER_PART = 0.25
-# A cut can wait, so it is postponed on less evidence: votes among which so many should have been bad.
+# Like OVER_BAD_VOTES, for postponing a cut. That needs less evidence, because the next update can
+# still make the cut.
 FADING_BAD_VOTES = 2
 RETURN_S = 15.0  # a weight that has risen for this long is shown as returning
 RELAXED_LOAD = 0.95  # of the capacity; the weight rises only below this
@@ -163,8 +194,8 @@ class _OtherRegion:
 
     Attributes:
         weight: The fraction of the client networks that it may get from here.
-        known: The score that it was given when it last failed a trial.
-        paused_until: Until then, it is expected to be as bad as that.
+        known: Its score when it last failed a trial, or failed the clients that were moved there.
+        paused_until: Until then, `known` counts against it, even if it reports a better score.
     """
 
     weight: float = 1.0
@@ -184,7 +215,7 @@ class SpilloverController:
     """Controls the weight of one service and pool at one node. Call `update` once a second.
 
     Attributes:
-        score: That of the clients that are served here.
+        score: The recent score of the requests that are served here.
         reported_score: What other regions are told about it.
         weight: The fraction of the client networks that are served here.
         dns_weight: The fraction that DNS should send here.
@@ -193,7 +224,7 @@ class SpilloverController:
         is_outage: Whether the fault has been an outage at some time since clients began to leave.
         returns_fast: Whether a fast return has begun since the last cut.
         trial_size: About how many client networks the last trial set out to forward.
-        trial_networks: Once a trial has enough networks, these. No further ones join it.
+        trial_networks: The networks to which a trial is limited; empty while it needs more.
         cannot_forward: No request of the last trial has reached another region, for example because
             its route needs the client's certificate. Only DNS is left, until all is well again.
     """
@@ -233,7 +264,10 @@ class SpilloverController:
         return {name: other.weight for name, other in self._others.items() if other.weight}
 
     def rest(self, here: SampleWindow, load: float, now: float) -> bool:
-        """Return whether all is well. This then replaces `update`, and needs less evidence."""
+        """Return whether the pool is healthy and keeps all clients. If so, skip `update`.
+
+        That is true of nearly all pools, and saves the caller from collecting their PoolEvidence.
+        """
         if self.phase is not Phase.KEEPING or load > 1.0 or here.score(now).bad:
             return False
         self._updated_at = now
@@ -244,6 +278,7 @@ class SpilloverController:
         return True
 
     def update(self, evidence: PoolEvidence, now: float) -> None:
+        """Take the next step in the diagram, and adjust the weights."""
         elapsed_s = min(STEP_S, max(0.0, now - self._updated_at))
         self._updated_at = now
         self.score = evidence.here.score(now)
@@ -254,7 +289,8 @@ class SpilloverController:
         was_outage = self.is_outage and self.phase is not Phase.KEEPING
         self.is_outage = self._outage.update(evidence.here, elapsed_s, now) or was_outage
         if self.is_outage and not was_outage and self.phase is Phase.TRYING and not evidence.moved:
-            # Until now, the rules of its clients have kept them out of the trial.
+            # Clients with a `geo`, `cidr` or `asn` rule may leave only in an outage. None has been
+            # forwarded so far, so the trial really begins now.
             self._began_at = now
         if evidence.load <= 1.0 or self._has_room_at > now:
             self._has_room_at = now
@@ -300,7 +336,7 @@ class SpilloverController:
     ) -> dict[str, Score]:
         """Return the score that our clients can expect in each other region.
 
-        It is the worst that speaks against the region: what it reports, a trial that has failed
+        It is the worst of three scores: what the region reports, a trial that has failed
         there, and the last `votes` of the clients that were moved there.
         """
         expected = {}
@@ -320,7 +356,8 @@ class SpilloverController:
     ) -> Score | None:
         """Return our score after `since`, if it may move clients and is clearly worse than elsewhere.
 
-        The present shows a large difference soon, and a small one needs the votes of a longer time.
+        Two scores are tested. The recent one shows a large difference within seconds. The precise one
+        has more votes, and can tell a small difference from chance.
         """
         if evidence.needs_outage and not self.is_outage:
             return None
@@ -334,7 +371,8 @@ class SpilloverController:
 
         precise = evidence.against_us(evidence.here.score(now, since, PRECISE_VOTES))
         for score in (recent, precise):
-            # Late in a move, fewer than NETWORKS_MIN may be left, and they must not be stuck here.
+            # Late in a move, fewer than NETWORKS_MIN networks may be left here. Half of them are
+            # enough then, or they could never leave.
             most = max(LAST_NETWORKS_MIN, score.networks / 2)
             networks_min = min(NETWORKS_MIN, most) if self.phase is Phase.MOVING else NETWORKS_MIN
             if _is_worse_than_expected(score, best, sigmas, networks_min):
@@ -342,6 +380,7 @@ class SpilloverController:
         return None
 
     def _explain(self, score: Score, expected: Mapping[str, Score]) -> None:
+        """Set `cause` and `reason`, by a comparison with the best other region."""
         best = max(expected, key=lambda name: _gain(score, expected[name]))
         if score.is_mostly_failures:
             self.cause = SpilloverCause.ERRORS
@@ -388,7 +427,8 @@ class SpilloverController:
             self._keep_all(_RECOVERED)
             return
 
-        # The score that has started the trial was high partly by chance. Use all evidence instead.
+        # A trial tends to start when the score happens to be high, which would flatter any
+        # destination. So compare with the votes since the fault began.
         since_fault = evidence.against_us(
             evidence.here.score(now, self._worse_since, PRECISE_VOTES)
         )
@@ -423,7 +463,8 @@ class SpilloverController:
         if not self.destinations:
             self._keep_all("the forwarded requests were no more successful")
 
-        # The networks of a trial may have gone since, so one without a result is open to others again.
+        # Close the trial to further networks once it has enough. Open it again if it has no result
+        # after TRIAL_S, because those networks may have stopped sending requests.
         networks = {vote.network for name in self.destinations for vote in votes.get(name, ())}
         if is_overdue or len(networks) < _trial_size(self._before):
             self.trial_networks = frozenset()
@@ -438,8 +479,8 @@ class SpilloverController:
         other = self._others[name]
         is_overdue = _has_passed(TRIAL_S, self._began_at, now)
 
-        # A few networks can ask for a broken URL. They may delay the move that failures of most
-        # networks need, but not prevent it.
+        # A few networks in the trial may request a URL that is broken everywhere. If most networks
+        # fail here, ignore those few after TRIAL_S, or they could block the move for good.
         good_networks = moved.networks - moved.bad_networks
         hits_most = 2 * before.failed_networks > before.networks
         if is_overdue and hits_most and moved.bad_networks < NETWORKS_MIN <= good_networks:
@@ -506,7 +547,8 @@ class SpilloverController:
         there = Score.of(chain.from_iterable(votes)).failures
         # This takes the same evidence as the start of a trial, so it is as hard to forge.
         fails_there = _is_worse_than_expected(there, Score(), START_SIGMAS, NETWORKS_MIN)
-        # That evidence fades as the clients return, which must not stop them halfway.
+        # The more clients have returned, the fewer fail there. So a fast return that has begun
+        # continues without that evidence.
         is_urgent = fails_there or self.returns_fast
         return is_urgent and _has_recovered(self._before, evidence.here, there)
 
@@ -530,12 +572,17 @@ class SpilloverController:
             self._keep_all(_RECOVERED)
 
     def _adjust_destinations(self, evidence: PoolEvidence, elapsed_s: float, now: float) -> None:
-        """Send fewer clients to a region that does badly, and more again when it does well."""
+        """Send fewer clients to a region that does badly, and more again when it does well.
+
+        A destination does badly if its score reaches `limit`, or if our clients fail there more
+        often than here. With a score of 0.6 here and 0.1 in the best region, the limit is 0.35.
+        """
         expected = self._expected(evidence, now)
         best = min(self.score.bad, *(score.bad for score in expected.values()))
         limit = min(best + MUCH_WORSE, max(SATURATED, self.score.bad - MUCH_WORSE))
         places = (self.score, *expected.values())
-        # Clients that a destination had no room for must not leave after the fault has ended.
+        # Raising the weight of a destination forwards clients that it had no room for so far. That
+        # is pointless once this pool has recovered.
         is_well = evidence.against_us(self.score).bad < MARGIN
         rise = 0.0 if is_well and self.cause is SpilloverCause.RETURNING else RISE_PER_S * elapsed_s
         for name, other in self._others.items():
@@ -564,6 +611,7 @@ class SpilloverController:
     # DNS
 
     def _update_dns_weight(self, evidence: PoolEvidence, now: float, *, is_rising: bool) -> None:
+        """Let `dns_weight` follow the weight: at once if only DNS moves clients, else after DNS_LAG_S."""
         if evidence.is_dns_only:
             self.weight = max(self.weight, DNS_ONLY_STEP)
             self.dns_weight = _rounded_up(self.weight, DNS_ONLY_STEP)
@@ -588,10 +636,11 @@ class SpilloverController:
 
 
 def _exceeds(score: Score, other: Score, sigmas: float, margin: float = MARGIN) -> bool:
-    """Whether a score exceeds another by the margin, and by this many standard errors.
+    """Whether a score exceeds another by `margin`, and by `sigmas` standard errors.
 
-    A few votes that are all alike have no spread by chance, so the larger spread counts for both. A
-    score without networks is taken to be as uncertain as the other one.
+    This is a two-sample z-test, in which each network is one observation. A few networks may all
+    have the same rate by chance, so the larger standard deviation is used for both scores. A score
+    that a region has reported has no count of networks, and borrows that of the other.
     """
     spread = max(score.spread, other.spread)
     counts = score.networks or other.networks or 1, other.networks or score.networks or 1
@@ -618,7 +667,11 @@ def _gain(here: Score, there: Score) -> float:
 
 
 def _stands_out(here: Score, there: Score) -> bool:
-    """Whether we are worse by more than the scores vary while a fault is everywhere."""
+    """Whether our score is so much higher that a fault in both regions doesn't explain it.
+
+    Scores fluctuate most around 0.5, so the margin grows towards that. Against a score of 0, ours
+    must be 0.05. Against 0.3, it must be 0.5.
+    """
     return any(
         ours.bad - theirs.bad >= MARGIN + min(theirs.bad, 1.0 - theirs.bad) / 2
         for ours, theirs in _measures(here, there)
@@ -626,7 +679,10 @@ def _stands_out(here: Score, there: Score) -> bool:
 
 
 def _is_worse_than_expected(here: Score, there: Score, sigmas: float, networks_min: float) -> bool:
-    """Whether we are clearly worse than a region, whose score is certain if it is 0."""
+    """Whether we are clearly worse than another region, in at least `networks_min` networks.
+
+    A score of 0 there counts as precise, so nearly all the uncertainty is that of ours.
+    """
     return any(
         ours.bad_networks >= networks_min
         and _exceeds(ours, theirs if theirs.bad else Score(networks=PRECISE_VOTES), sigmas)
@@ -679,9 +735,10 @@ def _trial_size(fault: Score) -> float:
 
 
 def _widespread_part(score: Score, precise: Score) -> Score:
-    """Return the means of `score` for which `precise` has enough networks, and 0 for the others.
+    """Return the rates of `score`, with 0 for one that is due to fewer than NETWORKS_MIN networks.
 
-    Otherwise a single client of a quiet region could keep others from sending theirs there.
+    Otherwise one failing client of a quiet region could keep other regions from sending their
+    clients there. The networks are counted in `precise`, which may cover a longer time.
     """
     return Score(
         score.bad if precise.bad_networks >= NETWORKS_MIN else 0.0,
@@ -694,7 +751,7 @@ def _worst(*scores: Score) -> Score:
 
 
 def _has_passed(duration_s: float, since: float, now: float) -> bool:
-    """Whether a number of updates has passed. They come a second apart, but never exactly."""
+    """Whether a duration has passed, to the nearest update. Those are only roughly 1 s apart."""
     return now - since > duration_s - 0.5
 
 
