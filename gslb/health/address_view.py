@@ -5,6 +5,10 @@ address is judged like a region, by quorum.py. That can only remove it while ano
 owner is left. If all have failed, the state of the region or the service decides.
 
 Unlike a region, an address keeps no state without votes: one that nobody can check is answered.
+
+For example, eu-west has 192.0.2.1, 192.0.2.2 and 2001:db8::1. If two of three edges see the first
+down, A queries get only 192.0.2.2. If that fails, too, the family IPv4 is *lost*: its clients go to
+another region, while those with IPv6 stay. targets.py explains how an observer votes.
 """
 
 from __future__ import annotations
@@ -216,7 +220,8 @@ class AddressHealth:
         if status.state is State.DOWN:
             return replace(status, reason=f"{self.failure(key)}; {status.reason}")
 
-        # A node's own word counts at once, if this observer has heard it or all others have.
+        # The node at an address says itself that it drains, so this needs no majority. Use what it
+        # has told this observer, or else what it has told all those that reach it.
         answering = {vantage: vote for vantage, vote in votes.items() if vote.state in _ANSWERING}
         heard = [answering[self._vantage]] if self._vantage in answering else [*answering.values()]
         if heard and all(vote.state is AddressState.DRAINING for vote in heard):
@@ -233,7 +238,11 @@ class AddressHealth:
         }
 
     def _fails_from_outside(self, key: OwnedAddress, witnesses: Iterable[_Witness]) -> bool:
-        """With two regions, an observer has no second address to confirm a failure with."""
+        """Apply `fails_from_outside`, with the witnesses that reach another region in this family.
+
+        This lets UNCONFIRMED votes count. With only two regions, an observer may have no second
+        address with which to confirm a failure itself.
+        """
         of_its_family = (
             witness.vantage
             for witness in witnesses

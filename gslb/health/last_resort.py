@@ -11,6 +11,10 @@ The result is `Status.last_resort`. In order of preference:
 If there are none of any kind, the steering engine follows `when_all_down`. A region that an
 operator has forced down is never chosen. The regions inside a fence have their own entry, because
 its clients can't use the others.
+
+For example, three regions are down, and last passed a probe 1 s, 3 s and 8 s ago. The first two are
+chosen, and the third is too far behind them. After 10 s more without an answer, none counts as
+answering.
 """
 
 from __future__ import annotations

@@ -9,6 +9,14 @@ factor of steering/traffic_weight.py, and the second the passive health factor.
   That is the only sign of an overload. Without this rule, the probes would soon time out, and all
   its clients would move on to overload the next region.
 
+For example, a region that was down for 30 s returns with 10 % of its clients. It has 25 % after
+10 s, 40 % after 20 s, and all after a minute. Or the probes of another balancer, 20 ms away, take
+500 ms instead of the usual 50. Its weight falls to 85 % with the third slow probe, and by another
+step every 5 s, as long as another region is fine.
+
+A *relapse* is a new failure within two minutes of a return. The returning clients may have caused
+it, so the next return is never fast.
+
 There are few steps, because each new weight clears the cache of DNS answers. Edges that see the same
 things take the same steps, and so give the same answers.
 """

@@ -1,6 +1,10 @@
 """Chooses the regions that probe a target. Edges probe every target.
 
 The choice depends only on the configuration, so a failure never adds probes (rule 7).
+
+If every region probed all others, the probes would grow with the square of their number. So with
+more than five regions, each is probed by three. For example, of seven regions A to G from west to
+east, A is probed by B, D and F, and B by C, E and G.
 """
 
 from __future__ import annotations

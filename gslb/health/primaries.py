@@ -1,4 +1,8 @@
-"""Tells how many primaries a pool with `role: primary` has."""
+"""Tells how many primaries a pool with `role: primary` has.
+
+The check of such a pool passes only at a primary. For example, two of four servers pass. If they
+are databases, there are two primaries. If they are HTTP servers, they are taken to share one.
+"""
 
 from __future__ import annotations
 

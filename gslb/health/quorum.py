@@ -3,6 +3,15 @@
 Control calls `decide_status` for every region on every tick, with fresh evidence only. The first
 kind of evidence that is conclusive decides; docs/reference/health.md#region-state has the order. If all regions
 are down, the steering engine follows the service's `when_all_down`.
+
+region_view.py defines the terms. For example, three edges probe eu-west. Its self-report "up" is a
+fourth vote:
+
+    edges that see it down   self-report   result
+    1                        up            up, by 3 of 4 votes
+    2                        up            a tie, so it keeps its state
+    2                        none          down, by 2 of 3 votes
+    0                        no servers    down: a region is believed when it reports a failure
 """
 
 from __future__ import annotations
@@ -114,9 +123,13 @@ def fails_from_outside(
 ) -> bool:
     """Return whether all other hosts see a target down, and this isn't their own fault.
 
-    Either its own host sees it down, too, or one of the `witnesses` doesn't see the failure. These
-    are the vantages that see another region up, from outside that region's host. Two hosts that have
-    lost the link between them have no witness.
+    They are believed if the target's own host sees it down, too. Otherwise it takes a witness that
+    doesn't see the target down. The `witnesses` are the vantages that see another region up, from
+    outside that region's host.
+
+    For example, hosts A and B each run an edge and a region, and B sees A's region down. If A's
+    edge still reaches B's region, it is a witness: the link works, so something blocks A's region.
+    If the link has failed, there is no witness, and neither host overrules the other.
     """
     if {state for vantage, state in views.items() if vantage not in on_its_host} != {State.DOWN}:
         return False

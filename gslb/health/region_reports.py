@@ -88,7 +88,7 @@ FAILURES: ReportField[Mapping[str, str]] = declare_field(
 
 
 def pool_reports(weights: Mapping[ServicePool, PoolSpillover]) -> list[PoolReport]:
-    """Return the value of POOLS for `Status.pool_spillover`. A trial is nobody else's concern."""
+    """Return the value of POOLS for `Status.pool_spillover`. A trial is reported as the weight 1."""
     reports = [
         PoolReport(
             *key,
@@ -120,7 +120,11 @@ def for_probes(reports: Iterable[PoolReport]) -> list[PoolReport]:
 
 
 def mean_of_nodes(by_node: Sequence[Iterable[PoolReport]]) -> dict[str, list[PoolReport]]:
-    """Combine the reports of a region's nodes, by service. An unlisted pool has no trouble."""
+    """Combine the reports of a region's nodes, by service.
+
+    A node doesn't list its healthy pools. So if only one of two nodes lists a pool, with the score
+    0.4 and the weight 0.5, the region has the score 0.2 and the weight 0.75.
+    """
     by_pool: dict[ServicePool, list[PoolReport]] = {}
     for reports in by_node:
         for key, report in {ServicePool(row.service, row.pool): row for row in reports}.items():
@@ -149,7 +153,8 @@ def passive_health_factor(reports: Iterable[PoolReport]) -> TrafficWeight | None
     if worst.weight >= 1.0:
         return None
     factor = Factor(round(worst.weight, 2), f"pool {worst.pool} {worst.cause.predicate}")
-    # A self-report isn't signed, so it must not do what its region never would.
+    # The response to a probe isn't signed, and may be forged. So accept no DNS weight below the
+    # lowest that a controller would set.
     return TrafficWeight(
         passive_health=factor,
         dns_passive_health=max(worst.dns_weight, DNS_ONLY_STEP),

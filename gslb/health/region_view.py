@@ -1,9 +1,25 @@
-"""The evidence that one observer has about all regions.
+"""Collects what one node knows about all regions, and derives the status of each.
 
-The evidence consists of its own probes, the regions' self-reports, and the views of other
-observers. Control passes it in, and calls `evaluate` for the status of every region; quorum.py
-defines the precedence. The last known good states are kept, and count again while this observer
-sees nothing.
+A failed probe doesn't tell whether the region is at fault, the path to it, or the node that sent
+the probe. So nodes compare their results. This module decides whose results count. quorum.py then
+counts them, and mass_failure.py may delay the outcome.
+
+- An *observer* is a node that probes regions. Its *view* is the state of each by its own probes.
+- A *vantage* is a place with one vote. Each edge is one, and the nodes of a region share one,
+  because they share a network.
+- A *self-report* is what a region says about itself, in the store or in response to a probe.
+- Views and self-reports are *fresh* for 3 s. Older ones don't count.
+- A *suspect* is a vantage that sees all regions down, while another sees them up.
+- An observer is *isolated* if no region responds to it, and it hears of none that is up.
+
+For example, three edges probe three regions that send no self-reports. Three probes of eu-west fail
+at edge-1, so its view has that region down. What edge-1 concludes depends on the rest:
+
+    its other probes   the other edges    eu-west is
+    pass               see eu-west down   down, by 3 of 3 votes
+    pass               see all up         up, by 2 of 3 votes: only one path is broken
+    get no response    see all up         up, by 2 of 2 votes: edge-1 is a suspect
+    get no response    aren't heard       up, its last known state: edge-1 is isolated
 """
 
 from __future__ import annotations
@@ -123,10 +139,6 @@ class SelfReport:
 class RegionHealth:
     """Collects the evidence about all regions, and derives the status of each one.
 
-    Every node that probes regions is an "observer". Its "vantage" is the place from which it
-    observes: an edge is a vantage of its own, and the nodes of a region share one. Each vantage has
-    one vote.
-
     Call `configure` with the regions to observe. Pass in the results of probes with
     `record_probe`, and call `evaluate` for the statuses. The attributes from `agreed` on are
     by-products of the last evaluation.
@@ -147,7 +159,7 @@ class RegionHealth:
         evaluated: The state of each region before the mass failure guard held any.
         sees_nothing: Whether all probes fail without a response, and no other vantage sees a region
             up. The node's other checks then say nothing about their targets.
-        isolated: The same, unless all regions report that they drain.
+        isolated: Like `sees_nothing`, but false if all regions report that they drain.
         split: For each region that some vantages see up and others down, what each of them sees.
         blocked: The regions that only their own host sees up.
         unconfirmed: Those of them that stay up because no other region is confirmed from outside.
@@ -379,7 +391,8 @@ class RegionHealth:
             for name, fresh in of_nodes.items()
         }
         reported = {name: self._best_state(name, reports[name], now) for name in self.names}
-        # This explains failed probes: the regions of a new cluster have no certificates yet.
+        # The regions of a new cluster drain, and fail their probes because they have no
+        # certificates yet. That doesn't mean that this node is isolated.
         all_drain = all(reported[name] is SelfReportState.DRAINING for name in self.observations)
 
         # The end of an isolation may reset this observer's trackers, so collect the views again.
@@ -456,7 +469,11 @@ class RegionHealth:
         return statuses
 
     def _with_failure(self, name: str, status: RegionStatus) -> RegionStatus:
-        """Add the result of a probe. On a blocked region's host, that of another observer."""
+        """Add the result of the last probe to the reason.
+
+        On the host of a blocked region, this node's own probes pass, and wouldn't explain why the
+        region is down. The failure of another observer is shown instead.
+        """
         observation = self.observations.get(name)
         is_up_here = observation is not None and observation.tracker.state is State.UP
         if not (name in self.blocked and is_up_here and status.state is State.DOWN):
@@ -469,13 +486,19 @@ class RegionHealth:
         return replace(status, reason=f"{status.reason}; {failure}")
 
     def _update_blocked(self, vantages: Mapping[str, Mapping[str, State]], now: float) -> None:
-        """Find the regions that only their own host sees up, and whether another one is better."""
+        """Find the regions that only their own host sees up, as behind a wrong firewall rule.
+
+        Such a region goes down only if there is a *witness*: a vantage that reaches a serving
+        region on another host. That shows that the clients have somewhere to go. See
+        `fails_from_outside`.
+        """
         self.blocked = {
             name
             for name, on_its_host in self.shared_hosts.items()
             if is_up_only_on_its_host(votes_on(name, vantages), on_its_host)
         }
-        # A region that drains or has no servers also passes its probes.
+        # A region that drains or has no servers passes its probes, but takes no clients. So its
+        # evaluated state must be up, too.
         witnesses = {
             vantage
             for vantage, states in vantages.items()
@@ -500,9 +523,10 @@ class RegionHealth:
         now: float,
         override: tuple[State, str] | None,
     ) -> RegionStatus:
-        # Hosts that see only each other's region down may have lost the link between them. Each has
-        # the other's region down if it didn't hear that host for a while, so the tie can't keep the
-        # previous state: they would never agree.
+        # If two hosts lose the link between them, each sees the other's region down, and the votes
+        # are tied. A tie usually keeps the previous state. But the hosts may have different
+        # previous states, from a time when they didn't hear each other, and would never agree. So
+        # this tie means up.
         is_mutual = name in self.blocked and len(self.blocked) > 1
         was_down = self.evaluated.get(name) is State.DOWN
         round_s = self.mass_failure.together_s

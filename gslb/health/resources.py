@@ -1,4 +1,9 @@
-"""Detects that a host is running out of file descriptors, disk space or memory."""
+"""Detects that a host is running out of file descriptors, disk space or memory.
+
+A resource is low if both the share and the amount that are left are small. For example, a disk with
+1 of 20 GiB left is low. One with 50 of 1,000 GiB has the same 5 %, but more than the 2 GiB that are
+always enough.
+"""
 
 from __future__ import annotations
 

@@ -8,6 +8,10 @@ are down are not part of a round while another one is up, so that it doesn't wai
 An address may also fail because of the observer. A host may lack IPv6, or be outside a private
 network, and then it doesn't vote. Or it may just have lost one address family, so a failure without
 a response is unconfirmed until another address of that family responds (rule 2).
+
+For example, eu-west has 192.0.2.1 and 2001:db8::1, and three probes of the second time out. Each
+round still passes, because the first answers. The vote on 2001:db8::1 is UNCONFIRMED. It becomes
+DOWN when an IPv6 address of us-east passes its next probe, which shows that IPv6 works here.
 """
 
 from __future__ import annotations
@@ -181,7 +185,8 @@ class Targets:
         self._addresses = AddressSet("", RegionAddresses())
         self._limits = ProbeOptions().limits
         self._is_on_this_host = False
-        # If the owner has this host among its hosts, its responses count only for its own addresses.
+        # A response from this host doesn't show that its network works. It is recorded here instead
+        # of in `_reach`, so that it confirms only failures within this AddressSet.
         self._own_reach = Reach()
         self._targets: dict[str, _Target] = {}
         self._round: dict[str, _AddressResult] = {}  # the results so far
@@ -326,8 +331,9 @@ class Targets:
 
         if private_network := self._private_network(target):
             self._reach.private_networks.add(private_network)
-        # When the observer's own network returns, one address is the first to respond. By the time
-        # that it is up again, the others have been probed, too, so it confirms no outdated failure.
+        # Only an address that is up confirms the failures of others. When the observer's own
+        # network returns, the first response would otherwise confirm the failures of all addresses
+        # that haven't been probed again yet.
         if target.tracker.state is State.UP:
             reach = self._own_reach if self._is_on_this_host else self._reach
             reach.answered_at[target.network] = now

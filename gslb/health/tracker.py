@@ -9,6 +9,10 @@ were successes between the failures, and by one each time a series of successes 
 target is up. It decays with the time constant FADE_S. For every FLAPS points after the first, the
 target needs `rise` more successes, up to `rise_max`. Akamai's max(instant, decayed) has the same
 idea: intermittent failures are remembered, and a clean recovery is quick.
+
+For example, with `fall: 3` and `rise: 10`, three failures take a target down. Its flap score is 1,
+and 10 successes in a row bring it back. If it goes down again a minute later, the score is 1.8, and
+it needs 14. After a third time, another minute later, it needs 17.
 """
 
 from __future__ import annotations

@@ -4,6 +4,9 @@ docs/reference/steering.md has the rule. A region is **good** from the moment it
 without interruption until it is no longer up. The **fall** of a service is the last moment at which
 one of its regions was good.
 
+For example, ap-south fails at 12:10, eu-west at 12:25, and us-east at 12:30, which is the fall.
+Clients then get the regions that were good in the 10 minutes before it: eu-west and us-east.
+
 All edges find the same regions independently, because each measures the fall, and everything that
 is compared with it, by its own observations. So it doesn't matter if another edge notices each loss
 some seconds later, or has a different clock. Only a region whose time is that close to one of the
@@ -115,8 +118,8 @@ class LostRegions:
 
         Args:
             states: The states according to health, without overrides.
-            agreed: The regions that all observers with a view see down. What only one observer sees
-                doesn't count, as it would keep clients away from a region that others see up.
+            agreed: The regions whose failure is confirmed, as by a second vantage. One of several
+                observers must not keep clients away from a region that others see up.
         """
         self.names |= {
             name for name, state in states.items() if state is State.DOWN and name in agreed

@@ -1,4 +1,9 @@
-"""The time limit of one probe. docs/reference/health.md#timeouts has the rule."""
+"""The time limit of one probe. docs/reference/health.md#timeouts has the rule.
+
+One fixed limit would be too long for a near target, or too short for a distant one. For example,
+with a round trip of 10 ms, a probe has 1.12 s to connect, and then 0.88 s for the response. With
+300 ms, it has 1.7 s and 3.2 s.
+"""
 
 from __future__ import annotations
 
