@@ -4,6 +4,19 @@ An override has a target, an author, a reason and an optional expiry. The target
 `region/pool`, `region/pool/server` or `service@region`, and each part may contain `*` and `?`.
 Nodes share their overrides, and the newest one for each target wins (common/lww_map.py). A removed
 override is kept as a tombstone, so that its removal spreads to the other nodes, too.
+
+If several targets match a name, the newest override wins, and not the most specific one. For
+example:
+
+    time    override                eu-west     eu-north
+    12:00   drain eu-* for 1 h      draining    draining
+    12:10   force eu-west up        up          draining
+    12:20   remove the second one   draining    draining
+    13:00   the drain expires       by health   by health
+
+A *hold* is a drain that an edge sets itself, so that a failed region with `failback: manual` gets
+no clients until an operator allows it. A *safety rule* refuses an override that would leave too few
+regions, unless the operator *breaks glass* with `--break-glass`.
 """
 
 from __future__ import annotations
@@ -179,7 +192,9 @@ class Override:
     is_resuming: Annotated[bool, Strict()] = False
 
     def __post_init__(self) -> None:
-        # The key of a region can't sign for the region `*`, and so can't pause the others.
+        # With `node_keys`, a region may set only overrides whose target names it
+        # (store/senders.py). Requiring the region `*` thus keeps one region from pausing the
+        # others.
         is_pause = self.action in {PAUSE, PAUSE_REMOVED}
         is_complete = self.pause_id and self.expires_ms and self.target.endswith("@*")
         if (is_pause or self.pause_id) and not (is_pause and is_complete):
@@ -207,7 +222,8 @@ class Override:
         """Return the share of its sessions that a region with this override still serves.
 
         They leave in SESSION_STEPS steps, in the last quarter of the time to `sessions_until_ms`.
-        If all clients moved at once, they could overload the other regions.
+        If all clients moved at once, they could overload the other regions. Given an hour, the
+        region serves all sessions for 45 minutes, and 40 % of them after 54.
         """
         left_s = self.sessions_end_in_s(now_ms)
         if left_s is None:
@@ -233,7 +249,7 @@ class Override:
 
     @property
     def key(self) -> tuple[str, str | bool]:
-        """The target, with the id of a pause, or else whether this is about its weight."""
+        """What a newer override replaces: a target has one state, one weight, and each of its pauses."""
         return self.target, self.pause_id or self.action.startswith(WEIGHT)
 
     @property
@@ -275,10 +291,11 @@ _OVERRIDE = ReportType[Override | None](Override, default=None)
 
 
 def _group_of(override: Override) -> tuple[str, bool, bool, bool]:
-    """Return the region and the kind of the target.
+    """Return the group of an override: the region and the kind of its target.
 
-    A deployment that drains a thousand servers one by one must not displace the removal of a
-    region's drain, and the key of one region must not displace anything of another.
+    A full map drops the oldest entries of its largest groups. Without groups, a deployment that
+    drains a thousand servers one by one would push out the tombstone of a region's drain, and that
+    drain could come back. A compromised region could do the same to another.
     """
     target = override.parsed_target
     return target.region, bool(target.pool), bool(target.service), bool(override.pause_id)
@@ -338,14 +355,18 @@ class Overrides(LwwMap[Override]):
 
     def add(self, override: Override, now_ms: int) -> None:
         """Store an override of this node. Raises ValueError if there are too many."""
-        # A hold protects data, and nobody is there to make room for it.
+        # A hold keeps clients from stale data, and no operator is there to make room for it. So it
+        # may displace another override.
         if not self.put(override, now_ms, may_displace=override.is_hold):
             raise ValueError(
                 f"there are {OVERRIDES_MAX} overrides already: remove one first, see `gslb status`"
             )
 
     def _to_local_clock(self, entry: Override, ahead_ms: int) -> Override:
-        """A delayed report makes its times seem later, which must not extend a known pause."""
+        """Convert the times of another node's entry, without extending a pause that is known.
+
+        A report that was delayed makes its times seem later than they are.
+        """
         entry = super()._to_local_clock(entry, ahead_ms)
         known = self.entries.get(entry.key)
         if entry.pause_id and known is not None:

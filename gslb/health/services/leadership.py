@@ -4,6 +4,14 @@ gslb holds no election. The service does, as with Patroni, and its check passes 
 The result changes only on positive evidence: the check passes in one region, and is known to fail
 in all others. So neither the region that answers first after a start nor an old leader that returns
 can win, and an edge that sees nothing changes nothing.
+
+For example, in a switchover from eu-west to us-east:
+
+    eu-west   us-east   leader
+    passes    fails     eu-west
+    fails     fails     eu-west, as the last single leader
+    fails     passes    us-east
+    passes    passes    us-east, although eu-west claims to lead again
 """
 
 from __future__ import annotations

@@ -4,6 +4,9 @@ The probe connects to the same address as the region's own probes. Its request h
 public name, also in the TLS handshake, because another balancer may know only that name. If the
 service's `urls` has a URL for the region, the request names the host of this URL instead.
 
+For example, the check of api.example.com in the region at https://eu-west.example.com connects to
+port 443 of that region, and sends api.example.com as both the server name and the Host.
+
 A gslb region without a server for the service forwards its requests to another region. That helps
 clients, but it is a detour, so a check's request is marked as not to be forwarded. The mark also
 tells the region that the request is not a client's.

@@ -1,6 +1,11 @@
 """Encodes and decodes the results of service checks that observers exchange.
 
-A report has one letter for each service in each region.
+There may be 50,000 results, so each is one letter: "u" for up, "d" for down, and "-" for none.
+Here, api is down in eu-west, and this observer has no result for www there:
+
+    {"regions": ["eu-west", "us-east"],
+     "states": {"api": "du", "www": "-u"},
+     "failures": [["api", "eu-west", "status 503"]]}
 """
 
 from __future__ import annotations

@@ -1,13 +1,20 @@
-"""The evidence that one observer has about services in regions.
+"""Decides in which regions a service is down, from the checks of several observers.
 
-The evidence consists of its own checks and the views of other observers. Control passes it in, and
-calls `evaluate`; quorum.py defines the precedence.
+A region can be up while one of its applications is broken. A service's own check finds that, and
+removes the region from the answers for this service only. If the region itself is down, so are all
+its services, and if a service is down everywhere, `when_all_down` applies.
 
-A service's check can only remove a region from the answers for this service. If the region itself
-is down, so are all its services, and if a service is down everywhere, `when_all_down` applies.
+A *pair* is a service in one of its regions, such as api@eu-west. It is *in doubt* while an observer
+sees it down, or this node's checks may be about to change its state. region_view.py defines the
+other terms, and quorum.py counts the votes.
 
-There may be thousands of pairs of a service and a region, and nearly all are up nearly always. So
-only those in doubt are evaluated, and only when their evidence has changed.
+For example, three edges check api in eu-west and us-east, and it begins to respond with 503 in
+eu-west. After three failed checks, edge-1 reports that pair as down. One vote of three removes
+nothing, but makes the other edges check at once. When edge-2 agrees, api@eu-west is down, and its
+clients get us-east. The other services of eu-west stay there.
+
+There may be thousands of pairs, and nearly all are up nearly always. So only five nodes are chosen
+to check each, and a pair is evaluated only if it is in doubt, and its evidence has changed.
 """
 
 from __future__ import annotations
@@ -66,10 +73,9 @@ class ServiceObservation:
 class ServiceHealth:
     """Collects the evidence about services in regions, and derives where each one is down.
 
-    A "pair" is a service together with one of its regions. Only a few nodes check each pair, and
-    they share their results. Call `configure` for each Plan, and `choose` periodically to update
-    which pairs this node checks. Pass in evidence with `record_probe` and `read_votes`, and call
-    `evaluate` for the result.
+    Call `configure` for each Plan, and `choose` periodically to update which pairs this node
+    checks. Pass in evidence with `record_probe` and `read_votes`, and call `evaluate` for the
+    result.
 
     Attributes:
         node: This observer's name.
@@ -405,10 +411,11 @@ class ServiceHealth:
         return observation.abstains or (is_silent and pair[1] == self.region)
 
     def may_pass_unnoticed(self, service: str, failing: str, passing: str) -> bool:
-        """Whether a check may fail in one region and pass in another only by this node's network.
+        """Whether the check in `failing` may fail only because of this node's own network.
 
-        When that network fails or returns, the checks of two regions notice it at different times.
-        For a moment, only one of them passes, although both regions would.
+        Suppose that two regions both claim to lead, and this node's network returns after an
+        outage. The check of one region passes first, and for a moment that seems to be the only
+        leader. The caller keeps the last leader while this is true.
         """
         failed, passed = (
             self.observations.get(self.shared.get((service, region), (service, region)))
@@ -438,7 +445,8 @@ class ServiceHealth:
     ) -> dict[str, RegionStatus]:
         """Return `Status.services` by checks alone. `evaluated` is the result of `evaluate`.
 
-        A region name follows the services behind it, if they agree.
+        The host name of a region has no check of its own. It gets a status only where all the
+        services that use it (`Service.users`) are down or in doubt.
         """
         statuses: dict[str, RegionStatus] = {}
         if not evaluated:
