@@ -473,9 +473,9 @@ class Proxy:
             is_database_missing = not without_primary.isdisjoint(self.runtime.balancer.tcp_pools)
             self._recall_queued()
             exchanges = [each.handler.exchange for each in self._routed_connections()]
+            self.meter.count_waiting(exchanges)
             self.primary_gate.excuse(exchanges, is_database_missing=is_database_missing)
             self._pauses.report(exchanges)
-            self.meter.count_waiting(exchanges)
 
     def _measure_load(self, late_s: float, now: float) -> None:
         """Decide whether new requests wait in a run queue. `late_s` is how late the sweep is."""

@@ -284,19 +284,16 @@ class RequestMeter:
             self._count_session_failure(exchange)
 
     def count_waiting(self, exchanges: Iterable[HttpExchange]) -> None:
-        """Count the requests that are held here, or that would be slow if they weren't excused.
+        """Count the requests that are held here, or whose delay an earlier sweep has excused.
 
         They have no outcome yet, so nothing else would tell an operator about them.
         """
-
-        def waits(exchange: HttpExchange) -> bool:
-            request = exchange.request
-            if request.phase not in BEFORE_RESPONSE or exchange.forwarded_to:
-                return False
-            is_late = self._clock() - request.started > exchange.route.deadlines.timeouts.slow_s
-            return exchange.is_waiting or (is_late and exchange.is_delay_excused)
-
-        self._waiting = Counter(map(self.key_of, filter(waits, exchanges)))
+        self._waiting = Counter(
+            self.key_of(exchange)
+            for exchange in exchanges
+            if exchange.request.phase in BEFORE_RESPONSE and not exchange.forwarded_to
+            if exchange.is_waiting or exchange.is_delay_excused
+        )
 
     def count_connection(self, pool: ProxyPool, address: bytes, *, has_server: bool) -> None:
         """Count a connection to a TCP listener. Nothing is known about what happens on it."""

@@ -3,7 +3,7 @@
 It first says what the clients of the services get now, and since when. The first of these applies:
 
 1. Their requests fail, or wait for a primary.
-2. No region or no edge is left for them.
+2. No region, no leader or no edge is left for them.
 3. Another region serves them, because their own is slow or failing.
 4. They get far more 4xx responses than usual.
 5. Their requests are slow.
@@ -120,6 +120,15 @@ def _unserved(facts: ClusterFacts) -> ClientImpact | None:
     if stranded := _stranded_clients(facts, facts.counted_regions()):
         text = f"No healthy region is left for {stranded[0]}"
         return ClientImpact(level="unknown", text=text, others=len(stranded) - 1)
+    down = _regions_down(facts.problems)
+    if orphans := [
+        name
+        for name, leader in facts.status.leaders.items()
+        if leader.region in down and not leader.passing
+    ]:
+        text = f"{orphans[0]}: clients are sent to the last leader, which is down"
+        subject = Subject(service=orphans[0])
+        return ClientImpact(level="unknown", text=text, subject=subject, others=len(orphans) - 1)
     if facts.edges and set(facts.edges) == set(_silent_edges(facts)):
         text = "No edge is reporting, so DNS queries may get no answer"
         return ClientImpact(level="unknown", text=text)
@@ -190,6 +199,8 @@ def _largest(facts: ClusterFacts, problems: Iterable[ClusterProblem]) -> Cluster
             problem.state is ProblemState.ACTIVE,
             bool(_lost_edges(facts, [problem])),
             problem.rule == "region_down",
+            # A ticket without a site is about something minor, such as an old GeoIP database.
+            problem.level == "page" or problem.subject.site is not None,
             problem.subject.pool is None,
             problem.subject.server is None,
         )
@@ -452,7 +463,7 @@ def _describe_failover(facts: ClusterFacts, down: AbstractSet[str]) -> str:
         if follows_leader(service.chain):
             leader = facts.status.leaders.get(service.name)
             if leader is not None and leader.is_settled:
-                remaining |= {leader.region} - down
+                remaining |= set(leader.passing) - down
             continue
         for region in regions - down:
             status = facts.status.of(service.name, region)
