@@ -25,7 +25,6 @@ from gslb.model.alerts import AlertLevel
 from gslb.model.identifiers import OverrideTarget, region_of_node
 from gslb.model.keys import doc
 
-RECOVERED_PREFIX = "in the last minute, but not right now, "
 _CAPITALIZED = re.compile(r"([A-Z][a-z']*) ")
 
 
@@ -148,5 +147,5 @@ def format_text(
     if (word := _CAPITALIZED.match(headline)) and word[1] not in subject.parts().values():
         text = headline[0].lower() + headline[1:]
     if state is ProblemState.RECOVERED:
-        text = RECOVERED_PREFIX + text
+        text = f"in the last minute, but not right now, {text}"
     return f"{text}: {'; '.join(details)}" if details else text

@@ -29,6 +29,7 @@ def forgotten_overrides(
         now_ms: The time on the node's clock.
         unix_s: The same moment as Unix time.
     """
+    reasons: dict[str, list[str]] = {}
     descriptions: dict[str, list[str]] = {}
     for override in active:
         if override.expires_ms or override.author == FAILBACK or override.weight == 1.0:
@@ -37,10 +38,12 @@ def forgotten_overrides(
         if age_s >= FORGOTTEN_AFTER_S:
             description = _describe(override, _format_date(unix_s - age_s, unix_s))
             descriptions.setdefault(override.target, []).append(description)
+            if override.reason:
+                reasons.setdefault(override.target, []).append(quoted(override.reason))
     for target, texts in descriptions.items():
         subject = Subject.of_target(target, aspect=Aspect.FORGOTTEN)
-        details = tuple(f"it {text}" for text in texts[1:])
-        yield Problem("override_stale", subject, f"{target} {texts[0]}", details)
+        headline = f"{target} {', and '.join(texts)}"
+        yield Problem("override_stale", subject, headline, tuple(reasons.get(target, ())))
 
 
 def _describe(override: Override, since: str) -> str:
@@ -48,8 +51,6 @@ def _describe(override: Override, since: str) -> str:
     text = f"{effect} since {since}"
     if override.author:
         text += f", by {quoted(override.author)}"
-    if override.reason:
-        text += f": {quoted(override.reason)}"
     return text
 
 

@@ -18,7 +18,7 @@ from gslb.control.problems.reports import PARTS_MAX, ROWS_MAX, TEXT_MAX, Problem
 from gslb.model.alerts import AlertLevel
 from gslb.model.identifiers import is_region_node
 from gslb.model.keys import doc
-from gslb.model.problems import RECOVERED_PREFIX, ProblemState, Subject, format_text
+from gslb.model.problems import ProblemState, Subject, format_text
 
 OLDEST_S = 30 * 86_400.0
 LEVELS = ("page", "ticket")
@@ -115,20 +115,16 @@ def to_rows(problems: Iterable[ClusterProblem]) -> list[ProblemRow]:
 
 
 def _to_row(problem: ClusterProblem) -> ProblemRow:
-    subject = problem.subject
-    spans = []
-    for count, part in enumerate((problem.headline, *problem.details)[:PARTS_MAX]):
-        end = len(format_text(subject, problem.headline, problem.details[:count], problem.state))
-        spans.append((end - len(part), end))
+    headline, *details = shortened((problem.headline, *problem.details[:PARTS_MAX]), TEXT_MAX)
     return ProblemRow(
         *problem.key,
         problem.level,
         round(problem.since_unix_s),
         problem.text[:TEXT_MAX],
-        {name: one_line(part)[:TEXT_MAX] for name, part in subject.parts().items()},
-        tuple(spans),
-        is_capitalized=problem.headline[:1].isupper(),
-        is_recovered=problem.state is ProblemState.RECOVERED,
+        {name: one_line(part)[:TEXT_MAX] for name, part in problem.subject.parts().items()},
+        headline,
+        tuple(details),
+        problem.state,
     )
 
 
@@ -145,16 +141,11 @@ def from_rows(
         subject = Subject(**{name: parts[name] for name in _SUBJECT_FIELDS if parts.get(name)})
         if component_of(subject) != row.component:
             subject = _subject_from_name(row, regions, nodes)
-        texts = [row.text[start:end] for start, end in row.spans]
-        is_recovered = row.is_recovered
-        if not texts:  # from the previous version
-            texts = row.text.removeprefix(RECOVERED_PREFIX).split(": ", 1)
-            is_recovered = row.text.startswith(RECOVERED_PREFIX)
-        headline, *details = shortened(texts, TEXT_MAX)
-        if row.is_capitalized:
-            headline = headline[:1].upper() + headline[1:]
+        # The previous version sends only a text, which becomes the headline.
+        headline, *details = shortened((row.headline or row.text, *row.details), TEXT_MAX)
         since_unix_s = min(max(row.since_unix_s, unix_s - OLDEST_S), unix_s)
-        state = ProblemState.RECOVERED if is_recovered else ProblemState.ACTIVE
+        # Whether it is stale is for this node to say.
+        state = ProblemState.ACTIVE if row.state is ProblemState.STALE else row.state
         problems.append(
             ClusterProblem(
                 row.rule, subject, row.level, since_unix_s, headline, tuple(details), state

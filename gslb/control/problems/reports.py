@@ -10,18 +10,19 @@ from pydantic import Strict
 
 from gslb.common.report_fields import (
     PRINTABLE,
-    Count,
     Entries,
+    OrDefault,
     ReportField,
     Row,
     UnixSeconds,
     declare_field,
 )
 from gslb.model.alerts import AlertLevel
+from gslb.model.problems import ProblemState
 
 ROWS_MAX = 5000  # problems of one node; five times as many as there can be alerts
 TEXT_MAX = 300  # characters in a report
-PARTS_MAX = 16  # of a subject, and of a text
+PARTS_MAX = 16  # fields of a subject, and details
 
 Text = Annotated[str, Strict(), MaxLen(TEXT_MAX), PRINTABLE]
 
@@ -29,9 +30,8 @@ Text = Annotated[str, Strict(), MaxLen(TEXT_MAX), PRINTABLE]
 class ProblemRow(NamedTuple):
     """One problem in a report. See Problem for the fields.
 
-    The previous version sends and reads only the columns up to `text`. To avoid sending the words
-    twice, `spans` has the start and the end of the headline within `text`, and then of each detail.
-    `is_capitalized` is whether the headline begins with a capital letter.
+    The previous version sends and reads only the columns up to `text`. The fields follow them, and
+    `headline` and `details` together are no longer than TEXT_MAX.
     """
 
     rule: Text
@@ -39,10 +39,10 @@ class ProblemRow(NamedTuple):
     level: AlertLevel
     since_unix_s: UnixSeconds
     text: Text
-    subject: Annotated[Mapping[Text, Text], Entries(PARTS_MAX)] | None = None
-    spans: Annotated[tuple[tuple[Count, Count], ...], Entries(PARTS_MAX)] = ()
-    is_capitalized: Annotated[bool, Strict()] = False
-    is_recovered: Annotated[bool, Strict()] = False
+    subject: OrDefault[Annotated[Mapping[Text, Text], Entries(PARTS_MAX)] | None] = None
+    headline: OrDefault[Text | None] = None
+    details: OrDefault[Annotated[tuple[Text, ...], Entries(PARTS_MAX)]] = ()
+    state: OrDefault[ProblemState] = ProblemState.ACTIVE
 
 
 PROBLEMS: ReportField[tuple[ProblemRow, ...]] = declare_field(

@@ -22,10 +22,9 @@ def test_low_free_percentage_is_a_shortage_except_on_a_huge_disk():
         Shortage("memory", "the host", 0),
         Shortage("inodes", "/var/log", 1),
     ]
-    texts = describe("eu-west/a", shortages)
-    assert texts["eu-west/a disk /var/log"].startswith(
-        "eu-west/a: 5 % of the disk of /var/log is left; "
-    )
+    disk, *_ = describe("eu-west/a", shortages)
+    assert disk.subject.name == "eu-west/a disk /var/log"
+    assert disk.headline == "eu-west/a has 5 % of the disk of /var/log left"
 
 
 def test_memory_can_be_spared_if_no_limit_gets_close():

@@ -488,7 +488,10 @@ class AutomaticCertificates(Component):
             if name in self._served_names:  # that of a removed name is only kept for a rollback
                 headline = f"The new certificate for {name} isn't used at {{nodes}}"
                 yield Problem(
-                    "certificate_renewal", Subject(aspect=f"{name} chain"), headline, (reason,)
+                    "certificate_renewal",
+                    Subject(service=name, aspect="chain"),
+                    headline,
+                    (reason,),
                 )
 
     def describe(self) -> AutomaticCertificatesStatus:

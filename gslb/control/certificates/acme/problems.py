@@ -27,7 +27,7 @@ def failed_orders(errors: Mapping[str, str]) -> Iterator[Problem]:
     for error, names in by_error.items():
         headline = f"Can't obtain a certificate for {some_names(names)}"
         yield Problem(
-            "certificate_renewal", Subject(aspect=f"{min(names)} order"), headline, (error,)
+            "certificate_renewal", Subject(service=min(names), aspect="order"), headline, (error,)
         )
 
 
@@ -36,7 +36,10 @@ def failed_revocations(names: Sequence[str], error: str) -> Iterator[Problem]:
     if names and error:
         headline = f"Can't revoke the leaked certificate for {some_names(names)}"
         yield Problem(
-            "certificate_renewal", Subject(aspect=f"{min(names)} revocation"), headline, (error,)
+            "certificate_renewal",
+            Subject(service=min(names), aspect="revocation"),
+            headline,
+            (error,),
         )
 
 
@@ -51,5 +54,5 @@ def unrenewed_certificates(in_use: Mapping[str, CertificateInfo], now: float) ->
         headline = f"The certificate for {name} wasn't renewed at {{nodes}}, and {expiry}"
         pages = left_s < min(PAGE_SHARE * lifetime_s, PAGE_MAX_S)
         yield Problem(
-            "certificate_renewal", Subject(aspect=name), headline, level="page" if pages else None
+            "certificate_renewal", Subject(service=name), headline, level="page" if pages else None
         )

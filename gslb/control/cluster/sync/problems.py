@@ -19,12 +19,9 @@ def store_trouble(endpoint: StoreEndpointStatus) -> Problem | None:
     """Return a problem if a Redis server is unusable or full."""
     name = endpoint.endpoint
     subject = Subject(aspect=name)
-    reason = endpoint.reason
     if not endpoint.up and endpoint.failures:
-        if reason.startswith((f"{name} is ", f"{name} refuses ")):  # see redis_client.py
-            return Problem("store_unreachable", subject, f"The shared store {reason}")
-        headline = "The shared store can't be reached from {nodes}"
-        return Problem("store_unreachable", subject, headline, (reason,))
+        headline = "The shared store can't be used from {nodes}"
+        return Problem("store_unreachable", subject, headline, (endpoint.reason,))
     if endpoint.full:
         headline = f"The shared store {name} is full, and sessions are removed to make room"
         return Problem("store_unreachable", subject, headline, ("raise its `maxmemory`",))

@@ -163,7 +163,7 @@ async def test_a_region_with_an_override_never_pages(make):
 
 async def test_a_long_ticket_does_not_let_a_short_fault_page(make):
     node = make({"duty": {"exec": ["/bin/true"], "level": "page"}})
-    scanner = Problem("error_rate", about("eu web"), "only a few client networks", "ticket")
+    scanner = Problem("error_rate", about("eu web"), "only a few client networks", level="ticket")
     deployment = Problem("error_rate", about("eu web"), "40 % fail")
     for at_s, problem in ((0, scanner), (99, scanner), (100, deployment), (125, deployment)):
         node.found = [problem]
@@ -174,7 +174,7 @@ async def test_a_long_ticket_does_not_let_a_short_fault_page(make):
 async def test_a_problem_stays_while_the_node_that_saw_it_restarts_or_is_lost(make):
     node = make()
     node.found = []
-    row = ["error_rate", "eu web", "page", 1.0, "8 % fail at {nodes}", "", ""]
+    row = ["error_rate", "eu web", "page", 1.0, "8 % fail at {nodes}"]
 
     def say(now, rows):
         node.hear("eu/a", now, problems=rows)
@@ -223,8 +223,8 @@ async def test_reported_problem_text_is_refreshed_less_often_as_the_problem_ages
         now = clock.now = half_seconds / 2
         node.found[:] = [Problem("error_rate", about("eu web"), f"{now} % fail")]
         node.problems.update(now)
-        ((*_, text),) = node.problems.report()["problems"]
-        told.add(text)
+        [row] = node.problems.report()["problems"]
+        told.add(row.text)
         assert now - float(text.split()[0]) <= max(1.0, min(30.0, now / 2))
     assert len(told) < 20, "each change of a report wakes all nodes"
 
@@ -261,7 +261,9 @@ async def test_a_starting_node_waits_a_limited_time_to_learn_what_was_sent(make)
 
 
 def pages(count):
-    return [Problem("service_down", about(f"s{number}@eu"), "", "page") for number in range(count)]
+    return [
+        Problem("service_down", about(f"s{number}@eu"), "", level="page") for number in range(count)
+    ]
 
 
 async def test_one_rule_has_a_limit_that_displaces_no_known_problem_and_no_other_rule(make, caplog):
@@ -270,7 +272,7 @@ async def test_one_rule_has_a_limit_that_displaces_no_known_problem_and_no_other
     assert len(problems.update(0.0)) == RULE_PROBLEMS_MAX >= ALERTS_MAX
     node.found = [*pages(RULE_PROBLEMS_MAX + 50), LOST]
     components = {problem.component for problem in problems.update(1.0)}
-    assert components == {problem.component for problem in (*known, LOST)}
+    assert components == {problem.subject.name for problem in (*known, LOST)}
     assert "too many problems of the rule service_down" in caplog.text
 
 

@@ -70,7 +70,7 @@ class Node:
             1, [RequestSample(RequestGroup("", "web"), counts, 0, ())], 1.0, self.now
         )
         self.monitor.compare(self.samples[-7:], self.now)
-        return [one.component for one in self.monitor.find_problems(snapshot())]
+        return [one.subject.name for one in self.monitor.find_problems(snapshot())]
 
 
 def test_a_server_that_fails_is_a_problem_after_half_a_minute_until_it_works_again(new_node):

@@ -47,7 +47,7 @@ def test_override_without_expiry_is_reported_as_forgotten_after_a_day(target, ac
     made = orders((target, action, "ada", "canary", 0))
     assert forgotten(made, 23) == []
     [problem] = forgotten(made, 24)
-    assert (problem.rule, problem.component) == ("override_stale", f"{target} forgotten")
+    assert (problem.rule, problem.subject.name) == ("override_stale", f"{target} forgotten")
     assert problem.text == f"{target} {says} since yesterday 17:02 UTC, by ada: canary"
     assert "since 2026-12-23 17:02 UTC" in forgotten(made, 48)[0].text
 
@@ -64,16 +64,17 @@ def test_expiring_failback_and_no_op_overrides_are_not_reported_as_forgotten():
 def test_two_orders_of_one_target_are_one_problem():
     made = orders(("us-east", "drain", "ada", "disks", 0), ("us-east", "weight:50", "bob", "", 0))
     [problem] = forgotten(made, 25)
-    assert sorted(problem.text.removeprefix("us-east ").split("; it ")) == [
+    assert sorted(problem.headline.removeprefix("us-east ").split(", and ")) == [
         "has weight 50 % since yesterday 17:02 UTC, by bob",
-        "is drained since yesterday 17:02 UTC, by ada: disks",
+        "is drained since yesterday 17:02 UTC, by ada",
     ]
+    assert problem.details == ("disks",)
 
 
 def test_forced_up_problem_includes_the_health_check_failure():
     [one] = orders(("eu-west/web/web-1", "up", "ada", "", 0)).active(0)
     [problem] = forced_up([(one, "web-1 in eu-west", "no connection")])
-    assert (problem.component, problem.text) == (
+    assert (problem.subject.name, problem.text) == (
         "eu-west/web/web-1",
         "web-1 in eu-west is forced up by ada, but its check fails: no connection",
     )
@@ -96,4 +97,4 @@ def test_only_a_failback_drain_without_an_expiry_waits_for_an_operator():
     # At first, this edge may not have seen the failure yet.
     assert not list(failback_pending(active, Status(), (ORDERED + 1) * 1000))
     [problem] = failback_pending(active, Status(), (ORDERED + 10) * 1000)
-    assert problem.component == "eu-west failback"
+    assert problem.subject.name == "eu-west failback"

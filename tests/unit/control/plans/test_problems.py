@@ -10,7 +10,8 @@ FENCE = (Fence(countries={"DE": ("eu",)}),)
 
 
 @pytest.mark.parametrize(
-    ("chain", "geo_missing", "level"), [(FENCE, True, "page"), (FENCE, False, ""), ((), True, "")]
+    ("chain", "geo_missing", "level"),
+    [(FENCE, True, "page"), (FENCE, False, None), ((), True, None)],
 )
 def test_unusable_geo_database_pages_only_if_missing_and_a_fence_needs_it(
     chain, geo_missing, level

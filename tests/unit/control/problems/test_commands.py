@@ -13,6 +13,7 @@ from gslb.config.schema.alerts import RulesSection
 from gslb.control.problems.commands import CommandBuilder
 from gslb.control.problems.merge import ClusterProblem
 from gslb.health.overrides import Overrides
+from gslb.model.problems import ProblemState
 from tests.support.config_files import write
 from tests.support.problems import about
 
@@ -47,12 +48,12 @@ def config(tmp_path_factory):
     return load(write(tmp_path_factory.mktemp("config"), FILES), environment={})
 
 
-def command(config, rule, component, *, on="edge-1", by="eu/a", stale=False):
+def command(config, rule, component, *, on="edge-1", by="eu/a", state=ProblemState.ACTIVE):
     overrides = Overrides("edge-1")
     for target, action in (("u*", "drain"), ("eu", "weight:10"), ("eu/web/a", "up")):
         overrides.set(target, action, reason="", author="ada", now_ms=1)
     problem = replace(
-        ClusterProblem(rule, about(component), "page", 0.0, ""), nodes=(by,), stale=stale
+        ClusterProblem(rule, about(component), "page", 0.0, ""), nodes=(by,), state=state
     )
     return CommandBuilder(on, config, overrides.active(2)).command_for(problem)
 
@@ -70,7 +71,7 @@ def command(config, rule, component, *, on="edge-1", by="eu/a", stale=False):
         ("scaling_suspended", "eu/web", {"on": "eu/a"}, "gslb servers scaling --region eu"),
         ("server_slow", "eu/web/a", {}, "gslb drain eu/web/a"),
         ("server_slow", "eu/web/[::1]:80", {}, "gslb drain 'eu/web/[::1]:80'"),
-        ("server_slow", "eu/web/a", {"stale": True}, "gslb history --subject eu"),
+        ("server_slow", "eu/web/a", {"state": ProblemState.STALE}, "gslb history --subject eu"),
         ("server_slow", "eu/web", {"on": "eu/a"}, "gslb history --subject eu"),
         ("server_slow", "eu/web/discovered", {}, "gslb history --subject eu"),
         ("server_slow", "eu/web/discovered", {"on": "eu/a"}, "gslb drain eu/web/discovered"),

@@ -16,6 +16,8 @@ from gslb.control.problems.merge import (
     to_rows,
 )
 from gslb.control.problems.reports import PROBLEMS, ROWS_MAX
+from gslb.model.problems import Aspect, ProblemState, Subject
+from gslb.store.encoding import VALUE_MAX_BYTES
 from tests.support.problems import about
 
 REDIS = ClusterProblem(
@@ -50,11 +52,11 @@ def test_a_problem_that_many_see_is_one():
 
 
 def test_problem_of_a_silent_node_stays_stale_unless_a_peer_can_observe_it():
-    errors = replace(REDIS, rule="error_rate", component="eu web")
-    disk = replace(REDIS, rule="resource_shortage", component="eu/a disk /var")
+    errors = replace(REDIS, rule="error_rate", subject=about("eu/web"))
+    disk = replace(REDIS, rule="resource_shortage", subject=about("eu/a disk /var"))
     known = merged("edge1", edge1=[], late_eu_a=[errors, disk])
     assert {one.component: one.stale for one in known.values()} == {
-        "eu web": True,
+        "eu/web": True,
         "eu/a disk /var": True,
     }
     assert merged("edge1", edge1=[], late_eu_a=[errors, disk], eu_b=[]).keys() == {disk.key}
@@ -63,7 +65,7 @@ def test_problem_of_a_silent_node_stays_stale_unless_a_peer_can_observe_it():
 
 def test_a_node_of_a_region_says_nothing_about_others():
     problems = [
-        replace(REDIS, rule="error_rate", component=component)
+        replace(REDIS, rule="error_rate", subject=about(component))
         for component in ("us", "eu", "api@us", "us/b", "edge1")
     ]
     assert {component for _, component in merged("edge1", edge1=[], eu_a=problems)} == {"eu"}
@@ -73,7 +75,7 @@ def test_a_node_of_a_region_says_nothing_about_others():
 
 def test_a_report_has_the_worst_problems_up_to_its_limit():
     problems = [
-        replace(REDIS, component=str(number), since_unix_s=float(number), text="é" * 60)
+        replace(REDIS, subject=about(str(number)), since_unix_s=float(number), headline="é" * 60)
         for number in range(ROWS_MAX)
     ]
     worst = replace(REDIS, level="page", since_unix_s=5e9)
@@ -83,7 +85,7 @@ def test_a_report_has_the_worst_problems_up_to_its_limit():
 
 
 def read_rows(rows, unix_s):
-    return from_rows(PROBLEMS.parse(rows), unix_s)
+    return from_rows(PROBLEMS.parse(rows), unix_s, REGIONS, ("edge1", "eu/a"))
 
 
 def test_what_was_written_is_read():
@@ -93,6 +95,67 @@ def test_what_was_written_is_read():
         1e7 - OLDEST_S,
         1e7,
     ]
+
+
+NAMES = [
+    ("region_down", Subject(region="eu"), "eu"),
+    ("error_rate", Subject(region="eu", pool="web"), "eu/web"),
+    ("server_slow", Subject(region="eu", pool="web", server="a"), "eu/web/a"),
+    ("address_down", Subject(region="eu", service="api", address="::1"), "api@eu ::1"),
+    ("override_stale", Subject(region="eu", aspect=Aspect.FAILBACK), "eu failback"),
+    ("process_failed", Subject(node="eu/a", aspect=Aspect.WORKERS), "eu/a workers"),
+    ("node_unreachable", Subject(node="eu/unknown"), "eu/unknown"),
+    ("clock_skew", Subject(node="edge1"), "edge1"),
+    ("service_down", Subject(aspect="fence eu, us"), "fence eu, us"),
+    ("store_unreachable", Subject(aspect="redis://a:1"), "redis://a:1"),
+]
+
+
+@pytest.mark.parametrize(("rule", "subject", "name"), NAMES)
+def test_a_page_passes_to_and_from_the_previous_version(rule, subject, name):
+    problem = ClusterProblem(rule, subject, "page", 1.0, "It is down", ("a: b", "c"))
+    [row] = json.loads(json.dumps(to_rows([problem])))
+    assert row[:5] == [rule, name, "page", 1, "it is down: a: b; c"]
+    assert read_rows([row], 9.0) == [problem]
+    assert read_rows([row[:5]], 9.0) == [replace(problem, headline=problem.text, details=())]
+
+
+def test_a_page_survives_fields_that_this_version_cannot_read():
+    [problem] = read_rows([["region_down", "eu", "page", 1, "down", 1, 2, 3, "new"]], 9.0)
+    assert problem == ClusterProblem("region_down", Subject(region="eu"), "page", 1, "down")
+
+
+@given(
+    st.dictionaries(
+        st.sampled_from(Subject.__slots__),
+        st.sampled_from(["eu", "us", "edge1", "us/a", "eu/a@us", "api@us", "flapping"]),
+        max_size=3,
+    ),
+    st.sampled_from([None, "eu", "us"]),
+)
+def test_a_forged_subject_does_not_pass_for_another_site(parts, name):
+    row = ["region_down", name or Subject(**parts).name, "page", 1, "down", parts]
+    for problem in merged("edge1", edge1=[], eu_a=read_rows([row], 9.0)).values():
+        assert problem.subject.site not in {"us", "edge1"}
+        assert problem.component not in {"us", "edge1", "us/a", "api@us"}
+
+
+def test_a_full_report_of_long_problems_fits_into_a_value():
+    subject = Subject(region="r" * 63, service="s" * 236)
+    [row] = to_rows([replace(REDIS, subject=subject, details=("x" * 20,) * 99)])
+    assert not PROBLEMS.validate([row]).dropped
+    assert len(json.dumps(row)) * ROWS_MAX < VALUE_MAX_BYTES
+
+
+def test_a_problem_has_recovered_only_if_it_has_at_all_nodes():
+    past = read_rows(to_rows([replace(REDIS, state=ProblemState.RECOVERED)]), 200.0)
+    assert merged("edge1", edge1=past, edge2=past)[REDIS.key].state is ProblemState.RECOVERED
+    assert merged("edge1", edge1=past, edge2=[REDIS])[REDIS.key].state is ProblemState.ACTIVE
+
+
+@pytest.mark.parametrize("headline", ["Paris is slow", "Edge-1 was stopped", "EU can't reach it"])
+def test_a_name_at_the_start_of_a_text_keeps_its_case(headline):
+    assert replace(REDIS, subject=Subject(region="Paris"), headline=headline).text == headline
 
 
 def test_no_command_travels_in_a_report():
@@ -115,24 +178,24 @@ def test_malformed_problem_rows_are_dropped(said):
 
 
 def test_a_text_names_its_nodes_only_once():
-    [one] = merged("edge1", edge1=[], eu_a=[replace(REDIS, text="{nodes}" * 42)]).values()
+    [one] = merged("edge1", edge1=[], eu_a=[replace(REDIS, headline="{nodes}" * 42)]).values()
     assert one.text.count("{nodes}") == 41
 
 
 def test_the_same_problems_at_all_nodes_of_a_region_count_once():
-    problems = [replace(REDIS, component=f"eu/{number}") for number in range(20)]
+    problems = [replace(REDIS, subject=about(f"eu/{number}")) for number in range(20)]
     nodes = {f"eu_{number}": problems for number in range(64)}
     known = merged("edge1", edge1=[], **nodes)
     assert [len(one.nodes) for one in known.values()] == [64] * 20
 
 
 def test_the_text_of_this_node_is_preferred_and_then_that_of_an_edge():
-    problems = {name: [replace(REDIS, text=name)] for name in ("eu_a", "us_a", "tokyo")}
+    problems = {name: [replace(REDIS, headline=name)] for name in ("eu_a", "us_a", "tokyo")}
     assert merged("us/a", **problems)[REDIS.key].text == "us_a"
     assert merged("edge1", edge1=[], **problems)[REDIS.key].text == "tokyo"
 
 
-DOWN = ClusterProblem("servers_down", about("eu/web"), "page", 0.0, "1 is down: a: lost")
+DOWN = ClusterProblem("servers_down", about("eu/web"), "page", 0.0, "1 is down", ("a: lost",))
 
 
 @pytest.mark.parametrize(

@@ -14,7 +14,9 @@ EU = "region_down", "eu"
 
 
 def explains(root, symptom, regions):
-    problems = {key: ClusterProblem(*key, "page", 0.0, "") for key in (root, symptom)}
+    problems = {
+        key: ClusterProblem(key[0], about(key[1]), "page", 0.0, "") for key in (root, symptom)
+    }
     return link_symptoms(problems, regions)[symptom].symptom_of == root
 
 
@@ -23,7 +25,7 @@ def explains(root, symptom, regions):
     [
         (EU, ("service_down", "api@eu"), True),
         (EU, ("service_down", "api@us"), False),
-        (EU, ("error_rate", "eu web"), True),
+        (EU, ("error_rate", "eu/web"), True),
         (EU, ("node_unreachable", "eu/a"), True),
         (EU, ("node_unreachable", "edge-1"), False),
         (EU, ("service_down", "fence eu"), False),
@@ -31,11 +33,11 @@ def explains(root, symptom, regions):
         (EU, ("capacity_short", "cluster"), False),
         (EU, ("store_unreachable", "eu"), False),
         (EU, EU, False),
-        (("region_down", "web"), ("error_rate", "us web"), False),  # there is no such region
-        (("server_slow", "eu/web/web-1"), ("latency", "eu web"), True),
-        (("server_slow", "eu/web/web-1"), ("latency", "eu api"), False),
-        (("server_slow", "eu/web/web-1"), ("error_rate", "eu web"), False),
-        (("server_failing", "eu/web/web-1"), ("error_rate", "eu web"), True),
+        (("region_down", "web"), ("error_rate", "us/web"), False),  # there is no such region
+        (("server_slow", "eu/web/web-1"), ("latency", "eu/web"), True),
+        (("server_slow", "eu/web/web-1"), ("latency", "eu/api"), False),
+        (("server_slow", "eu/web/web-1"), ("error_rate", "eu/web"), False),
+        (("server_failing", "eu/web/web-1"), ("error_rate", "eu/web"), True),
         (("servers_down", "eu/web"), ("capacity_short", "eu"), True),
         (("servers_down", "eu/web"), ("capacity_short", "us"), False),
     ],
@@ -52,20 +54,20 @@ def made(*rows):
 
 
 PROBLEMS = made(
-    ("error_rate", "eu web", "page", "8 % fail"),
+    ("error_rate", "eu/web", "page", "8 % fail"),
     ("region_down", "eu", "ticket", "region eu is down"),
     ("servers_down", "eu/web", "ticket", "3 of 3 servers are down: refused"),
-    ("latency", "us web", "ticket", "7 s"),
+    ("latency", "us/web", "ticket", "7 s"),
 )
 
 
 def test_root_cause_absorbs_its_symptoms_and_takes_their_worst_level():
     found = without_symptoms(link_symptoms(PROBLEMS, REGIONS))
     assert [(one.rule, one.level, one.text) for one in found] == [
-        ("region_down", "page", "region eu is down; 3 of 3 servers are down: refused"),
+        ("region_down", "page", "region eu is down: 3 of 3 servers are down: refused"),
         ("latency", "ticket", "7 s"),
     ]
-    assert found[0].symptoms == (("error_rate", "eu web"), ("servers_down", "eu/web"))
+    assert found[0].symptoms == (("error_rate", "eu/web"), ("servers_down", "eu/web"))
 
 
 def linked_to(*problems):
@@ -81,14 +83,21 @@ def test_a_timeout_is_a_symptom_if_only_overloaded_nodes_see_it():
     assert linked_to(OVERLOAD, NO_REDIS) == OVERLOAD.key
     assert linked_to(OVERLOAD, replace(NO_REDIS, nodes=("eu/a", "eu/b"))) is None
     assert linked_to(OVERLOAD, replace(NO_REDIS, rule="invalid_signature")) is None
-    crash = replace(NO_REDIS, rule="process_failed", component=OVERLOAD.component)
+    crash = replace(NO_REDIS, rule="process_failed", subject=about(OVERLOAD.component))
     assert linked_to(OVERLOAD, crash) is None
-    assert linked_to(OVERLOAD, replace(crash, component=f"{crash.component} workers"))
-    assert linked_to(ClusterProblem(*EU, "page", 0.0, "", nodes=("e",)), OVERLOAD, NO_REDIS) == EU
+    assert linked_to(OVERLOAD, replace(crash, subject=about(f"{crash.component} workers")))
+    assert (
+        linked_to(
+            ClusterProblem("region_down", about("eu"), "page", 0.0, "", nodes=("e",)),
+            OVERLOAD,
+            NO_REDIS,
+        )
+        == EU
+    )
 
 
 def test_a_stale_problem_hides_no_current_one():
-    overload = replace(OVERLOAD, component="edge-1", nodes=("edge-1",))
+    overload = replace(OVERLOAD, subject=about("edge-1"), nodes=("edge-1",))
     silent = replace(overload, rule="name_server_unreachable", nodes=("edge-2",))
     assert linked_to(overload, silent) == overload.key
     assert linked_to(replace(overload, state=ProblemState.STALE), silent) is None

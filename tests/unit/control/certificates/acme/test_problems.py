@@ -11,10 +11,10 @@ from gslb.http.tls.material import CertificateInfo
     ("days", "day", "levels"),
     [
         (90, 68, []),
-        (90, 80, [""]),
+        (90, 80, [None]),
         (90, 84, ["page"]),
         (6, 4, []),
-        (6, 4.9, [""]),
+        (6, 4.9, [None]),
         (6, 5.1, ["page"]),
         (6, 7, ["page"]),
     ],
@@ -26,4 +26,4 @@ def test_the_level_follows_the_lifetime(days, day, levels):
 
 def test_names_with_the_same_error_are_one_problem():
     problems = failed_orders({"b.test": "down", "a.test": "down", "c.test": "caa"})
-    assert [problem.component for problem in problems] == ["a.test order", "c.test order"]
+    assert [problem.subject.name for problem in problems] == ["a.test order", "c.test order"]

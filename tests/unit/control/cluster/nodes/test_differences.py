@@ -30,15 +30,15 @@ def compare(entry, silent=(), **values):
 def test_the_one_node_with_another_key_is_named_with_the_remedy():
     [found] = compare("cookie", **dict.fromkeys(NODES, "a") | {"eu2": "b"})
     assert found.nodes == ("eu2",)
-    assert found.text.startswith("the cookie key of eu2 differs from that of 5 other nodes; ")
-    assert "`secrets.cookie`" in found.text
-    assert found.text.endswith("reload them")
+    assert found.headline == "The cookie key of eu2 differs from that of 5 other nodes"
+    assert "`secrets.cookie`" in found.remedy
+    assert found.remedy.endswith("reload them")
 
 
 def test_of_two_nodes_none_is_named_as_the_wrong_one():
     [found] = compare("region west", eu1="a", eu2="b")
     assert found.nodes == ()
-    assert found.text.startswith("the file of region west differs between eu1 | eu2; ")
+    assert found.headline == "The file of region west differs between eu1 | eu2"
 
 
 def test_the_smaller_half_of_a_cluster_does_not_take_itself_for_the_majority():
@@ -60,7 +60,7 @@ def test_an_upgrade_node_by_node_is_no_fault_unless_it_stops():
         assert comparison.update(summaries, (), 60.0, number * step_s) == []
     [found] = comparison.update(summaries, (), 60.0, 3 * UPGRADE_S)
     assert found.nodes == ("eu6",)
-    assert "(1.0, not 1.1)" in found.text
+    assert "(1.0, not 1.1)" in found.headline
 
 
 def test_new_files_may_differ_for_two_canaries():

@@ -73,7 +73,7 @@ def test_a_shortage_is_logged_when_it_begins(new_node, caplog):
     for left_mib in (200, 20, 10, 200, 30):
         monitor.update([Supply("memory", "the host", left_mib * MIB, 500 * MIB)])
     assert caplog.messages == [
-        f"edge-1: {percent} % of the memory of the host is left; add memory, or use fewer workers"
+        f"edge-1 has {percent} % of the memory of the host left: add memory, or use fewer workers"
         for percent in (4, 6)
     ]
     assert [problem.rule for problem in monitor.find_problems(snapshot())] == ["resource_shortage"]

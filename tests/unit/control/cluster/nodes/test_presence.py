@@ -31,7 +31,7 @@ class Edge:
         self.now = now
         problems = self.presence.find_problems(snapshot(now=now))
         return {
-            problem.component: problem.text.partition(";")[0]
+            problem.subject.name: problem.headline
             for problem in problems
             if problem.rule == "node_missing"
         }
@@ -48,7 +48,7 @@ def test_a_node_that_says_that_it_stops_is_missing_at_once_until_it_starts(edge)
     edge.receive("eu-west/a", stopped_by="")
     assert edge.missing(1.1) == {
         "edge-2": 'edge-2 was stopped by "ada "',
-        "eu-west": "the nodes of eu-west were stopped",
+        "eu-west": "The nodes of eu-west were stopped",
     }
     assert edge.presence.stopped() == {"edge-2"}, "which pages nobody"
     edge.receive("edge-2")

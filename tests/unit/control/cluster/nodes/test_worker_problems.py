@@ -23,8 +23,8 @@ def test_all_workers_that_are_behind_are_one_problem():
 def test_a_replaced_process_does_not_hide_the_page_for_a_worker_that_is_behind():
     detector = WorkerProblems("edge-1")
     problems = [*detector.behind(["worker 1 is not responding"]), *detector.replaced(1, 0.0)]
-    levels = {problem.component: problem.level for problem in problems}
-    assert levels == {"edge-1 workers": "page", "edge-1": ""}
+    levels = {problem.subject.name: problem.level for problem in problems}
+    assert levels == {"edge-1 workers": "page", "edge-1": None}
 
 
 def test_a_replaced_process_is_reported_for_a_while():
@@ -44,7 +44,7 @@ def test_redirect_loops_are_a_ticket_for_a_while_however_many_there_are():
 def test_a_full_front_door_names_what_clients_have_noticed_recently():
     detector = WorkerProblems("edge-1")
     [problem] = detector.frontdoor_full({"redirected": 7, "forwarded": 0}, 0, 0.0)
-    assert "(requests are redirected instead)" in problem.text
+    assert ": requests are redirected instead;" in problem.text
     assert "max_rate" not in problem.text
     [problem] = detector.frontdoor_full({"redirected": 7, "forwarded": 1}, 500, OVERLOAD_WINDOW_S)
     assert "(those that can't be redirected may wait)" in problem.text
@@ -57,4 +57,4 @@ def test_the_number_of_alerts_for_failed_tasks_is_limited():
     )
     problems = list(failed_task_problems([task] * (TASKS_MAX + 1)))
     assert len(problems) == TASKS_MAX
-    assert problems[0].text == "probes failed 2 times in control of {nodes}: KeyError: 1"
+    assert problems[0].text == "task probes failed 2 times in control of {nodes}: KeyError: 1"

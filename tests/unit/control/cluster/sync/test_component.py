@@ -47,6 +47,6 @@ def test_a_clock_that_most_others_call_wrong_stays_wrong_when_they_are_lost(new_
     assert wrong_s(has_peers=False, ahead_s=0.0) == 3600  # as the last control knew
     assert wrong_s(has_peers=True, ahead_s=7200.0) == 7200
     assert wrong_s(has_peers=False, ahead_s=0.0) == 7200
-    assert context.clock_problem == "the clock of edge-1 is 7200 s ahead of most others"
+    assert context.clock_problem.text == "the clock of edge-1 is 7200 s ahead of most others"
     assert wrong_s(has_peers=True, ahead_s=0.0) == wrong_s(has_peers=False, ahead_s=0.0) == 0
-    assert context.clock_problem == ""
+    assert context.clock_problem is None

@@ -4,6 +4,7 @@ import pytest
 
 from gslb.control.cluster.sync.models import StoreEndpointStatus
 from gslb.control.cluster.sync.problems import StoreProblems, store_trouble, wrong_keys
+from gslb.model.problems import Problem, Subject
 
 WHERE = "redis://192.0.2.1:6379"
 
@@ -11,15 +12,15 @@ WHERE = "redis://192.0.2.1:6379"
 @pytest.mark.parametrize(
     ("state", "text"),
     [
-        ({}, ""),
-        ({"up": False, "failures": 0, "reason": "not connected yet"}, ""),
+        ({}, None),
+        ({"up": False, "failures": 0, "reason": "not connected yet"}, None),
         (
             {"up": False, "reason": f"{WHERE} is read-only"},
             f"the shared store {WHERE} is read-only",
         ),
         (
             {"up": False, "reason": "no answer"},
-            "the shared store can't be reached from {nodes}: no answer",
+            "the shared store can't be used from {nodes}: no answer",
         ),
         (
             {"full": True},
@@ -29,31 +30,32 @@ WHERE = "redis://192.0.2.1:6379"
 )
 def test_store_problem_distinguishes_refusal_from_unreachability(state, text):
     fields = {"endpoint": WHERE, "kind": "single", "up": True, "failures": 3, **state}
-    assert store_trouble(StoreEndpointStatus(**fields)) == text
+    problem = store_trouble(StoreEndpointStatus(**fields))
+    assert (problem and problem.text) == text
 
 
 def test_the_minority_has_the_wrong_key():
     [problem] = wrong_keys(
         "edge-1", ["edge-2"], {"edge-2", "eu-west/a", "us-east/a", "us-east/b"}, WHERE
     )
-    assert problem.component == "edge-2"
+    assert problem.subject.name == "edge-2"
     assert problem.text.startswith(
         "the cluster key of edge-2 differs from that of 4 other nodes: give all nodes"
     )
     [problem] = wrong_keys(
         "edge-2", ["edge-1", "eu-west/a", "us-east/a", "us-east/b"], {"edge-1"}, WHERE
     )
-    assert problem.component == "edge-2"
+    assert problem.subject.name == "edge-2"
     assert problem.text.startswith(
         "the cluster key of edge-2 differs from that of 4 other nodes: give all nodes"
     )
-    assert [one.component for one in wrong_keys("edge-1", [], {"edge-2"}, WHERE)] == [WHERE]
+    assert [one.subject.name for one in wrong_keys("edge-1", [], {"edge-2"}, WHERE)] == [WHERE]
 
 
 def test_wrong_signatures_are_reported_while_new_ones_come():
     detector = StoreProblems("edge-1")
 
-    def places(count, now, own_key_problem=""):
+    def places(count, now, own_key_problem=None):
         endpoint = StoreEndpointStatus(
             endpoint=WHERE,
             kind="single",
@@ -62,13 +64,13 @@ def test_wrong_signatures_are_reported_while_new_ones_come():
             unsigned=["edge-2"],
         )
         problems = detector.update([endpoint], {"edge-2", "edge-3"}, own_key_problem, now)
-        return [problem.component for problem in problems]
+        return [problem.subject.name for problem in problems]
 
     assert places(0, 1.0) == []
     assert places(3, 2.0) == places(3, 61.0) == ["edge-2"]
     assert places(3, 62.0) == []
     assert places(4, 63.0) == ["edge-2"]
-    assert places(5, 64.0, "node_keys doesn't list its key") == ["edge-1"]
+    assert places(5, 64.0, Problem("invalid_signature", Subject(node="edge-1"), "")) == ["edge-1"]
 
 
 @pytest.mark.parametrize(("rejected_s", "remaining"), [(1, [WHERE]), (10, [])])
@@ -80,5 +82,5 @@ def test_a_repair_ends_the_problem_at_once_but_an_overwritten_forgery_does_not(
         endpoint = StoreEndpointStatus(
             endpoint=WHERE, kind="single", up=True, ignored={"signature": 3}, unsigned=unsigned
         )
-        problems = list(detector.update([endpoint], {"edge-2"}, "", now))
-    assert [problem.component for problem in problems] == remaining
+        problems = list(detector.update([endpoint], {"edge-2"}, None, now))
+    assert [problem.subject.name for problem in problems] == remaining

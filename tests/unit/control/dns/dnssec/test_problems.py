@@ -9,7 +9,7 @@ from gslb.control.dns.dnssec.validity import DAY_S
 @pytest.mark.parametrize(
     ("left_s", "has_changes", "level", "text"),
     [
-        (30 * DAY_S, False, "", "stay valid for 30 days: crashed"),
+        (30 * DAY_S, False, None, "stay valid for 30 days: crashed"),
         (30 * DAY_S, True, "page", "changes to it are not served"),
         (13 * DAY_S, False, "page", "stay valid for 13 days"),
         (-1, False, "page", "have expired"),
@@ -28,5 +28,5 @@ def test_work_in_progress_is_no_problem():
 
 def test_expired_signatures_are_a_ticket_while_the_signer_works():
     problem = signing_problem("example.com", "", -1, has_unsigned_changes=False)
-    assert problem.level == ""
+    assert problem.level is None
     assert "have expired at {nodes}, so resolvers get SERVFAIL" in problem.text

@@ -26,7 +26,7 @@ def test_a_flood_without_losses_is_reported_with_its_effect():
 def test_limited_responses_do_not_hide_a_flood():
     detector = FloodDetector("edge-1")
     detector.add(SourceReport(is_flooded=True, limited=100, last_limited=b"\xc0\0\2"), 0.0)
-    components = [problem.component for problem in detector.problems(0, [], 1.0)]
+    components = [problem.subject.name for problem in detector.problems(0, [], 1.0)]
     assert components == ["edge-1 queries", "edge-1 responses"]
 
 

@@ -18,7 +18,7 @@ def problems(votes, ignored=()):
         (
             {"edge-1": {EU4: "down"}},
             "address_down",
-            "",
+            None,
             f"{EU4} of region eu is down, and excluded from answers: why; ",
         ),
         ({"edge-1": {EU6: "down"}}, "address_down", "page", f"region eu is down for IPv6: {EU6}: "),
@@ -26,12 +26,12 @@ def problems(votes, ignored=()):
             {"edge-1": {EU4: "up", EU6: "unconfirmed"}},
             "address_down",
             "page",
-            f"edge-1 can't reach {EU6} of region eu, or any other IPv6 address; it stays in ",
+            f"edge-1 can't reach {EU6} of region eu, or any other IPv6 address: it stays in ",
         ),
         (
             {"edge-1": {EU6: "up"}, "edge-2": {EU4: "up", EU6: "unconfirmed"}},
             "health_uncertain",
-            "",
+            None,
             f"edge-2 can't reach {EU6} of region eu: why (others can)",
         ),
     ],

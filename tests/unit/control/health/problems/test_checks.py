@@ -10,7 +10,7 @@ def test_servers_with_one_reason_are_named_together():
         "eu-west", "web", 3, {"web-2": (REDIRECT, 7.0), "web-1": (REDIRECT, 5.0)}, 0.3
     )
     assert problem.text == f"2 of 3 servers of web in eu-west are down: web-1 and web-2: {REDIRECT}"
-    assert (problem.component, problem.level, problem.since) == ("eu-west/web", "", 5.0)
+    assert (problem.subject.name, problem.level, problem.since) == ("eu-west/web", None, 5.0)
 
 
 def test_the_most_frequent_reason_comes_first_and_too_few_servers_page():

@@ -25,7 +25,7 @@ def seen(*silent, reason="no answer within 2 s"):
 
 def problems(**views):
     found = silent_name_servers({name.replace("_", "-"): view for name, view in views.items()})
-    return [(one.rule, one.component, one.level, one.text) for one in found]
+    return [(one.rule, one.subject.name, one.level, one.text) for one in found]
 
 
 def test_name_server_unreachable_for_most_observers_pages_for_its_edge():
@@ -48,7 +48,7 @@ def test_each_name_server_pages_when_all_are_unreachable():
 def test_tcp_alone_does_not_page():
     [found] = problems(eu=seen((NS1, "TCP")), us=seen((NS1, "TCP")))
     assert found[2:] == (
-        "",
+        None,
         'edge-1 doesn\'t answer DNS at 10.0.0.1 over TCP: "no answer within 2 s"',
     )
 
@@ -56,7 +56,7 @@ def test_tcp_alone_does_not_page():
 def test_one_observer_of_several_has_a_path_that_is_refused():
     found = problems(eu=seen((NS1, "UDP"), reason="Connection refused"), us=seen(), asia=seen())
     text = 'eu can\'t reach ns1.example.com over UDP: "Connection refused" (2 others can)'
-    assert found == [("health_uncertain", "ns1.example.com over UDP", "", text)]
+    assert found == [("health_uncertain", "ns1.example.com over UDP", None, text)]
 
 
 def test_an_address_of_several_nodes_is_named_by_its_host():

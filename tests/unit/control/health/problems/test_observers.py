@@ -4,6 +4,7 @@ import pytest
 
 from gslb.control.health.problems.observers import observers_differ
 from gslb.model import State
+from gslb.model.problems import Subject
 
 UP, DOWN = State.UP, State.DOWN
 
@@ -16,7 +17,7 @@ UP, DOWN = State.UP, State.DOWN
             {"edge-2": "Connection refused"},
             'edge-2 can\'t reach ap-south: "Connection refused" (2 others can)',
         ),
-        ({"edge-1": UP, "edge-2": DOWN}, {}, "edge-2 can't reach ap-south (1 other can)"),
+        ({"edge-1": UP, "edge-2": DOWN}, {}, "edge-2 can't reach ap-south: 1 other can"),
         (
             {"edge-1": UP, "edge-2": DOWN, "eu-west": DOWN},
             {"eu-west": "status 503"},
@@ -25,5 +26,9 @@ UP, DOWN = State.UP, State.DOWN
     ],
 )
 def test_the_observers_that_differ_are_named_with_what_they_have_met(views, reasons, text):
-    problem = observers_differ("ap-south", views, reasons)
-    assert (problem.rule, problem.component, problem.text) == ("health_uncertain", "ap-south", text)
+    problem = observers_differ(Subject(region="ap-south"), views, reasons)
+    assert (problem.rule, problem.subject.name, problem.text) == (
+        "health_uncertain",
+        "ap-south",
+        text,
+    )

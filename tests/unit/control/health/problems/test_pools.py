@@ -84,7 +84,7 @@ def texts(**figures):
 def test_a_fault_that_is_over_does_not_page(fault, since):
     [current] = problems(summary(**fault), summary(**fault))
     [past] = problems(summary(**fault), summary(**since))
-    assert (current.level, past.level) == ("", "ticket")
+    assert (current.level, past.level) == (None, "ticket")
     assert past.text.startswith("in the last minute, but not right now, ")
     assert past.text.endswith(current.text.partition("%")[2] or current.text)
 

@@ -27,7 +27,7 @@ def test_a_region_that_starts_with_the_edge_is_not_lost():
 
     def lost(is_starting, restored=()):
         return [
-            problem.component
+            problem.subject.name
             for problem in losses.update(status, restored, 0.0, is_starting=is_starting)
         ]
 

@@ -21,7 +21,7 @@ def found(west, north, **services):
 
 def test_a_fence_that_is_down_is_one_problem_for_all_its_services():
     (problem,) = found(DOWN, FORCED)
-    assert (problem.rule, problem.component) == ("service_down", "fence north, west")
+    assert (problem.rule, problem.subject.name) == ("service_down", "fence north, west")
     assert problem.level == "page"
     assert "of a.test and b.test for country DE and country FR are down" in problem.text
 

@@ -36,9 +36,9 @@ def test_a_slow_server():
     (problem,) = problems_of(
         "eu-west", slow_servers("web", servers, lambda: [300 * (2.9 < one < 3.1) for one in TIMES])
     )
-    assert (problem.rule, problem.component) == ("server_slow", "eu-west/web/b")
+    assert (problem.rule, problem.subject.name) == ("server_slow", "eu-west/web/b")
     assert problem.text == "b in eu-west takes 3 s, its peers 0.01 s"
-    assert problem.component == "eu-west/web/b"
+    assert problem.subject.name == "eu-west/web/b"
 
 
 def test_a_server_that_fails():
@@ -75,7 +75,7 @@ def test_a_server_whose_failures_are_hidden_by_retries():
 
 def test_one_path_that_fails_among_many_requests():
     many = [(10_000, 30)] * 3
-    text = "b in eu-west fails 0.3 % of its requests, its peers none; nearly all of them are for /checkout"
+    text = "b in eu-west fails 0.3 % of its requests, its peers none: nearly all of them are for /checkout"
     assert texts(WEB, failures(), thirds=many, peers=[(10_000, 0)] * 3) == [text]
     everywhere = [*failures("a"), *failures("b"), *failures("c")]
     assert texts(WEB, everywhere, thirds=many, peers=many) == []
@@ -99,7 +99,7 @@ def test_few_clients_that_stay_on_a_server_can_not_make_it_look_ill(options):
 def test_many_servers_with_the_same_fault_are_one_problem():
     servers = window({f"web-{number}": (BAD if number < 6 else GOOD, 0.01) for number in range(12)})
     (problem,) = problems_of("eu-west", failing_servers(WEB, servers, []))
-    assert problem.component == "eu-west/web"
+    assert problem.subject.name == "eu-west/web"
     assert problem.text.startswith(
         "6 servers of eu-west/web perform worse than their peers: web-0, web-1, web-2 …; web-0 "
     )

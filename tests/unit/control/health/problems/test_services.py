@@ -31,7 +31,7 @@ def test_a_service_that_is_down_alone_is_reported_and_none_that_an_operator_took
         }
     )
     [problem] = services_down(services.values(), status)
-    assert (problem.rule, problem.component) == ("service_down", "api@eu")
+    assert (problem.rule, problem.subject.name) == ("service_down", "api@eu")
     assert problem.text == "service api is down in region eu, and has no region left: status 503"
 
 
@@ -58,4 +58,4 @@ def test_a_service_with_one_region_left_or_none_pages(service, region, left):
     assert (problem.level, f"and has {left} left" in problem.text) == ("page", True)
     regions += (replace(regions[0], name="ap"),)
     [problem] = services_down([Service("api", regions, ())], status)
-    assert problem.level == ("" if left == "only us" else "page")
+    assert problem.level == (None if left == "only us" else "page")

@@ -15,7 +15,7 @@ def row(service, share, cause=SpilloverCause.SLOW):
 
 def test_a_pool_is_reported_once_with_its_worst_service():
     [problem] = moving_pools("eu", [row("www", 0.9), row("api", 0.1)])
-    assert problem.component == "eu/web"
+    assert problem.subject.name == "eu/web"
     assert problem.text == (
         "eu is slow: spillover is active for api and www in pool web at {nodes}; the evidence; "
         "with `spillover: always`, clients move to a healthier region"
@@ -25,9 +25,9 @@ def test_a_pool_is_reported_once_with_its_worst_service():
 @pytest.mark.parametrize(
     ("share", "cause", "level"),
     [
-        (0.8, SpilloverCause.SLOW, ""),
+        (0.8, SpilloverCause.SLOW, None),
         (0.4, SpilloverCause.ERRORS, "page"),
-        (0.4, SpilloverCause.CAPACITY, ""),
+        (0.4, SpilloverCause.CAPACITY, None),
     ],
 )
 def test_it_pages_if_a_fault_has_driven_most_clients_away(share, cause, level):

@@ -52,5 +52,5 @@ def test_a_server_flaps_when_it_goes_down_for_the_third_time():
     for step, state in enumerate([State.DOWN, State.UP] * 3):
         counts = changes.update({"web/web-1": state}, (), 100.0 * step)
         problems = flapping_servers("eu", counts)
-        places.append([problem.component for problem in problems])
+        places.append([problem.subject.name for problem in problems])
     assert places == [[]] * 4 + [["eu server web/web-1"]] * 2
