@@ -225,7 +225,7 @@ async def test_reported_problem_text_is_refreshed_less_often_as_the_problem_ages
         node.problems.update(now)
         [row] = node.problems.report()["problems"]
         told.add(row.text)
-        assert now - float(text.split()[0]) <= max(1.0, min(30.0, now / 2))
+        assert now - float(row.text.split()[0]) <= max(1.0, min(30.0, now / 2))
     assert len(told) < 20, "each change of a report wakes all nodes"
 
 

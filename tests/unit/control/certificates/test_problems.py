@@ -8,5 +8,5 @@ def test_it_is_a_ticket_until_it_has_expired():
     uses += [CertificateUse("api", -DAY_S, "expired"), CertificateUse("db", 14 * DAY_S, "later")]
     soon, expired = expiring_certificates(uses, days=14)
     assert (soon.subject.name, soon.level) == ("soon", None)
-    assert soon.text.endswith("in 2.0 days; used by web-0, web-1, web-2, web-3, web-4 …")
+    assert soon.text.endswith("in 2.0 days: used by web-0, web-1, web-2, web-3, web-4 …")
     assert expired.level == "page"

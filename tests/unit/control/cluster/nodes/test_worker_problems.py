@@ -47,7 +47,7 @@ def test_a_full_front_door_names_what_clients_have_noticed_recently():
     assert ": requests are redirected instead;" in problem.text
     assert "max_rate" not in problem.text
     [problem] = detector.frontdoor_full({"redirected": 7, "forwarded": 1}, 500, OVERLOAD_WINDOW_S)
-    assert "(those that can't be redirected may wait)" in problem.text
+    assert ": those that can't be redirected may wait;" in problem.text
     assert "max_rate (500)" in problem.text
 
 

@@ -16,7 +16,7 @@ WHERE = "redis://192.0.2.1:6379"
         ({"up": False, "failures": 0, "reason": "not connected yet"}, None),
         (
             {"up": False, "reason": f"{WHERE} is read-only"},
-            f"the shared store {WHERE} is read-only",
+            f"the shared store can't be used from {{nodes}}: {WHERE} is read-only",
         ),
         (
             {"up": False, "reason": "no answer"},
@@ -28,7 +28,7 @@ WHERE = "redis://192.0.2.1:6379"
         ),
     ],
 )
-def test_store_problem_distinguishes_refusal_from_unreachability(state, text):
+def test_store_problem_gives_the_reason(state, text):
     fields = {"endpoint": WHERE, "kind": "single", "up": True, "failures": 3, **state}
     problem = store_trouble(StoreEndpointStatus(**fields))
     assert (problem and problem.text) == text

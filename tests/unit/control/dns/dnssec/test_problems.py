@@ -9,7 +9,7 @@ from gslb.control.dns.dnssec.validity import DAY_S
 @pytest.mark.parametrize(
     ("left_s", "has_changes", "level", "text"),
     [
-        (30 * DAY_S, False, None, "stay valid for 30 days: crashed"),
+        (30 * DAY_S, False, None, "stay valid for 30 days; crashed"),
         (30 * DAY_S, True, "page", "changes to it are not served"),
         (13 * DAY_S, False, "page", "stay valid for 13 days"),
         (-1, False, "page", "have expired"),

@@ -44,7 +44,7 @@ def test_a_slow_server():
 def test_a_server_that_fails():
     text = "b in eu-west fails 30 % of its requests, its peers none"
     assert texts(WEB, failures(path="")) == [text]
-    assert texts(WEB, failures()) == [f"{text}; nearly all of them are for /checkout"]
+    assert texts(WEB, failures()) == [f"{text}: nearly all of them are for /checkout"]
     one = f"{text}; all are from one client, 192.0.2.0"
     assert texts(WEB, failures(path="", clients=1)) == [one]
 
@@ -67,7 +67,7 @@ def test_a_server_whose_failures_are_hidden_by_retries():
         "b in eu-west resets 30 % of its requests, its peers none",
         failures(kind="upstream_closed", path=""),
     )
-    assert texts(WEB, lost) == [f"{text}; retries hide it"]
+    assert texts(WEB, lost) == [f"{text}: retries hide it"]
     assert texts(WEB, [*lost, *failures("", kind="upstream_closed")]) == [text]
     (cut,) = texts(WEB, failures(kind="truncated", path=""))
     assert cut == ("b in eu-west truncates the response to 30 % of its requests, its peers none")
