@@ -123,6 +123,12 @@ def line(alert: AlertEvent) -> str:
 
 
 def _details(alert: AlertEvent) -> dict[str, str]:
-    """Return the optional fields of an alert that aren't empty."""
+    """Return the optional fields of an alert that aren't empty.
+
+    For Alertmanager they are annotations: with other labels, an alert would be a different one.
+    """
     details = {"clients": alert.clients, "command": alert.command}
+    if problem := alert.problem:
+        details |= problem.subject.parts()
+        details |= {"headline": problem.headline, "details": "\n".join(problem.details)}
     return {name: text for name, text in details.items() if text}

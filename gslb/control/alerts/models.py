@@ -15,6 +15,7 @@ from gslb.common.report_fields import Entries, Quantity, ReportField, Row, decla
 from gslb.control.alerts.silences import SILENCES_MAX, Silence
 from gslb.model.alerts import RECEIVERS_MAX, AlertLevel
 from gslb.model.keys import doc
+from gslb.model.problems import ProblemState, Subject
 
 SENT_MAX = 2000  # for each receiver; a firing alert that is forgotten is sent again
 KEY_MAX = 100
@@ -30,6 +31,16 @@ class AlertState(StrEnum):
     PENDING = "pending"
     FIRING = "firing"
     ENDING = "ending"
+
+
+@dataclass(frozen=True, slots=True)
+class AlertProblem:
+    """The problem of an alert, as it was last reported."""
+
+    subject: Subject
+    headline: str
+    details: tuple[str, ...]
+    state: ProblemState
 
 
 # Notifications
@@ -53,6 +64,7 @@ class AlertEvent:
         clients: For a page that fires: the impact on clients in the whole cluster, if known.
         command: The command to run next, as in Problem.
         link: The URL of the problem's start on the dashboard; "" without `admin.url`.
+        problem: Its fields; None for an alert that the previous version has saved.
     """
 
     status: EventStatus
@@ -68,6 +80,7 @@ class AlertEvent:
     clients: str = ""
     command: str = ""
     link: str = ""
+    problem: AlertProblem | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -101,6 +114,7 @@ class AlertSummary:
     duration_s: Annotated[float, doc("the time since the problem began")]
     command: Annotated[str, doc("the command to run next; empty if there is none")]
     fingerprint: Annotated[str, doc("the alert's identity, the same on every node")]
+    problem: AlertProblem | None = None
 
     @property
     def has_fired(self) -> bool:

@@ -29,9 +29,15 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Annotated
 
-from gslb.common.report_fields import Displayed, Entries, Quantity, ReportType
+from gslb.common.report_fields import Displayed, Entries, OrDefault, Quantity, ReportType
 from gslb.common.text import one_line, quoted
-from gslb.control.alerts.models import AlertEvent, AlertState, AlertSummary, EventStatus
+from gslb.control.alerts.models import (
+    AlertEvent,
+    AlertProblem,
+    AlertState,
+    AlertSummary,
+    EventStatus,
+)
 from gslb.control.problems.merge import ClusterProblem, Key, worst_level
 from gslb.model.alerts import AlertLevel, AlertRule
 from gslb.model.identifiers import region_of_node
@@ -66,6 +72,7 @@ class SavedAlert:
     level: AlertLevel
     age_s: Quantity
     observers: tuple[str, ...] = ()
+    problem: OrDefault[AlertProblem | None] = None
 
 
 _SAVED_ALERTS = ReportType[tuple[SavedAlert, ...]](
@@ -96,6 +103,7 @@ class _Alert:
     began: float
     seen_at: float
     text: str = ""
+    problem: AlertProblem | None = None
     level: AlertLevel = "ticket"
     observers: frozenset[str] = frozenset()
     is_own: bool = False
@@ -225,6 +233,9 @@ class Alerts:
         """Update the alert of an active problem, and return it."""
         alert = self._alerts[problem.key]
         alert.text = one_line(problem.text)[:TEXT_MAX]
+        alert.problem = AlertProblem(
+            problem.subject, problem.headline, problem.details, problem.state
+        )
         alert.command = problem.command
         alert.observers = frozenset(map(region_of_node, problem.nodes))
         alert.is_own = self._node in problem.nodes
@@ -313,6 +324,7 @@ class Alerts:
             started_unix_s=round(unix_s - (now - alert.began), 1),
             ended_unix_s=ended_unix_s,
             command="" if is_resolved else alert.command,
+            problem=alert.problem,
         )
 
     def fingerprint(self, rule: str, subject: str) -> str:
@@ -341,6 +353,7 @@ class Alerts:
                     level=alert.level,
                     duration_s=round(now - alert.began, 1),
                     command=alert.command,
+                    problem=alert.problem,
                     fingerprint=self.fingerprint(rule, subject),
                 )
             )
@@ -352,7 +365,12 @@ class Alerts:
         """Return the alerts that have fired, for `restore` after a restart."""
         return [
             SavedAlert(
-                *key, alert.text, alert.level, now - alert.began, (*sorted(alert.observers),)
+                *key,
+                alert.text,
+                alert.level,
+                now - alert.began,
+                (*sorted(alert.observers),),
+                alert.problem,
             )
             for key, alert in self._alerts.items()
             if alert.state is not AlertState.PENDING
@@ -371,6 +389,7 @@ class Alerts:
                 began=now - saved.age_s,
                 seen_at=now - STARTUP_GRACE_S,
                 text=saved.text,
+                problem=saved.problem,
                 level=saved.level,
                 observers=frozenset(saved.observers),
             )

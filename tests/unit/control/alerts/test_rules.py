@@ -7,7 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gslb.common.json_documents import to_json
-from gslb.control.alerts.models import AlertEvent
+from gslb.control.alerts import formats
+from gslb.control.alerts.models import AlertEvent, Notification
 from gslb.control.alerts.rules import (
     ALERTS_MAX,
     PAGE_FOR_MAX_S,
@@ -334,3 +335,21 @@ def test_the_pages_of_one_rule_leave_room_for_those_of_another():
     assert len(alerts.update(flood, RULES, 0.0)) == ALERTS_MAX - PAGES_MAX
     alerts.update([*flood, LOST], RULES, 1.0)
     assert [event.rule for event in alerts.update([*flood, LOST], RULES, 6.0)] == ["region_down"]
+
+
+def test_receivers_get_the_fields_of_a_problem_even_after_a_restart():
+    before, alerts = Alerts("test"), Alerts("test")
+    for now in (0.0, 60.0):
+        before.update([replace(LOST, details=("no answer",))], RULES, now)
+    alerts.restore(to_json(before.dump(60.0)), 0.0)
+    [event], [row] = alerts.firing(1.0, 99.0), alerts.describe(1.0)
+    assert event.problem == row.problem
+    assert to_json(event)["problem"]["subject"]["region"] == "eu"
+
+    notification = Notification(cluster="test", node="edge-1", subject="", alerts=[event])
+    fields = {"region": "eu", "headline": LOST.headline, "details": "no answer"}
+    [sent] = formats.alertmanager(notification)
+    assert fields.items() <= sent["annotations"].items()
+    assert fields.keys().isdisjoint(sent["labels"])
+    [sent] = formats.pagerduty(notification, "key")
+    assert fields.items() <= sent["payload"]["custom_details"].items()
