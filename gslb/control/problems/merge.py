@@ -13,6 +13,8 @@ from operator import attrgetter
 from statistics import median_low
 from typing import Annotated
 
+from pydantic import model_validator
+
 from gslb.common.text import one_line, some_names
 from gslb.control.problems.reports import PARTS_MAX, ROWS_MAX, TEXT_MAX, ProblemRow
 from gslb.model.alerts import AlertLevel
@@ -52,6 +54,18 @@ class ClusterProblem:
         object.__setattr__(self, "component", component_of(self.subject))
         object.__setattr__(self, "text", text)
         object.__setattr__(self, "stale", self.state is ProblemState.STALE)
+
+    @model_validator(mode="before")
+    @classmethod
+    def _accept_previous_version(cls, document: object) -> object:
+        """Let commands read the response of a node that has only the derived fields."""
+        if not isinstance(document, dict) or "subject" in document:
+            return document
+        return document | {
+            "subject": {"aspect": document.get("component")},
+            "headline": document.get("text"),
+            "state": ProblemState.STALE if document.get("stale") else ProblemState.ACTIVE,
+        }
 
     @property
     def key(self) -> Key:
