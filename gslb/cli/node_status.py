@@ -19,7 +19,7 @@ from gslb.cli.render import (
 from gslb.cli.terminal import escape
 from gslb.common.json_documents import JsonObject
 from gslb.common.text import counted, quoted, some_names
-from gslb.control.alerts.models import AlertsStatus
+from gslb.control.alerts.models import AlertsStatus, AlertState, AlertSummary
 from gslb.control.balancing.servers.responses import DiscoveryStatus, RegistryEntry, RegistryStatus
 from gslb.control.certificates.models import CertificatesStatus
 from gslb.control.cluster.nodes.models import NodeMonitorStatus, NodeStatus, WorkerStatus
@@ -36,6 +36,7 @@ from gslb.control.overrides.models import DrainStatus, OverridesStatus
 from gslb.control.rollout.models import RolloutStatus
 from gslb.health.overrides import ActiveOverride
 from gslb.model import TrafficWeight
+from gslb.model.problems import format_text
 
 _Rows = Iterator[tuple[str, str, str]]  # a component, its state as markup, and the reason
 
@@ -113,19 +114,19 @@ def _alert_rows(status: _Sections) -> _Rows:
     reasons = [*health.held.values(), *(region.reason for region in health.regions.values())]
     alerts = status.alerts.alerts
     for alert in alerts:
-        yield f"alert {alert.rule}", f"[red]{alert.level}[/]", _strip_reason(alert.text, reasons)
+        yield f"alert {alert.rule}", f"[red]{alert.level}[/]", _alert_text(alert, reasons)
     alert_texts = {alert.text for alert in alerts}
     for text in status.peers.node_problems:
         if text not in alert_texts:  # its alert fires only later
             yield "nodes", "[yellow]problem[/]", text
 
 
-def _strip_reason(text: str, reasons: Iterable[str]) -> str:
-    """Remove the reason from an alert's text if it is among ``reasons``, which are shown anyway."""
-    for reason in reasons:
-        if reason and text.endswith(f": {reason}"):
-            return text.removesuffix(f": {reason}")
-    return text
+def _alert_text(alert: AlertSummary, reasons: Iterable[str]) -> str:
+    """Omit the details of a firing alert if they are among ``reasons``, which are shown anyway."""
+    problem = alert.problem
+    if problem and alert.state is AlertState.FIRING and set(problem.details) <= set(reasons):
+        return format_text(problem.subject, problem.headline, (), problem.state)
+    return alert.text
 
 
 def _claim_rows(status: ClaimsStatus) -> _Rows:
@@ -207,21 +208,21 @@ def _server_rows(status: _Sections) -> _Rows:
     servers = status.servers.servers
     changed = {} if registry is None else registry.servers
     for server, health in servers.items():
-        text = _differences(changed[server]) if server in changed else ""
-        yield f"server {server}", state(health.state), health.reason + text
+        notes = _differences(changed[server]) if server in changed else []
+        yield f"server {server}", state(health.state), "; ".join([health.reason, *notes])
     for server, entry in changed.items():
         if server not in servers:
-            yield f"server {server}", "not used", _differences(entry).removeprefix("; ")
+            yield f"server {server}", "not used", "; ".join(_differences(entry))
 
 
-def _differences(entry: RegistryEntry) -> str:
+def _differences(entry: RegistryEntry) -> list[str]:
     """Describe how a server's entry in the registry differs from the configuration."""
     parts = ["registered at run time"] if entry.origin == "registered" else []
     for name, setting in entry.differs.items():
         parts.append(f"{name} {setting.effective} (configured: {setting.declared})")
     if entry.note:
         parts.append(entry.note)
-    return "".join(f"; {part}" for part in parts)
+    return parts
 
 
 def _breaker_rows(section: BreakersSection) -> _Rows:

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Annotated, TypeAlias
 
+from gslb.model import State
 from gslb.model.keys import doc
 
 OWN_PROBE = "probe"
@@ -17,6 +18,8 @@ class Evidence:
 
     message: Annotated[str, doc("the reported state, followed by details")]
     age_s: Annotated[float | None, doc("the time since the report; null before the first probe")]
+    state: State = State.UNKNOWN
+    observer: Annotated[str | None, doc("the node that probes; null for a self-report")] = None
 
 
 RegionEvidence: TypeAlias = Annotated[

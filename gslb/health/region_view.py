@@ -636,12 +636,16 @@ class RegionHealth:
         for name, observation in self.observations.items():
             message = f"{observation.tracker.state.value}: {observation.reason}"
             age_s = None if observation.ok is None else round(now - observation.at, 3)
-            evidence[name][OWN_PROBE] = Evidence(message, age_s)
+            evidence[name][OWN_PROBE] = Evidence(
+                message, age_s, observation.tracker.state, self.node
+            )
 
         for name, by_source in evidence.items():
             for source, report in sorted(reports[name].items()):
                 age_s = round(now - report.at, 3)
-                by_source[f"self-report ({source})"] = Evidence(report.state.value, age_s)
+                is_down = report.state is SelfReportState.NO_SERVERS
+                state = State.DOWN if is_down else State(report.state.value)
+                by_source[f"self-report ({source})"] = Evidence(report.state.value, age_s, state)
 
         for peer in peers:
             age_s = round(now - peer.heard_at, 3)
@@ -650,7 +654,9 @@ class RegionHealth:
                 note = " (ignored: this observer sees no region up)"
             for name, state in _view_of(peer).items():
                 if name in evidence:
-                    evidence[name][f"view of {peer.node}"] = Evidence(state.value + note, age_s)
+                    evidence[name][f"view of {peer.node}"] = Evidence(
+                        state.value + note, age_s, state, peer.node
+                    )
         return evidence
 
 

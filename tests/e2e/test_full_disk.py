@@ -37,7 +37,7 @@ def test_a_disk_that_is_nearly_full_is_an_alert_until_there_is_room(tmp_path):
             filler = folder / "filler"
             filler.write_bytes(bytes(29 << 20))
             until(lambda: len(texts()) == 1, 30, "it fires")
-            assert f"of the disk of {folder} is left; " in texts()[0]
+            assert f"of the disk of {folder} left: " in texts()[0]
             filler.unlink()
             until(lambda: texts() == [], 30, "there is room")
     finally:

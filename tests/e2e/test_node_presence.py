@@ -36,7 +36,7 @@ def test_an_edge_that_is_stopped_is_a_problem_and_an_event(small):
         process = cluster.members["edge-2"].process
         process.send_signal(signal.SIGTERM)
         assert process.wait(20) == 0
-        text = f"edge-2 was stopped by {operator()}; only edge-1 is left"
+        text = f"edge-2 was stopped by {operator()}: only edge-1 is left"
         until(lambda: text in " ".join(small.gslb("status").stdout.split()), 20, text)
         assert "edge-2 (stopped since" in " ".join(small.gslb("status").stdout.split())
         assert small.gslb("reload", "--node", small.admin).stdout.startswith("edge-1: ")

@@ -159,7 +159,7 @@ def test_a_distant_redis_delays_and_refuses_no_request_and_is_reported(new_clust
 
     problems = {one.component: one.text for one in cluster.status().problems}
     assert problems.keys() == {"virginia limits", "virginia sessions"}
-    assert all("Put a Redis in this region" in text for text in problems.values())
+    assert all("put a Redis in this region" in text for text in problems.values())
     assert cluster.metric('gslb_limit_shared_ok{limit="api"}', on="dublin") == 1
 
 

@@ -328,8 +328,7 @@ export function countries(service = "") {
 }
 
 /** Whether a problem is in a region: `eu-west/web/web-1`, `api@eu-west` and `eu-west` all are. */
-export const isInRegion = (problem, region) =>
-  problem.component === region || problem.component.split(/[/@ ]/).includes(region);
+export const isInRegion = (problem, region) => problem.subject.region === region;
 
 /** The regions with their share of a service's clients, their load, worst problem and override. */
 export function regions(service = "") {

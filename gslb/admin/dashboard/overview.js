@@ -100,13 +100,17 @@ function summary() {
 }
 
 // The command that a problem suggests, with a button if the dashboard can do the same.
-function suggestedCommand(command) {
-  const [, verb, target] = command.match(/^gslb (drain|undrain) '?([^'\s]+)/) || [];
+function suggestedCommand({ command, subject }) {
+  const { service, region, pool, server } = subject;
+  const path = [region, pool, server].filter(Boolean).join("/");
+  const target = service ? `${service}@${region}` : path;
+  const suggests = (verb) =>
+    [`gslb ${verb} ${target}`, `gslb ${verb} '${target}'`].includes(command);
   return h(
     "p.actions",
     {},
-    verb === "drain" && link(overrideUrl("drain", target), "Drain…", ".button"),
-    verb === "undrain" && link(overrideUrl("auto", target), "End the drain…", ".button"),
+    suggests("drain") && link(overrideUrl("drain", target), "Drain…", ".button"),
+    suggests("undrain") && link(overrideUrl("auto", target), "End the drain…", ".button"),
     h("code", {}, command),
   );
 }
@@ -125,7 +129,7 @@ function problemItem(problem) {
     h("p", {}, sentence(problem.text)),
     problem.stale &&
       h("p.muted", {}, `No recent report from ${problem.nodes.join(", ")}: this may be resolved.`),
-    problem.command && suggestedCommand(problem.command),
+    problem.command && suggestedCommand(problem),
   );
 }
 

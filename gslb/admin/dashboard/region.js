@@ -42,21 +42,9 @@ function age(seconds) {
   return `${seconds < 10 ? seconds.toFixed(1) : Math.round(seconds)} s ago`;
 }
 
-function observerName(source) {
-  if (source === "probe") return state.cluster.node;
-  return source.replace(/^view of /, "");
-}
-
-function reportedState({ message, age_s }) {
-  if (age_s > STALE_S) return "unknown";
-  if (message.startsWith("up")) return "up";
-  if (message.startsWith("down") || message.startsWith("no_servers")) return "down";
-  if (message.startsWith("draining")) return "draining";
-  return "unknown";
-}
-
-const reportText = ({ message, age_s }) =>
-  age_s > STALE_S && !message.includes("stale") ? `${message} (stale)` : message;
+const isStale = (report) => report.age_s > STALE_S;
+const reportedState = (report) => (isStale(report) ? "unknown" : report.state);
+const reportText = (report) => (isStale(report) ? `${report.state} (stale)` : report.message);
 
 const OBSERVER_COLUMNS = [
   ["Observer", (report) => [icon(reportedState(report)), report.observer], "wrap"],
@@ -66,8 +54,8 @@ const OBSERVER_COLUMNS = [
 
 function observerSection(evidence) {
   const reports = Object.entries(evidence).map(([source, report]) => ({
-    observer: observerName(source),
     ...report,
+    observer: report.observer ?? source,
   }));
   const content = reports.length
     ? table("Observers", OBSERVER_COLUMNS, reports, { limit: 8 })

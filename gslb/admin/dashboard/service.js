@@ -272,8 +272,10 @@ function heading(service, client) {
   );
 }
 
+// Without a region, `service_down` is about several services, which its headline names.
 const affects = (problem, service) =>
-  problem.text.includes(service.name) ||
+  problem.subject.service === service.name ||
+  (problem.rule === "service_down" && !problem.subject.region) ||
   service.regions.some((region) => isInRegion(problem, region));
 
 // #service/NAME/CLIENT/DOWN_REGION/CLAIMED_NAME

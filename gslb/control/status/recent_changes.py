@@ -11,7 +11,7 @@ from dataclasses import replace
 from gslb.control.status.history.entries import SHARED_KINDS
 from gslb.control.status.history.models import EventResponse
 from gslb.health.overrides import FAILBACK
-from gslb.model.identifiers import region_of_node
+from gslb.model.identifiers import OverrideTarget, ServerKey, region_of_node
 
 SIMILAR_S = 60.0  # similar events within this time are one change
 # Alerts repeat the problems. The others are steps of a failover or a spillover, which has an event.
@@ -53,11 +53,11 @@ def _news(events: Iterable[EventResponse]) -> Iterator[EventResponse]:
 def _topic(event: EventResponse) -> Hashable:
     """Return a key that is equal for events that differ only in the node, service or server."""
     if event.kind in {"service", "failback"}:
-        return event.kind, event.subject.partition("@")[2]
+        return event.kind, OverrideTarget.parse(event.subject).region
     if event.kind == "configuration" or event.author:
         return event.kind, event.subject, event.author, event.text, event.details.get("reason")
     if event.kind == "server":
-        return event.kind, region_of_node(event.node), event.subject.partition("/")[0]
+        return event.kind, region_of_node(event.node), ServerKey.parse(event.subject).pool
     return event.kind, event.subject, "" if event.kind in SHARED_KINDS else event.node
 
 

@@ -143,9 +143,8 @@ class LiveTarget:
             if error.status != HTTPStatus.CONFLICT:
                 raise
 
-            # Cut off the advice to use --break-glass, because a drill has no such option.
-            rule = str(error).partition("; --break-glass")[0]
-            raise PreCheckFailed(f"the edge refuses the override: {rule}") from error
+            message = f"the edge refuses the override: {error}. A drill has no --break-glass"
+            raise PreCheckFailed(message) from error
 
         state = "draining" if self._spec.kind == "drain" else "down"
         return f"an override: {self._spec.region} is {state}"

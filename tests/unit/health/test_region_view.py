@@ -265,7 +265,7 @@ def test_evidence_names_its_age_and_source():
     regions = healthy()
     hear_votes(regions, "edge-2", {"regions": {"eu": "up"}}, 2.0)
     evidence = regions.evidence(4.0)["eu"]
-    assert evidence["probe"] == Evidence("up: 200", 2.0)
+    assert evidence["probe"] == Evidence("up: 200", 2.0, State.UP, "edge-1")
     assert evidence["view of edge-2"].message == "up"
     assert regions.own_view() == dict.fromkeys(NAMES, State.UP)
 

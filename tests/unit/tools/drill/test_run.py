@@ -70,7 +70,7 @@ def test_it_is_also_removed_if_the_response_was_lost(target, edge):
 def test_a_refused_drill_removes_nothing(target, edge):
     edge.refusal = "west is the leader of db; --break-glass ignores this rule, and is recorded"
     with pytest.raises(
-        run.PreCheckFailed, match=r"^the edge refuses the override: west is the leader of db$"
+        run.PreCheckFailed, match=r"west is the leader of db.* A drill has no --break-glass$"
     ):
         target.inject()
     edge.overrides = [DRAIN]
