@@ -5,14 +5,17 @@ from functools import partial
 
 import pytest
 
-from tests.simulation.crowds import Crowd, locate_crowds, start_crowds
-from tests.simulation.helpers import configure, start
+from gslb.model.problems import Subject
+from tests.simulation.cluster import address
+from tests.simulation.crowds import PATIENCE_S, Crowd, locate_crowds, start_crowds
+from tests.simulation.helpers import configure, during_commands, start
 from tests.simulation.outcomes import between, error_rate, moved_share
 from tests.simulation.processes import clock
-from tests.simulation.programs import FiniteServer
+from tests.simulation.programs import HTTP_PORT, FiniteServer, ServerWithDatabase
 from tests.simulation.trace import NEAREST
 
 IRISH_CLIENT = "11.0.1.7"
+IN_VIRGINIA = Subject(service=NEAREST, region="virginia")
 REPORTED_S = 20  # a report covers 10 s, and is up to 10 s old
 # The screens and the test sample different seconds of random arrivals.
 roughly = partial(pytest.approx, abs=0.12)
@@ -134,8 +137,139 @@ def test_the_error_rate_follows_a_fault_and_its_repair(new_cluster):
     assert in_headline == fractions(table(cluster)["dublin"]["errors"]) == roughly([0.3])
 
     cluster.servers["dublin-web-1"].error_share = 0
-    cluster.wait(REPORTED_S + 2)
-    assert cluster.status().impact.text == "dublin/web has recovered within the last minute"
+    wait_after_last_failure(cluster, 15)
+    assert cluster.status().impact.text == f"{NEAREST} in dublin: requests no longer fail"
+
+
+# An application with a database
+
+
+def with_database(new_cluster, wait_for_primary="50s"):
+    """Dublin has the primary, edge-1 and a Redis. The servers reach the primary through gslb."""
+    cluster = new_cluster(servers_per_region=1, edge_count=2, store_count=2)
+    configure(cluster)
+    locate_crowds(cluster)
+    servers = [{"id": name, "host": address(name), "port": HTTP_PORT} for name in cluster.servers]
+    health = {"type": "http", "path": "/primary", "expect": 200}
+    for region in cluster.topology.regions:
+        file = cluster.file(f"{region}.yaml")
+        file.add("balancer/pools/db", {"role": "primary", "servers": servers, "health": health})
+        listeners = [*file.get("balancer/listen"), {"address": "0.0.0.0:5433", "tcp": "db"}]
+        file.update("balancer", listen=listeners, timeouts={"primary": wait_for_primary})
+        application = partial(ServerWithDatabase, database=(address(f"{region}-a"), 5433))
+        cluster.servers[f"{region}-web-1"] = cluster.add(f"{region}-web-1", application)
+    set_primary(cluster, "dublin")
+    start(cluster)
+    start_crowds(cluster, Crowd("virginia", 5, from_s=0, networks=18))
+    cluster.wait(12)
+    return cluster
+
+
+def set_primary(cluster, region):
+    for server in cluster.servers.values():
+        server.statuses["/primary"] = 200 if server.host.site == region else 503
+
+
+def sent_pages(cluster):
+    notifications = cluster.trace.notifications
+    return [(one.status, one.rule, one.subject) for one in notifications if one.level == "page"]
+
+
+def wait_after_last_failure(cluster, duration_s):
+    """Call this when the fault is over. Requests that it has caught may still fail."""
+    cluster.wait(PATIENCE_S)
+    last_s = max(one.at_s + one.duration_s for one in cluster.trace.requests if one.has_failed)
+    assert clock.elapsed_s <= last_s + duration_s
+    cluster.wait(last_s + duration_s - clock.elapsed_s)
+
+
+@pytest.mark.parametrize(
+    ("wait_for_primary", "effect"),
+    [("50s", "requests wait for a primary"), ("0s", "all requests fail")],
+)
+def test_the_loss_of_the_primary_site_is_one_problem(new_cluster, wait_for_primary, effect):
+    cluster = with_database(new_cluster, wait_for_primary)
+    loss = "dublin is down, together with edge-1. Its clients now go to virginia"
+    with cluster.power_off("dublin"):
+        cluster.wait(30)
+        status = cluster.status("edge-2")
+        assert (status.impact.subject, status.impact.cause) == (IN_VIRGINIA, loss)
+        assert effect in status.impact.text
+        assert {row.service for row in status.failing} <= {NEAREST}
+        assert cluster.gslb("status", on="edge-2").stdout.splitlines()[1] == f"{loss}."
+        assert sent_pages(cluster) == [("firing", "region_down", "dublin")]
+        assert cluster.problems("edge-2") == {("region_down", "dublin")}
+
+        set_primary(cluster, "virginia")
+        wait_after_last_failure(cluster, 15)
+        status = cluster.status("edge-2")
+        assert (status.impact.subject, status.impact.text) == (Subject(region="dublin"), loss)
+        assert [region.served for region in status.regions] == [None, 1.0]
+        assert cluster.problems("edge-2") == {("region_down", "dublin")}
+    cluster.until(lambda: sent_pages(cluster)[1:], within_s=60)
+    assert sent_pages(cluster)[1:] == [("resolved", "region_down", "dublin")]
+
+
+def test_a_database_that_does_not_fail_over_pages_again(new_cluster):
+    cluster = with_database(new_cluster)
+    with cluster.power_off("dublin"):
+        cluster.wait(80)
+        assert ("firing", "no_leader", "virginia/db") in sent_pages(cluster)
+        assert "all requests fail" in cluster.status("edge-2").impact.text
+
+
+def test_a_switchover_shows_its_errors_and_their_end_without_a_page(new_cluster):
+    cluster = with_database(new_cluster, wait_for_primary="0s")
+    set_primary(cluster, None)
+    cluster.wait(5)
+    set_primary(cluster, "virginia")
+    cluster.until(lambda: cluster.status().impact.subject == IN_VIRGINIA, within_s=7, poll_s=1)
+    wait_after_last_failure(cluster, 15)
+    assert cluster.status().impact.text == f"{NEAREST} in virginia: requests no longer fail"
+    wait_after_last_failure(cluster, 60)
+    assert cluster.status().ok
+    assert sent_pages(cluster) == []
+
+
+def test_the_requests_that_a_pause_holds_are_shown_without_a_page(new_cluster):
+    cluster = with_database(new_cluster)
+    impacts = []
+
+    def switch_over():
+        set_primary(cluster, None)
+        cluster.wait(12)
+        impacts.append(cluster.status().impact)
+        set_primary(cluster, "virginia")
+
+    during_commands(switch_over)
+    cluster.gslb("pause", NEAREST, "--", "true")
+    assert impacts[0].subject == IN_VIRGINIA
+    assert impacts[0].text.endswith("requests wait for a pause to end")
+    wait_after_last_failure(cluster, 15)
+    assert cluster.status().ok
+    assert sent_pages(cluster) == []
+
+
+def test_an_overload_is_the_cause_of_the_errors_until_they_end(new_cluster):
+    cluster = new_cluster(servers_per_region=1)
+    configure(cluster, spillover="off")
+    locate_crowds(cluster)
+    cluster.add("dublin-web-1", partial(FiniteServer, workers=1))
+    file = cluster.file("dublin.yaml")
+    [server] = file.get("balancer/pools/web/servers")
+    file.update("balancer/pools/web", servers=[server | {"max_connections": 1}])
+    start(cluster)
+    start_crowds(cluster, Crowd("dublin", 2, from_s=0), Crowd("dublin", 12, from_s=20, until_s=75))
+    cluster.wait(75 - clock.elapsed_s)
+    impact = cluster.status().impact
+    assert (impact.level, impact.subject) == ("page", Subject(service=NEAREST, region="dublin"))
+    assert impact.cause == "Pool web is overloaded at dublin/a"
+    assert sent_pages(cluster) == [("firing", "pool_overloaded", "dublin/web")]
+
+    wait_after_last_failure(cluster, 15)
+    assert cluster.status().impact.level != "page"
+    wait_after_last_failure(cluster, 60)
+    assert sent_pages(cluster)[1:] == [("resolved", "pool_overloaded", "dublin/web")]
 
 
 def test_the_status_says_what_fails_open(new_cluster):

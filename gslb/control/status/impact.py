@@ -73,11 +73,13 @@ def client_impact(facts: ClusterFacts) -> ClientImpact:
 
 
 def impact_for_alerts(facts: ClusterFacts) -> str | None:
-    """Return the headline if it says what happens to clients."""
+    """Return the parts of the headline that say what happens to clients."""
+    sentences = []
     if impact := _evident_impact(facts):
-        return impact.text
-    down = _regions_down(facts.problems)
-    return _describe_failover(facts, down) if down else None
+        sentences.append(impact.text)
+    if (down := _regions_down(facts.problems)) and (impact is None or impact.cause):
+        sentences.append(_describe_failover(facts, down))
+    return ". ".join(sentences) or None
 
 
 def _evident_impact(facts: ClusterFacts) -> ClientImpact | None:

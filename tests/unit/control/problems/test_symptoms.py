@@ -10,6 +10,7 @@ from gslb.model.problems import ProblemState
 from tests.support.problems import about
 
 REGIONS = ("eu", "us")
+LATER_S = 3600.0
 EU = "region_down", "eu"
 
 
@@ -17,7 +18,7 @@ def explains(root, symptom, regions):
     problems = {
         key: ClusterProblem(key[0], about(key[1]), "page", 0.0, "") for key in (root, symptom)
     }
-    return link_symptoms(problems, regions)[symptom].symptom_of == root
+    return link_symptoms(problems, regions, LATER_S)[symptom].symptom_of == root
 
 
 @pytest.mark.parametrize(
@@ -27,7 +28,6 @@ def explains(root, symptom, regions):
         (EU, ("service_down", "api@us"), False),
         (EU, ("error_rate", "eu/web"), True),
         (EU, ("node_unreachable", "eu/a"), True),
-        (EU, ("node_unreachable", "edge-1"), False),
         (EU, ("service_down", "fence eu"), False),
         (EU, ("capacity_short", "eu"), True),
         (EU, ("capacity_short", "cluster"), False),
@@ -62,7 +62,7 @@ PROBLEMS = made(
 
 
 def test_root_cause_absorbs_its_symptoms_and_takes_their_worst_level():
-    found = without_symptoms(link_symptoms(PROBLEMS, REGIONS))
+    found = without_symptoms(link_symptoms(PROBLEMS, REGIONS, LATER_S))
     assert [(one.rule, one.level, one.text) for one in found] == [
         ("region_down", "page", "region eu is down: 3 of 3 servers are down: refused"),
         ("latency", "ticket", "7 s"),
@@ -71,7 +71,7 @@ def test_root_cause_absorbs_its_symptoms_and_takes_their_worst_level():
 
 
 def linked_to(*problems):
-    linked = link_symptoms({one.key: one for one in problems}, REGIONS)
+    linked = link_symptoms({one.key: one for one in problems}, REGIONS, LATER_S)
     return linked[problems[-1].key].symptom_of
 
 
@@ -116,7 +116,30 @@ def test_each_of_thousands_of_symptoms_finds_its_own_cause():
         *(("server_failing", f"{pool}/a", "ticket", "") for pool in pools),
         *(("error_rate", pool, "page", "") for pool in pools),
     )
-    roots = without_symptoms(link_symptoms(problems, REGIONS))
+    roots = without_symptoms(link_symptoms(problems, REGIONS, LATER_S))
     assert {root.component: root.symptoms for root in roots} == {
         f"{pool}/a": (("error_rate", pool),) for pool in pools
     }
+
+
+@pytest.mark.parametrize(
+    ("rule", "subject", "since_s", "now_s", "is_symptom"),
+    [
+        ("node_unreachable", "edge-1", -3, LATER_S, True),
+        ("node_unreachable", "edge-1", -300, 10, False),
+        ("node_unreachable", "edge-1", 40, 50, False),
+        ("node_unreachable", "us/a", 0, 10, False),
+        ("no_leader", "us/db", 1, 59, True),
+        ("no_leader", "us/db", 1, 61, False),
+        ("error_rate", "us/web", 5, 59, True),
+        ("error_rate", "us/web", 5, 61, False),
+        ("error_rate", "us/web", -300, 10, False),
+        ("pool_overloaded", "us/web", 5, 30, False),
+        ("several_leaders", "us/db", 5, 30, False),
+    ],
+)
+def test_what_fails_together_with_a_region_belongs_to_it(rule, subject, since_s, now_s, is_symptom):
+    loss = ClusterProblem("region_down", about("eu"), "page", 0.0, "")
+    other = ClusterProblem(rule, about(subject), "page", since_s, "")
+    linked = link_symptoms({loss.key: loss, other.key: other}, REGIONS, now_s)
+    assert linked[other.key].symptom_of == (EU if is_symptom else None)

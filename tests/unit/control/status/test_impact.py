@@ -9,7 +9,8 @@ from gslb.control.status.cluster_view import (
     cluster_view,
 )
 from gslb.control.status.impact import percent
-from gslb.model import RegionStatus, State, Status
+from gslb.model import Leadership, RegionStatus, State, Status
+from gslb.model.problems import ProblemState
 from tests.support.cluster_facts import (
     FAILS,
     NOW_S,
@@ -20,6 +21,7 @@ from tests.support.cluster_facts import (
     region_facts,
     services,
 )
+from tests.support.problems import about
 
 
 def view(given):
@@ -42,20 +44,57 @@ def test_problems_without_client_impact():
     assert impact(problems=[problem("only one edge is left", "page")])[1:] == ("unknown", False)
 
 
+def test_a_page_without_measured_impact_is_the_headline():
+    stale = replace(problem("It may be over", "page"), state=ProblemState.STALE)
+    sentences, _, _ = impact(problems=[stale, problem("A page", "page"), problem("A ticket")])
+    caveat = "The measured error rate is normal, but excludes failed connections"
+    assert sentences == ["A page", caveat]
+
+
+def test_a_ticket_follows_what_the_clients_get():
+    found = cluster_view(facts(problems=[problem("A ticket")])).impact
+    assert (found.text, found.cause) == ("The measured error rate is normal", "A ticket")
+
+
+def headline_for(problems=(), **traffic):
+    nodes = facts().nodes | {"eu-west/a": node("eu-west", traffic=failing(**traffic))}
+    return cluster_view(facts(nodes=nodes, problems=problems)).impact
+
+
+def test_the_cause_is_the_largest_problem():
+    problems = [problem("An unrelated ticket")]
+    assert headline_for(problems, failing=[FAILS]).cause is None
+    for name in ("eu-west/web/web-1", "eu-west/web", "eu-west"):
+        problems.append(replace(problem(name, "page"), subject=about(name)))
+        assert headline_for(problems, failing=[FAILS]).cause == name
+
+
 @pytest.mark.parametrize(
-    ("text", "headline"),
+    ("count", "text"), [(3, "4 % of the requests fail"), (300, "300 requests wait for a primary")]
+)
+def test_the_larger_of_the_failing_and_the_waiting_requests_comes_first(count, text):
+    assert text in headline_for(failing=[FAILS], waiting=[["www", count, NOW_S]]).text
+
+
+@pytest.mark.parametrize(
+    ("rule", "subject", "text"),
     [
-        ("the certificate a.test has expired; used by :443", "The certificate a.test has expired"),
-        ("web-1 takes 1.2 s, its peers 0.1 s", "web-1 takes 1.2 s, its peers 0.1 s"),
-        ("[::1]:80 is down: refused", "[::1]:80 is down"),
-        ('edge-2 was stopped by "a; b"; no edge is left', 'edge-2 was stopped by "a; b"'),
+        ("error_rate", "eu-west/web", "www in eu-west: requests no longer fail"),
+        ("error_rate", "us-east/web", "A page"),
+        ("servers_down", "eu-west/web", "A page"),
     ],
 )
-def test_the_headline_states_the_worst_current_problem_and_then_what_is_unknown(text, headline):
-    stale = replace(problem("it may be over", "page"), stale=True)
-    sentences, _, _ = impact(problems=[stale, problem(text, "page"), problem("a lesser one")])
-    caveat = "The measured error rate is normal, but excludes failed connections"
-    assert sentences == [headline, caveat]
+def test_a_recovery_hides_no_other_page(rule, subject, text):
+    page = replace(problem("A page", "page"), rule=rule, subject=about(subject))
+    assert headline_for([page], recovered=[FAILS]).text == text
+
+
+def test_a_leader_that_is_down_leaves_its_clients_unserved():
+    down = replace(problem("", "page"), rule="region_down", subject=about("eu-west"))
+    status = Status(leaders={"www": Leadership("eu-west")})
+    found = cluster_view(facts(problems=[down], status=status)).impact
+    assert found.text == "www: clients are sent to the last leader, which is down"
+    assert found.cause == "eu-west is down"
 
 
 @pytest.mark.parametrize(
@@ -67,7 +106,7 @@ def test_the_headline_states_the_worst_current_problem_and_then_what_is_unknown(
     ],
 )
 def test_the_headline_sends_the_clients_of_a_failed_region_only_to_healthy_ones(other, headline):
-    down = replace(problem("", "page"), rule="region_down", component="eu-west")
+    down = replace(problem("", "page"), rule="region_down", subject=about("eu-west"))
     states = {"eu-west": State.DOWN, "us-east": other, "without-services": State.UP}
     status = Status(regions={name: RegionStatus(state) for name, state in states.items()})
     assert (
@@ -265,13 +304,9 @@ def test_retries_are_not_called_a_move():
         {"client_errors": [FAILS]},
     ],
 )
-def test_a_page_comes_before_a_minor_impact(traffic):
-    def headline(level):
-        return impact(**with_traffic(**traffic), problems=[problem("the disk is full", level)])[0][
-            0
-        ]
-
-    assert headline("page") == f"The disk is full. {headline('ticket')}"
+def test_a_minor_impact_does_not_hide_a_page(traffic):
+    given = facts(**with_traffic(**traffic), problems=[problem("The disk is full", "page")])
+    assert cluster_view(given).impact.cause == "The disk is full"
 
 
 def test_a_move_does_not_hide_a_service_that_fails_more():
@@ -293,7 +328,7 @@ def test_the_headline_names_the_regions_that_have_taken_the_clients_of_a_failed_
     regions = tuple(replace(service.regions[0], name=name) for name in names)
     states = {name: RegionStatus(State.DOWN if name == "eu-west" else State.UP) for name in names}
     given = {
-        "problems": [replace(problem("", "page"), rule="region_down", component="eu-west")],
+        "problems": [replace(problem("", "page"), rule="region_down", subject=about("eu-west"))],
         "regions": dict.fromkeys(names, region_facts()),
         "services": [replace(service, regions=regions)],
         "status": Status(regions=states),
