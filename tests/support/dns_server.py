@@ -13,6 +13,8 @@ import dns.rcode
 import dns.rdatatype
 import dns.rrset
 
+from tests.support.sandbox import free_port
+
 
 class DnsServer:
     """`with DnsServer() as server: server.records = {("app.example.com", "A"): (ttl_s, ["192.0.2.1"])}`"""
@@ -25,7 +27,10 @@ class DnsServer:
         self.queries: list[tuple[str, str, str]] = []
 
     def __enter__(self) -> Self:
-        self._bind()
+        self.port = free_port()
+        self._tcp = socket.create_server(("127.0.0.1", self.port))
+        self._udp = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+        self._udp.bind(("127.0.0.1", self.port))
         self._threads = [
             threading.Thread(target=serve, daemon=True)
             for serve in (self._serve_udp, self._serve_tcp)
@@ -33,21 +38,6 @@ class DnsServer:
         for thread in self._threads:
             thread.start()
         return self
-
-    def _bind(self) -> None:
-        """Finds a port that is free for both UDP and TCP."""
-        for _ in range(50):
-            self._tcp = socket.create_server(("127.0.0.1", 0))
-            self.port = self._tcp.getsockname()[1]
-            self._udp = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-            try:
-                self._udp.bind(("127.0.0.1", self.port))
-            except OSError:
-                self._udp.close()
-                self._tcp.close()
-            else:
-                return
-        raise AssertionError("no port is free for both UDP and TCP")
 
     def __exit__(self, *_: object) -> None:
         self._tcp.shutdown(socket.SHUT_RDWR)

@@ -14,6 +14,7 @@ from gslb.model import RegionStatus, State, Status, World
 from gslb.steering.geo.locate import Locator
 from tests.support.counters import local_counters
 from tests.support.proxy_harness import OK, answer_ok, one_response
+from tests.support.sandbox import free_port
 from tests.support.steady_loop import now_s
 
 WWW = "www.example.com"
@@ -48,7 +49,9 @@ class Cluster:
         self.folder = folder
         self.backend = backend
         self.stops = []
-        self.sockets = {name: socket.create_server(("127.0.0.1", 0)) for name in (*NAMES, "edge")}
+        self.sockets = {
+            name: socket.create_server(("127.0.0.1", free_port())) for name in (*NAMES, "edge")
+        }
         self.ports = {name: sock.getsockname()[1] for name, sock in self.sockets.items()}
         self.servers = {}
         self.regions = {}

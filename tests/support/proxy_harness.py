@@ -20,6 +20,7 @@ from gslb.http.listeners.client_connections import ClientConnections
 from gslb.http.listeners.handshakes import Handshakes, Serve
 from gslb.http.scheduler import get_scheduler
 from gslb.model import Balancer, Location, Plan, Pool, Region, Retries, Route, Server, Timeouts
+from tests.support.sandbox import free_port
 
 Handler = Callable[["Backend", asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 OK = b"HTTP/1.1 200 OK\r\nDate: Thu, 01 Jan 1970 00:00:00 GMT\r\nContent-Length: 2\r\n\r\nok"
@@ -86,11 +87,12 @@ class Backend:
     writers: set[asyncio.StreamWriter] = field(default_factory=set)
     tls: ssl.SSLContext | None = None
 
-    async def start(self, port: int = 0) -> Backend:
+    async def start(self, port: int | None = None) -> Backend:
+        """After `stop`, the port refuses connections, and is free for another `start`."""
+        self.port = port or free_port()
         self.server = await asyncio.start_server(
-            self._serve, "127.0.0.1", port, ssl=self.tls, backlog=4096
+            self._serve, "127.0.0.1", self.port, ssl=self.tls, backlog=4096
         )
-        self.port = self.server.sockets[0].getsockname()[1]
         return self
 
     async def start_unix(self, path: str) -> Backend:

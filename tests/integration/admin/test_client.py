@@ -8,6 +8,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 import pytest
 
 from gslb.admin import client
+from tests.support.sandbox import free_port
 
 EVIL = "\x1b]0;owned\x07\x9b31mup\u202e"
 
@@ -53,7 +54,7 @@ def test_a_command_without_the_token_says_where_to_put_it(node):
 
 
 def test_a_node_that_hangs_is_not_one_that_does_not_run():
-    with socket.create_server(("127.0.0.1", 0)) as listening:
+    with socket.create_server(("127.0.0.1", free_port())) as listening:
         url = f"http://127.0.0.1:{listening.getsockname()[1]}"
         with pytest.raises(client.NodeUnreachable, match="timed out") as hangs:
             client.request_json(url, "/status", timeout_s=0.1)

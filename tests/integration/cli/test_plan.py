@@ -9,6 +9,7 @@ from click.testing import CliRunner
 
 from gslb.cli.main import cli
 from tests.support.config_files import FILES, write
+from tests.support.sandbox import free_port
 
 
 @pytest.fixture
@@ -26,7 +27,7 @@ def region():
         def log_message(self, *_):
             pass
 
-    server = ThreadingHTTPServer(("127.0.0.9", 0), Node)
+    server = ThreadingHTTPServer(("127.0.0.9", free_port()), Node)
     Thread(target=server.serve_forever, daemon=True).start()
     yield server.server_port, requests
     server.shutdown()

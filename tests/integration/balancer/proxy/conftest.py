@@ -79,12 +79,12 @@ async def start() -> AsyncIterator[Callable[..., Awaitable[RunningProxy]]]:
     """Starts a proxy over a plan; ended with the test."""
     started: list[RunningProxy] = []
 
-    async def run(plan: Plan, status: Status | None = None) -> RunningProxy:
+    async def run(plan: Plan, status: Status | None = None, port: int = 0) -> RunningProxy:
         counters = local_counters(plan)
         proxy = Proxy(plan, counters, clock=asyncio.get_running_loop().time)
         proxy.swap(World(plan, status or Status()))
         listener = await asyncio.get_running_loop().create_server(
-            proxy.protocol, "127.0.0.1", 0, backlog=4096
+            proxy.protocol, "127.0.0.1", port, backlog=4096
         )
         started.append(
             RunningProxy(proxy, plan, counters, listener.sockets[0].getsockname()[1], listener)

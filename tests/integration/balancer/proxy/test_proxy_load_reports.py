@@ -73,7 +73,7 @@ async def test_peak_ewma_avoids_a_slow_server(start, backend):
 async def test_peak_ewma_avoids_a_server_that_refuses(start, backend):
     gone = await backend()
     running = await start(plan_of(pool_by("peak_ewma", [gone, await backend(), await backend()])))
-    await gone.stop()  # only now, or another backend might get its port
+    await gone.stop()
     assert await ask(running.port, 60) == {200: 60}
     assert 1 <= running.count("gslb_http_retries_total", pool="web") <= 3
 

@@ -258,15 +258,13 @@ async def test_no_client_waits_long_for_a_server_that_drops_packets(start, backe
 async def test_a_server_that_could_not_be_reached_gets_requests_again_when_it_listens(
     start, backend
 ):
-    away = socket.socket()
+    away = await backend()
+    await away.stop()
     server = await backend()
-    away.bind(("127.0.0.1", 0))
-    running = await start(plan_of(pool_of([away.getsockname()[1], server])))
+    running = await start(plan_of(pool_of([away, server])))
     for _ in range(3):
         assert parsed(await talk(running.port, GET)).status == 200
-    port = away.getsockname()[1]
-    away.close()
-    back = await Backend().start(port)
+    back = await Backend().start(away.port)
     await until(lambda: back.connections == 1)  # the test, without a request
     await until(lambda: running.proxy.pools["web"].connections["web-1"].idle)
     for _ in range(4):

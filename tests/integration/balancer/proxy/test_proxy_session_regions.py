@@ -15,6 +15,7 @@ from gslb.http.tls.material import TlsSecrets
 from gslb.model import RegionStatus, RequestLogRule, State, Status, World
 from tests.support.certificates import Authority
 from tests.support.proxy_harness import fields_of, open_listener, parsed, talk, until
+from tests.support.sandbox import free_port
 from tests.support.session_region_plans import ALIAS, HOST, NAMES, SECRET, region_plan, status
 from tests.support.sticky_sessions import Browser, heard, sending
 
@@ -31,7 +32,9 @@ class Cluster:
 
     async def run(self):
         self.servers = {name: [await self.backend() for _ in range(2)] for name in NAMES[:2]}
-        self.nodes = {name: await self.start(self.plan(name, {}), status()) for name in NAMES[:2]}
+        self.nodes = {
+            name: await self.start(self.plan(name, {}), status(), free_port()) for name in NAMES[:2]
+        }
         self.ports = {name: node.port for name, node in self.nodes.items()}
         for name in self.nodes:
             self.see(name)

@@ -27,7 +27,7 @@ from gslb.model import BuiltinLimit, Location, Plan, Record, Region, Service, St
 from gslb.steering.geo.locate import Locator
 from gslb.steering.policies.failover import Failover
 from tests.support.counters import local_counters
-from tests.support.sandbox import patience
+from tests.support.sandbox import free_port, patience
 from tests.support.zones import make_zone
 
 EU = Region("eu-west", Location(53.3, -6.3), ("192.0.2.10",), ("2001:db8::10",), "http://eu.test")
@@ -46,11 +46,11 @@ DEADLINE_S = 60.0
 
 
 class Edge:
-    """A UDP and a TCP server on one kernel-chosen port."""
+    """A UDP and a TCP server on one port."""
 
     def __init__(self, host: str = "127.0.0.1", descriptors: int = 10_000) -> None:
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
-        self.tcp_sock = socket.create_server((host, 0), family=family)
+        self.tcp_sock = socket.create_server((host, free_port()), family=family)
         self.host, self.port = self.tcp_sock.getsockname()[:2]
         self.udp_sock = socket.socket(family, socket.SOCK_DGRAM)
         self.udp_sock.bind((host, self.port))

@@ -53,7 +53,7 @@ class Backend:
 @asynccontextmanager
 async def backend(reply: bytes | None = OK):
     http_backend = Backend(reply)
-    server = await asyncio.start_server(http_backend.serve, "127.0.0.1", 0)
+    server = await asyncio.start_server(http_backend.serve, "127.0.0.1", free_port())
     http_backend.url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
     try:
         yield http_backend
