@@ -42,12 +42,12 @@ const calls = () => Promise.all([
 function protocol() { return performance.getEntriesByName(api + "/get")[0].nextHopProtocol; }
 const hear = (list, text) => list.includes(text) || list.push(text);
 new EventSource(api + "/events").onmessage = event => hear(heard.events, event.data);
-(function connect() {
+function connect() {
   const socket = new WebSocket(api.replace("http", "ws") + "/socket");
   socket.onopen = () => socket.send("hello");
   socket.onmessage = event => hear(heard.socket, event.data);
   socket.onclose = () => setTimeout(connect, 100);
-})();
+}
 </script>"""
 
 
@@ -236,6 +236,8 @@ async def test_a_page_in_a_browser_works_on_while_its_region_is_lost(deployment,
         await shows(
             "Array.from(frames, one => one.eval('typeof calls'))", ["function"] * len(listeners)
         )
+        # If a frame opens a WebSocket while it loads, Chromium sometimes drops it without sending it.
+        await browser.look("Array.from(frames, one => one.connect())")
         await is_served_by("eu")
         assert browser.errors == []
         assert await browser.look("Array.from(frames, one => one.protocol())") == [
