@@ -242,7 +242,7 @@ def test_a_host_that_has_missed_a_new_deploy_key_is_a_problem_until_it_has_it(ne
         write_on(cluster, edge, PUBLIC_FILE, OTHER_KEY.public_text)
         cluster.output("reload", on=edge)
     cluster.start("dublin")
-    text = "the deploy.pub of dublin/a differs from that of 2 other nodes; run `gslb hosts install`"
+    text = "the deploy.pub of dublin/a differs from that of 2 other nodes: run `gslb hosts install`"
     cluster.until(lambda: text in status_text(cluster), within_s=30, poll_s=2)
     write_on(cluster, "dublin-a", PUBLIC_FILE, OTHER_KEY.public_text)
     cluster.output("reload", on="dublin")

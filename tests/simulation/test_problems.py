@@ -183,7 +183,7 @@ def test_no_advice_undoes_a_change_that_has_reached_only_one_node(new_cluster):
     problem = cluster.until(lambda: shown(cluster, "node_differs"), within_s=20, poll_s=1.0)
     assert not problem.command
     assert problem.text == (
-        "the gslb.yaml of edge-1 differs from that of 2 other nodes; "
+        "the gslb.yaml of edge-1 differs from that of 2 other nodes: "
         "give all nodes the intended one, and reload them"
     )
 

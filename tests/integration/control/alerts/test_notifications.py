@@ -42,6 +42,7 @@ DOCUMENT = {
             "text": "region eu-west is down: 2 of 3",
             "level": "page",
             "fingerprint": "f00d",
+            "problem": None,
             "duration_s": 1.0,
             "repeated": False,
             "started_unix_s": 0.0,

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from gslb.common.json_documents import to_json
 from gslb.control.alerts import formats
-from gslb.control.alerts.models import AlertEvent, Notification
+from gslb.control.alerts.models import AlertEvent, AlertProblem, Notification
 from gslb.control.alerts.rules import (
     ALERTS_MAX,
     PAGE_FOR_MAX_S,
@@ -125,6 +125,7 @@ def test_firing_event_has_all_fields_and_a_per_cluster_fingerprint():
         16.0,
         started_unix_s=990.0,
         command="gslb status",
+        problem=AlertProblem(LOST.subject, LOST.headline, (), LOST.state),
     )
     assert event.fingerprint == Alerts("cluster").fingerprint("region_down", "eu")
     assert event.fingerprint != Alerts("another").fingerprint("region_down", "eu")

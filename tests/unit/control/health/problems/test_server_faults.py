@@ -45,7 +45,7 @@ def test_a_server_that_fails():
     text = "b in eu-west fails 30 % of its requests, its peers none"
     assert texts(WEB, failures(path="")) == [text]
     assert texts(WEB, failures()) == [f"{text}: nearly all of them are for /checkout"]
-    one = f"{text}; all are from one client, 192.0.2.0"
+    one = f"{text}: all are from one client, 192.0.2.0"
     assert texts(WEB, failures(path="", clients=1)) == [one]
 
 
