@@ -109,7 +109,7 @@ FAULTS = {
     "older files": r"the gslb\.yaml of edge-2 differs from that of 4 other nodes",
     "another cookie key": r"the cookie key of ap-south/a differs from that of 4 other nodes",
     "a wrong clock": r"the clock of us-east/a is \d+ s ahead",
-    "a full disk": r"edge-1: \d+ % of the disk of \S+ is left|edge-1 can't save .*: No space left",
+    "a full disk": r"edge-1 has \d+ % of the disk of \S+ left|edge-1 can't save .*: No space left",
     "a firewall that drops DNS": r"edge-2 doesn't answer DNS at 10\.99\.7\.2: \"no answer within [\d.]+ s",
     "a path that is refused": r"edge-2 can't reach ap-south: \"Connection refused\" \(3 others can\)",
 }

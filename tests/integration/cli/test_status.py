@@ -90,7 +90,7 @@ def test_in_a_pipe_only_changes_are_printed(box):
         stack.callback(process.kill)
         first = list(takewhile(str.strip, out)), list(takewhile(str.strip, out))
         assert first[0] == ["No client impact.\n"]
-        states += [facts(now_s=1.0), facts(problems=[problem("the disk of edge-1 is full")])]
+        states += [facts(now_s=1.0), facts(problems=[problem("The disk of edge-1 is full")])]
         second = "".join(out.readline() for _ in range(4))
         assert "The disk of edge-1 is full." in second
         process.terminate()

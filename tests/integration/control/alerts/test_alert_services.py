@@ -14,6 +14,7 @@ from gslb.control.alerts.notifications import AlertReceiver
 from gslb.control.alerts.rules import Alerts
 from gslb.control.problems.merge import ClusterProblem
 from gslb.model.alerts import AlertRule
+from gslb.model.problems import Subject
 from tests.support.alert_services import PAGERDUTY_KEY, Alertmanager, PagerDuty, Slack, served
 from tests.support.proxy_harness import until
 
@@ -22,7 +23,14 @@ RULE = {"region_down": AlertRule(keep_s=0.0)}
 
 
 def lost(region, text):
-    return ClusterProblem("region_down", region, "page", time.time() + 3600, text, "gslb status")
+    return ClusterProblem(
+        "region_down",
+        Subject(region=region),
+        "page",
+        time.time() + 3600,
+        text,
+        command="gslb status",
+    )
 
 
 def messages(*problems):
