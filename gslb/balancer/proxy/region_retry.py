@@ -26,6 +26,9 @@ from gslb.balancer.proxy.upstream import Upstream
 from gslb.balancer.proxy.upstream_request import UpstreamRequest
 from gslb.balancer.region_retry_budget import RegionRetryBudget
 from gslb.balancer.routing.pool_services import PoolServices
+from gslb.balancer.sessions.stickiness import (
+    NoSession,
+)
 from gslb.common.metrics import REGION_RETRIES
 from gslb.common.tasks import Contained
 from gslb.common.telemetry import Counters
@@ -132,7 +135,7 @@ class RegionRetries:
             return None
         if exchange.forwarded_to or exchange.was_turned_back or not exchange.is_unsent:
             return None
-        if request.private is not None or self._sticky.session_in(exchange.pool, exchange) != b"":
+        if request.private is not None or self._has_session(exchange):
             return None
 
         key = self._meter.key_of(exchange)
@@ -157,8 +160,11 @@ class RegionRetries:
             and request.repeatable
             and not (request.is_check or exchange.upgrade or exchange.wants_event_stream)
             and request.private is None
-            and self._sticky.session_in(exchange.pool, exchange) == b""
+            and not self._has_session(exchange)
         )
+
+    def _has_session(self, exchange: HttpExchange) -> bool:
+        return not isinstance(self._sticky.session_in(exchange.pool, exchange), NoSession)
 
 
 class RegionRetry:

@@ -56,7 +56,7 @@ class RequestMeter:
 
     Args:
         clock: Returns monotonic seconds.
-        session_of: Returns the id of a request's sticky session in this region, or b"".
+        session_of: Returns the id of a request's sticky session in this region, or None.
         workers: How many the node has.
 
     Attributes:
@@ -64,7 +64,10 @@ class RequestMeter:
     """
 
     def __init__(
-        self, clock: Callable[[], float], session_of: Callable[[HttpExchange], bytes], workers: int
+        self,
+        clock: Callable[[], float],
+        session_of: Callable[[HttpExchange], bytes | None],
+        workers: int,
     ) -> None:
         self._workers = workers
         self._clock = clock
@@ -145,7 +148,9 @@ class RequestMeter:
         if by_server := self._tally_of_server(exchange, exchange.request.server):
             by_server.add_good(network_of(exchange.address), b"")
         if self._session_failures and exchange.request.pool is exchange.pool:
-            self._session_failures.pop(self._session_of(exchange), None)
+            session = self._session_of(exchange)
+            if session is not None:
+                self._session_failures.pop(session, None)
         if self.count_if_slow(exchange):
             return
 

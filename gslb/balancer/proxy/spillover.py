@@ -7,6 +7,12 @@ from gslb.balancer.proxy.region_failover import RegionFailover
 from gslb.balancer.proxy.request_meter import RequestMeter, network_of
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.sticky import StickySessions
+from gslb.balancer.sessions.stickiness import (
+    LocalSession,
+    NoSession,
+    RemoteSession,
+    SessionLocation,
+)
 from gslb.model import ServicePool, SpilloverCause
 from gslb.steering.traffic_weight import spills_over
 
@@ -66,11 +72,11 @@ class SpilloverForwarder:
         if spillover.trial_networks and network not in spillover.trial_networks:
             return None
 
-        # A login that is tied to its connection would be lost, like a session.
         session = self._sticky.session_in(exchange.pool, exchange)
-        if session is None or exchange.request.private is not None:
+        if not self._may_move(session):
             return None
-        if session and not self._meter.keeps_failing(session):
+        # A login that is tied to its connection would be lost, like a session.
+        if exchange.request.private is not None:
             return None
 
         self._leaving[key] += 1
@@ -80,8 +86,19 @@ class SpilloverForwarder:
         ):
             self._leaving[key] = 0
             return None
-        keeps_session = bool(session) and spillover.is_trial
+        keeps_session = isinstance(session, LocalSession) and spillover.is_trial
         forward = self._failover.move(exchange, key.service, spillover, keeps_session=keeps_session)
         if forward is not None:
             exchange.moved()
         return forward
+
+    def _may_move(self, session: SessionLocation) -> bool:
+        match session:
+            case NoSession():
+                return True
+            case LocalSession():
+                # A move may log the user out, which is worth it only if nothing works for them here.
+                return self._meter.keeps_failing(session.id)
+            case RemoteSession():
+                # `RegionFailover.decide_by_session` sends the request to the session's own region.
+                return False

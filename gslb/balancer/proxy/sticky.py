@@ -25,6 +25,10 @@ from gslb.balancer.sessions.stickiness import (
     NONE,
     STAYS,
     CookieStickiness,
+    LocalSession,
+    NoSession,
+    RemoteSession,
+    SessionLocation,
     SessionLookup,
     StickTable,
 )
@@ -271,26 +275,27 @@ class StickySessions:
 
         for name in names:
             session = self.session_in(self._pools[name], request)
-            # None means that the session may live elsewhere, and b"" that the pool has none.
-            if session is None:
+            if isinstance(session, RemoteSession):
                 return False
-            if session:
+            if isinstance(session, LocalSession):
                 # Each session has a fixed number between 0 and 1. As the share shrinks during the
                 # drain, the sessions leave in the order of these numbers.
-                stays = session_unit(session) < self.session_share
+                stays = session_unit(session.id) < self.session_share
                 if stays:
-                    self._used_sessions.add(session)
+                    self._used_sessions.add(session.id)
                 return not stays
         return True
 
-    def session_of(self, exchange: HttpExchange) -> bytes:
-        """Return the id of the request's sticky session in this region; b"" without one."""
-        return self.session_in(exchange.pool, exchange) or b""
+    def session_of(self, exchange: HttpExchange) -> bytes | None:
+        """Return the id of the request's sticky session in this region, if it has one."""
+        session = self.session_in(exchange.pool, exchange)
+        return session.id if isinstance(session, LocalSession) else None
 
-    def session_in(self, pool: ProxyPool, request: Request) -> bytes | None:
-        """Like `session_of`, for any pool. Return None if the session may live in another region."""
-        rule = pool.stickiness
-        return b"" if rule is None else rule.session_here(request, pool.state, self._runtime.wall_s)
+    def session_in(self, pool: ProxyPool, request: Request) -> SessionLocation:
+        """Find out where the request's session for a pool lives."""
+        if pool.stickiness is None:
+            return NoSession()
+        return pool.stickiness.locate_session(request, pool.state, self._runtime.wall_s)
 
     # Responses
 

@@ -81,6 +81,25 @@ class SessionLookup:
         return self.session is not None or (self.server is None and not self.spill)
 
 
+@dataclass(frozen=True, slots=True)
+class NoSession:
+    """The request has no session to lose: it is new, has expired, or its server is out of reach."""
+
+
+@dataclass(frozen=True, slots=True)
+class LocalSession:
+    """The session is on a server of this region that isn't down."""
+
+    id: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class RemoteSession:
+    """The session may live in another region, to which the pool would forward the request."""
+
+
+SessionLocation = NoSession | LocalSession | RemoteSession
+
 # These values say what happens to a session of another region when its request is served here.
 MOVES = "moves"
 STAYS = "stays"
@@ -246,21 +265,16 @@ class CookieStickiness:
         home = session.home_tag
         return replace(session, tag=tags.get(server, server), home_tag=tags.get(home, home))
 
-    def session_here(self, request: Request, state: PoolState, now: int) -> bytes | None:
-        """Find out whether the request's session lives in this region.
-
-        Returns:
-            The id of the session if its server is in this region and isn't down; None if it may
-            live in another region; otherwise b"".
-        """
+    def locate_session(self, request: Request, state: PoolState, now: int) -> SessionLocation:
+        """Find out where the request's session lives, without moving it."""
         session = self.read(request, now)
         if session is None:
-            return b""
+            return NoSession()
         if self.is_away(session, now):
-            return None
+            return RemoteSession()
         if session.region == self.region and self._server_by_tag(session.tag, state) is not None:
-            return session.id
-        return b""
+            return LocalSession(session.id)
+        return NoSession()
 
     def begin(self, server: Server, now: int, ident: bytes) -> Session:
         """Return a new session on `server`, with the random id `ident`."""
@@ -450,11 +464,11 @@ class StickTable:
         """Whether our cookie names a server that this node may not know yet."""
         return self.cookie is not None and session is not None and self.cookie.is_new(session, now)
 
-    def session_here(self, request: Request, state: PoolState, now: int) -> bytes | None:
-        """See CookieStickiness.session_here. Our own cookie takes precedence over the table."""
+    def locate_session(self, request: Request, state: PoolState, now: int) -> SessionLocation:
+        """See CookieStickiness.locate_session. Our own cookie takes precedence over the table."""
         key = self.key.of(request)
         if key is None or len(key) > KEY_BYTES_MAX:
-            return b""
+            return NoSession()
 
         key_hash = hashed(key)
         session_id = key_hash
@@ -467,7 +481,7 @@ class StickTable:
 
         if session is not None and self.cookie is not None:
             if self.cookie.is_away(session, now):
-                return None
+                return RemoteSession()
             if session.region != self.cookie.region:
                 server_id = ""
             elif not server_id:
@@ -478,9 +492,11 @@ class StickTable:
             region, until = self._lookup_answers.get(key_hash, ("", 0))
             may_be_away = region != "" if until >= now else self.looks_up
             if may_be_away:
-                return None
+                return RemoteSession()
 
-        return session_id if state.session_server(server_id or "") is not None else b""
+        if state.session_server(server_id or "") is None:
+            return NoSession()
+        return LocalSession(session_id)
 
     def successor(
         self, request: Request, state: PoolState, now: int, tried: Collection[str] = ()

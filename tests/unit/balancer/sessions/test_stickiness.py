@@ -13,6 +13,9 @@ from gslb.balancer.sessions.stickiness import (
     STAYS,
     CookieStickiness,
     LearnedCookie,
+    LocalSession,
+    NoSession,
+    RemoteSession,
     SessionLookup,
     StickTable,
     hashed,
@@ -215,25 +218,31 @@ def test_a_session_is_here_if_its_cookie_names_this_region_and_its_server_lives(
     remote = sticking("us-east")
     local_request = with_cookie(local, begun(local))
     state = state_of()
-    assert local.session_here(local_request, state, NOW) == b"i" * ID_BYTES
-    assert local.session_here(local_request, state_of(a=State.DRAINING), NOW) == b"i" * ID_BYTES
-    assert local.session_here(local_request, state_of(a=State.DOWN), NOW) == b""
-    assert local.session_here(local_request, state, NOW + 3601) == b"", "expired"
-    assert local.session_here(request(b"Cookie: gslb=forged\r\n"), state, NOW) == b""
-    assert remote.session_here(local_request, state, NOW) == b""
+    assert local.locate_session(local_request, state, NOW) == LocalSession(b"i" * ID_BYTES)
+    assert local.locate_session(local_request, state_of(a=State.DRAINING), NOW) == LocalSession(
+        b"i" * ID_BYTES
+    )
+    assert local.locate_session(local_request, state_of(a=State.DOWN), NOW) == NoSession()
+    assert local.locate_session(local_request, state, NOW + 3601) == NoSession(), "expired"
+    assert local.locate_session(request(b"Cookie: gslb=forged\r\n"), state, NOW) == NoSession()
+    assert remote.locate_session(local_request, state, NOW) == NoSession()
     remote.forwards = True
-    assert remote.session_here(local_request, state, NOW) is None
+    assert remote.locate_session(local_request, state, NOW) == RemoteSession()
 
 
 def test_a_session_by_key_is_here_if_the_table_or_our_cookie_has_it():
     stickiness = StickTable(Sticky(by="client_ip", ttl_s=10.0))
     state = state_of()
-    assert stickiness.session_here(request(), state, NOW) == b""
+    assert stickiness.locate_session(request(), state, NOW) == NoSession()
     stickiness.find(request(), state, NOW)
     server = stickiness.find(request(), state, NOW).server.id
-    assert stickiness.session_here(request(), state, NOW + 10) == hashed(b"192.0.2.1")
-    assert stickiness.session_here(request(), state_of(**{server: State.DOWN}), NOW) == b""
-    assert stickiness.session_here(request(), state, NOW + 16) == b"", "expired"
+    assert stickiness.locate_session(request(), state, NOW + 10) == LocalSession(
+        hashed(b"192.0.2.1")
+    )
+    assert (
+        stickiness.locate_session(request(), state_of(**{server: State.DOWN}), NOW) == NoSession()
+    )
+    assert stickiness.locate_session(request(), state, NOW + 16) == NoSession(), "expired"
     learned = Sticky(by="learned:SID")
     tables = [
         StickTable(learned, LearnedCookie(learned, SECRET, region))
@@ -244,12 +253,15 @@ def test_a_session_by_key_is_here_if_the_table_or_our_cookie_has_it():
         table.learn(b"7", "a", NOW)
     session = tables[0].cookie.begin_for(b"7", A, NOW)
     both = request(b"Cookie: SID=7; gslb=" + tables[0].cookie.sealed(session) + b"\r\n")
-    assert [table.session_here(both, state, NOW) for table in tables] == [session.id, b""]
-    assert [table.session_here(request(b"Cookie: SID=7\r\n"), state, NOW) for table in tables] == [
-        session.id
-    ] * 2
+    assert [table.locate_session(both, state, NOW) for table in tables] == [
+        LocalSession(session.id),
+        NoSession(),
+    ]
+    assert [
+        table.locate_session(request(b"Cookie: SID=7\r\n"), state, NOW) for table in tables
+    ] == [LocalSession(session.id)] * 2
     tables[1].cookie.forwards = True
-    assert tables[1].session_here(both, state, NOW) is None
+    assert tables[1].locate_session(both, state, NOW) == RemoteSession()
 
 
 def test_it_ends_after_its_ttl_and_is_renewed_before():
@@ -514,17 +526,17 @@ def test_a_session_by_a_key_lives_in_the_region_of_its_record():
     assert (
         match.away.region,
         match.server,
-        stickiness.session_here(incoming, state_of(), NOW),
+        stickiness.locate_session(incoming, state_of(), NOW),
     ) == (
         "us-east",
         None,
-        None,
+        RemoteSession(),
     )
     assert stickiness.find(incoming, state_of(), NOW, STAYS).server in SERVERS
     assert stickiness.find(incoming, state_of(), NOW).away is not None
     moved = stickiness.find(incoming, state_of(), NOW, MOVES).server
     assert stickiness.find(incoming, state_of(), NOW).server == moved
-    assert stickiness.session_here(incoming, state_of(), NOW) == hashed(b"ann")
+    assert stickiness.locate_session(incoming, state_of(), NOW) == LocalSession(hashed(b"ann"))
     stickiness.take_answer(hashed(b"bob"), "us-east", "", NOW)
     stickiness.forwards = False
     assert stickiness.find(request(b"X-User: bob\r\n"), state_of(), NOW).server in SERVERS
@@ -548,7 +560,7 @@ def test_sessions_are_looked_up_again_after_their_region_has_lost_its_clients():
     table_only = StickTable(Sticky(by="header:X-User"))  # without a Redis
     table_only.remember(key, "b", NOW)
     table_only.mark_stale(NOW + 9)
-    assert table_only.session_here(incoming, state_of(), NOW + 10) == key
+    assert table_only.locate_session(incoming, state_of(), NOW + 10) == LocalSession(key)
 
 
 def test_stick_table_and_unsent_entries_are_bounded(monkeypatch):
