@@ -16,7 +16,6 @@ from gslb.balancer.availability import EligibleServers, breaker_room, eligible, 
 from gslb.balancer.selection.algorithm import (
     PICK_TRIES_MAX,
     ObservingPicker,
-    Picker,
     ReportingPicker,
     SharingPicker,
 )
@@ -109,7 +108,7 @@ class PoolState:
         self._suspects: dict[str, float] = {}
         self._free_servers: OrderedDict[str, Server] = OrderedDict()
 
-        self._picker: Picker = pool.algorithm.build(())
+        self._picker = pool.algorithm.build(())
         self._picker_counts = True  # whether it needs `started` and `ended`
         self._apply(pool, of_pool(pool.name, servers or {}), {})
 
@@ -161,7 +160,7 @@ class PoolState:
     ) -> None:
         """Begin a slow start for each server that recovers or joins."""
         # Hashing algorithms have no slow start, because each of its steps would move keys.
-        if getattr(pool.algorithm, "key", None) is not None:
+        if pool.algorithm.key is not None:
             return
 
         if pool.slow_start is not None:
@@ -241,7 +240,7 @@ class PoolState:
         self._suspended = {name for name in suspended if states.get(name, State.UP) in _IN_USE}
 
         picker = self._picker
-        self._picker_counts = not getattr(picker, "ignores_load", False)
+        self._picker_counts = not pool.algorithm.ignores_load
         self.observe = picker.observe if isinstance(picker, ObservingPicker) else None
         self.report = picker.report if isinstance(picker, ReportingPicker) else None
 

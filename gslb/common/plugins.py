@@ -23,11 +23,13 @@ class Registry(Generic[T]):
     Args:
         kind: The term for error messages, such as "policy".
         package: The dotted name of the package whose modules register classes.
+        base: A class from which they must inherit, because callers rely on its defaults.
     """
 
-    def __init__(self, kind: str, package: str) -> None:
+    def __init__(self, kind: str, package: str, base: type = object) -> None:
         self.kind = kind
         self._package = package
+        self._base = base
         self._classes: dict[str, type[T]] = {}
         self._aliases: dict[str, type[T]] = {}
         self._loaded = False
@@ -36,6 +38,9 @@ class Registry(Generic[T]):
         """Return a decorator that registers a class, and sets its ``name`` attribute."""
 
         def add(cls: type[T]) -> type[T]:
+            if self._base not in cls.__mro__:  # `issubclass` refuses protocols
+                base = f"{self._base.__module__}.{self._base.__name__}"
+                raise TypeError(f"the {self.kind} {name!r} must inherit from {base}")
             for key in (name, *aliases):
                 if key in self._classes or key in self._aliases:
                     raise ValueError(f"two classes register the {self.kind} {key!r}")

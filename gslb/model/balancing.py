@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from dataclasses import dataclass, field, replace
-from typing import Annotated, Any, Literal, get_args
+from typing import Annotated, Any, ClassVar, Literal, Protocol, get_args
 
 from annotated_types import Ge, Le, MaxLen
 from pydantic import PlainValidator, Strict
@@ -327,6 +327,69 @@ class Connections:
     between_sites: Annotated[bool, Internal()] = False
 
 
+class Picker(Protocol):
+    """Picks one of the usable servers of a pool. Each worker has its own picker.
+
+    The state of a server is kept by `Server.id`, and survives `update`. All methods except `update`
+    are O(1) or O(log n) in the number of servers.
+
+    `started` and `ended` count only this worker's requests. For those of the others, see
+    SharingPicker in balancer/selection/algorithm.py.
+    """
+
+    def pick(self, key: bytes | int | None, now: float, skip: Container[str]) -> Server | None:
+        """Choose the server for a request.
+
+        Args:
+            key: What a hashing algorithm hashes; None if the request has no key.
+            now: The time in seconds.
+            skip: The ids of servers that must not be picked, because they were tried or are full.
+
+        Returns:
+            The server; None if there is none, or if PICK_TRIES_MAX servers were all in `skip`.
+        """
+
+    def started(self, server: Server) -> None:
+        """Count a request to `server`, which may no longer be usable."""
+
+    def ended(self, server: Server) -> None:
+        """Count the end of a request, successful or not. A surplus call is ignored."""
+
+    def update(self, servers: tuple[Server, ...]) -> None:
+        """Set the usable servers. Their ids are unique, and their weights are at least 1."""
+
+
+class Algorithm(Protocol):
+    """A load balancing algorithm: a frozen dataclass whose fields are its options.
+
+    It inherits from this class, and overrides the defaults that don't fit, with a field or a class
+    variable. The implementations are in balancer/algorithms/.
+
+    Attributes:
+        reports: Whether it needs the load that servers report.
+        ignores_load: Whether its picker has no use for `started` and `ended`. Each request then
+            saves these calls.
+    """
+
+    __slots__ = ()
+    name: ClassVar[str]
+    reports: ClassVar[bool] = False
+    ignores_load: ClassVar[bool] = False
+
+    @property
+    def key(self) -> str | None:
+        """The part of a request that it hashes, such as "client_ip"; None if it doesn't hash."""
+        return None
+
+    @property
+    def balance_factor(self) -> float:
+        """How many times its share of the active requests a server may have; 0 for no bound."""
+        return 0.0
+
+    def build(self, servers: tuple[Server, ...]) -> Picker:
+        """Create the picker of one worker."""
+
+
 @dataclass(frozen=True, slots=True)
 class Pool:
     """Servers that serve the same requests.
@@ -351,7 +414,7 @@ class Pool:
 
     name: str
     servers: tuple[Server, ...]
-    algorithm: Any
+    algorithm: Algorithm
     health: HealthCheck | None = None
     retries: Retries = Retries()
     sticky: Sticky | None = None
@@ -378,7 +441,7 @@ class Pool:
     @property
     def balances_by_load(self) -> bool:
         """Whether its algorithm needs load reports."""
-        return bool(getattr(self.algorithm, "reports", False))
+        return self.algorithm.reports
 
     @property
     def wants_reports(self) -> bool:
@@ -388,7 +451,7 @@ class Pool:
     @property
     def bounds_loads(self) -> bool:
         """Whether its algorithm limits the running requests of each server (bounded loads)."""
-        return bool(getattr(self.algorithm, "balance_factor", 0.0))
+        return bool(self.algorithm.balance_factor)
 
     def tls_to(self, server: Server) -> ServerTls | None:
         """Return the TLS settings for a server of this pool, or None for plain HTTP."""

@@ -24,7 +24,7 @@ from typing import ClassVar
 
 from gslb.balancer.selection.algorithm import ALGORITHMS
 from gslb.balancer.selection.hashed import KeyedPicker
-from gslb.model import Server
+from gslb.model import Algorithm, Server
 
 # Up to this total weight each server's share of the 6271 hash values is wrong by at most a sixth.
 NGINX_WEIGHT_MAX = 1000
@@ -82,7 +82,7 @@ class IpHashPicker(KeyedPicker):
 
 @ALGORITHMS.register("ip_hash", "source")
 @dataclass(frozen=True, slots=True)
-class IpHash:
+class IpHash(Algorithm):
     """Hashes the client's address, as nginx does. No options."""
 
     key: ClassVar[str] = "client_ip"

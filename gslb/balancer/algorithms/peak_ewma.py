@@ -27,7 +27,7 @@ from statistics import median
 from gslb.balancer.selection.algorithm import ALGORITHMS, ObservingPicker, SharingPicker
 from gslb.balancer.selection.inflight import ALONE, InflightCounters
 from gslb.balancer.selection.weighted_sampler import WeightedSampler
-from gslb.model import Server
+from gslb.model import Algorithm, Server
 
 CHOICES = 2
 # The first candidate wins unless its load is more than this many times that of the second.
@@ -194,7 +194,7 @@ class PeakEwmaPicker(SharingPicker, ObservingPicker):
 
 @ALGORITHMS.register("peak_ewma", "ewma")
 @dataclass(frozen=True, slots=True)
-class PeakEwma:
+class PeakEwma(Algorithm):
     """Of two random servers, the one with the lower response time × (requests / weight + 1)."""
 
     def build(self, servers: tuple[Server, ...]) -> PeakEwmaPicker:

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from gslb.balancer.selection.algorithm import ALGORITHMS, SharingPicker
 from gslb.balancer.selection.inflight import ALONE, InflightCounters
 from gslb.balancer.selection.weighted_sampler import WeightedSampler
-from gslb.model import Server
+from gslb.model import Algorithm, Server
 
 CHOICES = 2
 DRAWS_PER_CHOICE = 4  # a server may be drawn twice, or be in `skip`
@@ -82,7 +82,7 @@ class PowerOfTwoPicker(SharingPicker):
 
 @ALGORITHMS.register("power_of_two", "least_request", "p2c")
 @dataclass(frozen=True, slots=True)
-class PowerOfTwo:
+class PowerOfTwo(Algorithm):
     """Of two random servers, the one with the least running requests / weight."""
 
     def build(self, servers: tuple[Server, ...]) -> PowerOfTwoPicker:

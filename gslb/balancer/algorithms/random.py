@@ -8,17 +8,17 @@ from __future__ import annotations
 
 from collections.abc import Container
 from dataclasses import dataclass
+from typing import ClassVar
 
 from gslb.balancer.selection.algorithm import ALGORITHMS, PICK_TRIES_MAX
 from gslb.balancer.selection.weighted_sampler import WeightedSampler
-from gslb.model import Server
+from gslb.model import Algorithm, Server
 
 
 class RandomPicker:
     """Draws a server by weight."""
 
     __slots__ = ("_sampler", "_servers")
-    ignores_load = True
 
     def __init__(self, servers: tuple[Server, ...]) -> None:
         self._servers: tuple[Server, ...] = ()
@@ -52,8 +52,10 @@ class RandomPicker:
 
 @ALGORITHMS.register("random")
 @dataclass(frozen=True, slots=True)
-class Random:
+class Random(Algorithm):
     """A random server, by weight. No options."""
+
+    ignores_load: ClassVar[bool] = True
 
     def build(self, servers: tuple[Server, ...]) -> RandomPicker:
         return RandomPicker(servers)

@@ -25,7 +25,7 @@ from annotated_types import Ge, Le
 
 from gslb.balancer.selection.algorithm import ALGORITHMS, PICK_TRIES_MAX, ReportingPicker
 from gslb.health.load_report import LoadReport
-from gslb.model import Server
+from gslb.model import Algorithm, Server
 
 WEIGH_INTERVAL_S = 1.0  # gRFC A58: weight_update_period
 BLACKOUT_S = 10.0  # blackout_period: how long a server has to report before its reports count
@@ -197,7 +197,7 @@ class ResourcePicker(ReportingPicker):
 
 @ALGORITHMS.register("resource", "resource_based")
 @dataclass(frozen=True, slots=True)
-class Resource:
+class Resource(Algorithm):
     """Weighted round robin by the CPU, the memory or the own measure of load that servers report.
 
     Attributes:

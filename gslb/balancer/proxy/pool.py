@@ -222,7 +222,7 @@ class ProxyPool:
         self._choose_queue()
         self._update_stickiness(pool, plan)
         self.report = self.state.report
-        key_text = getattr(pool.algorithm, "key", None)
+        key_text = pool.algorithm.key
         self.key = parse_key(key_text) if key_text is not None else None
 
     def update_status(self, pool: Pool, status: Status, now: float) -> None:

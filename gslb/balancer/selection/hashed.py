@@ -29,7 +29,7 @@ from annotated_types import Ge, Le
 from gslb.balancer.request_key import parse_key
 from gslb.balancer.selection.algorithm import PICK_TRIES_MAX, SharingPicker
 from gslb.balancer.selection.inflight import ALL, ALONE, InflightCounters
-from gslb.model import Server
+from gslb.model import Algorithm, Server
 
 BALANCE_FACTOR_MAX = 1000.0
 _MASK = (1 << 32) - 1
@@ -40,7 +40,7 @@ BalanceFactor = Annotated[float, Ge(0), Le(BALANCE_FACTOR_MAX)]
 
 
 @dataclass(frozen=True, slots=True)
-class KeyedAlgorithm:
+class KeyedAlgorithm(Algorithm):
     """The options of the hashing algorithms with bounded loads.
 
     Attributes:

@@ -147,7 +147,6 @@ class SmoothRoundRobinPicker:
     """Picks servers in turn by weight. An update keeps the round's phase, or the deadlines."""
 
     __slots__ = ("_picks", "_round", "_servers")
-    ignores_load = True
 
     def __init__(self, servers: tuple[Server, ...]) -> None:
         self._servers: tuple[Server, ...] = ()

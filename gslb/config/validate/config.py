@@ -298,7 +298,7 @@ def _check_balancer(
                     "write the address of a server, or move one to another port",
                 )
 
-        if pool.slow_start is not None and getattr(pool.algorithm, "key", None) is not None:
+        if pool.slow_start is not None and pool.algorithm.key is not None:
             message = (
                 "slow_start changes weights, and an algorithm that hashes would move keys to "
                 "other servers"

@@ -101,7 +101,7 @@ def test_shares_follow_the_weights_under_load(name, weights):
 def test_the_share_of_a_server_in_slow_start_grows_as_its_weight(name, concurrent):
     """One of ten servers comes back: in each tenth of the window, its share is that of its weight at that time."""
     algorithm = chosen(name)
-    if getattr(algorithm, "key", None) is not None:
+    if algorithm.key is not None:
         pytest.skip("the configuration refuses slow_start for algorithms that hash")
     pool = Pool("web", servers([1] * 10), algorithm, slow_start=SlowStart(10.0))
     state = PoolState(pool, {"web/s9": State.DOWN})
@@ -231,7 +231,7 @@ def test_pool_has_observe_and_report_hooks_only_if_algorithm_declares_them(name)
     assert (state.observe, state.report) == (None, None)
     state.update(Pool("web", servers([1, 1]), algorithm), {})
     assert (state.observe is not None) == hasattr(algorithm.build(()), "observe")
-    assert (state.report is not None) == getattr(algorithm, "reports", False)
+    assert (state.report is not None) == algorithm.reports
     if state.observe is not None:
         state.observe("s0", 0.1, True, 1.0)
         state.observe("unknown", 0.1, False, 1.0)

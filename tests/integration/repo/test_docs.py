@@ -233,9 +233,10 @@ def test_the_example_of_an_algorithm_is_one(monkeypatch: pytest.MonkeyPatch) -> 
     """It has every method that the pool calls. (tests/unit/steering/test_policy.py has the example of a policy.)"""
     from gslb.balancer.selection import algorithm
     from gslb.common.plugins import Registry
-    from gslb.model import Server
+    from gslb.model import Algorithm, Picker, Server
 
-    monkeypatch.setattr(algorithm, "ALGORITHMS", Registry("algorithm", "gslb.balancer.algorithms"))
+    registry = Registry("algorithm", "gslb.balancer.algorithms", base=Algorithm)
+    monkeypatch.setattr(algorithm, "ALGORITHMS", registry)
     names: dict[str, Any] = {"__name__": "example"}
     example = next(
         block
@@ -247,7 +248,7 @@ def test_the_example_of_an_algorithm_is_one(monkeypatch: pytest.MonkeyPatch) -> 
     servers = (Server("a", "127.0.0.1", 1), Server("b", "127.0.0.1", 2))
     picker = names["First"]().build(servers)
     assert [picker.pick(None, 0.0, skip) for skip in ((), ("a",), ("a", "b"))] == [*servers, None]
-    called = {name for name in vars(algorithm.Picker) if not name.startswith("_")}
+    called = {name for name in vars(Picker) if not name.startswith("_")}
     assert called
     assert [name for name in called if not callable(getattr(picker, name, None))] == []
 

@@ -34,7 +34,7 @@ class Cost:
 
 def _keys(algorithm: str, number: int) -> list[bytes | None]:
     """The keys of PICKS requests, as the proxy passes them: a different address for each, or None."""
-    if not hasattr(ALGORITHMS.get(algorithm), "key"):
+    if ALGORITHMS.get(algorithm)().key is None:
         return [None] * PICKS
     addresses = (each * 0x9E3779B1 & 0xFFFFFFFF for each in range(number, number + PICKS))
     return [b"%d.%d.%d.%d" % tuple(each.to_bytes(4)) for each in addresses]

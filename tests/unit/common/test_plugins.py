@@ -89,3 +89,11 @@ def test_an_alias_gives_the_same_class_and_is_not_listed(package):
     assert list(plugins.known()) == ["ant", "bee", "zebra"]
     with pytest.raises(ValueError, match="two classes register the plug 'wasp'"):
         plugins.register("wasp")(type("Second", (), {}))
+
+
+def test_an_algorithm_without_its_base_class_is_refused():
+    class First: ...
+
+    with pytest.raises(TypeError, match=r"algorithm 'first' must inherit from gslb.*\.Algorithm"):
+        ALGORITHMS.register("first")(First)
+    assert "first" not in ALGORITHMS.known()

@@ -12,6 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from prometheus_client.parser import text_string_to_metric_families
 
+from gslb.balancer.algorithms.round_robin import RoundRobin
 from gslb.common import telemetry
 from gslb.common.metrics import METRICS, SECONDS
 from gslb.common.telemetry import MAX_SERIES, SERVER_CELLS, Collector, Counters, Gauges, SeriesTable
@@ -39,7 +40,7 @@ def region_plan(*pools):
         {},
         {},
         {},
-        balancer=Balancer("here", (), {name: Pool(name, (), None) for name in pools}),
+        balancer=Balancer("here", (), {name: Pool(name, (), RoundRobin()) for name in pools}),
     )
 
 

@@ -172,7 +172,7 @@ def _failure_fault(
 
 def _has_affinity(pool: Pool) -> bool:
     """Return whether a client stays on one server."""
-    return pool.sticky is not None or getattr(pool.algorithm, "key", None) is not None
+    return pool.sticky is not None or pool.algorithm.key is not None
 
 
 def _first_segment(path: str) -> str:
