@@ -105,22 +105,22 @@ class _Site(NamedTuple):
     """What the Host of a request stands for.
 
     Attributes:
-        service: The service with which the request fails over, or "" if it has no other region.
+        service: The service with which the request fails over.
         steered_as: The key in `RegionFailoverRule.steered` by which the request is steered.
         is_service_name: The Host is the name of the service, or an alias.
         public_name: The name of the service that replaces the Host, if that is a name of this region
             or of one that it stands in for. The front door redirects clients to those.
     """
 
-    service: str = ""
-    steered_as: str = ""
+    service: str
+    steered_as: str
     is_service_name: bool = False
-    public_name: str = ""
+    public_name: str | None = None
 
     @property
     def is_by_route(self) -> bool:
         """Whether only its route ties the request to the service."""
-        return bool(self.service) and not (self.is_service_name or self.public_name)
+        return not (self.is_service_name or self.public_name)
 
 
 class RegionFailover:
@@ -316,7 +316,7 @@ class RegionFailover:
         if not leaders or exchange.request.is_check or exchange.route.config.stays_in_region:
             return None
         site = self._find_site(exchange)
-        service = site.service or self._world.plan.service_of(host_name(exchange.host))
+        service = site.service if site else self._world.plan.service_of(host_name(exchange.host))
         if service not in leaders or self._would_change_route(exchange, site):
             return None
         return service
@@ -331,8 +331,8 @@ class RegionFailover:
             self._count("second_hop")
             return None
         site = self._find_site(exchange)
-        pool = self.pools.get(self._rule.fenced_pools.get(frozenset({leader}), ""))
-        if pool is None or not site.service:
+        pool = self._pool_with_only(leader)
+        if pool is None or site is None:
             self._count("no_region")
             # On a new connection, the client follows DNS to the leader.
             exchange.connection.writer.close_after_response()
@@ -379,9 +379,9 @@ class RegionFailover:
         is_for_all = not self.session_share or all(
             here in status.held.get(name, ()) for name in self._rule.services
         )
-        if self._is_held_for(exchange, (is_for_all and site.service) or named, site):
+        if self._is_held_for(exchange, site.service if site and is_for_all else named, site):
             return True
-        if named and not site.public_name:
+        if named and (site is None or site.public_name is None):
             return False
 
         # The Host names no service, but its route may lead to the servers of one that is held.
@@ -393,7 +393,7 @@ class RegionFailover:
         ]
         return any(verdicts) and (is_for_all or all(verdicts))
 
-    def _is_held_for(self, exchange: HttpExchange, name: str, site: _Site) -> bool:
+    def _is_held_for(self, exchange: HttpExchange, name: str, site: _Site | None) -> bool:
         """Whether this region is held for a service, and the request's client has another one."""
         assert self._world is not None
         status = self._world.status
@@ -406,9 +406,9 @@ class RegionFailover:
             return False
 
         # The client may have no other region. Without region failover, that can't be told here.
-        if is_restricted(service.chain) and not site.service:
+        if is_restricted(service.chain) and site is None:
             return False
-        permitted = self._permitted(exchange, site) if site.service else None
+        permitted = self._permitted(exchange, site) if site else None
         fence = None if permitted is None else Restriction(permitted, Fence.name, "")
         service = service.with_claims(status.claims_for(host_name(exchange.host), name))
         remaining = without_held(service, fence, status)
@@ -433,7 +433,7 @@ class RegionFailover:
         status = self._world.status
         hop = exchange.hop
         site = self._find_site(exchange)
-        name = site.service or self._world.plan.service_of(host_name(exchange.host))
+        name = site.service if site else self._world.plan.service_of(host_name(exchange.host))
 
         # A service's check must keep failing, and an override for the service holds.
         own = status.of(name, self._runtime.balancer.region)
@@ -451,7 +451,7 @@ class RegionFailover:
         configured = self._world.plan.services.get(name)
         others = {region.name for region in configured.regions} if configured else {*status.regions}
         others.discard(self._runtime.balancer.region)
-        if site.service:
+        if site is not None:
             permitted = self._permitted(exchange, site)
             others = others if permitted is None else others & permitted
 
@@ -468,7 +468,7 @@ class RegionFailover:
 
     def may_leave(self, exchange: HttpExchange) -> bool:
         """Whether a request with this Host and route is ever served by another region."""
-        return self._may_forward(exchange, self._find_site(exchange))
+        return self._forwardable_site(exchange) is not None
 
     def has_left(self, request: UpstreamRequest) -> bool:
         """Whether a request was sent to another region."""
@@ -519,11 +519,12 @@ class RegionFailover:
             self._count("second_hop", is_check=is_check)
             return None
 
-        site = self._find_site(exchange)
+        site = self._forwardable_site(exchange)
+        if site is None:
+            self._count("no_region", is_check=is_check)
+            return None
         client = self._identify_client(exchange)
-        choice = None
-        if self._may_forward(exchange, site):
-            choice = self._choose_region(site, client.address, exchange.host)
+        choice = self._choose_region(site, client.address, exchange.host)
         if choice is None or not self._may_go_to(choice, site.service, is_excluded=is_excluded):
             self._count("no_region", is_check=is_check)
             return None
@@ -581,8 +582,8 @@ class RegionFailover:
             keeps_session: Only this request leaves; its sticky session stays here.
         """
         assert self._world is not None
-        site = self._find_site(exchange)
-        if exchange.is_from_region or not self._may_forward(exchange, site):
+        site = self._forwardable_site(exchange)
+        if exchange.is_from_region or site is None:
             return None
         # The spillover of one service says nothing about the regions of another.
         if not (site.service == service if service else site.public_name):
@@ -614,8 +615,7 @@ class RegionFailover:
                 self._count("proxied")
                 signed = self._sign(exchange, client._replace(keeps_session=keeps_session), site)
                 # If some regions are ruled out, a retry in the service's pool could reach them.
-                alone = self._rule.fenced_pools.get(frozenset({choice.region.name}), "")
-                pool = self.pools.get(alone, choice.pool)
+                pool = self._pool_with_only(choice.region.name) or choice.pool
                 return Forward(pool, choice.server, signed, may_turn_back=True)
         return None
 
@@ -636,14 +636,13 @@ class RegionFailover:
         # Don't forward a request for an unknown host, for which the other region may serve
         # something else.
         site = self._find_site(exchange)
-        is_known_host = site.is_service_name or bool(site.public_name)
-        is_known_host = is_known_host and not self._would_change_route(exchange, site)
-        if not is_known_host:
+        if site is None or site.is_by_route or self._would_change_route(exchange, site):
             self._count("unknown_host")
+            return self._move_session(exchange)
 
         # Find the region of the session, among those to which this client may be sent.
         client = self._identify_client(exchange)
-        states = self._region_states(site.service, session) if is_known_host else {}
+        states = self._region_states(site.service, session)
         if states:
             permitted = self._permitted(exchange, site)
             states = {
@@ -667,9 +666,10 @@ class RegionFailover:
             return Forward(pool, server, self._sign(exchange, client, site))
         if server is not None:
             self._count("no_tls")
+        return self._move_session(exchange)
 
-        # The session can't be served in its region. It moves here, unless this region drains and
-        # another one can take it.
+    def _move_session(self, exchange: HttpExchange) -> Forward | RegionRedirect | ServedHere:
+        """Move a session that can't be served in its region: here, or elsewhere during a drain."""
         if self.draining:
             return self.decide(exchange) or ServedHere(MOVES)
         return ServedHere(MOVES)
@@ -706,7 +706,7 @@ class RegionFailover:
         """Return the request for another region, with the signed hop field."""
         runtime = self._runtime
         request = _as_received(exchange)
-        host = site.public_name.encode()
+        host = site.public_name.encode() if site.public_name else b""
         if site.is_by_route:
             client = client._replace(service=site.service)
         return region_hop.sign(
@@ -733,8 +733,8 @@ class RegionFailover:
 
     # Hosts and routes
 
-    def _find_site(self, exchange: HttpExchange) -> _Site:
-        """Find the service with which a request fails over."""
+    def _find_site(self, exchange: HttpExchange) -> _Site | None:
+        """Find the service with which a request fails over; None if it has no other region."""
         assert self._world is not None
         rule = self._rule
         name = host_name(exchange.host)
@@ -756,27 +756,31 @@ class RegionFailover:
             return _Site(service, rule.steered_as[service, own_host], public_name=public_name)
 
         if service or (of_route, "") not in rule.steered_as:
-            return _Site()
+            return None
         return _Site(of_route, rule.steered_as[of_route, ""])
 
-    def _own_host(self, host: str) -> str:
-        """Return the host or wildcard in this region's URLs that matches `host`, or ""."""
+    def _own_host(self, host: str) -> str | None:
+        """Return the host or wildcard in this region's URLs that matches `host`, or None."""
         own_hosts = self._rule.own
         match = host if host in own_hosts else closest(host_name(host), own_hosts)
-        return match if match == host or match[:1] == "*" else ""
+        return match if match and (match == host or match[0] == "*") else None
 
-    def _may_forward(self, exchange: HttpExchange, site: _Site) -> bool:
-        if not site.service or exchange.route.config.stays_in_region:
-            return False
+    def _forwardable_site(self, exchange: HttpExchange) -> _Site | None:
+        """Like `_find_site`, but None if failover and spillover must not take the request away."""
+        site = self._find_site(exchange)
+        if site is None or exchange.route.config.stays_in_region:
+            return None
         if follows_leader(self._rule.services[site.service].chain):
-            return False  # only `to_leader` knows where to
+            return None  # only `to_leader` knows where to
         if site.is_by_route and exchange.was_turned_back:
-            return False
-        return not self._would_change_route(exchange, site)
+            return None
+        return None if self._would_change_route(exchange, site) else site
 
-    def _would_change_route(self, exchange: HttpExchange, site: _Site) -> bool:
+    def _would_change_route(self, exchange: HttpExchange, site: _Site | None) -> bool:
         """Whether the Host that another region would get leads to another route."""
-        return bool(site.public_name) and not self._has_same_route(exchange, site.public_name)
+        if site is None or site.public_name is None:
+            return False
+        return not self._has_same_route(exchange, site.public_name)
 
     def _has_same_route(self, exchange: HttpExchange, host: str) -> bool:
         return self._router.choose(exchange, host) is self._router.choose(exchange)
@@ -817,6 +821,11 @@ class RegionFailover:
             if server.id == region.name:
                 return _Choice(pool, server, region, is_draining)
         return None
+
+    def _pool_with_only(self, region: str) -> ProxyPool | None:
+        """Return a pool in which no retry can reach another region, if the Plan has one."""
+        name = self._rule.fenced_pools.get(frozenset({region}))
+        return None if name is None else self.pools.get(name)
 
     def _may_go_to(self, choice: _Choice, service: str, *, is_excluded: bool) -> bool:
         """Whether a region is up, or else drains, but DNS names it as the last one left.
