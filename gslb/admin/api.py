@@ -89,7 +89,7 @@ class AdminApi:
         access: Returns the current access settings.
         socket_path: The path of the node's Unix socket; "" if it has none.
         trusted: Whether these handlers serve the Unix socket.
-        outdated: Given whether a request is a change, returns why its token can't be trusted, or "".
+        outdated: Given whether a request is a change, returns why its token can't be trusted, or None.
     """
 
     def __init__(
@@ -99,7 +99,7 @@ class AdminApi:
         socket_path: str,
         *,
         trusted: bool,
-        outdated: Callable[[bool], str],
+        outdated: Callable[[bool], str | None],
     ) -> None:
         self._outdated = outdated
         self._node = node

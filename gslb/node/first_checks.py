@@ -56,12 +56,12 @@ class FirstChecks(Component):
         self._is_waiting = False
         self._evaluate()
 
-    def waiting_for(self) -> str:
+    def waiting_for(self) -> str | None:
         if not self._is_waiting:
-            return ""
+            return None
         return self._missing() or "the evaluation of its first health checks"
 
-    def _missing(self) -> str:
+    def _missing(self) -> str | None:
         pools = self._discovery.pools if self._discovery else {}
         if unresolved := [name for name, pool in pools.items() if not pool.was_resolved]:
             return f"the discovery of the servers of {some_names(unresolved)}"
@@ -69,4 +69,4 @@ class FirstChecks(Component):
             return f"the addresses of {some_names(unresolved)}"
         if undecided := [name for probes in self._probes for name in probes.undecided()]:
             return f"the health checks of {some_names(undecided)}"
-        return ""
+        return None

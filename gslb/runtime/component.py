@@ -50,9 +50,9 @@ class Component:
     async def stop(self) -> None:
         """Release resources, after `run` was cancelled."""
 
-    def waiting_for(self) -> str:
-        """Return what a starting node still lacks for correct answers, or "". `/readyz` lists it."""
-        return ""
+    def waiting_for(self) -> str | None:
+        """Return what a starting node still lacks for correct answers, or None. `/readyz` lists it."""
+        return None
 
     # Among nodes
 

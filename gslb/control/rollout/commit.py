@@ -178,7 +178,7 @@ class Commit:
     stops: frozenset[str] = frozenset()
     nodes: Mapping[str, NodeProgress] = field(default_factory=dict)
     passed_at: float | None = None
-    failure: str = ""
+    failure: str | None = None
     findings: Sequence[ConfigFinding] = ()
     lost: Sequence[str] = ()
     is_over: bool = False
@@ -309,7 +309,7 @@ def _with_step(commit: Commit, action: StepAction, now: float, nodes: Sequence[s
     return replace(commit, step=step, step_at=now, passed_at=None, readiness=readiness)
 
 
-def aborted(commit: Commit, now: float, failure: str = "") -> Commit:
+def aborted(commit: Commit, now: float, failure: str | None = None) -> Commit:
     """Return a commit that only waits for the nodes to go back."""
     lost = commit.nodes_in("lost")
     return replace(_with_step(commit, "abort", now, commit.step.nodes), failure=failure, lost=lost)

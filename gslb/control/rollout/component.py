@@ -137,7 +137,7 @@ class Rollout(Component):
         self._baseline = Baseline()
         self._overlap_until = 0.0
         self._unusable: LoadedRevision | None = None  # the confirmed one, if it can't be used
-        self._refusal = ""  # why the node can't use that, or can't read its secrets
+        self._refusal: str | None = None  # why the node can't use that, or can't read its secrets
         self._newest_since = self._started_at
 
         self._reload_counts = {"ok": 0, "refused": 0}
@@ -518,7 +518,7 @@ class Rollout(Component):
             return
 
         self._unusable = None
-        self._refusal = ""
+        self._refusal = None
         revisions = replace(plans.revisions, trusted=credentials.fingerprints_of(config))
         if is_new:
             self._watch(baseline)
@@ -606,7 +606,7 @@ class Rollout(Component):
         if not plans.revisions.restart:
             return
         loaded = plans.loaded
-        failure = ""
+        failure = None
         if plans.must_restart_for(plans.config):
             if plans.revisions.active.version != loaded.version:
                 return  # the new program would load another revision
@@ -616,7 +616,7 @@ class Rollout(Component):
                 return
             failure = "its workers don't start"
         self.update(replace(plans.revisions, restart=""))
-        if not failure:
+        if failure is None:
             return
         candidate = plans.revisions.on_trial
         if candidate is not None and candidate.version == loaded.version:
@@ -706,11 +706,11 @@ class Rollout(Component):
             problems[ISOLATED] = "it sees no region up"
         return problems
 
-    def _new_problem(self) -> str:
+    def _new_problem(self) -> str | None:
         if self.plans.processes_lost():
             return "a process crashed or hung"
         known = self._baseline.problems
-        return next((text for name, text in self._problems().items() if name not in known), "")
+        return next((text for name, text in self._problems().items() if name not in known), None)
 
     # A rollback of this node
 
@@ -762,8 +762,8 @@ class Rollout(Component):
 
     # Reports, status and metrics
 
-    def outdated(self, is_change: bool = True) -> str:
-        """Return why a node must not trust its tokens and TSIG keys; "" if it may."""
+    def outdated(self, is_change: bool = True) -> str | None:
+        """Return why a node must not trust its tokens and TSIG keys; None if it may."""
         revisions = self.plans.revisions
         if self._is_joining and not revisions.is_outdated:
             return (
@@ -772,7 +772,7 @@ class Rollout(Component):
                 "`sudo gslb status` on its host shows what it can reach"
             )
         if self._context.role != "edge" and not self._is_joining:
-            return ""
+            return None
         was_away = self.is_starting and not self._context.old_workers
         if is_change and was_away and self._has_key_file:
             return (
@@ -780,19 +780,19 @@ class Rollout(Component):
                 f"try again in {DISCOVERY_S:g} s"
             )
         if not revisions.is_outdated:
-            return ""
+            return None
         return (
             f"{self._context.node} refuses tokens and dynamic updates until it uses the confirmed "
             f"version {revisions.newest.version}, which may have revoked them"
         )
 
-    def waiting_for(self) -> str:
+    def waiting_for(self) -> str | None:
         """Keep a load balancer from sending clients to a new node that is about to catch up."""
         expects_bundle = self.is_starting or self.plans.revisions.is_outdated
         is_late = time.monotonic() - self._started_at > CATCH_UP_MAX_S
         if self._is_joining and expects_bundle and not is_late:
             return "the cluster's current configuration"
-        return ""
+        return None
 
     def state(self) -> ConfigurationState:
         revisions = self.plans.revisions

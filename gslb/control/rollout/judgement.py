@@ -62,11 +62,11 @@ def levels_to_watch(
         confirmed: The values of `--accept`, and the whole names of the findings that they cover.
         plan: Has the names and the region of the new revision.
     """
-    region = plan.balancer.region if plan.balancer is not None else ""
+    region = plan.balancer.region if plan.balancer is not None else None
     excused = set[str]()
     for name in confirmed:
         match [unquote(part) for part in name.split("/")]:
-            case ["no-route", _, other] if region not in {"", other}:
+            case ["no-route", _, other] if region not in {None, other}:
                 pass
             case [kind, host, *_] if kind in _ABOUT_NAMES:
                 excused.add(plan.service_of(host))

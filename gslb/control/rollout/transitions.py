@@ -91,7 +91,7 @@ def _after_confirmation(revisions: Revisions, step: Revision) -> Revisions:
     if step.version < known.version or (step.version == known.version and known.manifest):
         return revisions
     highest = max(revisions.highest, step.version)
-    overruled = _overruled(manifest_of(step.manifest), known)
+    overruled = _overruled(manifest_of(step.manifest), known) or ""  # as in the state file
     revisions = replace(revisions, newest=step, highest=highest, overruled=overruled)
 
     candidate = revisions.candidate
@@ -106,9 +106,9 @@ def _after_confirmation(revisions: Revisions, step: Revision) -> Revisions:
     return replace(revisions, newest=signed, candidate=None)
 
 
-def _overruled(winner: Manifest, known: Revision) -> str:
+def _overruled(winner: Manifest, known: Revision) -> str | None:
     if not known.manifest or known.version in winner.history or known.version < min(winner.history):
-        return ""
+        return None
     return (
         f"the version {winner.version} of {winner.author} has replaced {known.version} of "
         f"{manifest_of(known.manifest).author}, which was confirmed at the same time"

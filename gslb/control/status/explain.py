@@ -168,14 +168,14 @@ def explain(inputs: ExplainInput, name: str, client_text: str, now: float) -> Ex
         answers=answers,
         family_notes=_zone_notes(service, plan) or _family_notes(service, status),
         addresses_by_leader=by_leader,
-        claim_note=_claim_note(query_name, service, inputs),
+        claim_note=_claim_note(query_name, service, inputs) or "",
     )
 
 
-def _claim_note(name: str, service: Service, inputs: ExplainInput) -> str:
+def _claim_note(name: str, service: Service, inputs: ExplainInput) -> str | None:
     """Say whose claims apply. A name without any is answered too, which hides a mistake."""
     if not service.takes_claims:
-        return ""
+        return None
     if inputs.offline:
         return "Claims are not considered: only a running node knows them."
     if service.claims:

@@ -58,7 +58,7 @@ def _topic(event: EventResponse) -> Hashable:
         return event.kind, event.subject, event.author, event.text, event.details.get("reason")
     if event.kind == "server":
         return event.kind, region_of_node(event.node), ServerKey.parse(event.subject).pool
-    return event.kind, event.subject, "" if event.kind in SHARED_KINDS else event.node
+    return event.kind, event.subject, None if event.kind in SHARED_KINDS else event.node
 
 
 def _merged(group: list[EventResponse]) -> EventResponse:

@@ -116,7 +116,7 @@ class Reloads(reload_api.ReloadApi):
 
 
 def make_app(routes, *, access, socket_path="", trusted=False):
-    api = admin.AdminApi("edge-1", access, socket_path, trusted=trusted, outdated=lambda _: "")
+    api = admin.AdminApi("edge-1", access, socket_path, trusted=trusted, outdated=lambda _: None)
     return api.make_app(routes)
 
 

@@ -176,12 +176,12 @@ class ClaimSync(Component):
             *(claims_unready(*each) for each in self._admission.unready(names).items()),
         ]
 
-    def waiting_for(self) -> str:
+    def waiting_for(self) -> str | None:
         """Without saved claims, names may get regions that don't serve them."""
         missing = [region for region, cluster in self._clusters.items() if not cluster.digest]
         if missing and time.monotonic() - self._started_at < FIRST_CLAIMS_S:
             return f"the claims of {some_names(missing)}"
-        return ""
+        return None
 
     async def stop(self) -> None:
         for task in self._tasks.values():

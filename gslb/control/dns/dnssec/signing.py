@@ -279,12 +279,12 @@ class ZoneSigning(Component):
                 async with asyncio.timeout(START_WAIT_S):
                     await self._has_started.wait()
 
-    def waiting_for(self) -> str:
+    def waiting_for(self) -> str | None:
         unsigned = [name for name in self._zones if (self.expires_s(name) or 0) <= self._now_s()]
         # A zone that can't be signed must not keep the edge from serving the others.
         if unsigned and not self._has_started.is_set():
             return f"the signatures of {some_names(unsigned)}"
-        return ""
+        return None
 
     def with_signatures(self, status: Status) -> Status:
         """Add the signatures to a Status, and hold back the updates that aren't signed yet."""

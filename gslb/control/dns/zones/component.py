@@ -98,7 +98,7 @@ class UpdateControl(Component):
         evaluate: Callable[[], None],
         members: Members,
         signing: ZoneSigning,
-        outdated: Callable[[], str],
+        outdated: Callable[[], str | None],
     ) -> None:
         """Start without records. `prepare` restores the saved ones.
 
@@ -109,7 +109,7 @@ class UpdateControl(Component):
             evaluate: Computes a new Status at once.
             members: The other nodes.
             signing: Signs the records of signed zones, before the workers get them.
-            outdated: Returns why keys can't be trusted now, or "".
+            outdated: Returns why keys can't be trusted now, or None.
         """
         self._context = context
         self._plans = plans

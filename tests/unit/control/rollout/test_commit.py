@@ -393,7 +393,7 @@ def test_a_change_of_the_regions_needs_one_of_their_nodes(urgency):
     command = world.start("good", reaches=NODES[:2], urgency=urgency)
     command.commit = replace(command.commit, affects_regions=True)
     world.settle()
-    assert command.commit.failure == (NO_REGION if urgency is Urgency.NORMAL else "")
+    assert command.commit.failure == (NO_REGION if urgency is Urgency.NORMAL else None)
 
 
 @pytest.mark.parametrize(("later_s", "goes_on"), [(0.9, False), (1.0, True)])
