@@ -3,6 +3,14 @@
 The proxy uses it for every request. A PoolState lives as long as its pool: `update` applies a new
 Plan or Status, and keeps what is known about each server (active requests, the state of the
 algorithm) by its id. The proxy calls `sweep` periodically, for example to advance slow starts.
+
+A server is *usable* if its health, its breaker and its settings let it get new requests. A usable
+server is *full* at its `max_connections` or while it is overloaded, and otherwise *free*. It is a
+*suspect* if this worker's last connect to it failed or was slow, which shows before any check fails.
+
+For example, a pool without a queue has four servers: a is down, b is full, c is a suspect, and d is
+well. The algorithm's picker knows b, c and d, and is told to skip b and c. So the request goes to d.
+If it fails there, the retry goes to c, because a suspect is better than no server.
 """
 
 from __future__ import annotations
@@ -72,8 +80,8 @@ class PoolState:
         observe: The picker's method of this name (see algorithm.py), or None if the algorithm has
             no use for it. An `update` with another algorithm replaces it.
         report: Like `observe`.
-        holds_back: The pool fails open, so sessions must not find its servers. See
-            `ProxyPool.failing_open`.
+        holds_back: The pool fails open: it has only servers whose checks fail. They are a last
+            resort, so sessions must not find them. See `ProxyPool.failing_open`.
         has_queue: Whether requests wait for full servers. That needs one with `max_connections`.
     """
 
@@ -239,6 +247,7 @@ class PoolState:
             suspended -= {server.id for server in usable}
         self._suspended = {name for name in suspended if states.get(name, State.UP) in _IN_USE}
 
+        # Find out here what the algorithm needs, so that the hot path only tests an attribute.
         picker = self._picker
         self._picker_counts = not pool.algorithm.ignores_load
         self.observe = picker.observe if isinstance(picker, ObservingPicker) else None

@@ -8,10 +8,25 @@ The other regions are the servers of special pools, with persistent connections.
 decides, and the handler carries out the decision. A request goes to at most one other region (see
 `http/region_hop.py`).
 
-Forwarding never changes which route a request is for. The request keeps its Host, unless that is a
-name of this region, which other regions may not know. The service's name then replaces it, provided
-that both get the same route. A Host that belongs to no service leaves with the service whose route
-it shares, if there is one. The other region hands it back unless it shares that route there, too.
+Forwarding never changes which route a request is for, because another route may lead to another
+application. So the Host matters. For example, eu-west drains, and its service www.example.com is also
+in us-east:
+
+    Host                  what it is                     the request
+    www.example.com       the service, or an alias       goes to us-east with this Host
+    eu-west.example.com   this region, on www's route    goes there as www.example.com, since
+                                                         us-east may not know our name
+    example.com           no service, on www's route     goes there with this Host
+    wiki.example.org      no service, on its own route   stays here
+
+If us-east has another route for example.com than for www, it hands that request back unsent. The
+request is then *turned back*: eu-west serves it after all.
+
+Other terms:
+
+- The *hop field* is a signed header field, which tells the other region who the client is.
+- A region is *held* if it has failed, and waits for a manual failback. Its data may be stale.
+- A pool *fails open* if it uses servers whose checks fail, because it has no others.
 """
 
 from __future__ import annotations
@@ -102,7 +117,7 @@ class _Choice(NamedTuple):
 
 
 class _Site(NamedTuple):
-    """What the Host of a request stands for.
+    """The web site that the Host of a request stands for: see the table at the top.
 
     Attributes:
         service: The service with which the request fails over.
@@ -150,7 +165,7 @@ class RegionFailover:
         self._pool_services: Mapping[str, frozenset[str]] = {}
         self._router = Router[CompiledRoute]((), ())
         self._world: World | None = None
-        self._has_servers: bool | None = None  # by this World, once it is needed
+        self._has_servers: bool | None = None  # cached by `_may_go_to` until the next `swap`
         # The metrics are looked up by `swap`.
         self._cells: Cells
         self._result_cells: dict[str, int] = {}
@@ -405,7 +420,8 @@ class RegionFailover:
         if self.session_share and (own is None or own.session_share):
             return False
 
-        # The client may have no other region. Without region failover, that can't be told here.
+        # A fence may allow the client no other region. Only the steering of region failover could
+        # tell, so without that, serve the request.
         if is_restricted(service.chain) and site is None:
             return False
         permitted = self._permitted(exchange, site) if site else None
@@ -511,7 +527,7 @@ class RegionFailover:
             is_unserved: The request leaves because no server here could take it.
             is_excluded: It leaves because of `must_leave`.
         """
-        # If health checks were counted, a drain would never be done.
+        # Health checks never stop. If they counted as forwarded clients, no drain would look done.
         is_check = exchange.request.is_check
 
         # A request that came from another region is never forwarded again, which prevents loops.
@@ -536,7 +552,8 @@ class RegionFailover:
                 self._count("redirected", is_check=is_check)
                 return _redirect(region, url, _as_received(exchange))
 
-        # Go at once where a retry would go. The pool tests its suspects in the background.
+        # The last connection to this region has failed or was slow, and no health check will remove
+        # it. So prefer another one, until the pool's background test can connect again.
         if server.id in pool.state.suspects and self._lacks_evidence(server.id):
             server = pool.state.pick(None, self._runtime.clock()) or server
 
@@ -555,7 +572,8 @@ class RegionFailover:
         if grpc.is_call(request) or is_presigned(request):
             return False
 
-        # The URL of a region may get the route of another service. Ours tells what theirs do.
+        # After a redirect, the Host is the other region's name, which may get another service's
+        # route there. We don't know its routes, so we test our own name against ours instead.
         assert self._world is not None
         here = self._world.plan.regions[self._runtime.balancer.region]
         return self._has_same_route(exchange, authority(self._url_of(here, exchange, site)))
@@ -577,15 +595,16 @@ class RegionFailover:
         Args:
             exchange: The request.
             service: The service that `spillover` is for; "" if it is unknown.
-            spillover: That of its pool. If it has no destinations, each other region takes the share
-                of the clients that DNS gives it.
+            spillover: The state of the request's pool. It may have no destinations, as for a single
+                retry. Each other region then takes the share of the clients that DNS gives it.
             keeps_session: Only this request leaves; its sticky session stays here.
         """
         assert self._world is not None
         site = self._forwardable_site(exchange)
         if exchange.is_from_region or site is None:
             return None
-        # The spillover of one service says nothing about the regions of another.
+        # The destinations were chosen for `service`, so the request must leave as that service. If
+        # that is unknown, only a request for this region's own name may leave.
         if not (site.service == service if service else site.public_name):
             return None
 
@@ -609,12 +628,13 @@ class RegionFailover:
         limits = self._decisions.spillover_limits(site.steered_as, address, here)
         takers = limits.destinations(with_room, is_outage=spillover.is_outage)
         overflow = takers.intersection(settings.overflow.get(here, ()))
+        # Prefer the regions that the service's `overflow` names for this one.
         for candidates in filter(None, (overflow, takers)):
             choice = self._choose_region(site, client.address, exchange.host, regions - candidates)
             if choice is not None and not choice.is_draining:
                 self._count("proxied")
                 signed = self._sign(exchange, client._replace(keeps_session=keeps_session), site)
-                # If some regions are ruled out, a retry in the service's pool could reach them.
+                # The service's pool has all its regions, so a retry could reach one that is ruled out.
                 pool = self._pool_with_only(choice.region.name) or choice.pool
                 return Forward(pool, choice.server, signed, may_turn_back=True)
         return None
@@ -722,8 +742,9 @@ class RegionFailover:
 
         request = _as_received(exchange)
         specials = request_specials(request[: request.index(b"\r\n\r\n") + 4])
-        # Never vouch for the proxy in place of an unknown client: access rules rely on the address.
-        # This is the head for a server, in which only the lists still show that it is unknown.
+        # If a trusted proxy doesn't name its client, sign NOBODY and not the proxy's address, which
+        # the other region's access rules might allow. The head has already been rewritten for our
+        # servers, so only a list such as X-Forwarded-For still shows that the client is unknown.
         header = peer.real_ip_header if peer.real_ip_header in LISTS else "x-forwarded-for"
         address, forwarded_scheme = self._runtime.client_end(peer, specials, NOBODY, header)
         has_tls = uses_tls(client_scheme(specials, peer, forwarded_scheme))
@@ -828,9 +849,11 @@ class RegionFailover:
         return None if name is None else self.pools.get(name)
 
     def _may_go_to(self, choice: _Choice, service: str, *, is_excluded: bool) -> bool:
-        """Whether a region is up, or else drains, but DNS names it as the last one left.
+        """Whether a request may go to the chosen region, which may be draining.
 
-        DNS does so only if this region is out, too: it is held for manual failback, or has no servers.
+        Steering chooses a draining region if no other is up. Like DNS, use it only if this region
+        can't serve the request either: it is held (`is_excluded`), or has no servers. A lack of
+        servers doesn't justify going to a region that is held itself.
         """
         if not choice.is_draining or is_excluded:
             return True

@@ -4,9 +4,16 @@ A *retry* follows a server's 5xx response, which is held back meanwhile. A *hedg
 request (Dean, Barroso: The Tail at Scale, 2013). The local try is never given up for either: unless
 the other region answers well and in time, the client gets what it would have got anyway.
 
-This saves the requests that fail before their pool has moved its clients, and those of services
-with too few clients for a move. It can't replace the move: with 30 % errors in all regions, most
-retries succeed, too. docs/concepts/outcomes.md#retries-in-another-region has the rules.
+For example, eu-west has begun to take 8 s for each request, and `timeouts.slow` is 2 s. After 2 s, a
+*copy* of a GET goes to us-east. If that responds with 200 in 0.1 s, the copy has *won*, and the client
+has its response after 2.1 s. If it responds with 302, or not within another 2 s, the copy has *lost*,
+and the client gets the response of eu-west after 8 s. Losses use up the budget for further copies
+(balancer/region_retry_budget.py).
+
+This saves the requests that fail before spillover begins, and those of services with too few clients
+for spillover. But a win doesn't show that the other region is better: if all regions fail 30 % of
+their requests, 70 % of the retries still win. So spillover has its own comparison.
+docs/concepts/outcomes.md#retries-in-another-region has the rules.
 """
 
 from __future__ import annotations
@@ -41,9 +48,10 @@ from gslb.model import BuiltinLimit, Plan, Server, ServicePool, Spillover
 SAFE_METHODS = frozenset({b"GET", b"HEAD", b"OPTIONS"})  # RFC 9110 §9.2.1
 # These errors mean that the pool has more requests than it can serve. See `RegionRetries.divert`.
 OVERLOAD_ERRORS = frozenset({"queue_full", "queue_timeout", "servers_overloaded"})
-_TIMER_ERROR_S = 0.01
+_TIMER_ERROR_S = 0.01  # a timer that fires this much too early counts as on time
 
-# Is called once, with the copy if its response may replace the local one. Returns whether it does.
+# Called once when a copy ends: with the copy if it has a good response, and otherwise with None. It
+# returns whether the client gets that response.
 OnEnd = Callable[[HttpExchange, UpstreamRequest | None], bool]
 
 
@@ -70,7 +78,8 @@ class RegionRetries:
         rule = plan.balancer.region_failover
         services = rule.services if rule.mode == "proxy" else {}
         self._services = {name for name in services if services[name].spillover is Spillover.ALWAYS}
-        # A request for the region's own name may be for any of its services.
+        # The meter uses the key "" if it can't tell a request's service, as for the region's own name.
+        # Such a request may be copied only if all services of the region allow that.
         if self._services and self._services == PoolServices(plan).local:
             self._services.add("")
         for key in list(self._budgets):
@@ -216,7 +225,10 @@ class RegionRetry:
         self.fail("internal_error")
 
     def _expire(self) -> None:
-        """Give up, unless connecting has taken a part of the time. A slow region has no room."""
+        """Give up on a copy that has had no response for `timeouts.slow` since it was connected.
+
+        The other region is then slow, too, so the copy must count as lost.
+        """
         assert self._copy is not None
         left_s = self._copy.connected_at + self._timeout_s - self._runtime.clock()
         if left_s > _TIMER_ERROR_S:
@@ -230,7 +242,8 @@ class RegionRetry:
             return
         self._timer.cancel()
 
-        # The client's connection may have gone on to another request.
+        # The client's connection may have gone on to another request, which an exception here must
+        # not end.
         is_current = self._request.number == copy.number
         with self._request.contained() if is_current else Contained("a request"):
             self._end(copy if is_good else None)

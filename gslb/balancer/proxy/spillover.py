@@ -1,4 +1,21 @@
-"""Forwards the clients that spill over from a pool. See docs/concepts/outcomes.md."""
+"""Forwards some of a pool's clients to other regions while it fails, is slow, or is over capacity.
+
+Control decides how many (health/spillover_controller.py), and this module applies that to each
+request. The pool's *weight* is the fraction of the client networks (/24 or /48) that it keeps. A hash
+of the network says which ones, so that all workers agree, and a client doesn't switch back and forth.
+
+For example, a pool in eu-west fails requests, and control lowers its weight to 0.4:
+
+- About 40 of its 100 networks are still served here.
+- The other 60 are forwarded to us-east, except for every 50th request, which stays as *evidence*.
+- A user in one of these who has a sticky session here stays, until three requests in a row fail.
+
+Evidence is needed because passive health checks see only real requests. At a weight near 0, nothing
+else would show that the pool has recovered. We could keep a few whole networks instead, but their
+users would get all the errors, and the checks need results from at least five networks.
+
+docs/concepts/outcomes.md follows an incident from its detection to the return of the clients.
+"""
 
 from __future__ import annotations
 
@@ -16,12 +33,11 @@ from gslb.balancer.sessions.stickiness import (
 from gslb.model import ServicePool, SpilloverCause
 from gslb.steering.traffic_weight import spills_over
 
-# One in so many requests stays although its network has left. They show when the pool has
-# recovered. If some networks stayed instead, all their requests would fail, and they might be too
-# few to vote. Once DNS has taken clients away, more of the remaining requests stay.
+# Of the requests that would be forwarded, one in this many stays as evidence. If DNS sends only half
+# of the clients here, it is one in 25, so that the amount of evidence stays about the same.
 EVIDENCE_EVERY = 50
-# Without a fault, the networks that the pool keeps are evidence enough. A request that stays would
-# then only cost its user a login, if each region has its own.
+# Only these causes need evidence. With the others, the pool keeps enough networks to be measured, and
+# a request that stays could log its user out, if each region has its own logins.
 _FAULTS = frozenset({SpilloverCause.ERRORS, SpilloverCause.SLOW})
 
 
@@ -29,7 +45,8 @@ class SpilloverForwarder:
     """The step that moves a request to another region, for one worker.
 
     Attributes:
-        is_moving: Whether any pool sends clients away, so that requests need the step.
+        is_moving: Whether any pool sends clients away, so that requests need the step. In normal
+            operation, the proxy leaves it out of the routes, to keep it off the hot path.
     """
 
     def __init__(
@@ -45,7 +62,8 @@ class SpilloverForwarder:
         self._failover = failover
         self.is_moving = False
         self._key = 0
-        self._leaving: dict[ServicePool, int] = {}  # requests since the last one has stayed
+        # For each pool that spills over: the requests since one has last stayed as evidence.
+        self._leaving: dict[ServicePool, int] = {}
 
     def update(self, spillover_key: int) -> None:
         """Apply a change of `RequestMeter.pool_spillover`, or of `Status.spillover_key`."""
@@ -86,6 +104,8 @@ class SpilloverForwarder:
         ):
             self._leaving[key] = 0
             return None
+
+        # A trial of the other region may be undone, so it moves the request, but not its session.
         keeps_session = isinstance(session, LocalSession) and spillover.is_trial
         forward = self._failover.move(exchange, key.service, spillover, keeps_session=keeps_session)
         if forward is not None:
