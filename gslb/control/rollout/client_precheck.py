@@ -1,4 +1,9 @@
-"""Checks what a new configuration would change for clients, before it is applied."""
+"""Checks what a new configuration would change for clients, before it is applied.
+
+Some mistakes pass all health checks, such as a steering rule that sends most clients to another
+continent, or a name that loses its route or its certificate. This module collects the findings of the
+comparisons that look for them. server_precheck.py has the checks that need probes.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,12 @@
 """Watches what a node's clients get during the trial of a revision. judgement.py has the rules.
 
+For example, a trial of 60 s begins. The first second is ignored. After 10 s, the errors of www are
+clearly above the baseline. If they stay so until 14 s, the trial fails. If they are back to normal by
+then, it goes on, and passes after 60 s.
+
+A 403 or 404 may be just what a client always got. So if routes or access rules change, workers also get
+*reference rules*, normally those of the confirmed revision, to tell which denials are new.
+
 A region that joins a service is watched more than once. If virginia joins www, its nodes must pass
 before any edge sends them clients of www. So they watch again after each wave of edges, until they
 have had enough of these clients. They compare them with those of dublin, whose nodes have reported
@@ -44,7 +51,8 @@ class ClientWatch:
     Attributes:
         has_too_few: Whether the last trial had too few clients to compare error rates.
         seen: The traffic until the end of the last watch.
-        watched_edges: See CandidateRevision.
+        watched_edges: How many edges were trying the candidate when the last watch of the joined
+            services began; None once these have had enough clients.
     """
 
     def __init__(

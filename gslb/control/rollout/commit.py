@@ -6,6 +6,14 @@
    A wave ends when its nodes have passed their own trials, and answer probes: see readiness.py.
 3. Confirm, once all have passed.
 
+For example, a cluster has two edges, and two nodes each in dublin and virginia. A change of the routes
+of both regions is staged on all six nodes, and then tried in three waves:
+
+    edge-1 and dublin/a,  then virginia/a,  then edge-2, dublin/b and virginia/b
+
+If virginia/a fails its trial, the first three nodes return to the confirmed revision, and the last
+three never use the candidate. __init__.py defines the terms.
+
 There is no undo. On any failure the command aborts, which only ends the lease early. cli/rollout.py
 sends the current step, and passes in the reports. Times are on the command's monotonic clock.
 """
@@ -33,11 +41,13 @@ from gslb.model.findings import ConfigFinding, unaccepted
 from gslb.model.identifiers import NodeId, is_region_node, region_of_node
 
 SILENT_S = 15.0  # a node that isn't heard for this long is gone
-RESTART_MAX_S = 60.0  # the same if nodes restart in place, perhaps also the edge that hears them
-SURVIVAL_S = 1.0  # a revision may kill a node just after that has passed
+# Replaces SILENT_S for all nodes if any restarts in place: it may be the edge that relays their reports.
+RESTART_MAX_S = 60.0
+# Nodes must still be heard this long after a wave has passed, in case the revision then kills them.
+SURVIVAL_S = 1.0
 STEP_MAX_S = 900.0  # in addition to the canary; an edge may need minutes to sign a large zone
 TTL_WAIT_MAX_S = 300.0  # for resolvers to forget a region that leaves a service
-YEAR = 10**10  # in a serial number
+YEAR = 10**10  # the difference of two serial numbers (YYYYMMDDhhmmss) that are a year apart
 
 NO_REGION = (
     "No node of a region can try this change, which affects regions. To apply it without that, "
@@ -70,9 +80,10 @@ class Urgency(Enum):
 
     @property
     def leaves_nodes_behind(self) -> bool:
-        """Whether the confirmed revision is the greater danger.
+        """Whether the attempt goes on without the nodes that fail or fall silent.
 
-        A node that it kills, or that an attacker hides, then can't keep all others on it.
+        In an emergency, the confirmed revision is the danger. It may be crashing a node, or an
+        attacker may suppress a node's reports. An abort would then keep all nodes on that revision.
         """
         return self in {Urgency.ROLLBACK, Urgency.RECOVERY}
 
@@ -270,8 +281,9 @@ def _left_behind(commit: Commit, now: float) -> set[str]:
         states += ["staged"] if commit.step.action == "try" else []
     behind = {*commit.nodes_in("lost"), *filter(is_region_node, commit.nodes_in(*states))}
 
-    # A host may lack a file that the old revision needs. But a finding, or a revision that the
-    # operator hasn't seen, may mean that the rollback would restore a credential.
+    # A rollback goes on without a node that can't stage it, if another of the same role can: the host
+    # may just lack a file. But it aborts if the node has a finding, or knows a revision that the
+    # operator hasn't seen. Either may mean that the rollback would restore a revoked credential.
     if commit.urgency is Urgency.ROLLBACK and commit.step.action == "stage":
         staged_roles = set(map(is_region_node, commit.nodes_in("staged")))
         for node in commit.nodes_in("failed"):
@@ -288,7 +300,8 @@ def _may_stop(commit: Commit, node: str) -> bool:
     candidate = commit.candidate_at(node)
     if candidate is None or candidate.phase == "ended":
         return False
-    # A liveness probe may stop each node that tries a bad revision.
+    # One stop during a trial may be chance. A second one suggests that the revision is the cause, as
+    # when Kubernetes stops each pod that fails its liveness probe with it.
     if node in commit.step.nodes and not commit.dropped.keys().isdisjoint(commit.step.nodes):
         return False
 
@@ -296,7 +309,8 @@ def _may_stop(commit: Commit, node: str) -> bool:
     others = commit.deciding - {node}
     if not is_region_node(node):
         edges = [other for other in others if not is_region_node(other)]
-        edges_min = 2 if node in commit.step.nodes else 1  # the last one must not risk the same
+        # If the revision may have stopped this edge, don't try it on the only one that is left.
+        edges_min = 2 if node in commit.step.nodes else 1
         return len(edges) >= edges_min
     if _is_affected(commit, node) or candidate.phase == "checking":
         return any(NodeId.parse(other).name == NodeId.parse(node).name for other in others)
@@ -370,7 +384,8 @@ def _is_affected(commit: Commit, node: str) -> bool:
     candidate = commit.candidate_at(node)
     if candidate is None:
         return False
-    if _turn(commit, node) is Turn.JOINING:  # a new check changes nothing at the node itself
+    # A node doesn't report a new check of its region as a change, but it has to pass that check.
+    if _turn(commit, node) is Turn.JOINING:
         return True
     return candidate.affects_clients or candidate.changes_region or candidate.needs_restart
 
@@ -394,6 +409,7 @@ def _canaries(commit: Commit, rest: Sequence[str]) -> list[str]:
     edges = [node for node in rest if not is_region_node(node)]
     if edges and all(map(is_region_node, tried)):
         return [*edges[:1], *untried[:1]]
+    # Until a canary has had enough clients to show errors, risk only one more region at a time.
     could_tell = any(not affected[node].has_too_few_clients for node in tried if node in affected)
     return untried if could_tell else untried[:1]
 
@@ -401,8 +417,9 @@ def _canaries(commit: Commit, rest: Sequence[str]) -> list[str]:
 def _rest_of_first_region(commit: Commit, rest: Sequence[str]) -> list[str]:
     """Return the other nodes of the first region, if probes can't judge its canary alone.
 
-    A changed check is due only when a region is complete. And behind a shared address, other nodes
-    answer for a canary that has restarted with a wrong listener.
+    A new or changed check has to pass only once all nodes of the region use the candidate. And behind
+    a shared address, other nodes answer for a canary that has restarted with a wrong listener. In both
+    cases, finishing this region shows the mistake before a second region gets it.
     """
     for node in filter(is_region_node, commit.step.nodes):
         candidate = commit.candidate_at(node)
@@ -415,7 +432,7 @@ def _rest_of_first_region(commit: Commit, rest: Sequence[str]) -> list[str]:
 
 
 def wave_sites(commit: Commit) -> WaveSites:
-    """Return whose probes count for the current wave."""
+    """Return the regions whose probes count for the current wave. None stands for the edges."""
     begun = {
         _region_of(node)
         for node in commit.deciding.intersection(commit.step.nodes)
@@ -468,6 +485,7 @@ def _with_activation(commit: Commit, now: float) -> Commit:
 
 
 def _with_reports(commit: Commit, reports: Mapping[str, HeardState], now: float) -> Commit:
+    """Merge a round of reports, and work out who takes part, and how far each node is."""
     merged = dict(commit.reports)
     for node, report in reports.items():
         is_newer = report.heard_at >= merged.get(node, report).heard_at
@@ -554,6 +572,7 @@ def _passed(step: Manifest, candidate: CandidateState) -> NodeProgress:
 
 
 def _without_candidate(step: Manifest, state: ConfigurationState, waited_s: float) -> NodeProgress:
+    """Return the progress of a node that doesn't report this attempt: it is late, or has refused it."""
     other = state.candidate
     if state.highest < step.version and waited_s < LEASE_S:
         return NodeProgress("waiting")

@@ -3,6 +3,19 @@
 transitions.py has the states, and judgement.py the rules for clients. The state may change at any
 time, as when a command aborts. The work here follows it, one job at a time.
 
+For example, `gslb apply` changes a route. Twice a second, `run` does what the state asks for:
+
+1. The candidate is "checking". `_stage` loads it with this host's secrets, and looks for findings.
+2. It is "trying". `_activate` records the baseline, and gives the workers a new Plan. If a setting
+   needed a restart in place, `_finish_restart` would now request that.
+3. `_judge` finds that the route fails its clients, and ends the candidate.
+4. The state now asks for the confirmed revision, so `_activate` switches to it. Going back needs no
+   code of its own.
+
+A trial of `gslb apply` keeps the credentials of the confirmed revision. After the confirmation, the
+old shared keys stay valid for a short *overlap*, because nodes don't all switch at the same moment.
+__init__.py defines the other terms.
+
 Reloads that arrive during another one share the next, which reads the files after they arrived. So the
 newest files win, and any number of requests costs at most two reloads.
 """
@@ -129,8 +142,8 @@ class Rollout(Component):
         self._has_key_file = False
         self.is_leaving = False
 
-        # Those of the confirmed revision and the candidate, by version. So a node can go back even
-        # if a file that its confirmed revision names is gone.
+        # The loaded configurations of the confirmed revision and the candidate, by version. With
+        # these, a node can go back even if a file that its confirmed revision names is gone.
         self._configs: dict[str, Config] = {}
         if plans.loaded.credentials == "own":
             self._configs[plans.loaded.version] = plans.config
@@ -456,7 +469,8 @@ class Rollout(Component):
             candidate,
             is_judged=bool(config.reload.canary) and not request.skip_canary,
             accepted=tuple(sorted({*request.accepted, *(finding.name for finding in findings)})),
-            # Files that replace a trial include its changes.
+            # During another trial, `differs` compares with that candidate, and so misses the
+            # unconfirmed changes that both have.
             affects_clients=differs or plans.revisions.on_trial is not None,
             changes_region=plans.config.balancers.get(name) != config.balancers.get(name),
             needs_restart=plans.must_restart_for(config),
@@ -503,6 +517,7 @@ class Rollout(Component):
         await plans.save()
         try:
             config = await self._config_for(revisions)
+            # The trial was just confirmed: the version stays, but it now gets its own credentials.
             if plans.loaded == (wanted.version, "confirmed") != wanted:
                 config, wanted = await self._after_confirmation(config, revisions.active)
             if config != plans.config or is_reload:
@@ -657,6 +672,7 @@ class Rollout(Component):
             now = time.monotonic()
             baseline = self._clients.with_clients(baseline, plan, now, is_on_trial=replaces_trial)
 
+        # Without clients to compare, the full time would show nothing more than a short one.
         watch_s = config.reload.canary
         if not (
             judgement.has_enough_clients(baseline.errors)
@@ -717,7 +733,8 @@ class Rollout(Component):
     def rollback_target(self) -> Revision:
         """Return the revision that would be active after a rollback, or raise ConfigError."""
         revisions = self.plans.revisions
-        # It would count as up to date afterwards, and accept what may have been revoked.
+        # An outdated node refuses tokens, since the revision that it has missed may revoke them. A
+        # rollback would mark that revision as declined on purpose, and so make them valid again.
         if revisions.is_outdated and not (revisions.on_trial and revisions.is_leased):
             text = f"this node doesn't use the version {revisions.newest.version} yet"
             raise self._error(text, "see `gslb status`, or roll back in the cluster's folder")

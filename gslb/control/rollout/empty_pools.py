@@ -1,4 +1,9 @@
-"""Finds the pools that leave clients without servers after a change of the configuration."""
+"""Finds the pools that leave clients without servers after a change of the configuration.
+
+It compares routes, because a pool may be renamed or unused. For example, `/api/*` moves from the
+working pool api to api-v2, whose servers are down. Then api-v2 is *lost*. It isn't if api was down,
+too, or if the route splits its requests between both pools.
+"""
 
 from __future__ import annotations
 

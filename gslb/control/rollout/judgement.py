@@ -1,5 +1,16 @@
 """Decides whether a revision has raised a node's error rate. client_watch.py collects the facts.
 
+A service's *level* is its error rate, averaged over client networks. A *vote* is what one network got
+in one sample. health/client_errors.py has the statistics. For example, www has clients in 40 networks,
+and a level of 1 % before the trial:
+
+- With the candidate, all networks get 404 for a third of their requests. The level has risen by over
+  10 points, in at least five networks, and beyond chance. That is `more-errors/www.example.com`.
+- If instead one crawler gets thousands of errors, the level rises by 2.5 points, and the trial passes.
+
+A service with three networks can never show such a rise. For small services, it also counts if changed
+routes or access rules give 403 or 404 to more than half of the networks that were served before.
+
 The result is a finding, like those before a reload, so an operator can accept it by name. At an
 edge, DNS queries are no evidence, because anybody can forge them. Instead, the edge works out which
 services it would answer with SERVFAIL.
@@ -31,7 +42,7 @@ from gslb.steering.engine import decide, views
 
 # A node with too few clients to tell is watched at most this long, for crashes and lost servers.
 QUIET_S = 10.0
-ISOLATED = "isolated"  # among `Baseline.problems`
+ISOLATED = "isolated"  # the name in `Baseline.problems` for an edge that sees no region up
 MORE_ERRORS = "more-errors"
 OTHER_NAMES = "other-names"  # in the name of a finding, for the requests without a service
 # With these findings, an operator has accepted that the requests for a name fail.
@@ -55,7 +66,7 @@ def levels_to_watch(
     confirmed: Collection[str],
     plan: Plan,
 ) -> dict[str, ErrorLevel]:
-    """Return the levels of the services for which no errors were confirmed.
+    """Return the levels of the services to watch: not those whose errors the operator has accepted.
 
     Args:
         levels: By service, before the revision.
@@ -105,7 +116,10 @@ def has_enough_clients(levels: Mapping[str, ErrorLevel]) -> bool:
 
 
 def can_tell(baseline: Baseline, votes: Votes) -> bool:
-    """Whether it would have shown if all these requests had failed. It doesn't if they already did."""
+    """Whether these votes could have shown a bad revision, if all their requests had failed.
+
+    They couldn't if they are from too few networks, or if nearly all requests failed before, too.
+    """
     rise = rise_of(baseline.errors, votes)
     return rise is not None and replace(rise, after=1.0, worse_networks=rise.networks).is_clear
 

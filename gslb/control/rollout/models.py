@@ -1,4 +1,7 @@
-"""The state of a node's configuration, in its reports to other nodes and in `GET /status`."""
+"""The state of a node's configuration, in its reports to other nodes and in `GET /status`.
+
+Nodes of other versions read these documents, so a missing version or reason stays "", and not None.
+"""
 
 from __future__ import annotations
 

@@ -20,13 +20,14 @@ from typing import NamedTuple
 from gslb.control.rollout.models import TargetResult
 from gslb.model.findings import ConfigFinding, is_accepted
 
-KNOWN_MAX_S = 8.0  # for a target that has answered before. Its clients fail meanwhile
-NEW_MAX_S = 60.0  # for another one, which may need a certificate first
+# A *target* is one probe at one address. These limits say how soon it must answer.
+KNOWN_MAX_S = 8.0  # if it has answered before; short, because its clients fail meanwhile
+NEW_MAX_S = 60.0  # if it is new or changed, and so may need a certificate first
 ROUND_MAX_S = 7.0  # an edge waits this long for its probes; the default timeouts are shorter
 
 
 class WaveSites(NamedTuple):
-    """Regions by name, and None for the name servers.
+    """How far a rollout has come in each site: a region by its name, or None for the name servers.
 
     Attributes:
         begun: Those that the revision affects, and of which a node uses it.

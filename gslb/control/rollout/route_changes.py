@@ -1,5 +1,12 @@
 """Finds risky changes of the regions' routes and access rules, which no health check notices.
 
+For example, dublin has no `routes`, so its only pool gets all requests. A revision adds a route for
+`/api/*`, and all other paths now get 404. That is the finding `no-route/www.example.com/dublin`.
+
+It also finds the order of the waves. If www moves from dublin to virginia, then virginia is *joining*,
+and must change before the edges send it clients. dublin is *leaving*, and changes after the edges,
+once their old answers have expired.
+
 It compares configurations instead of Plans, so that an edge finds them in the preview.
 """
 

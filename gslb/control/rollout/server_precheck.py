@@ -2,6 +2,11 @@
 
 A region node refuses a configuration that would leave clients without servers. Envoy calls this
 "warming", and does it before it uses a new cluster. An edge does the same with regions.
+
+For example, a revision changes the port of the pool web in dublin from 8080 to 8008. The node probes
+the servers at 8008, and none answers. It then probes those at 8080 again. If they answer, the change is
+to blame, which is the finding `no-servers/dublin/web`. If they don't, clients have nothing to lose,
+and there is no finding: an outage must not block the changes that might end it.
 """
 
 from __future__ import annotations

@@ -3,6 +3,12 @@
 When a host reboots, its files may be invalid, or have changes that nobody has confirmed yet. So
 they are compared with the confirmed revision, as in a reload. If the node starts without them, control
 then reloads, and reports what is wrong. With bundles, the files only name the state directory.
+
+For example, somebody has edited the files without a reload, and the host reboots:
+
+- If the edit is harmless, the node starts with it, on a trial of at most 10 s.
+- If it is invalid, or has a finding such as a lost route, the node starts with the confirmed revision.
+- If that doesn't start either, the node tries the previous one, unless that would restore a credential.
 """
 
 from __future__ import annotations
@@ -110,6 +116,8 @@ class _Starter:
             Revisions.saved(state), is_in_place=is_in_place or dry_run
         )
         self._ignores_files = self._saved.has_bundles and has_public_keys(node.config_directory)
+        # Whether the saved state decides, whatever the files say. A restart in place for a revision
+        # must continue with that revision.
         self._is_pinned = self._ignores_files or bool(self._saved.restart)
 
     def with_files(self, config: Config, files: Revision) -> StartConfig:
@@ -187,13 +195,14 @@ class _Starter:
         return StartConfig(config, self._state, revisions, is_fallback=reloads)
 
     def _resume(self, files: Revision = NOTHING) -> StartConfig:
+        """Start with the revision that the saved state asks for, instead of the files."""
         try:
             return self._load(self._saved, files)
         except _UNUSABLE as error:
             return self._fall_back(self._saved, error)
 
     def _fall_back(self, revisions: Revisions, error: Exception) -> StartConfig:
-        """Start with the revision before the active one, or else raise the error of that."""
+        """Start with the revision before the active one. If that fails too, raise the first `error`."""
         failed = revisions.active
         reason = f"it doesn't start: {getattr(error, 'summary', error)}"
         if revisions.on_trial:
@@ -212,7 +221,7 @@ class _Starter:
         raise error
 
     def _restores_nothing(self, start: StartConfig) -> bool:
-        """Whether the node trusted the deploy key and the credentials of an older revision."""
+        """Whether the node still trusts the deploy key and all credentials of an older revision."""
         signed = start.revisions.confirmed.manifest
         if signed and manifest_of(signed).key not in read_public_keys(self._node.config_directory):
             return False

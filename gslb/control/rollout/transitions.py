@@ -7,6 +7,15 @@
 A candidate ends if it fails, if the command aborts, if its lease runs out, or if the node stops. A
 reload, a local rollback and catching up begin at "trying", and the node confirms them itself.
 
+For example, a node has confirmed version 7, and an operator applies version 8. On "stage", the node
+checks 8, and keeps serving with 7. When a "try" names this node, it switches to 8, and later passes
+its trial. Then one of these happens:
+
+- "confirm" arrives. Version 8 is now confirmed, and 7 is kept for a rollback.
+- Nothing arrives for 30 s, perhaps because 8 has cut the node off. It returns to 7. If it later hears
+  that 8 was confirmed all the same, it catches up.
+
+__init__.py defines the terms, and config/files/revisions.py the fields of the state.
 Steps may be lost, repeated, or arrive in any order. component.py makes the node follow the result.
 """
 
@@ -58,9 +67,11 @@ def received(revisions: Revisions, step: Revision, node: str) -> Revisions:
 
 
 def _after_other_attempt(revisions: Revisions, step: Revision) -> Revisions:
+    """Take a step that isn't about the node's candidate. Only "stage" can begin a new one."""
     manifest = manifest_of(step.manifest)
     is_busy = revisions.pending is not None and not manifest.skip_canary
-    # The node's own candidate soon ends, and the command repeats its step.
+    # Ignore an old attempt. Also ignore a new one during a trial of the node's own, such as a reload,
+    # but don't record it in `highest`: the command repeats its step, which is taken after that trial.
     if step.version <= revisions.highest or (is_busy and not revisions.is_leased):
         return revisions
 
@@ -95,7 +106,8 @@ def _after_confirmation(revisions: Revisions, step: Revision) -> Revisions:
     revisions = replace(revisions, newest=step, highest=highest, overruled=overruled)
 
     candidate = revisions.candidate
-    if step.version == revisions.confirmed.version:  # its key is trusted again
+    if step.version == revisions.confirmed.version:
+        # The node already uses it. `with_keys` had dropped its manifest, and the key is back.
         return revisions
     if candidate is None or candidate.version != step.version:
         return _unless_superseded(revisions)
@@ -107,6 +119,11 @@ def _after_confirmation(revisions: Revisions, step: Revision) -> Revisions:
 
 
 def _overruled(winner: Manifest, known: Revision) -> str | None:
+    """Describe the loss of the confirmed revision `known`, if `winner` isn't based on it.
+
+    That happens if operators apply changes on both sides of a partition. A manifest has only a limited
+    history, so nothing can be said about a version that is older than all of it.
+    """
     if not known.manifest or known.version in winner.history or known.version < min(winner.history):
         return None
     return (
@@ -133,10 +150,11 @@ def unless_expired(revisions: Revisions, lease: CommitLease, now: float) -> Revi
 
 
 def with_keys(revisions: Revisions, keys: Collection[str], serial_now: str) -> Revisions:
-    """Return the state without what a deploy key has signed that is no longer among `keys`.
+    """Forget the candidate and the newest confirmation if their deploy key is no longer among `keys`.
 
-    A thief of the key may have signed the highest possible version. Versions begin with the time, so
-    lowering them to `serial_now` admits new bundles, but no old ones.
+    The key may have been stolen, and used to sign the highest possible version, which would block all
+    later attempts. So the recorded versions are lowered to `serial_now`. Versions begin with the time,
+    so the node then accepts new bundles, but no replay of an old one.
     """
 
     def is_void(revision: Revision) -> bool:
@@ -227,8 +245,9 @@ def joined(revisions: Revisions, newest_of_others: Collection[str]) -> Revisions
 def needs_trust_check(revisions: Revisions) -> bool:
     """Whether the node catches up with a revision that may restore a credential unnoticed.
 
-    That takes a partition: its operator hasn't seen the revision that this node has confirmed, which
-    may have revoked it. Otherwise other nodes have made the same step, and have asked.
+    For example, version 8 revokes a token at this node. Across a partition, somebody applies 9, which
+    is based on 7, and still has the token. No node there saw a change of credentials, so this one must
+    check. If 9 is based on 8, the nodes that staged it have already made that check.
     """
     candidate = revisions.pending
     if candidate is None or candidate.kind != "catch-up" or not revisions.confirmed.manifest:
@@ -255,6 +274,11 @@ def passed(revisions: Revisions, version: str) -> Revisions:
 
 
 def _confirmed(revisions: Revisions, candidate: CandidateRevision) -> Revisions:
+    """Make the candidate the confirmed revision, and choose `previous`, to which a rollback returns.
+
+    That is normally the old confirmed revision. After a rollback there is none, since a second one
+    would restore the bad revision. If the texts are unchanged, `previous` stays as it is.
+    """
     old = revisions.confirmed
     new = candidate.revision
     previous = old

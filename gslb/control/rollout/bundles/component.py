@@ -1,5 +1,9 @@
 """Carries the signed steps of `gslb apply` between nodes, and keeps the lease of a candidate.
 
+For example, the command sends "try" to edge-1, which puts it into its report for up to 30 s. dublin/a
+reads it from Redis, verifies the operator's signature, and renews its lease. Reading the same message
+again renews nothing, so the lease runs out if the command dies.
+
 It doesn't wait for the work of the rollout, so a node that takes minutes to check a revision still
 renews its lease, and hears an abort. transfers.py moves the texts.
 """

@@ -79,7 +79,8 @@ class BundleTransfers(Component):
             for request in self._members.values(BUNDLE_REQUEST, time.monotonic()).values()
             if request.supplier == self._members.node
         }
-        # By our own order, so that a node can't hold up its removal by asking for older texts.
+        # Only one bundle is published at a time: the most important one that is wanted. Otherwise a
+        # compromised node could keep asking for old texts, and block the bundle that removes it.
         if digest := next(filter(wanted.__contains__, held), None):
             report[BUNDLE_TEXTS.name] = digest, held[digest]
         return report
