@@ -3,6 +3,11 @@
 An edge reports one subnet for each location, with the number of recent client subnets there (see
 control/plans/comparison/recent_clients.py). Each node then uses its own Status to find out where these
 clients are sent.
+
+A *unit* is a client subnet (/24 or /48) as a number. For example, the edges have seen 30 subnets in
+Berlin and 10 in New York, which makes two groups with shares of 75 % and 25 %. Each is steered twice,
+with an earlier Status and with the current one. If Berlin got eu-west and now gets us-east, while New
+York keeps its region, 75 % of the clients have *moved*.
 """
 
 from __future__ import annotations
@@ -28,9 +33,11 @@ from gslb.steering.hashing import unit_address
 
 LOCATIONS_MAX = 150
 GRID_DEGREES = 2.0  # subnets in the same cell of this grid count as one location
-KINDS_MAX = 4  # differently steered groups of services that count for "all services"
+# The map of all services groups those that are steered alike, and uses this many of the largest groups.
+KINDS_MAX = 4
 SAMPLE_SIZE = 400  # subnets that represent all clients if none are known
-HASH_SAMPLES = 100  # hashes that are evaluated in all, apart from the first of each location
+# About this many subnets are steered for a map. Locations share them by size, and each gets at least one.
+HASH_SAMPLES = 100
 
 Shares = Mapping[str, float]
 

@@ -2,6 +2,13 @@
 
 The admin API passes the node's Status and health evidence. Without a running node, `gslb explain`
 passes neither.
+
+The engine only says which regions a client gets now. To show what it would get otherwise, this module
+asks again with assumed states. For example, a client in Berlin gets us-east while eu-west is down. With
+all regions up, it would get eu-west, which therefore has *rank* 1. Without that, it would get us-east,
+which has rank 2. The summary says why the first wasn't chosen: "This client is sent to us-east, and is
+served there: eu-west is down." A region that the client may not get, as outside its fence, is
+*excluded*, and has no rank.
 """
 
 from __future__ import annotations
@@ -51,7 +58,8 @@ from gslb.steering.traffic_weight import excess, spills_over, traffic_weight_of
 
 # The answers to explain, with their address families.
 KINDS: tuple[tuple[str, int | None], ...] = (("A", 4), ("AAAA", 6), (FRONT_DOOR, None))
-# The stages of the trace that exclude a region for good: step 1 of the model.
+# The stages of the trace that exclude a region whatever its health: step 1 of the model in
+# docs/reference/health.md.
 EXCLUDING_STAGES = frozenset({"address", "fence", "leader", "failback", "claim"})
 
 
@@ -392,7 +400,7 @@ def _regions(
 def _allowed_order(steering: _Steering, excluded: Collection[str]) -> list[str]:
     """Return the regions in the order in which the client would get them if all were healthy.
 
-    A policy may keep only some regions, so this fails those that were chosen, and asks again.
+    A policy may keep only some regions, so this marks the chosen ones as down, and asks again.
     """
     service, views, client, family, status = steering
     service = replace(service, claims=())  # their readiness is a matter of health
@@ -446,7 +454,7 @@ def _why_not(region: ExplainedRegion) -> str:
 def _forwarded_to(
     steering: _Steering, region: ExplainedRegion, regions: Sequence[ExplainedRegion]
 ) -> str | None:
-    """Return the region to which `region` forwards the client because of its outcome, if any."""
+    """Return the region to which `region` forwards the client as spillover, if any."""
     unit = steering.client.unit
     key = steering.status.spillover_key
 

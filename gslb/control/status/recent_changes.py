@@ -1,6 +1,11 @@
 """Reduces the events of all nodes to one for each change of the situation.
 
 The status and the dashboard's overview show these. `gslb history` has all events.
+
+Events are one change if they have the same *topic* and state, within a minute of the first. For
+example, three servers of a pool go down, and both nodes of their region log that. The topic of these
+six events is the pool, so they are shown as the first one, with "(and 2 more)". A server that comes up
+again begins a new change. The "up" that a node logs when it starts is left out.
 """
 
 from __future__ import annotations

@@ -2,6 +2,10 @@
 
 A region's nodes share their server tables only on demand: the node that receives a request names
 the region in its report. At other times the tables cost nothing, however many servers there are.
+
+For example, a dashboard asks edge-1 for eu-west. edge-1 *subscribes* to that region, and waits up to
+3 s for the first table. The nodes of eu-west keep renewing theirs, so later requests needn't wait. The
+subscription ends 15 s after the last request.
 """
 
 from __future__ import annotations

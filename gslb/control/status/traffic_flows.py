@@ -2,6 +2,11 @@
 
 DNS sends a client to one region, which may forward its requests to another. The headline, the
 tables, the map, `gslb explain` and the alerts all take their figures on this from here.
+
+For example, the clients of eu-west send 200 requests a second, which is its *demand*. It spills over,
+and DNS gives it only half of them, so it *receives* 100. It *forwards* 60 of these to us-east, and
+serves 40 itself. So 80 % of its demand is *served elsewhere*. No node sees the demand, which is
+estimated from the received requests and the weight in DNS.
 """
 
 from __future__ import annotations
