@@ -122,7 +122,7 @@ def _print(response: HistoryResponse, limit: int) -> None:
 
 def _summary(response: HistoryResponse) -> Iterator[str]:
     """Yield the lines about client impact, problems and overrides."""
-    problems = _section("Problems:", response.problems, lambda problem: problem.text)
+    problems = _section("Problems:", response.problems, _describe_problem)
     if response.traffic.failures:
         yield from _client_impact(response)
         yield from problems
@@ -150,6 +150,10 @@ def _severity(interval: PastProblem | PastOverride) -> tuple[bool, float]:
     """Rank pages above all else, and then by duration. What hasn't ended counts as the longest."""
     is_page = isinstance(interval, PastProblem) and interval.level == "page"
     return is_page, (interval.to_unix_s or math.inf) - interval.from_unix_s
+
+
+def _describe_problem(problem: PastProblem) -> str:
+    return f"{problem.level:6}  {problem.text}"
 
 
 def _describe_override(override: PastOverride) -> str:

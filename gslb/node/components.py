@@ -76,6 +76,7 @@ from gslb.control.status.dashboard_feed import DashboardFeed
 from gslb.control.status.history.api import HistoryApi
 from gslb.control.status.history.client_move_events import ClientMoves
 from gslb.control.status.history.component import History
+from gslb.control.status.history.problem_events import ProblemEvents
 from gslb.control.status.query_rate import QueryRate
 from gslb.control.status.server_history_api import ServerHistoryApi
 from gslb.control.status.server_table_api import ServerTables
@@ -180,8 +181,9 @@ class Components:
             StateFiles(context),
             # The views of the cluster for operators
             self._history,
+            self._problem_events,
             HistoryApi(
-                context, plans, self._history, self._alerts.end_times, self.overrides.overrides
+                context, plans, self._history, self._problem_events, self.overrides.overrides
             ),
             self.presence,
             self._cluster,
@@ -406,6 +408,7 @@ class Components:
         self._alerts = AlertManager(context, plans, self._problems, members)
 
         self._history = History(context, members)
+        self._problem_events = ProblemEvents(context, self._problems)
         self._cluster = ClusterMonitor(
             context,
             plans,

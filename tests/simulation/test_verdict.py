@@ -146,7 +146,7 @@ def test_an_alert_has_ended_although_a_node_that_fired_it_has_died(new_cluster):
     cluster.until(lambda: cluster.notified("region_down"), within_s=20)
     cluster.wait(3)
     during_s = cluster.status().at
-    assert " to now    region dublin is down" in history(cluster)
+    assert " to now    page    region dublin is down" in history(cluster)
     cluster.kill("mumbai")
     cluster.start("dublin")
     cluster.until(lambda: ("resolved", "dublin") in cluster.notified("region_down"), within_s=40)

@@ -199,6 +199,9 @@ const EVENT_ICONS = { override: "override", clients: "moved" };
 
 export function eventIconName(event) {
   if (EVENT_ICONS[event.kind]) return EVENT_ICONS[event.kind];
+  if (event.kind === "problem" && event.state === "began") {
+    return event.details.alert_level === "page" ? "page" : "ticket";
+  }
   if (event.kind === "spillover" && event.state === "active") return "moved";
   if (["up", "serving", "resolved", "ended"].includes(event.state)) return "ok";
   if (["down", "failed"].includes(event.state)) return "down";

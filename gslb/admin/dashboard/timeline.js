@@ -173,6 +173,13 @@ function spanLinks(range, selected_ms) {
   return h("nav.spans", { "aria-label": "Time range" }, links);
 }
 
+// The beginning and the end of a problem are recorded a while after they have happened.
+function backdated(event) {
+  if (event.kind !== "problem") return event;
+  const at_ms = Date.parse(event.details.ended_at ?? event.details.started_at);
+  return { ...event, at: at_ms / 1000 || event.at };
+}
+
 // #time/CENTER/SECONDS. CENTER is "now", or a time in UTC. Alerts link to this URL.
 async function render(center = "now", span_s = "") {
   const span = 1000 * (Number(span_s) || DEFAULT_SPAN_S);
@@ -185,7 +192,11 @@ async function render(center = "now", span_s = "") {
     get("/timeline", query),
     get("/events", { ...query, limit: 300, grouped: "yes" }),
   ]);
-  const events = response.events.filter((event) => event.kind !== "alert"); // the newest first
+  const events = response.events
+    .filter((event) => event.kind !== "alert")
+    .map(backdated)
+    .filter((event) => event.at >= Number(query.from))
+    .sort((one, other) => other.at - one.at);
 
   const hasData = series.times.length > 1;
   const cursorTime = h("b");

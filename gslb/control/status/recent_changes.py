@@ -19,8 +19,9 @@ from gslb.health.overrides import FAILBACK
 from gslb.model.identifiers import OverrideTarget, ServerKey, region_of_node
 
 SIMILAR_S = 60.0  # similar events within this time are one change
-# Alerts repeat the problems. The others are steps of a failover or a spillover, which has an event.
-_OMITTED_KINDS = frozenset({"alert", "clients", "weight"})
+# The status lists problems and their alerts separately. The others are steps of a failover or a
+# spillover, which has an event.
+_OMITTED_KINDS = frozenset({"problem", "alert", "clients", "weight"})
 # A node also reports these states when it starts. They are news only after another state.
 _NORMAL_STATES = frozenset({"up", "started", "serving", "resolved", "shared"})
 

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
 from dataclasses import replace
 
 from gslb.admin.handlers import Operations
 from gslb.common.json_documents import json_fields
 from gslb.control.plans.component import Plans
-from gslb.control.problems.merge import Key
 from gslb.control.status.history.component import History
 from gslb.control.status.history.entries import EventFilter, grouped
 from gslb.control.status.history.models import (
@@ -21,6 +19,7 @@ from gslb.control.status.history.models import (
     TimelineResponse,
 )
 from gslb.control.status.history.period import period
+from gslb.control.status.history.problem_events import ProblemEvents
 from gslb.control.status.history.summary import past_overrides, past_problems
 from gslb.control.status.history.timeline import MOMENT_S, POINTS_MAX, period_traffic, time_series
 from gslb.health.overrides import Overrides
@@ -29,21 +28,21 @@ from gslb.runtime.context import NodeContext
 
 
 class HistoryApi(Component):
-    """Serves the history. `alert_ends` returns the unresolved alerts: see `past_problems`."""
+    """Serves the history."""
 
     def __init__(
         self,
         context: NodeContext,
         plans: Plans,
         history: History,
-        alert_ends: Callable[[], Mapping[Key, float | None]],
+        problems: ProblemEvents,
         overrides: Overrides,
     ) -> None:
         self._context = context
         self._plans = plans
         self._history = history
         self._overrides = overrides
-        self._alert_ends = alert_ends
+        self._problems = problems
 
     def add_routes(self, api: Operations) -> None:
         api.get(
@@ -65,7 +64,7 @@ class HistoryApi(Component):
 
     async def _get_events(self, query: EventsQuery) -> EventsResponse:
         from_s, to_s = period(query.begin, query.end, self._context.unix_s())
-        wanted = EventFilter(from_s, to_s, query.subject)
+        wanted = EventFilter(from_s, to_s, query.subject or None)
         found = await self._history.events(wanted, query.limit + 1)
         events = found[: query.limit]
         if query.grouped == "yes":
@@ -81,8 +80,8 @@ class HistoryApi(Component):
     async def _get_history(self, query: EventsQuery) -> HistoryResponse:
         from_s, to_s = period(query.begin, query.end, self._context.unix_s())
         plan = self._plans.plan
-        subject = query.subject
-        alerts = await self._events_around(to_s, EventFilter(subject=subject, kind="alert"))
+        subject = query.subject or None
+        problems = await self._events_around(to_s, EventFilter(subject=subject, kind="problem"))
         overrides = await self._events_around(to_s, EventFilter(subject=subject, kind="override"))
         active = {override.target for override in self._overrides.active(self._context.now_ms())}
         moments = await self._history.moments(from_s, to_s, MOMENT_S)
@@ -90,13 +89,13 @@ class HistoryApi(Component):
         has_own_traffic = subject in plan.regions or subject in plan.services
         return HistoryResponse(
             **json_fields(await self._get_events(query)),
-            traffic=period_traffic(moments, subject if has_own_traffic else ""),
-            problems=past_problems(alerts, from_s, to_s, self._alert_ends()),
+            traffic=period_traffic(moments, subject if has_own_traffic else None),
+            problems=past_problems(problems, from_s, to_s, self._problems.unfinished()),
             overrides=past_overrides(overrides, from_s, to_s, active),
             external_regions=[
                 region
                 for region in plan.regions
-                if region not in self._plans.config.balancers and subject in {region, ""}
+                if region not in self._plans.config.balancers and subject in {region, None}
             ],
         )
 

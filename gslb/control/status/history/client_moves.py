@@ -1,6 +1,9 @@
 """Finds the clients that a change of Status moves between regions, by country.
 
 The clients are the subnets of recent DNS queries (see control/plans/comparison/recent_clients.py).
+Each is steered with the old and with the new Status. If eu-west goes down, and 80 of its 100 subnets
+now get us-east and 20 ap-south, that is one move: "clients of eu-west moved: 80% to us-east (GB, FR),
+20% to ap-south (TR)".
 """
 
 from __future__ import annotations

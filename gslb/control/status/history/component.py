@@ -1,5 +1,9 @@
 """Stores what this node has seen: its own events, those in other nodes' reports, and the traffic.
 
+Each node has a history of the whole cluster, so any survivor can say what has happened. When eu/a
+finds a server down, it stores the event and shares it (entries.py). edge-1 stores it a few seconds
+later, and still has it after the host of eu/a is lost.
+
 The database has its own thread, so nothing else waits for the disk.
 """
 

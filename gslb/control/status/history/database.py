@@ -73,7 +73,7 @@ CREATE TABLE traffic (at_s REAL UNIQUE, error_rate REAL, data TEXT);
     def events(self, wanted: EventFilter, limit: int) -> dict[EventKey, EventResponse]:
         """Return the newest events that match a filter."""
         events = {}
-        values = (wanted.from_s, wanted.to_s, wanted.kind, wanted.subject)
+        values = (wanted.from_s, wanted.to_s, wanted.kind or "", wanted.subject or "")
         with self._reading() as connection:
             for node, tick_us, data in connection.execute(_READ_EVENTS, values):
                 event = self._parse(EventResponse, data)

@@ -1,10 +1,15 @@
-"""Events in reports, and their filtering and grouping."""
+"""How events travel between nodes, and how a query selects and groups them.
+
+When edge-1 sees eu-west go down, it puts an `Entry` into its report for 30 s, and every node that
+reads the report stores it. Two other edges do the same, so each history has three events for one
+change. `grouped` turns them into one line, with the time of the first.
+"""
 
 from __future__ import annotations
 
 import math
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Hashable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Annotated
 
@@ -40,6 +45,7 @@ SHARED_KINDS = frozenset(
         "spillover",
         "target",
         "alert",
+        "problem",
         "store",
         "clients",
     }
@@ -131,17 +137,17 @@ class RecentEvents:
 
 @dataclass(frozen=True, slots=True)
 class EventFilter:
-    """Selects events by their Unix time, by what they concern, and by kind. "" matches all."""
+    """Selects events by their Unix time, by what they concern, and by kind. None matches all."""
 
     from_s: float = 0.0
     to_s: float = math.inf
-    subject: str = ""
-    kind: str = ""
+    subject: str | None = None
+    kind: str | None = None
 
     def matches(self, event: EventResponse) -> bool:
         return (
             self.from_s <= event.at <= self.to_s
-            and self.kind in {"", event.kind}
+            and self.kind in {None, event.kind}
             and (not self.subject or concerns(self.subject, event))
         )
 
@@ -157,9 +163,9 @@ def concerns(name: str, event: EventResponse) -> bool:
 def grouped(events: Iterable[EventResponse]) -> list[EventResponse]:
     """Merge the events in which several nodes report the same change. The oldest comes first."""
     groups: list[tuple[EventResponse, set[str]]] = []  # the first event, and all nodes
-    latest: dict[tuple[str, ...], tuple[EventResponse, set[str]]] = {}
+    latest: dict[Hashable, tuple[EventResponse, set[str]]] = {}
     for event in sorted(events, key=lambda event: event.at):
-        key = (event.kind, event.subject, event.state, event.author)
+        key = (event.kind, event.subject, event.state, event.author, event.details.get("rule"))
         first, nodes = latest.get(key, (None, set()))
         is_recent = first is not None and event.at - first.at <= SAME_CHANGE_S
         if is_recent and event.kind in SHARED_KINDS and event.node not in nodes:

@@ -84,12 +84,12 @@ class ServiceImpact:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PastProblem:
-    """A problem for which an alert was sent."""
+    """A problem that the status has listed, whether or not its alert has fired."""
 
     rule: str
     component: Annotated[str, doc("the affected region, service, server or node")]
     text: str
-    level: Annotated[AlertLevel, doc("the worst level with which the alert has fired")]
+    level: AlertLevel
     from_unix_s: float
     to_unix_s: Annotated[float | None, doc("null if the problem hasn't ended")] = None
 

@@ -1,87 +1,108 @@
-"""Summarizes a time range: its problems and overrides."""
+"""Summarizes a time range: turns the events of problems and overrides into intervals.
+
+Every node records what it sees, so one fault has many events. Three nodes record that eu-west has
+been down since 03:02. Two record its end at 03:04, and the third, which was cut off, at 03:30. The
+summary has one problem, from 03:02 to 03:04.
+"""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Container, Hashable, Iterable, Mapping
+from collections.abc import Container, Hashable, Iterable
 from dataclasses import dataclass, field, replace
 from datetime import datetime
-from statistics import median_high
+from statistics import median_high, median_low
 from typing import TypeVar
 
-from gslb.control.problems.merge import Key
 from gslb.control.status.history.models import EventResponse, PastOverride, PastProblem
+from gslb.control.status.history.problem_periods import GAP_MAX_S, PeriodKey
+from gslb.model.alerts import AlertLevel
 
 Interval = TypeVar("Interval", PastProblem, PastOverride)
 
 
 @dataclass(slots=True)
 class _Episode:
-    """The events of all nodes for one occurrence of an alert.
+    """The events of all nodes for one occurrence of a problem.
 
     Attributes:
-        firing: The events with which it has fired, oldest first.
-        ends_s: When the problem has ended, by the node that has resolved the alert.
+        began: The events of its beginning, oldest first.
+        ends_s: When it has ended, by the node that has recorded that.
     """
 
-    firing: list[EventResponse] = field(default_factory=list)
+    began: list[EventResponse] = field(default_factory=list)
     ends_s: dict[str, float] = field(default_factory=dict)
+
+    # These are medians, so that a node that was stopped or cut off doesn't decide.
+
+    @property
+    def start_s(self) -> float:
+        return median_low(map(_start_s, self.began))
+
+    @property
+    def end_s(self) -> float:
+        return median_high(self.ends_s.values() or [self.began[-1].at])
+
+    def includes(self, start_s: float) -> bool:
+        """Return whether a problem with this start is the same occurrence."""
+        return start_s <= self.end_s + GAP_MAX_S
 
 
 def past_problems(
-    alerts: Iterable[EventResponse],
-    from_s: float,
-    to_s: float,
-    unresolved: Mapping[Key, float | None],
+    events: Iterable[EventResponse], from_s: float, to_s: float, unfinished: Iterable[PastProblem]
 ) -> list[PastProblem]:
     """Return the problems in a time range, oldest first.
 
     Args:
-        alerts: The events of alerts, including those before and after the range.
+        events: The events of problems, including those before and after the range.
         from_s: The start of the range, in Unix time.
         to_s: Its end.
-        unresolved: The alerts that this node hasn't resolved, each with the time at which its
-            problem has ended, or None if it lasts. A missing event doesn't show that a problem
-            lasts, because a node may die before it resolves an alert.
+        unfinished: The problems whose end this node hasn't recorded. A missing event doesn't show
+            that a problem lasts, because a node may die before it records the end.
     """
+    own = {(problem.rule, problem.component, problem.level): problem for problem in unfinished}
     problems = []
-    for key, episodes in _episodes(alerts).items():
+    for key, episodes in _episodes(events).items():
+        rule, component, level = key
         for episode in episodes:
-            first, newest = episode.firing[0], episode.firing[-1]
-            started_s = _unix_s(first.details.get("started_at", "")) or math.inf
-            # The median, so that a node that was stopped or cut off doesn't decide.
-            end_s = median_high(episode.ends_s.values() or [newest.at])
-            levels = {event.details.get("alert_level") for event in episode.firing}
+            end_s: float | None = episode.end_s
+            current = own.get(key) if episode is episodes[-1] else None
+            if current and (not episode.ends_s or episode.includes(current.from_unix_s)):
+                end_s = current.to_unix_s
             problems.append(
                 PastProblem(
-                    rule=key[0],
-                    component=key[1],
-                    text=first.text.removeprefix("alert firing: "),
-                    level="page" if "page" in levels else "ticket",
-                    from_unix_s=min(started_s, first.at),
-                    to_unix_s=unresolved.get(key, end_s) if episode is episodes[-1] else end_s,
+                    rule=rule,
+                    component=component,
+                    text=episode.began[0].text,
+                    level=level,
+                    from_unix_s=episode.start_s,
+                    to_unix_s=end_s,
                 )
             )
     problems.sort(key=lambda problem: problem.from_unix_s)
     return _overlapping(problems, from_s, to_s)
 
 
-def _episodes(alerts: Iterable[EventResponse]) -> dict[Key, list[_Episode]]:
-    """Group the events of each alert. One that fires after it was resolved has a new episode."""
-    by_key: dict[Key, list[_Episode]] = {}
-    fired_in: dict[tuple[Key, str], _Episode] = {}  # by alert and node, until the node resolves it
-    for event in sorted(alerts, key=lambda event: event.at):
-        key = (event.details.get("rule", ""), event.subject)
-        if event.state != "resolved":
+def _episodes(events: Iterable[EventResponse]) -> dict[PeriodKey, list[_Episode]]:
+    """Group the events of each problem by its occurrences."""
+    by_key: dict[PeriodKey, list[_Episode]] = {}
+    begun_in: dict[tuple[PeriodKey, str], _Episode] = {}  # by problem and node, until it ends there
+    for event in sorted(events, key=lambda event: event.at):
+        level: AlertLevel = "page" if event.details.get("alert_level") == "page" else "ticket"
+        key = (event.details.get("rule", ""), event.subject, level)
+        if event.state == "began":
             episodes = by_key.setdefault(key, [])
-            if not episodes or episodes[-1].ends_s:
+            if not episodes or not episodes[-1].includes(_start_s(event)):
                 episodes.append(_Episode())
-            episodes[-1].firing.append(event)
-            fired_in[key, event.node] = episodes[-1]
-        elif episode := fired_in.pop((key, event.node), None):
-            ended_s = _unix_s(event.details.get("ended_at", ""))
-            episode.ends_s[event.node] = ended_s or event.at
+            episodes[-1].began.append(event)
+            begun_in[key, event.node] = episodes[-1]
+        elif episode := begun_in.pop((key, event.node), None):
+            episode.ends_s[event.node] = _unix_s(event, "ended_at") or event.at
     return by_key
+
+
+def _start_s(event: EventResponse) -> float:
+    return min(_unix_s(event, "started_at") or math.inf, event.at)
 
 
 def past_overrides(
@@ -109,7 +130,7 @@ def past_overrides(
             author=event.author,
             reason=event.details.get("reason", ""),
             from_unix_s=at_s,
-            to_unix_s=_unix_s(event.details.get("until", "")),
+            to_unix_s=_unix_s(event, "until"),
         )
         if key in latest:
             index = latest[key]
@@ -143,10 +164,10 @@ def _overlapping(intervals: Iterable[Interval], from_s: float, to_s: float) -> l
     ]
 
 
-def _unix_s(date: str) -> float | None:
-    """Parse an ISO 8601 time. Return None if it is invalid, or out of range in some time zone."""
+def _unix_s(event: EventResponse, detail: str) -> float | None:
+    """Return a time in an event's details; None if it is missing, invalid, or out of range."""
     try:
-        parsed = datetime.fromisoformat(date)
+        parsed = datetime.fromisoformat(event.details.get(detail, ""))
         return parsed.timestamp() if 1 < parsed.year < 9999 else None
     except (ValueError, OverflowError):
         return None

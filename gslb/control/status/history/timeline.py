@@ -1,4 +1,8 @@
-"""Samples of the cluster's traffic, as series for the dashboard and as a summary of failures."""
+"""Samples of the cluster's traffic, as series for the dashboard and as a summary of failures.
+
+A node stores a `Moment` every 5 s. If twelve in a row show 100 requests a second for a service, of
+which 4 % fail, the summary has one period with about 6,000 requests and 240 failures.
+"""
 
 from __future__ import annotations
 
@@ -58,13 +62,13 @@ def time_series(moments: Sequence[Moment], from_s: float, to_s: float) -> Timeli
     )
 
 
-def period_traffic(moments: Sequence[Moment], subject: str) -> PeriodTraffic:
-    """Return when requests were counted, and when those of a region or service ("": any) failed."""
+def period_traffic(moments: Sequence[Moment], subject: str | None) -> PeriodTraffic:
+    """Return when requests were counted, and when those of a region, a service or any failed."""
     by_service = defaultdict[tuple[str, str], dict[float, FailureRate]](dict)
     for moment in moments:
         for failure in moment.failures:
             region = failure.where.partition("/")[0]
-            if subject in {"", failure.service, region}:
+            if subject in {None, failure.service, region}:
                 by_service[failure.service, failure.where][moment.at_s] = failure
 
     impacts = []

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from gslb.common.json_documents import to_json
-from gslb.control.status.history.models import EventResponse
+from gslb.control.status.history.models import EventResponse, PastProblem
 from gslb.control.status.history.summary import past_overrides, past_problems
 
 HOUR = 3600.0
@@ -24,13 +24,13 @@ def entry(at_s, kind, subject, state, text="", node="edge-1", author="", **detai
     )
 
 
-def alert(at_s, state="firing", node="edge-1", subject="eu-west"):
+def problem(at_s, state="began", node="edge-1", subject="eu-west"):
     return entry(
         at_s,
-        "alert",
+        "problem",
         subject,
         state,
-        f"alert {state}: {subject} is down",
+        f"{subject} is down",
         node,
         rule="region_down",
         alert_level="page",
@@ -39,12 +39,12 @@ def alert(at_s, state="firing", node="edge-1", subject="eu-west"):
 
 def test_a_problem_lasts_until_no_node_sends_it():
     events = [
-        alert(1000),
-        alert(1005, node="edge-2"),
-        alert(1300, "resolved"),
-        alert(1400, "resolved", "edge-2"),
+        problem(1000),
+        problem(1005, node="edge-2"),
+        problem(1300, "ended"),
+        problem(1400, "ended", "edge-2"),
     ]
-    (found,) = past_problems(events[::-1], 1350, 1360, {})
+    (found,) = past_problems(events[::-1], 1350, 1360, [])
     assert to_json(found) == {
         "level": "page",
         "rule": "region_down",
@@ -53,47 +53,54 @@ def test_a_problem_lasts_until_no_node_sends_it():
         "to_unix_s": 1400,
         "text": "eu-west is down",
     }
-    assert past_problems(events, 1401, 2000, {}) == []
-    assert past_problems(events, 0, 999, {}) == []
-    assert [one.from_unix_s for one in past_problems([*events, alert(2000)], 0, 3000, {})] == [
+    assert past_problems(events, 1401, 2000, []) == []
+    assert past_problems(events, 0, 999, []) == []
+    assert [one.from_unix_s for one in past_problems([*events, problem(2000)], 0, 3000, [])] == [
         1000,
         2000,
     ]
 
 
-def test_a_problem_ends_when_it_was_over_not_when_its_alert_was_resolved():
-    resolved = alert(1430, "resolved")
-    resolved = replace(
-        resolved, details={**resolved.details, "ended_at": "1970-01-01T00:23:20.000Z"}
-    )
-    assert past_problems([alert(1000), resolved], 0, 2000, {})[0].to_unix_s == 1400
+def test_a_problem_ends_when_it_was_over_not_when_that_was_recorded():
+    ended = problem(1430, "ended")
+    ended = replace(ended, details={**ended.details, "ended_at": "1970-01-01T00:23:20.000Z"})
+    assert past_problems([problem(1000), ended], 0, 2000, [])[0].to_unix_s == 1400
 
 
 @pytest.mark.parametrize(("started_at", "from_s"), [("00:11:40", 700), ("09:00:00", 1000)])
-def test_a_problem_begins_before_its_alert_has_waited(started_at, from_s):
-    firing = alert(1000)
-    firing = replace(firing, details={**firing.details, "started_at": f"1970-01-01T{started_at}Z"})
-    assert past_problems([firing], 0, 2000, {})[0].from_unix_s == from_s
+def test_a_problem_begins_before_it_is_recorded(started_at, from_s):
+    began = problem(1000)
+    began = replace(began, details={**began.details, "started_at": f"1970-01-01T{started_at}Z"})
+    assert past_problems([began], 0, 2000, [])[0].from_unix_s == from_s
 
 
-def test_a_problem_lasts_exactly_as_long_as_this_node_has_its_alert():
-    def ends(events, unresolved):
-        return [one.to_unix_s for one in past_problems(events, 0, 99 * HOUR, unresolved)]
+def unfinished(from_s, to_s=None):
+    fields = {"rule": "region_down", "component": "eu-west", "text": "", "level": "page"}
+    return [PastProblem(**fields, from_unix_s=from_s, to_unix_s=to_s)]
 
-    key = ("region_down", "eu-west")
-    assert ends([alert(1000)], {key: None}) == [None]
-    assert past_problems([alert(1000)], 98 * HOUR, 99 * HOUR, {key: None}), "no event repeats it"
-    assert ends([alert(1000)], {key: 1200}) == [1200]
-    assert ends([alert(1000), alert(1001, node="dead"), alert(1300, "resolved")], {}) == [1300]
-    assert ends([alert(1000), alert(1300, "resolved"), alert(2000)], {key: None}) == [1300, None]
+
+def test_a_problem_lasts_exactly_as_long_as_this_node_lists_it():
+    def ends(events, own):
+        return [one.to_unix_s for one in past_problems(events, 0, 99 * HOUR, own)]
+
+    assert ends([problem(1000)], unfinished(1000)) == [None]
+    assert past_problems([problem(1000)], 98 * HOUR, 99 * HOUR, unfinished(1000))
+    assert ends([problem(1000)], unfinished(1000, 1200)) == [1200]
+    assert ends([problem(1000), problem(1300, "ended")], unfinished(2000)) == [1300]
+    assert ends([problem(1000), problem(2000)], unfinished(2000)) == [1000, None]
+    assert ends([problem(1000), problem(1001, node="dead"), problem(1300, "ended")], []) == [1300]
+    assert ends([problem(1000), problem(1300, "ended"), problem(2000)], unfinished(2000)) == [
+        1300,
+        None,
+    ]
 
 
 @pytest.mark.parametrize("odd_end_s", [1001, 9000])
 def test_one_node_does_not_decide_when_a_problem_has_ended(odd_end_s):
     ends = {"edge-1": 1300, "edge-2": 1300, "eu/a": odd_end_s}
-    events = [alert(1000, node=node) for node in ends]
-    events += [alert(end_s, "resolved", node) for node, end_s in ends.items()]
-    assert [one.to_unix_s for one in past_problems(events, 0, 9999, {})] == [1300]
+    events = [problem(1000, node=node) for node in ends]
+    events += [problem(end_s, "ended", node) for node, end_s in ends.items()]
+    assert [one.to_unix_s for one in past_problems(events, 0, 9999, [])] == [1300]
 
 
 ACTIVE = {"eu-west"}

@@ -32,7 +32,7 @@ def test_separate_outages_are_listed_separately_and_the_worst_first():
     moments = [moment(at_s, shares.get(at_s, 0.0)) for at_s in range(0, 1000, 5)]
     assert [
         (one.from_unix_s, one.to_unix_s, one.failed, one.requests)
-        for one in period_traffic(moments, "").failures
+        for one in period_traffic(moments, None).failures
     ] == [(500, 505, 30, 100), (100, 100, 5, 50)]
 
 
@@ -44,4 +44,4 @@ def test_failures_are_filtered_by_service_or_region(subject, count):
 def test_time_without_reports_is_not_counted():
     isolated = [Moment(at_s, 0.0, None, None, {}) for at_s in range(10, 500, 5)]
     moments = [moment(0), moment(5), *isolated, moment(500), moment(505)]
-    assert period_traffic(moments, "").counted == [(0, 5), (500, 505)]
+    assert period_traffic(moments, None).counted == [(0, 5), (500, 505)]
