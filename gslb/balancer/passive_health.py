@@ -51,6 +51,9 @@ SCORE_STEP = 0.02  # smaller changes aren't worth a message to all workers and n
 ROUND_TRIP_S = 0.2  # is assumed for a region that this node doesn't probe
 MEASURED_S = 10.0  # the figures of clients that are moved cover this time: they change quickly
 RETRIED_MIN = 5  # fewer requests that other regions serve by retries in this time aren't reported
+# A pool seems repaired if the requests of this time are good, and at least so many of the last.
+REPAIRED_S = 20.0
+REPAIRED_VOTES = 5
 
 _SERVED_HERE = (Served.HERE, Served.AS_GUEST)
 
@@ -206,6 +209,18 @@ class PassiveHealth:
             if group.pool == pool and group.served in _SERVED_HERE
             for vote in window.votes_on_failures(now, since)
         )
+
+    def broken_paths(self, pool: str) -> set[bytes]:
+        """Return the paths of a pool that have never worked."""
+        histories = (history for key, history in self._paths.items() if key.pool == pool)
+        return {path for history in histories for path in history.usually_bad()}
+
+    def seems_repaired(self, key: ServicePool, now: float) -> bool:
+        """Whether the requests that stay in a pool succeed. Its clients return on more evidence."""
+        here = self.windows.get(RequestGroup(*key), SampleWindow())
+        latest = here.latest_score(REPAIRED_VOTES)
+        recent = here.score(now, now - REPAIRED_S, PRECISE_VOTES)
+        return latest.networks > 0 and max(latest.bad, recent.bad) < MARGIN
 
     def long_poll_share(self, pool: str, now: float) -> float:
         """Return the share of a pool's requests for a path that is always slow; 0 if others are slow."""

@@ -192,8 +192,9 @@ class SpilloverMonitor(Component):
         ]
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
-        del snapshot
-        return moving_pools(self._region, self._rows())
+        health = self.passive_health
+        repaired = {key for key in health.spills if health.seems_repaired(key, snapshot.now)}
+        return moving_pools(self._region, self._rows(), repaired)
 
     def describe(self) -> SpilloverSection:
         return SpilloverSection(self._rows())

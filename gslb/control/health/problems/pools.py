@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import replace
 from operator import sub
 
@@ -15,7 +15,7 @@ from gslb.control.health.problems.servers import BAD_MIN
 from gslb.control.traffic.models import RequestStatistics, TrafficSummary
 from gslb.control.traffic.summary import PERCENTILES
 from gslb.health.hang import OVERDUE_FACTOR
-from gslb.health.passive_checks import COUNTED_S, RequestCounts, has_few_sources
+from gslb.health.passive_checks import COUNTED_S, RequestCounts, Vote, has_few_sources
 from gslb.model import ServicePool, Spillover
 from gslb.model.problems import Problem, ProblemState, Subject
 
@@ -32,7 +32,9 @@ MOST_SERVERS = 0.75
 UNEVEN = 2.0
 # The numbers of a minute outlast the fault, so a problem pages only if those of this time show it,
 # too. It is shorter than the default `for`, or the alert would page after the repair.
-RECENT_S = 20.0
+RECENT_S = 10.0
+SOURCES_S = 20.0  # it takes longer to tell whose requests fail
+STRANGER_FAILURES_MIN = 2  # one failure may be all that a busy pool has sampled of a real user
 LATENCY_RATE_MIN = 1.0  # requests a second; with fewer, a batch job decides the percentile
 
 HANG_HINT = f"most requests have no response after {OVERDUE_FACTOR} times timeouts.slow"
@@ -82,13 +84,33 @@ def failing_pools(
             details = ("requests wait longer than timeouts.slow", hint)
         recent = recent or passive_health.delivered_by_pool(now - RECENT_S)
         share = recent[pool].error_rate
-        votes = passive_health.votes_of_pool(pool, now - RECENT_S, now)
+        votes = list(passive_health.votes_of_pool(pool, now - SOURCES_S, now))
+        votes = without_strangers(votes, passive_health.broken_paths(pool))
         if share > rule.above and has_few_sources(votes, share, rule.above):
             details += ("these are the errors of a few client networks, or abandoned long polls",)
             yield Problem("error_rate", subject, headline, details, "ticket")
         else:
             problem = Problem("error_rate", subject, headline, details)
             yield problem if share > rule.above else _recovered(problem)
+
+
+def without_strangers(votes: list[Vote], broken_paths: Collection[bytes]) -> list[Vote]:
+    """Leave out the networks that keep asking for URLs that have never worked, and nothing else.
+
+    They must be a minority, because no URL has ever worked for a node that starts in an outage.
+    """
+    failures = Counter[int]()
+    clients = set()
+    for vote in votes:
+        if vote.failed_path in broken_paths and vote.failed_at_once == vote.requests:
+            failures[vote.network] += vote.requests
+        else:
+            clients.add(vote.network)
+    repeating = {network for network, count in failures.items() if count >= STRANGER_FAILURES_MIN}
+    strangers = repeating - clients
+    if len(strangers) >= len(clients):
+        return votes
+    return [vote for vote in votes if vote.network not in strangers]
 
 
 def slow_pools(

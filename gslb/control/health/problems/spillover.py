@@ -2,20 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 
 from gslb.common.text import some_names
 from gslb.control.health.problems.pools import SPILLOVER_HINTS
 from gslb.control.health.responses import SpilloverRow
-from gslb.model import Spillover, SpilloverCause
+from gslb.model import ServicePool, Spillover, SpilloverCause
 from gslb.model.problems import Problem, Subject
 
 # A pool that keeps less is nearly as lost as a region that is down: the next failure hits clients.
 PAGES_BELOW = 0.5
 
 
-def moving_pools(region: str, rows: Iterable[SpilloverRow]) -> Iterator[Problem]:
-    """Report each pool once, with the evidence of the service of which it keeps the least."""
+def moving_pools(
+    region: str, rows: Iterable[SpilloverRow], repaired: Container[ServicePool] = ()
+) -> Iterator[Problem]:
+    """Report each pool once, with the evidence of the service of which it keeps the least.
+
+    Nobody has to act for those that are `repaired`, although their clients take minutes to return.
+    """
     by_pool: dict[str, list[SpilloverRow]] = {}
     for row in rows:
         by_pool.setdefault(row.pool, []).append(row)
@@ -29,10 +34,12 @@ def moving_pools(region: str, rows: Iterable[SpilloverRow]) -> Iterator[Problem]
         details = [f"spillover is active for {scope} at {{nodes}}", worst.reason]
         if worst.cause is SpilloverCause.SLOW:
             details.append(SPILLOVER_HINTS[Spillover.ALWAYS])
-        pages = worst.share < PAGES_BELOW and worst.cause in {
-            SpilloverCause.ERRORS,
-            SpilloverCause.SLOW,
-        }
+        pages = any(
+            row.share < PAGES_BELOW
+            and row.cause in {SpilloverCause.ERRORS, SpilloverCause.SLOW}
+            and ServicePool(row.service, pool) not in repaired
+            for row in services
+        )
         subject = Subject(region=region, pool=pool)
         yield Problem(
             "region_degraded", subject, headline, tuple(details), "page" if pages else None

@@ -10,9 +10,10 @@ from gslb.control.health.problems.pools import (
     has_new_client_errors,
     is_significant,
     slow_pools,
+    without_strangers,
 )
 from gslb.control.traffic.models import RequestStatistics, TrafficSummary
-from gslb.health.passive_checks import RequestCounts, RequestGroup, RequestSample
+from gslb.health.passive_checks import RequestCounts, RequestGroup, RequestSample, Vote
 from gslb.model import Spillover
 from tests.support.region_failover_plans import region_plan
 
@@ -133,3 +134,43 @@ def test_the_error_rate_is_that_of_the_shortest_conclusive_time(
         return {WWW: RequestCounts(requests * len(steps), failed=sum(steps))}
 
     assert current_failures(delivered, 60, 10).get(WWW) == expected
+
+
+@pytest.mark.parametrize(
+    ("networks", "requests", "failed", "path", "are_strangers"),
+    [
+        pytest.param(24, 5, 5, b"/broken", True, id="only a broken URL"),
+        pytest.param(24, 5, 5, b"/cart", False, id="a URL that has worked"),
+        pytest.param(24, 5, 4, b"/broken", False, id="also other URLs"),
+        pytest.param(24, 1, 1, b"/broken", False, id="a single request"),
+        pytest.param(60, 5, 5, b"/broken", False, id="most networks"),
+    ],
+)
+def test_which_networks_are_strangers(networks, requests, failed, path, are_strangers):
+    served = [Vote(network, 1, 0, 0, 0) for network in range(100, 150)]
+    failing = [Vote(n, requests, failed, 0, failed, failed_path=path) for n in range(networks)]
+    remaining = without_strangers(served + failing, {b"/broken"})
+    assert remaining == (served if are_strangers else served + failing)
+
+
+@pytest.mark.parametrize(("has_worked", "level"), [(False, "ticket"), (True, None)])
+def test_two_failing_urls_page_only_if_they_have_worked(has_worked, level):
+    outcomes = outcomes_of_west(Spillover.OUTAGE)
+    paths = b"/xa", b"/xb"
+    served = [Vote(n, 1, 0, 0, 0, paths[n % 2] if has_worked else b"/") for n in range(100, 150)]
+    failing = [Vote(n, 1, 1, 0, 1, failed_path=paths[n % 2]) for n in range(24)]
+    sample = RequestSample(RequestGroup(WWW, "web"), RequestCounts(74, 0, 24), 0, served + failing)
+    for at_s in range(10):
+        outcomes.add(1, [sample], 1, at_s)
+    [problem] = failing_pools("eu", outcomes, 10, RulesSection(), lambda _: None, lambda _: None)
+    assert problem.level == level
+
+
+def test_a_pool_seems_repaired_only_if_its_requests_show_it():
+    outcomes = outcomes_of_west(Spillover.OUTAGE)
+    group = RequestGroup(WWW, "web")
+    assert not outcomes.seems_repaired(group.key, 0)
+    for at_s, failed in ((0, 1), (30, 0)):
+        votes = [Vote(network, 1, failed, 0, failed) for network in range(5)]
+        outcomes.add(1, [RequestSample(group, RequestCounts(5, 0, 5 * failed), 0, votes)], 1, at_s)
+        assert outcomes.seems_repaired(group.key, at_s + 25) == (not failed)

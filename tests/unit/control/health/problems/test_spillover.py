@@ -4,7 +4,7 @@ import pytest
 
 from gslb.control.health.problems.spillover import moving_pools
 from gslb.control.health.responses import SpilloverRow
-from gslb.model import SpilloverCause
+from gslb.model import ServicePool, SpilloverCause
 
 
 def row(service, share, cause=SpilloverCause.SLOW):
@@ -32,3 +32,8 @@ def test_a_pool_is_reported_once_with_its_worst_service():
 )
 def test_it_pages_if_a_fault_has_driven_most_clients_away(share, cause, level):
     assert [problem.level for problem in moving_pools("eu", [row("www", share, cause)])] == [level]
+
+
+def test_a_repaired_pool_does_not_page_while_its_clients_return():
+    [problem] = moving_pools("eu", [row("www", 0.1)], repaired={ServicePool("www", "web")})
+    assert problem.level is None
