@@ -27,7 +27,10 @@ def cluster(tmp_path_factory, manager):
         "ops": {"webhook": f"http://127.0.0.1:{hook.server_port}/"},
         "prometheus": {"alertmanager": [manager.url]},
     }
-    rules = {"region_down": {"keep": "1s"}, "capacity_short": {"for": "2s", "keep": "1s"}}
+    rules = {
+        "region_down": {"for": "0s", "keep": "1s"},
+        "capacity_short": {"for": "2s", "keep": "1s"},
+    }
     rules["process_failed"] = {"for": "0s"}
     box.file("gslb.yaml").add("alerts", {"receivers": receivers, "rules": rules})
     with running(box.cluster()) as members:

@@ -44,6 +44,7 @@ class Crowd:
         write_share: The share of the requests that are POSTs.
         paths: Each request gets one of these at random.
         is_measured: Whether its failures count. Its moves always do.
+        ignores_ttl: Whether each client keeps its first addresses for ever.
     """
 
     home: str
@@ -58,6 +59,7 @@ class Crowd:
     write_share: float = 0.0
     paths: tuple[str, ...] = ("/",)
     is_measured: bool = True
+    ignores_ttl: bool = False
 
 
 def start_crowds(cluster: Cluster, *crowds: Crowd) -> list[asyncio.Task[None]]:
@@ -156,6 +158,7 @@ class _Client:
         self._cluster = cluster
         self._crowd = crowd
         self._cache = cache
+        self._pinned: tuple[str, ...] = ()
         self._idle: list[_Connection] = []
         self._cookies: dict[str, str] = {}
         if crowd.has_logins:
@@ -168,7 +171,8 @@ class _Client:
         result = "no address"
         try:
             async with asyncio.timeout(PATIENCE_S):
-                if addresses := await self._cache.resolve():
+                if addresses := self._pinned or await self._cache.resolve():
+                    self._pinned = addresses if crowd.ignores_ttl else ()
                     by_dns = _region_at(self._cluster, addresses[0])
                     head, body = await self._request(addresses, method, path)
                     result = head.split(maxsplit=2)[1]

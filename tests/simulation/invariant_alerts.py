@@ -12,7 +12,7 @@ from tests.simulation.trace import NEAREST, Notification, Trace
 DETECTION_S = 20.0
 # A region's errors count for a minute, and the longest `for` that a run reaches is another minute.
 AFTERMATH_S = 90.0
-NOTIFICATION_S = 20.0  # a dead region is notified within this time, also by the last edge in turn
+NOTIFICATION_S = 24.0  # a dead region is notified within this time, also by the last edge in turn
 TAKEN_OUT = frozenset({Action.DRAIN, Action.FORCE_DOWN, Action.DEPLOY_NODES})
 
 
@@ -27,9 +27,12 @@ def resolved_follows_firing(_: Scenario, trace: Trace) -> Iterator[str]:
 
 
 def nothing_is_resolved_while_its_fault_lasts(scenario: Scenario, trace: Trace) -> Iterator[str]:
-    """An alert about a dead region, node, server or store is not resolved before it is back."""
+    """An alert about a dead region, node, server or store is not resolved before it is back.
+
+    Its page may become a ticket, for example when other servers of the pool have returned.
+    """
     for notification in trace.notifications:
-        if notification.status != "resolved":
+        if notification.status != "resolved" or notification.text.endswith("as a ticket"):
             continue
         for step in scenario.steps:
             lasts = step.at_s + DETECTION_S < notification.at_s < step.until_s

@@ -362,7 +362,7 @@ class Receiver(Program):
         message = await request.json()
         for alert in message["alerts"]:
             names = "status", "rule", "subject", "fingerprint", "level", "text", "clients"
-            fields = {name: alert[name] for name in names}
+            fields = {name: alert[name] for name in (*names, "started_unix_s")}
             notification = Notification(clock.elapsed_s, message["node"], **fields)
             self._trace.notifications.append(notification)
         return web.Response()

@@ -6,7 +6,7 @@ from tests.support.certificates import Authority
 def test_the_second_edge_resolves_an_alert_that_the_dead_first_edge_has_sent(new_cluster):
     cluster = new_cluster(edge_count=2, servers_per_region=1)
     rules = {
-        "region_down": {"keep": "1s"},
+        "region_down": {"for": "0s", "keep": "1s"},
         "capacity_short": {"for": "1s"},
         "node_unreachable": {"for": "1s"},
     }

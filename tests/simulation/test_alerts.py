@@ -2,6 +2,8 @@
 
 import pytest
 
+from tests.simulation.crowds import Crowd, locate_crowds, start_crowds
+
 KEEP_S = 3
 FIRING = ("firing", "dublin")
 RESOLVED = ("resolved", "dublin")
@@ -14,6 +16,7 @@ def start(new_cluster, rules, **size):
     settings = {name: {"keep": f"{KEEP_S}s"} | rule for name, rule in rules.items()}
     cluster.file("gslb.yaml").update("alerts", rules=settings)
     cluster.file("gslb.yaml").update("probe", rise=2)
+    locate_crowds(cluster)
     cluster.start()
     cluster.wait_ready()
     return cluster
@@ -24,7 +27,7 @@ def wait_for(cluster, rule, *notifications):
 
 
 def kill_dublin(new_cluster, **size):
-    cluster = start(new_cluster, {"region_down": {}}, **size)
+    cluster = start(new_cluster, {"region_down": {"for": "0s"}}, **size)
     cluster.kill("dublin")
     wait_for(cluster, "region_down", FIRING)
     return cluster
@@ -152,3 +155,32 @@ def test_the_loss_of_redis_does_not_resolve_the_alert_of_a_missing_edge(new_clus
     assert {status for status, _ in cluster.notified("node_missing")} == {"firing"}
     cluster.start("edge-2")
     cluster.until(lambda: ("resolved", "edge-2") in cluster.notified("node_missing"), within_s=15)
+
+
+def test_a_region_that_flaps_pages_within_30_s(new_cluster):
+    cluster = start(new_cluster, {})
+    for change in (cluster.kill, cluster.start, cluster.kill):
+        change("dublin")
+        cluster.wait(10)
+    assert cluster.notified("region_down") == [FIRING]
+
+
+def test_four_networks_whose_requests_all_fail_page_within_30_s(new_cluster):
+    cluster = start(new_cluster, {})
+    start_crowds(cluster, Crowd("dublin", 5, from_s=0, networks=4))
+    cluster.wait(15)
+    cluster.servers["dublin-web-1"].statuses["/"] = 500
+    [alert] = cluster.until(lambda: cluster.trace.notifications, within_s=30)
+    assert (alert.rule, alert.level) == ("error_rate", "page")
+
+
+def test_the_maintenance_of_a_drained_region_pages_nobody(new_cluster):
+    cluster = start(new_cluster, {})
+    start_crowds(cluster, Crowd("dublin", 5, from_s=0, networks=10, ignores_ttl=True))
+    cluster.wait(10)
+    cluster.output("drain", "dublin")
+    for host in ("dublin-web-1", "dublin"):
+        cluster.kill(host)
+        cluster.wait(30)
+        assert {problem.level for problem in cluster.status().problems} == {"ticket"}
+    assert "page" not in {alert.level for alert in cluster.trace.notifications}

@@ -105,8 +105,7 @@ def test_an_installation_pages_nobody_but_an_outage_after_it_does(new_cluster):
     # The edge remembers which region has been up.
     cluster.kill("edge-1")
     cluster.start("edge-1")
-    cluster.wait(12)
-    assert cluster.notified("region_down")
+    cluster.until(lambda: cluster.notified("region_down"), within_s=25)
     assert pages(cluster) == set()
     cluster.kill("dublin", "edge-1")
     cluster.start("edge-1")

@@ -437,6 +437,7 @@ def test_errors_are_shown_and_cause_an_alert(cluster):
     cluster.servers[ONE].status = 500
     SteadyClient(cluster, "dublin")
     cluster.until(lambda: cluster.trace.notifications, within_s=90)
-    assert ONE in cluster.trace.notifications[0].text
+    assert cluster.notified("error_rate") == [("firing", "dublin/web")]
+    cluster.until(lambda: ONE in cluster.status("dublin").problems[0].text, within_s=20, poll_s=2)
     _, *words = example("Live traffic and error rates").split()
     assert re.search(r"(49|50)[.\d]* ?%", cluster.gslb(*words, on="dublin").output)

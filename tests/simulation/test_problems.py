@@ -113,12 +113,11 @@ def test_the_errors_of_an_outage_do_not_page_after_its_end(new_cluster):
     for _ in range(20):
         cluster.get("dublin")
     cluster.start()
-    send_requests(cluster, lambda: cluster.notified("error_rate"))
-    [alert] = [alert for alert in cluster.trace.notifications if alert.rule == "error_rate"]
-    assert alert.level == "ticket"
-    assert "but not right now" in shown(cluster, "error_rate").text
-    [past] = [one for one in cluster.api("/history")["problems"] if one["rule"] == "error_rate"]
-    assert past["from_unix_s"] == pytest.approx(shown(cluster, "error_rate").since_unix_s, abs=2)
+    send_requests(cluster, lambda: ("error_rate", "dublin/web") not in cluster.alerts())
+    problem = send_requests(cluster, lambda: shown(cluster, "error_rate"))
+    assert "but not right now" in problem.text
+    send_requests(cluster, lambda: not shown(cluster, "error_rate"))
+    assert not cluster.notified("error_rate")
 
 
 def test_a_bad_deploy_is_named_and_its_servers_are_listed_only_in_their_own_region(new_cluster):

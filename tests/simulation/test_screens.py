@@ -1,6 +1,7 @@
 """In an incident, the headline, the tables, the map, `explain` and the alert agree with the clients."""
 
 import re
+import time
 from functools import partial
 
 import pytest
@@ -113,7 +114,9 @@ def test_a_region_with_spillover(new_cluster, spillover, fault, wait_s):
     cluster = with_clients(new_cluster, spillover)
     vars(cluster.servers["dublin-web-1"]).update(fault)
     [alert] = cluster.until(lambda: cluster.trace.notifications, within_s=60)
-    assert alert.clients == cluster.status().impact.text
+    headline = cluster.status().impact.text  # a newer report may have arrived
+    assert re.split(r"[\d.]+ %", alert.clients) == re.split(r"[\d.]+ %", headline)
+    assert fractions(alert.clients) == roughly(fractions(headline))
     cluster.wait(max(0, 10 + wait_s - clock.elapsed_s))
 
     status = cluster.status()
@@ -285,3 +288,58 @@ def test_the_status_says_what_fails_open(new_cluster):
     assert f"Failing open: DNS answers for {NEAREST} with regions that are down" in screen
     assert "Failing open: the servers of dublin/web and virginia/web fail their checks" in screen
     assert table(cluster)["dublin"]["servers"] == "0/1"
+
+
+def pages_sent(cluster):
+    return [each for each in cluster.trace.notifications if each.level == "page"]
+
+
+def assert_one_level_and_start(cluster, page):
+    """The dashboard shows the documents of the status and of the history."""
+    [shown] = [each for each in cluster.status().problems if each.rule == page.rule]
+    [alert] = [each for each in cluster.api("/alerts")["alerts"] if each["rule"] == page.rule]
+    *_, past = [each for each in cluster.api("/history")["problems"] if each["rule"] == page.rule]
+    assert shown.level == alert["level"] == past["level"] == page.level
+    starts = [shown.since_unix_s, time.time() - alert["duration_s"], past["from_unix_s"]]
+    assert starts == pytest.approx([page.started_unix_s] * 3, abs=1)
+
+
+def test_a_pause_is_only_history(new_cluster):
+    cluster = with_clients(new_cluster)
+    assert cluster.api("/history")["problems"] == []
+    cluster.freeze("dublin", "dublin-web-1")
+    cluster.wait(3)
+    cluster.thaw("dublin", "dublin-web-1")
+    cluster.wait(40)
+    assert cluster.trace.notifications == []
+    [past] = cluster.api("/history")["problems"]
+    assert past["to_unix_s"] - past["from_unix_s"] < 10
+    summary = cluster.output("history").partition("\n\n")[0]
+    assert "region dublin is down" in summary
+
+
+def test_a_drain_that_does_not_help(new_cluster):
+    cluster = new_cluster(servers_per_region=1)
+    configure(cluster, spillover="off")
+    cluster.file("dublin.yaml").update("balancer", region_failover="refuse")
+    locate_crowds(cluster)
+    server = cluster.add("dublin-web-1", partial(FiniteServer, workers=100))
+    cluster.servers["dublin-web-1"] = server
+    start(cluster)
+    start_crowds(cluster, Crowd("dublin", 5, from_s=0, networks=15, ignores_ttl=True))
+    server.error_share = 0.35
+    [page] = cluster.until(lambda: pages_sent(cluster), within_s=45)
+    assert (page.rule, page.subject) == ("error_rate", "dublin/web")
+
+    cluster.output("drain", "dublin")
+    cluster.wait(50)
+    assert error_rate(recent(cluster)) == roughly(0.35)
+    assert cluster.trace.notifications == [page]
+    assert_one_level_and_start(cluster, page)
+
+    server.error_share = 0
+    cluster.wait(60)
+    [_, end] = cluster.trace.notifications
+    last_failure_s = max(each.at_s for each in cluster.trace.requests if each.result != "200")
+    assert (end.status, end.started_unix_s) == ("resolved", page.started_unix_s)
+    assert end.at_s - last_failure_s < 60

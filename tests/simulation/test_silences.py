@@ -6,7 +6,7 @@ from tests.simulation.config_edits import remove_redis
 def test_a_silenced_alert_is_sent_when_the_silence_ends(new_cluster):
     cluster = new_cluster(servers_per_region=1)
     remove_redis(cluster)
-    cluster.file("gslb.yaml").update("alerts", rules={"region_down": {"keep": "1s"}})
+    cluster.file("gslb.yaml").update("alerts", rules={"region_down": {"for": "0s", "keep": "1s"}})
     cluster.file("gslb.yaml").update("probe", rise=2)
     cluster.start()
     cluster.until(lambda: cluster.resolve() == ["dublin"], within_s=2)

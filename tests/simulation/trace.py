@@ -188,6 +188,7 @@ class Notification:
     level: str = "page"
     text: str = ""
     clients: str = ""
+    started_unix_s: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)

@@ -191,14 +191,16 @@ class CapacityRule(AlertRule):
     ] = 0.5
 
 
-# Each default of `for` outlasts the conditions that resolve by themselves: a region loss that isn't
-# detected yet and the start of a cluster (5 s), a flushed Redis (10 s), a failover and the start of
+# Each default of `for` outlasts the conditions that resolve by themselves: a paused virtual machine
+# and a flushed Redis (10 s), the errors of a restart (20 s), a failover and the start of
 # servers (30 s), the cold caches of a new server (5 min), and a rolling deploy (20 min).
 # tests/unit/control/test_calm_week.py shows that a calm week pages nobody.
 class RulesSection(Section):
     """All alert rules with their defaults."""
 
-    region_down: AlertRule = Field(AlertRule(level="page"), description="a region is down")
+    region_down: AlertRule = Field(
+        AlertRule(for_s=10.0, level="page"), description="a region is down"
+    )
     region_degraded: AlertRule = Field(
         AlertRule(for_s=30.0),
         description=(
@@ -207,7 +209,7 @@ class RulesSection(Section):
         ),
     )
     service_down: AlertRule = Field(
-        AlertRule(for_s=5.0),
+        AlertRule(for_s=10.0),
         description=(
             "a service is down in a region that is up, or has no region for some clients. It pages "
             "if the service has at most one region left, a `fence` has none, or only regions that "
@@ -223,7 +225,7 @@ class RulesSection(Section):
         description=("such a service or pool has several primaries: split brain"),
     )
     address_down: AlertRule = Field(
-        AlertRule(for_s=5.0),
+        AlertRule(for_s=10.0),
         description="an address of a region or a service is down, while others are up",
     )
     health_uncertain: AlertRule = Field(
@@ -299,7 +301,7 @@ class RulesSection(Section):
         description="a server redirects to the name from which the front door redirects to it",
     )
     mass_failure: AlertRule = Field(
-        AlertRule(for_s=5.0, level="page"),
+        AlertRule(for_s=10.0, level="page"),
         description="regions keep their state, because all fail at once",
     )
     target_unresolved: AlertRule = Field(
@@ -332,8 +334,9 @@ class RulesSection(Section):
     clock_skew: AlertRule = Field(
         AlertRule(), description="a node's clock differs by more than 10 s from those of the others"
     )
+    # The problem outlasts the last failure by 10 s, so its page ends within a minute.
     error_rate: ErrorRateRule = Field(
-        ErrorRateRule(for_s=30.0, level="page"),
+        ErrorRateRule(for_s=20.0, keep_s=45.0, level="page"),
         description="too many requests to a pool fail: 5xx, a client that gives up, or no TCP server",
     )
     latency: LatencyRule = Field(

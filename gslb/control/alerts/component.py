@@ -43,7 +43,6 @@ from gslb.control.alerts.silences import Silences
 from gslb.control.cluster.members import Member, Members
 from gslb.control.plans.component import Plans
 from gslb.control.problems.component import ProblemList
-from gslb.control.problems.merge import Key
 from gslb.errors import ChangeRefused
 from gslb.model.alerts import AlertRule
 from gslb.model.units import iso_time
@@ -158,7 +157,9 @@ class AlertManager(Component):
         firing = self._alerts.firing(now, unix_s)
         self._ended |= {event.fingerprint: event for event in events if event.status == "resolved"}
         for event in firing:
-            self._ended.pop(event.fingerprint, None)
+            ended = self._ended.get(event.fingerprint)
+            if ended and self._alerts.has_returned(ended):
+                del self._ended[event.fingerprint]
         self._ended = {
             key: event
             for key, event in [*self._ended.items()][-ENDED_MAX:]
@@ -180,10 +181,6 @@ class AlertManager(Component):
             return True
         return waited_s >= CATCH_UP_S and all(one.has_values for one in self._members.alive(now))
 
-    def end_times(self) -> Mapping[Key, float | None]:
-        """Return the alerts that have fired, each with the Unix time of its end, or None."""
-        return self._alerts.end_times(time.monotonic(), self._context.unix_s())
-
     def _notify(
         self,
         firing: Sequence[AlertEvent],
@@ -197,14 +194,18 @@ class AlertManager(Component):
         ended = [
             event
             for event in self._ended.values()
-            if event.rule in rules and (event.rule, event.subject) not in self._alerts
+            if event.rule in rules and not self._alerts.has_returned(event)
         ]
         present = {event.rule for event in (*firing, *ended)}
         silenced = {rule for rule in present if self._silences.covers(rule, now_ms)}
         for name, receiver in self._receivers.items():
             level = receiver.settings.level
             matching = [event for event in firing if level in {None, event.level}]
-            unsilenced = [event for event in (*matching, *ended) if event.rule not in silenced]
+            # A ticket replaces the end of its page, except for a receiver that gets only pages.
+            latest = {event.fingerprint: event for event in matching}
+            for event in ended:
+                latest.setdefault(event.fingerprint, event)
+            unsilenced = [event for event in latest.values() if event.rule not in silenced]
             repeat_s = REMIND_S if receiver.is_alertmanager else self._plans.config.alerts.repeat
             if due := self._deduplicator.due(name, unsilenced, repeat_s, now, unix_s):
                 receiver.enqueue(self._notification(due))
@@ -344,11 +345,15 @@ class AlertManager(Component):
         )
 
     def gauge(self, put: Callable[..., None]) -> None:
-        for alert in self._alerts.describe(time.monotonic()):
+        now = time.monotonic()
+        # Prometheus is a receiver, too, so a change of level must wait for `for` and `keep`.
+        firing = self._alerts.firing(now, self._context.unix_s())
+        notified = {event.fingerprint: event.level for event in firing}
+        for alert in self._alerts.describe(now):
             put(
                 "gslb_alert_firing",
                 alert.has_fired,
-                level=alert.level,
+                level=notified.get(alert.fingerprint, alert.level),
                 rule=alert.rule,
                 subject=alert.subject,
             )

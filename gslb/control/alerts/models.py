@@ -55,7 +55,7 @@ class AlertEvent:
         rule: The name of the rule.
         subject: The component that has the problem.
         text: The description of the problem.
-        level: The worst level with which it has fired.
+        level: That of the problem. A page is resolved when its problem becomes a ticket.
         fingerprint: The alert's identity, the same on every node.
         duration_s: How long the problem has lasted.
         repeated: Whether this is a reminder of an alert that is still firing.

@@ -8,12 +8,13 @@
      (nothing) <──────────────── resolved <──────────── ending ─┘
                                             for `keep_s`
 
-A problem has a rule and a component, which is the alert's subject (a region, a pool, a
-certificate). Each such pair has its own state.
+An alert has the level and the start of its problem. This module only decides when to notify.
 
-A symptom stays pending as long as the problem that explains it holds. When the symptom would have
-fired, that problem fires instead, with the symptom's level. If the symptom outlives the problem, it
-fires after another `for_s`.
+For example, a server has been slow since 03:00, which fires as a ticket at 03:05. From 03:10, it
+makes its pool slow. That symptom has no notification of its own: after the symptom's `for_s`, the
+server's alert fires again, as a page that began at 03:10. When the pool has been quick for the
+symptom's `keep_s`, the page is resolved. If the server is still slow, that is a new ticket.
+A symptom that outlives its cause fires after another `for_s`.
 
 A problem is also missing if nobody can see it. An alert therefore ends only while this node hears
 from those that have reported its problem. Alerts that were firing when the node stopped are still
@@ -26,7 +27,7 @@ import hashlib
 import math
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Annotated
 
 from gslb.common.report_fields import Displayed, Entries, OrDefault, Quantity, ReportType
@@ -39,8 +40,10 @@ from gslb.control.alerts.models import (
     EventStatus,
 )
 from gslb.control.problems.merge import ClusterProblem, Key, worst_level
+from gslb.control.problems.symptoms import escalated, paging_parts
 from gslb.model.alerts import AlertLevel, AlertRule
 from gslb.model.identifiers import region_of_node
+from gslb.model.problems import ProblemState
 from gslb.model.units import iso_time, rough_duration
 
 ALERTS_MAX = 1000  # alerts at the same time; further problems are ignored
@@ -48,6 +51,9 @@ PAGES_MAX = 200  # the part of ALERTS_MAX that is reserved for pages
 RULE_PAGES_MAX = 50  # a rule with so many pages leaves that part to the other rules
 # The default `for` of a ticket may be many minutes. A problem that pages instead waits this long.
 PAGE_FOR_MAX_S = 60.0
+# Each second without the problem takes back this much of a page's wait. So a region that is down
+# for 8 s of every 20 pages in the second round, and one that pauses once a minute never does.
+WAIT_DECAY = 0.25
 UNOBSERVED_MAX_S = 3600.0  # after this time, an alert is resolved although nobody can confirm it
 # By rule, the rule that reports the same fault of the same component once the first no longer does.
 SUCCESSORS = {"region_down": "override_stale", "node_unreachable": "node_missing"}
@@ -81,53 +87,50 @@ _SAVED_ALERTS = ReportType[tuple[SavedAlert, ...]](
 
 
 @dataclass(slots=True)
+class _Wait:
+    """For how long a problem has held, at any level and as a page."""
+
+    total_s: float = 0.0
+    page_s: float = 0.0
+
+    def add(self, level: AlertLevel | None, elapsed_s: float) -> None:
+        """Count a time in which the problem had this level, or was absent."""
+        self.total_s = self.total_s + elapsed_s if level else 0.0
+        change_s = elapsed_s if level == "page" else -WAIT_DECAY * elapsed_s
+        self.page_s = max(0.0, self.page_s + change_s)
+
+    def at(self, level: AlertLevel) -> float:
+        return self.page_s if level == "page" else self.total_s
+
+
+@dataclass(slots=True)
 class _Alert:
     """The state of one alert. Its times are on the monotonic clock.
 
     Attributes:
-        since: When this state began.
+        ended_at: When it became ENDING.
         began: When the problem began.
         seen_at: When a reachable node last reported the problem.
-        level: The worst level with which it has fired.
+        level: The level with which it has fired, or would fire.
+        keep_s: That of the rules that give it this level; None after a restart.
         observers: The regions whose nodes reported the problem last; "" stands for the edges.
         is_own: Whether this process was among them.
-        pending_unix_s: `since` of a pending alert, as Unix time.
-        paging_since: Since when its problem has the level of a page.
-        was_ticket: Whether it has had a lower level.
-        explained_at: When it was last a symptom of another problem.
-        explained_by: That other problem.
+        inhibited_until: It can't fire until then, because it was a symptom of another problem.
     """
 
     state: AlertState
-    since: float
     began: float
     seen_at: float
+    ended_at: float = 0.0
     text: str = ""
     problem: AlertProblem | None = None
     level: AlertLevel = "ticket"
+    keep_s: float | None = None
     observers: frozenset[str] = frozenset()
     is_own: bool = False
     command: str = ""
-    pending_unix_s: float = 0.0
-    paging_since: float = math.inf
-    was_ticket: bool = False
-    explained_at: float = -math.inf
-    explained_by: Key = ("", "")
-
-    def has_waited(self, rule: AlertRule, now: float, not_before: float = -math.inf) -> bool:
-        """Return whether a pending alert has waited long enough, counting from `not_before`."""
-        if rule.level != "page" and now - max(self.paging_since, not_before) >= PAGE_FOR_MAX_S:
-            return True
-        return now - max(self.since, not_before) >= rule.for_s
-
-    def due_level(self, problem: ClusterProblem, rule: AlertRule, now: float) -> AlertLevel:
-        """Return the level with which it may fire.
-
-        A rule that pages may report a harmless form of its problem as a ticket, such as the errors of
-        one client. That must not use up its `for`, or a short deployment would then page at once.
-        """
-        is_too_early = rule.level == "page" and now - self.paging_since < rule.for_s
-        return "ticket" if is_too_early and self.was_ticket else problem.level
+    inhibited_until: float = -math.inf
+    wait: _Wait = field(default_factory=_Wait)
 
 
 class Alerts:
@@ -142,12 +145,15 @@ class Alerts:
         self._node = node
         self._alerts: dict[Key, _Alert] = {}
         self._resolves_after = -math.inf
-        self._updated_at = -math.inf
+        self._problems: dict[Key, ClusterProblem] = {}  # those of the last update
+        self._updated_at = 0.0
+        self._updated_unix_s = 0.0
         self.ignored = 0
 
-    def __contains__(self, key: Key) -> bool:
-        """Return whether this rule and subject have an alert, even if it is only pending."""
-        return key in self._alerts
+    def has_returned(self, resolved: AlertEvent) -> bool:
+        """Return whether a resolved alert is pending or firing again, with at least its level."""
+        alert = self._alerts.get((resolved.rule, resolved.subject))
+        return alert is not None and worst_level(alert.level, resolved.level) == alert.level
 
     def update(
         self,
@@ -166,52 +172,52 @@ class Alerts:
             unix_s: The same moment as Unix time.
             silent: The regions from which this node gets no reports; "" stands for the edges.
         """
+        self._alerts = {key: alert for key, alert in self._alerts.items() if key[0] in rules}
+        current = {problem.key: problem for problem in problems if problem.rule in rules}
+        self._count_waits(current, now)
+        self._problems = current
         self._updated_at = now
-        for key in [key for key in self._alerts if key[0] not in rules]:
-            del self._alerts[key]
-        active = self._admit([one for one in problems if one.rule in rules], now, unix_s)
-
-        # The problems with symptoms that would fire, and the worst level of those symptoms.
-        urgent: dict[Key, AlertLevel] = {}
-        for key, problem in active.items():
-            alert = self._track(problem, now, unix_s)
-            root = problem.symptom_of
-            if root is None or root not in active:
-                continue
-            alert.explained_at = now
-            alert.explained_by = root
-            is_due = alert.state is AlertState.PENDING and alert.has_waited(rules[key[0]], now)
-            # The name server of an edge that was stopped is silent on purpose.
-            is_expected = root[0] == "node_missing" and problem.level != "page"
-            if is_due and not problem.stale and not is_expected:
-                level = alert.due_level(problem, rules[key[0]], now)
-                urgent[root] = worst_level(level, urgent.get(root, "ticket"))
+        self._updated_unix_s = unix_s
+        self._admit(list(filter(_holds, current.values())), now)
 
         events = []
-        for key, problem in active.items():
-            alert = self._alerts[key]
-            level = worst_level(
-                alert.due_level(problem, rules[key[0]], now), urgent.get(key, "ticket")
-            )
-            if alert.state is AlertState.PENDING:
-                is_due = alert.explained_at != now and alert.has_waited(
-                    rules[key[0]], now, not_before=alert.explained_at
-                )
-                # A stale problem was reported only by unreachable nodes, and may have ended.
-                if problem.stale or not (is_due or key in urgent):
-                    continue
-                alert.state = AlertState.FIRING
-                alert.since = now
-            elif worst_level(level, alert.level) == alert.level:
-                continue
-            alert.level = level
-            events.append(self._event("firing", key, alert, now, unix_s))
-        return events + self._resolve(active, rules, silent, now, unix_s)
+        for key, alert in list(self._alerts.items()):
+            problem = self._shown(key)
+            if problem and _holds(problem) and not _is_downgraded(alert, problem):
+                if self._follow(alert, problem, rules, now):
+                    events.append(self._event("firing", key, alert, now, unix_s))
+            elif alert.state is AlertState.PENDING:
+                if not alert.wait.page_s or now - alert.seen_at > PAGE_FOR_MAX_S:
+                    del self._alerts[key]
+            elif self._wind_down(key, rules[key[0]], silent, now):
+                events.append(self._event("resolved", key, alert, now, unix_s))
+                del self._alerts[key]
+        return events
 
-    def _admit(
-        self, problems: Collection[ClusterProblem], now: float, unix_s: float
-    ) -> dict[Key, ClusterProblem]:
-        """Add pending alerts as far as there is room, and return the problems that have alerts."""
+    def _shown(self, key: Key) -> ClusterProblem | None:
+        """Return a problem of the last update, as the status shows it."""
+        problem = self._problems.get(key)
+        return escalated(problem, self._problems) if problem else None
+
+    def _cause_of(self, key: Key) -> Key | None:
+        """Return the problem of which this one is a symptom, if there is room for its alert."""
+        cause = self._problems[key].symptom_of if key in self._problems else None
+        return cause if cause in self._problems and cause in self._alerts else None
+
+    def _count_waits(self, current: Mapping[Key, ClusterProblem], now: float) -> None:
+        """Add the time since the last update to the wait of each alert."""
+        for key, alert in self._alerts.items():
+            old = self._problems.get(key)
+            alert.wait.add(old.level if old and _holds(old) else None, now - self._updated_at)
+            new = current.get(key)
+            if old is None or new is None:
+                continue
+            waits_from_s = max(old.since_unix_s, self._updated_unix_s - alert.wait.at(new.level))
+            if new.since_unix_s > waits_from_s + START_TOLERANCE_S:
+                alert.wait = _Wait()
+
+    def _admit(self, problems: Collection[ClusterProblem], now: float) -> None:
+        """Add pending alerts as far as there is room."""
         pages = Counter(rule for (rule, _), alert in self._alerts.items() if alert.level == "page")
         for problem in problems:
             if problem.key in self._alerts:
@@ -221,98 +227,91 @@ class Alerts:
             limit = ALERTS_MAX if has_reserve else ALERTS_MAX - PAGES_MAX
             if len(self._alerts) < limit:
                 pages[problem.rule] += is_page
-                began = now - max(0.0, unix_s - problem.since_unix_s)
-                self._alerts[problem.key] = _Alert(
-                    AlertState.PENDING, now, began, now, pending_unix_s=unix_s
-                )
-        admitted = {problem.key: problem for problem in problems if problem.key in self._alerts}
-        self.ignored = len(problems) - len(admitted)
-        return admitted
+                self._alerts[problem.key] = _Alert(AlertState.PENDING, began=now, seen_at=now)
+        self.ignored = sum(problem.key not in self._alerts for problem in problems)
 
-    def _track(self, problem: ClusterProblem, now: float, unix_s: float) -> _Alert:
-        """Update the alert of an active problem, and return it."""
-        alert = self._alerts[problem.key]
-        alert.text = one_line(problem.text)[:TEXT_MAX]
-        alert.problem = AlertProblem(
-            problem.subject, problem.headline, problem.details, problem.state
+    def _follow(
+        self, alert: _Alert, problem: ClusterProblem, rules: Mapping[str, AlertRule], now: float
+    ) -> bool:
+        """Update an alert from its problem, and return whether it fires or becomes a page now."""
+        parts = paging_parts(self._problems[problem.key], self._problems) or [problem]
+        if self._cause_of(problem.key):
+            alert.inhibited_until = now + _delay_s(problem.level, rules[problem.rule])
+        is_pending = alert.state is AlertState.PENDING
+        fires = (
+            (is_pending or problem.level != alert.level)
+            and not problem.stale  # only unreachable nodes have reported it, so it may have ended
+            and now > alert.inhibited_until
+            and any(self._is_due(part, rules[part.rule]) for part in parts)
         )
+        if fires or not is_pending:
+            alert.state = AlertState.FIRING
+        if fires or is_pending:
+            alert.level = problem.level
+        if alert.level == problem.level:
+            alert.began = self._began(problem)
+        if not problem.stale:
+            alert.seen_at = now
+        alert.keep_s = max(rules[part.rule].keep_s for part in parts)
+        alert.text = one_line(problem.text)[:TEXT_MAX]
+        alert.problem = _fields_of(problem)
         alert.command = problem.command
         alert.observers = frozenset(map(region_of_node, problem.nodes))
         alert.is_own = self._node in problem.nodes
-        if not problem.stale:
-            alert.seen_at = now
-        if alert.state is AlertState.PENDING:
-            alert.level = problem.level
-            if problem.since_unix_s > alert.pending_unix_s + START_TOLERANCE_S:
-                alert.since = alert.paging_since = now
-                alert.pending_unix_s = unix_s
-        else:
+        return fires
+
+    def _is_due(self, problem: ClusterProblem, rule: AlertRule) -> bool:
+        """Return whether a problem or a symptom has lasted long enough, and hasn't fired yet."""
+        alert = self._alerts.get(problem.key)
+        if alert is None or problem.stale:
+            return False
+        has_fired = alert.state is not AlertState.PENDING and alert.level == problem.level
+        return not has_fired and alert.wait.at(problem.level) >= _delay_s(problem.level, rule)
+
+    def _began(self, problem: ClusterProblem) -> float:
+        """Return the start of a problem on the monotonic clock."""
+        return self._updated_at - max(0.0, self._updated_unix_s - problem.since_unix_s)
+
+    def _wind_down(self, key: Key, rule: AlertRule, silent: Collection[str], now: float) -> bool:
+        """Let an alert end, and return whether its problem is known to be gone for `keep_s`."""
+        alert = self._alerts[key]
+        if (SUCCESSORS.get(key[0]), key[1]) in self._problems:
             alert.state = AlertState.FIRING
-        alert.paging_since = min(alert.paging_since, now) if problem.level == "page" else math.inf
-        alert.was_ticket |= problem.level != "page"
-        return alert
-
-    def _resolve(
-        self,
-        active: Collection[Key],
-        rules: Mapping[str, AlertRule],
-        silent: Collection[str],
-        now: float,
-        unix_s: float,
-    ) -> list[AlertEvent]:
-        """Resolve the alerts whose problems are known to have been gone for `keep_s`."""
-        events = []
-        for key in [key for key in self._alerts if key not in active]:
-            alert = self._alerts[key]
-            rule, subject = key
-            if alert.state is AlertState.PENDING:
-                del self._alerts[key]
-                continue
-            if (SUCCESSORS.get(rule), subject) in active:
-                alert.state = AlertState.FIRING
-                continue
-            if now < self._resolves_after or _is_unobserved(alert, silent, now):
-                continue
-            if alert.state is AlertState.FIRING:
-                alert.state = AlertState.ENDING
-                alert.since = now
-            if now - alert.since >= rules[rule].keep_s:
-                events.append(self._event("resolved", key, alert, now, unix_s))
-                del self._alerts[key]
-        return events
-
-    def end_times(self, now: float, unix_s: float) -> dict[Key, float | None]:
-        """Return the alerts that have fired, each with the Unix time of its end, or None."""
-        return {
-            key: unix_s - (now - alert.since) if alert.state is AlertState.ENDING else None
-            for key, alert in self._alerts.items()
-            if alert.state is not AlertState.PENDING
-        }
+            return False
+        if now < self._resolves_after or _is_unobserved(alert, silent, now):
+            return False
+        if alert.state is AlertState.FIRING:
+            alert.state = AlertState.ENDING
+            alert.ended_at = now
+        return now - alert.ended_at >= (rule.keep_s if alert.keep_s is None else alert.keep_s)
 
     def firing(self, now: float, unix_s: float) -> list[AlertEvent]:
-        """Return an event for each firing alert, except for current symptoms of other problems.
+        """Return an event for each alert that has fired.
 
-        If no reachable node reports its problem now, it is marked as `repeated`: it may remind a
-        receiver, but it is no news. Another node may have resolved it already.
+        One that has become a symptom, or that no reachable node reports now, is `repeated`: it may
+        remind a receiver, but it is no news. Another node may have resolved it already.
         """
         return [
             self._event("firing", key, alert, now, unix_s)
             for key, alert in self._alerts.items()
-            if alert.state is not AlertState.PENDING and alert.explained_at != now
+            if alert.state is not AlertState.PENDING
         ]
 
     def _event(
         self, status: EventStatus, key: Key, alert: _Alert, now: float, unix_s: float
     ) -> AlertEvent:
         is_resolved = status == "resolved"
-        duration_s = (alert.since if is_resolved else now) - alert.began
+        duration_s = (alert.ended_at if is_resolved else now) - alert.began
         ended_unix_s = 0.0
         if alert.state is AlertState.ENDING:
-            ended_unix_s = round(unix_s - (now - alert.since), 1)
+            ended_unix_s = round(unix_s - (now - alert.ended_at), 1)
         text = alert.text
         if is_resolved:  # the last error would read as if the problem continued
             clock = iso_time(ended_unix_s)[11:16]
             text = f"{_title(*key)}: ended at {clock} UTC, after {rough_duration(duration_s)}"
+            if key in self._problems and _holds(self._problems[key]):
+                text += "; the problem remains as a ticket"
+        is_news = is_resolved or (alert.seen_at == now and self._cause_of(key) is None)
         return AlertEvent(
             status,
             *key,
@@ -320,7 +319,7 @@ class Alerts:
             alert.level,
             self.fingerprint(*key),
             round(duration_s, 1),
-            repeated=not is_resolved and alert.seen_at != now,
+            repeated=not is_news,
             started_unix_s=round(unix_s - (now - alert.began), 1),
             ended_unix_s=ended_unix_s,
             command="" if is_resolved else alert.command,
@@ -339,21 +338,25 @@ class Alerts:
         alerts = sorted(self._alerts.items(), key=lambda item: (rank[item[1].state], item[1].began))
         summaries = []
         for (rule, subject), alert in alerts:
-            text = alert.text
+            problem = self._shown((rule, subject))
+            if alert.state is AlertState.PENDING and not (problem and _holds(problem)):
+                continue
+            text = one_line(problem.text)[:TEXT_MAX] if problem else alert.text
             if alert.state is AlertState.ENDING:
-                text = f"ended {now - alert.since:.0f} s ago: {text}"
-            if alert.explained_at == self._updated_at:
-                text += f" (inhibited by {_title(*alert.explained_by)})"
+                text = f"the {alert.level} ended {now - alert.ended_at:.0f} s ago: {text}"
+            if cause := self._cause_of((rule, subject)):
+                text += f" (inhibited by {_title(*cause)})"
+            began = self._began(problem) if problem else alert.began
             summaries.append(
                 AlertSummary(
                     state=alert.state,
                     rule=rule,
                     subject=subject,
                     text=text,
-                    level=alert.level,
-                    duration_s=round(now - alert.began, 1),
+                    level=problem.level if problem else alert.level,
+                    duration_s=round(now - began, 1),
                     command=alert.command,
-                    problem=alert.problem,
+                    problem=_fields_of(problem) if problem else alert.problem,
                     fingerprint=self.fingerprint(rule, subject),
                 )
             )
@@ -385,7 +388,6 @@ class Alerts:
         for saved in _SAVED_ALERTS.parse(rows):
             self._alerts[saved.rule, saved.subject] = _Alert(
                 AlertState.FIRING,
-                since=now,
                 began=now - saved.age_s,
                 seen_at=now - STARTUP_GRACE_S,
                 text=saved.text,
@@ -393,6 +395,26 @@ class Alerts:
                 level=saved.level,
                 observers=frozenset(saved.observers),
             )
+
+
+def _delay_s(level: AlertLevel, rule: AlertRule) -> float:
+    """Return how long a problem of this level must last before its alert fires."""
+    is_escalated = level == "page" and rule.level == "ticket"
+    return min(rule.for_s, PAGE_FOR_MAX_S) if is_escalated else rule.for_s
+
+
+def _fields_of(problem: ClusterProblem) -> AlertProblem:
+    return AlertProblem(problem.subject, problem.headline, problem.details, problem.state)
+
+
+def _holds(problem: ClusterProblem) -> bool:
+    return problem.state is not ProblemState.RECOVERED
+
+
+def _is_downgraded(alert: _Alert, problem: ClusterProblem) -> bool:
+    """Return whether a page has fired for a problem that is now a ticket."""
+    has_paged = alert.state is not AlertState.PENDING and alert.level == "page"
+    return has_paged and problem.level != "page"
 
 
 def _is_unobserved(alert: _Alert, silent: Collection[str], now: float) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 import time
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -31,7 +32,7 @@ from gslb.control.problems.symptoms import link_symptoms, without_symptoms
 from gslb.health.overrides import Override
 from gslb.model.alerts import AlertLevel, AlertRule
 from gslb.model.identifiers import region_of_node
-from gslb.model.problems import Problem
+from gslb.model.problems import Problem, ProblemState
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
@@ -56,10 +57,16 @@ class _Converted(NamedTuple):
 
 
 class _Seen(NamedTuple):
-    """When a problem of this node began, and when it was last detected (monotonic clock)."""
+    """When a problem of this node began.
+
+    Attributes:
+        last_at: When it was last detected, on the monotonic clock.
+        paged_at: When it was last detected as a page.
+    """
 
     since_unix_s: float
     last_at: float
+    paged_at: float
 
 
 class ProblemStart(NamedTuple):
@@ -72,6 +79,11 @@ class ProblemStart(NamedTuple):
 
 def _is_reporting(member: Member, now: float) -> bool:
     return member.is_alive(now) and (member.has_values or PROBLEMS.name in member.values)
+
+
+def _are_clients_failing(problem: ClusterProblem) -> bool:
+    """Return whether a page is about requests that fail now, which no drain excuses."""
+    return problem.rule == "error_rate" and problem.state is ProblemState.ACTIVE
 
 
 def _log_omission(text: str, site: str) -> None:
@@ -106,7 +118,7 @@ class ProblemList(Component):
             components: Detect the problems of this node. The list may grow until `run`.
             members: Provides the problems of the other nodes.
             out_of_service: Returns the regions that an operator has drained, forced down or
-                stopped. Their problems never page.
+                stopped. Their problems page only if clients still fail there.
             overrides: Returns the active overrides, for the commands that end them.
             being_installed: Returns the regions that have never served, as far as this node knows.
                 It reports their problems as tickets; another node may know better, and page.
@@ -150,10 +162,14 @@ class ProblemList(Component):
         out_of_service = self._out_of_service()
         problems = {key: problem for key, problem in merged.items() if problem.rule in rules}
         for key, problem in problems.items():
-            if problem.level == "page" and problem.subject.site in out_of_service:
+            if problem.subject.site in out_of_service and not _are_clients_failing(problem):
                 problems[key] = replace(problem, level="ticket")
         problems = link_symptoms(problems, regions, self._context.unix_s())
         roots = without_symptoms(problems)
+        for root in roots:
+            # A page by its symptoms keeps that start if it goes on as a page of its own.
+            if root.level != problems[root.key].level and root.key in self._seen:
+                self._seen[root.key] = _Seen(root.since_unix_s, now, paged_at=now)
         if len(roots) > SHOWN_MAX:
             _log_omission("the status of %s lists only the worst problems", self._context.node)
         commands = CommandBuilder(self._context.node, self._plans.config, self._overrides())
@@ -224,13 +240,10 @@ class ProblemList(Component):
             if counts[problem.rule, level] > RULE_PROBLEMS_MAX and key not in self._seen:
                 _log_omission("too many problems of the rule %s: ignoring the newest", problem.rule)
                 continue
-            if problem.since:
-                since_unix_s = unix_s - (now - problem.since)
-            elif key in self._seen:
-                since_unix_s = self._seen[key].since_unix_s
-            else:
-                since_unix_s = unix_s
-            self._seen[key] = _Seen(since_unix_s, now)
+            reported_unix_s = unix_s - (now - problem.since) if problem.since else None
+            since_unix_s = self._track_start(
+                key, level, reported_unix_s, rules[problem.rule], now, unix_s
+            )
             headline, *details = shortened((problem.headline, *problem.details), OWN_TEXT_MAX)
             detected.append(
                 ClusterProblem(
@@ -248,6 +261,32 @@ class ProblemList(Component):
         }
         return detected
 
+    def _track_start(
+        self,
+        key: Key,
+        level: AlertLevel,
+        reported_unix_s: float | None,
+        rule: AlertRule,
+        now: float,
+        unix_s: float,
+    ) -> float:
+        """Note that a problem is detected, and return its start.
+
+        If one server has been down since 03:00, and all fail at 03:05, the page begins at 03:05.
+        """
+        seen = self._seen.get(key)
+        if seen is None:
+            seen = _Seen(reported_unix_s or unix_s, now, paged_at=-math.inf)
+            since_unix_s = seen.since_unix_s
+        elif level != "page":
+            since_unix_s = reported_unix_s or seen.since_unix_s
+        elif seen.last_at - seen.paged_at > rule.keep_s:
+            since_unix_s = unix_s
+        else:
+            since_unix_s = max(reported_unix_s or 0.0, seen.since_unix_s)
+        self._seen[key] = _Seen(since_unix_s, now, now if level == "page" else seen.paged_at)
+        return since_unix_s
+
     # Persistence
 
     def dump(self) -> list[ProblemStart]:
@@ -261,7 +300,7 @@ class ProblemList(Component):
             ValueError: They are invalid.
         """
         self._seen = {
-            (row.rule, row.component): _Seen(row.since_unix_s, now)
+            (row.rule, row.component): _Seen(row.since_unix_s, now, paged_at=now)
             for row in from_json(list[ProblemStart], rows or [])
         }
 

@@ -234,10 +234,12 @@ def merge(
         nodes = sorted(by_node)
         shown = _best_report(own_node, by_node, recent)
         headline, *details = _with_nodes((shown.headline, *shown.details), nodes)
+        level = worst_level(*(problem.level for problem in by_node.values()))
+        at_level = {node: problem for node, problem in by_node.items() if problem.level == level}
         merged[key] = replace(
             shown,
-            level=worst_level(*(problem.level for problem in by_node.values())),
-            since_unix_s=_start(by_node),
+            level=level,
+            since_unix_s=_start(at_level),
             headline=_cut_off_headline(shown, nodes, by_region) or headline,
             details=tuple(details),
             state=ProblemState.STALE if recent.keys().isdisjoint(nodes) else shown.state,

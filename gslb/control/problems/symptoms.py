@@ -166,15 +166,26 @@ def _describe_symptoms(loss: ClusterProblem, symptoms: Sequence[ClusterProblem])
         yield f"without a primary since then: {some_names(waiting)}"
 
 
-def without_symptoms(problems: Mapping[Key, ClusterProblem]) -> list[ClusterProblem]:
-    """Return the root causes from `link_symptoms`, worst first.
+def paging_parts(
+    root: ClusterProblem, problems: Mapping[Key, ClusterProblem]
+) -> list[ClusterProblem]:
+    """Return those of a problem and its symptoms that page."""
+    symptoms = (problems[key] for key in root.symptoms if key in problems)
+    return [part for part in (root, *symptoms) if part.level == "page"]
 
-    Each is raised to the level of its worst symptom.
+
+def escalated(root: ClusterProblem, problems: Mapping[Key, ClusterProblem]) -> ClusterProblem:
+    """Return a problem with the level and the start that the status, alerts and history show.
+
+    A ticket is a page while one of its symptoms pages. That page begins when both hold.
     """
-    return worst_first(
-        replace(root, level="page")
-        if any(problems[key].level == "page" for key in root.symptoms)
-        else root
-        for root in problems.values()
-        if root.symptom_of is None
-    )
+    if root.level == "page" or not (pages := paging_parts(root, problems)):
+        return root
+    first_unix_s = min(page.since_unix_s for page in pages)
+    return replace(root, level="page", since_unix_s=max(root.since_unix_s, first_unix_s))
+
+
+def without_symptoms(problems: Mapping[Key, ClusterProblem]) -> list[ClusterProblem]:
+    """Return the `escalated` root causes from `link_symptoms`, worst first."""
+    roots = (problem for problem in problems.values() if problem.symptom_of is None)
+    return worst_first(escalated(root, problems) for root in roots)

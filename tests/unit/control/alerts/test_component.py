@@ -1,5 +1,6 @@
 """Control's part in alerts: who gets them, and when; what silences, reloads, restarts and overrides change."""
 
+from dataclasses import replace
 from functools import partial
 
 import pytest
@@ -22,6 +23,7 @@ from tests.support.proxy_harness import until
 LOST = Problem("region_down", about("eu"), "region eu is down")
 US = Problem("region_down", about("us"), "region us is down")
 RECEIVERS = {"ops": {"exec": ["/bin/true"]}}
+RULES = {"region_down": {"for": "0s"}, "error_rate": {"for": "30s", "keep": "30s"}}
 
 
 class Broken(Component):
@@ -37,7 +39,7 @@ class Node(Component):
     def __init__(self, new_node, receivers=RECEIVERS):
         self.found, self.sent = [LOST], []
         self.out_of_service = set()
-        self._edge = new_node(alerts={"receivers": receivers})
+        self._edge = new_node(alerts={"receivers": receivers, "rules": RULES})
         self.context, self.plans = self._edge.context, self._edge.plans
         self.start()
 
@@ -151,14 +153,46 @@ async def test_receivers_choose_a_level_and_hear_the_end_of_what_they_have_heard
     ]
 
 
-async def test_a_region_with_an_override_never_pages(make):
+async def test_a_drained_region_pages_only_for_failing_requests(make):
     node = make({"duty": {"exec": ["/bin/true"], "level": "page"}})
-    node.found, node.out_of_service = [Problem("error_rate", about("eu web"), "8 % fail")], {"eu"}
-    assert node.tick(0.0) == node.tick(99.0) == []
-    assert node.problems.problems[0].level == "ticket"
+    node.found = [Problem(rule, about("eu/web"), "bad") for rule in ("latency", "error_rate")]
+    node.out_of_service = {"eu"}
+    assert node.tick(0.0) == []
+    assert node.tick(99.0) == [("duty", "firing", "error_rate", "eu/web")]
     node.out_of_service = set()
     assert node.tick(100.0) == []
-    assert node.tick(130.0) == [("duty", "firing", "error_rate", "eu web")]
+    assert node.tick(160.0) == [("duty", "firing", "latency", "eu/web")]
+
+
+async def test_a_page_that_became_a_ticket_during_a_silence_is_resolved_for_the_pager(make):
+    node = make({"duty": {"exec": ["/bin/true"], "level": "page"}} | RECEIVERS)
+    node.tick(0.0)
+    node.silence(60.0)
+    node.found = [replace(LOST, level="ticket")]
+    assert not any(node.tick(at_s) for at_s in (20.0, 50.0, 51.0))
+    node.silence(0.0)
+    assert node.tick(52.0) == [("duty", "resolved", "region_down", "eu")]
+    assert node.tick(53.0) == []
+
+
+SPILLOVER = Problem("region_degraded", about("eu/web"), "eu fails requests")
+OUTAGE = replace(SPILLOVER, level="page")
+
+
+@pytest.mark.parametrize(
+    "worse",
+    [[OUTAGE], [SPILLOVER, Problem("error_rate", about("eu/web"), "40 % fail")]],
+    ids=["itself", "by a symptom"],
+)
+async def test_a_ticket_that_becomes_a_page_starts_anew_and_keeps_that_start(make, worse):
+    node = make()
+    clock = node.context.clock = ManualClock()
+    steps = {0: [SPILLOVER], 180: worse, 190: [OUTAGE], 200: [SPILLOVER], 210: [OUTAGE]}
+    ages = []
+    for clock.now, node.found in steps.items():
+        node.problems.update(clock.now)
+        ages += [node.context.unix_s() - one.since_unix_s for one in node.problems.problems]
+    assert ages == [0, 0, 10, 20, 30]
 
 
 async def test_a_long_ticket_does_not_let_a_short_fault_page(make):

@@ -33,7 +33,9 @@ LOST = problem("region_down", "eu", "region eu is down", "page")
 SLOW = problem(
     "latency", "eu web", "p99 is 7 s", "page", symptom_of=("server_slow", "eu web web-1")
 )
-SERVER = problem("server_slow", "eu web web-1", "web-1 takes 7 s, its peers 0.01 s")
+SERVER = problem(
+    "server_slow", "eu web web-1", "web-1 takes 7 s, its peers 0.01 s", symptoms=(SLOW.key,)
+)
 RULES = {
     "region_down": AlertRule(for_s=5.0, keep_s=10.0),
     "other": AlertRule(),
@@ -56,7 +58,20 @@ def test_it_fires_after_its_time_and_is_resolved_after_its_time():
 
 
 def test_problem_that_ends_while_pending_sends_no_alert():
-    assert run(Alerts("c"), [1, 1, 1, 1, 0] * 10) == []
+    assert run(Alerts("c"), ([1] * 4 + [0] * 20) * 10) == []
+
+
+def test_short_pages_add_up_but_short_tickets_do_not():
+    assert run(Alerts("c"), ([1] * 4 + [0] * 4) * 10) == [(10, "firing")]
+    alerts = Alerts("c")
+    ticket = replace(LOST, level="ticket")
+    assert not any(alerts.update([ticket] if at % 5 else [], RULES, at) for at in range(99))
+
+
+def test_a_problem_that_has_recovered_has_no_alert():
+    alerts = Alerts("c")
+    assert alerts.update([problem("other", "x", state=ProblemState.RECOVERED)], RULES, 0.0) == []
+    assert alerts.describe(0.0) == []
 
 
 def test_flapping_problem_fires_once():
@@ -81,7 +96,25 @@ def test_a_symptom_makes_a_problem_worse_that_was_sent():
     alerts = Alerts("c")
     assert problems_of_server(alerts, range(70), SERVER) == [(60, "server_slow", "ticket")]
     assert problems_of_server(alerts, range(70, 99), SLOW, SERVER) == [(90, "server_slow", "page")]
-    assert problems_of_server(alerts, range(99, 200), SERVER) == [], "it stays as bad as it was"
+
+
+def test_a_page_ends_with_the_keep_of_its_symptom_and_a_ticket_follows():
+    alerts = Alerts("c")
+    rules = RULES | {"server_slow": AlertRule(for_s=60.0, keep_s=600.0)}
+    sent = []
+    for at in range(200):
+        events = alerts.update([SLOW, SERVER] if at < 50 else [SERVER], rules, at)
+        sent += [(at, event.status, event.level) for event in events]
+        assert {row.level for row in alerts.describe(at)} <= {"page" if at < 50 else "ticket"}
+    assert sent == [(20, "firing", "page"), (80, "resolved", "page"), (141, "firing", "ticket")]
+
+
+def test_a_cause_that_comes_and_goes_does_not_keep_its_symptom_from_paging():
+    alerts = Alerts("c")
+    for at in (0, 10):
+        problems_of_server(alerts, range(at, at + 5), SLOW, SERVER)
+        problems_of_server(alerts, range(at + 5, at + 10), replace(SLOW, symptom_of=None))
+    assert problems_of_server(alerts, [20], SLOW, SERVER) == [(20, "server_slow", "page")]
 
 
 def test_a_symptom_that_was_sent_is_not_sent_again_while_it_is_explained():
@@ -91,14 +124,14 @@ def test_a_symptom_that_was_sent_is_not_sent_again_while_it_is_explained():
     ]
     assert [one.rule for one in alerts.firing(29.0, 0.0)] == ["latency"]
     assert problems_of_server(alerts, range(30, 40), SLOW, SERVER) == []
-    assert alerts.firing(39.0, 0.0) == []
+    assert [(one.rule, one.repeated) for one in alerts.firing(39.0, 0.0)] == [("latency", True)]
 
 
 def test_a_symptom_that_outlives_its_problem_is_sent():
     alerts = Alerts("c")
     problems_of_server(alerts, range(50), SLOW, SERVER)
     assert problems_of_server(alerts, range(50, 79), replace(SLOW, symptom_of=None)) == [
-        (69, "latency", "page")
+        (70, "latency", "page")
     ]
 
 
@@ -153,7 +186,7 @@ def test_an_alert_keeps_its_level_over_a_restart():
     alerts.update([problem("other", "x", level="page"), problem("other", "y")], RULES, 0.0)
     again = Alerts("c")
     again.restore(to_json(alerts.dump(1.0)), 1.0)
-    assert again.update([problem("other", "x")], RULES, 1.0) == []
+    assert again.update([], RULES, 1.0) == []
     assert [row.level for row in again.describe(1.0)] == ["page", "ticket"]
     assert again.update([], RULES, STARTUP_GRACE_S) == [], "it has not heard the others yet"
     assert again.update([], RULES, 40.0) == []
@@ -235,7 +268,8 @@ def test_firing_and_resolved_take_turns_in_time_whatever_comes(holds, for_s, kee
             alerts.restore(kept, second)
             held_since = second if on and not kept else held_since  # what was pending begins anew
         held_since = None if not on else second if held_since is None else held_since
-        for event in alerts.update([LOST] if on else [], rules, float(second)):
+        problems = [replace(LOST, level="ticket")] if on else []
+        for event in alerts.update(problems, rules, float(second)):
             told.append(event)
             if event.status == "firing":
                 assert on
@@ -253,7 +287,7 @@ def test_an_alert_whose_problem_is_gone_says_so():
     alerts.update([LOST], RULES, 6.0)
     alerts.update([], RULES, 7.0)
     [row] = alerts.describe(10.0)
-    assert (row.state, row.text) == ("ending", "ended 3 s ago: region eu is down")
+    assert (row.state, row.text) == ("ending", "the page ended 3 s ago: region eu is down")
 
 
 def test_a_problem_that_begins_anew_waits_again():
@@ -289,22 +323,13 @@ def test_an_alert_that_waits_longer_than_its_rule_says_what_explains_it():
     ] == "node eu/a died"
 
 
-def test_a_problem_has_ended_before_its_alert_is_resolved():
-    alerts = Alerts("cluster")
-    for now, problems in ((0.0, [LOST]), (6.0, [LOST]), (7.0, [])):
-        alerts.update(problems, RULES, now)
-    assert alerts.end_times(10.0, 1010.0) == {LOST.key: 1007.0}
-    alerts.update([LOST], RULES, 11.0)
-    assert alerts.end_times(11.0, 1011.0) == {LOST.key: None}
-
-
 @pytest.mark.parametrize(
-    ("rule_level", "fires_at"), [("ticket", 100 + PAGE_FOR_MAX_S), ("page", 600)]
+    ("rule_level", "fires_at"), [("ticket", 100 + PAGE_FOR_MAX_S), ("page", 700)]
 )
 def test_a_ticket_that_becomes_a_page_waits_only_a_minute_from_then(rule_level, fires_at):
     alerts = Alerts("c")
     rules = {"other": AlertRule(for_s=600.0, level=rule_level)}
-    levels = {second: "page" if second >= 100 else "ticket" for second in range(700)}
+    levels = {second: "page" if second >= 100 else "ticket" for second in range(800)}
     assert [
         second
         for second, level in levels.items()

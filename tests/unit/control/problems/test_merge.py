@@ -41,7 +41,7 @@ def test_a_problem_that_many_see_is_one():
     [one] = merged("edge1", edge1=[late], edge2=[REDIS], eu_a=[REDIS]).values()
     assert (one.text, one.since_unix_s) == (
         "redis-1 can't be reached from edge1, edge2 and eu/a",
-        100.0,
+        9000.0,  # the page has begun later than the ticket
     )
     assert (one.nodes, one.level, one.stale) == (("edge1", "edge2", "eu/a"), "page", False)
     many = {f"edge{number}": [REDIS] for number in range(13)}
