@@ -114,7 +114,7 @@ def test_switchovers_fail_no_request_and_page_nobody(cluster, design):
         set_primary(cluster, None)
         requests.extend(map(send_request, REGIONS))
         cluster.wait(8)
-        assert f"pause {NEAREST}@* by" in cluster.output("status")
+        assert f"pause {NEAREST}@* by" in cluster.gslb("status").stdout
         assert not cluster.problems()
         asyncio.get_running_loop().call_later(3, set_primary, cluster, "virginia")
 

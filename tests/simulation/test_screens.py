@@ -113,10 +113,14 @@ def test_a_dead_region_and_its_recovery(new_cluster):
 def test_a_region_with_spillover(new_cluster, spillover, fault, wait_s):
     cluster = with_clients(new_cluster, spillover)
     vars(cluster.servers["dublin-web-1"]).update(fault)
-    [alert] = cluster.until(lambda: cluster.trace.notifications, within_s=60)
-    headline = cluster.status().impact.text  # a newer report may have arrived
-    assert re.split(r"[\d.]+ %", alert.clients) == re.split(r"[\d.]+ %", headline)
-    assert fractions(alert.clients) == roughly(fractions(headline))
+    headlines = []
+
+    def notifications():
+        headlines.append(cluster.status().impact.text)
+        return cluster.trace.notifications
+
+    [alert] = cluster.until(notifications, within_s=60, poll_s=0.5)
+    assert alert.clients in headlines[-2:]  # a newer report may have arrived
     cluster.wait(max(0, 10 + wait_s - clock.elapsed_s))
 
     status = cluster.status()
@@ -290,10 +294,6 @@ def test_the_status_says_what_fails_open(new_cluster):
     assert table(cluster)["dublin"]["servers"] == "0/1"
 
 
-def pages_sent(cluster):
-    return [each for each in cluster.trace.notifications if each.level == "page"]
-
-
 def assert_one_level_and_start(cluster, page):
     """The dashboard shows the documents of the status and of the history."""
     [shown] = [each for each in cluster.status().problems if each.rule == page.rule]
@@ -304,13 +304,16 @@ def assert_one_level_and_start(cluster, page):
     assert starts == pytest.approx([page.started_unix_s] * 3, abs=1)
 
 
-def test_a_pause_is_only_history(new_cluster):
+def test_a_paused_machine_is_only_history(new_cluster):
     cluster = with_clients(new_cluster)
     assert cluster.api("/history")["problems"] == []
     cluster.freeze("dublin", "dublin-web-1")
     cluster.wait(3)
     cluster.thaw("dublin", "dublin-web-1")
-    cluster.wait(40)
+    assert cluster.status().impact.subject == Subject(region="dublin")
+    cluster.wait(15)
+    assert cluster.status().impact.text == "No client impact"
+    cluster.wait(25)
     assert cluster.trace.notifications == []
     [past] = cluster.api("/history")["problems"]
     assert past["to_unix_s"] - past["from_unix_s"] < 10
@@ -328,8 +331,8 @@ def test_a_drain_that_does_not_help(new_cluster):
     start(cluster)
     start_crowds(cluster, Crowd("dublin", 5, from_s=0, networks=15, ignores_ttl=True))
     server.error_share = 0.35
-    [page] = cluster.until(lambda: pages_sent(cluster), within_s=45)
-    assert (page.rule, page.subject) == ("error_rate", "dublin/web")
+    [page] = cluster.until(lambda: cluster.trace.notifications, within_s=45)
+    assert sent_pages(cluster) == [("firing", "error_rate", "dublin/web")]
 
     cluster.output("drain", "dublin")
     cluster.wait(50)
@@ -337,9 +340,11 @@ def test_a_drain_that_does_not_help(new_cluster):
     assert cluster.trace.notifications == [page]
     assert_one_level_and_start(cluster, page)
 
+    assert cluster.status().impact.subject == Subject(service=NEAREST, region="dublin")
+
     server.error_share = 0
-    cluster.wait(60)
+    wait_after_last_failure(cluster, 15)
+    assert cluster.status().impact.text.endswith("requests no longer fail")
+    wait_after_last_failure(cluster, 60)
     [_, end] = cluster.trace.notifications
-    last_failure_s = max(each.at_s for each in cluster.trace.requests if each.result != "200")
     assert (end.status, end.started_unix_s) == ("resolved", page.started_unix_s)
-    assert end.at_s - last_failure_s < 60

@@ -11,7 +11,6 @@ from collections import Counter, deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cache, partial
-from itertools import cycle
 from operator import sub
 from typing import TypeVar
 
@@ -21,6 +20,7 @@ from gslb.balancer.passive_health import MEASURED_S, PassiveHealth, summed_by
 from gslb.balancer.routing.pool_services import internal_pools, services_of_pools
 from gslb.control.health.problems.overload import LoadStep, PoolOverload
 from gslb.control.health.problems.pools import (
+    FAILING_MIN,
     current_failures,
     dominant_client,
     failing_pools,
@@ -74,6 +74,7 @@ COMPARE_S = SAMPLES_PER_COMPARISON * SAMPLE_INTERVAL_S
 WINDOW_STEPS = (2, 1)
 KINDS_MAX = 10_000  # kinds of failed requests that are stored at a time
 COUNTRIES_MAX = 3
+CHECK_INTERVAL_S = 0.9  # a node reports once a second, and more often when something changes
 WAITING_FRESH_S = 2.0  # a worker counts its waiting requests once a second, unless it has none
 
 _Key = TypeVar("_Key", ServicePool, RequestGroup)
@@ -120,6 +121,9 @@ class TrafficMonitor(Component):
         self._internal_pools: set[str] = set()
         self._services: Mapping[str, str] = {}  # by pool
         self._report: TrafficReport | None = None
+        self._samples: Sequence[TrafficSample] = ()  # those of the last comparison
+        self._magnitudes: dict[ServicePool, int] = {}  # see `_have_failures_changed`
+        self._checked_at = 0.0
         publisher.on(FailedRequests, self._receive_failures)
         publisher.on(RequestSamples, self._receive_waiting)
 
@@ -138,16 +142,11 @@ class TrafficMonitor(Component):
         self._waiting[slot] = time.monotonic(), counts
 
     async def run(self) -> None:
-        if self._traffic is None:
-            return
-        for step in cycle(range(SAMPLES_PER_COMPARISON)):
-            samples = list(self._traffic.samples)[::-SAMPLES_PER_COMPARISON][::-1]
-            if step == 0:
-                self.compare(samples, time.monotonic())
-            elif self._report is not None and (self._report.failing or self._report.recovered):
-                # All nodes fetch each new report, so it comes more often only in an incident.
-                self._report = self._build_report(samples, time.monotonic())
-            await self._traffic.wait()
+        while self._traffic is not None:
+            newest_first = list(self._traffic.samples)[::-SAMPLES_PER_COMPARISON]
+            self.compare(newest_first[::-1], time.monotonic())
+            for _ in range(SAMPLES_PER_COMPARISON):
+                await self._traffic.wait()
 
     # Servers
 
@@ -172,6 +171,7 @@ class TrafficMonitor(Component):
         self._faults = retained | current
         self._problems = list(problems_of(balancer.region, self._faults.values()))
         self._problems += self._find_overloads(samples, now)
+        self._samples = samples
         self._report = self._build_report(samples, now)
 
     def _find_overloads(self, samples: Sequence[TrafficSample], now: float) -> Iterator[Problem]:
@@ -268,7 +268,7 @@ class TrafficMonitor(Component):
         def delivered(last_s: float) -> dict[ServicePool, RequestCounts]:
             return self._of_clients(self._passive_health.delivered(now - last_s))
 
-        failing = current_failures(delivered, window_s, SAMPLE_INTERVAL_S)
+        failing = current_failures(delivered, window_s, COMPARE_S)
         recovered = {
             key: (counts.failed, counts.requests, window_s)
             for key, counts in delivered(window_s).items()
@@ -403,12 +403,33 @@ class TrafficMonitor(Component):
             for key, (count, requests, window_s) in worst
         )
 
+    def _have_failures_changed(self, now: float) -> bool:
+        """Return whether the failures of a service have begun, ended, or about doubled or halved.
+
+        All nodes fetch each new report, so smaller changes wait for the next comparison.
+        """
+        if now - self._checked_at < CHECK_INTERVAL_S:
+            return False
+        self._checked_at = now
+        previous = self._magnitudes
+        recent = self._of_clients(self._passive_health.delivered(now - COMPARE_S))
+        self._magnitudes = {
+            key: counts.failed.bit_length()
+            for key, counts in recent.items()
+            if is_failing(counts.failed, counts.requests)
+            or (key in previous and 0 < counts.failed < FAILING_MIN)
+        }
+        return self._magnitudes != previous
+
     def report(self) -> Mapping[str, object]:
         if self._report is None:
             return {}
+        now = time.monotonic()
+        if self._have_failures_changed(now):
+            self._report = self._build_report(self._samples, now)
         # These must agree with the problems, so they don't wait for the next comparison.
         servers, failing_open = self._server_summary()
-        waiting = self._waiting_rows(time.monotonic())
+        waiting = self._waiting_rows(now)
         report = replace(self._report, servers=servers, failing_open=failing_open, waiting=waiting)
         return {TRAFFIC.name: report.to_payload()}
 

@@ -247,7 +247,7 @@ def moment_of(facts: ClusterFacts) -> Moment:
         regions={region: round(rate, 3) for region, rate in rates.items()},
         queries_per_s=_queries_per_s(facts),
         failures=tuple(
-            FailureRate(row.service, row.where, row.requests_per_s, row.error_rate)
+            FailureRate(row.service, row.where, row.requests_per_s, row.error_rate, row.region)
             for row in failing_clients(facts)[:FAILURES_MAX]
         ),
     )

@@ -343,8 +343,8 @@ GUARDS = [
     Guard(
         21,
         "gslb/control/status/impact.py",
-        "elif not has_requests:",
-        "elif False:",
+        "if has_requests:",
+        "if True:",
         "tests/unit/control/status/test_impact.py",
     ),
     Guard(

@@ -192,7 +192,7 @@ def current_failures(
     Args:
         delivered: Returns the requests of so many recent seconds.
         window_s: The longest time.
-        step_s: The shortest time. An error rate is measured over at least two steps.
+        step_s: The shortest time.
     """
     times_s = [step_s * steps for steps in range(1, round(window_s / step_s))] + [window_s]
     failing = {}
@@ -203,11 +203,10 @@ def current_failures(
         worst_step = max(map(sub, sums, [0, *sums]))
         for steps, last_s in enumerate(times_s, start=1):
             recent = delivered(last_s)[key]
-            if not is_failing(recent.failed, recent.requests):
-                if steps * worst_step >= RECOVERY_EVIDENCE[min(recent.failed, FAILING_MIN - 1)]:
-                    break
-            elif steps > 1:
+            if is_failing(recent.failed, recent.requests):
                 failing[key] = recent.failed, recent.requests, last_s
+                break
+            if steps * worst_step >= RECOVERY_EVIDENCE[min(recent.failed, FAILING_MIN - 1)]:
                 break
     return failing
 

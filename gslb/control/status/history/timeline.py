@@ -26,6 +26,7 @@ class FailureRate:
     where: str
     requests_per_s: float
     error_rate: float
+    region: str | None = None  # None in the samples of the previous version
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,8 +68,7 @@ def period_traffic(moments: Sequence[Moment], subject: str | None) -> PeriodTraf
     by_service = defaultdict[tuple[str, str], dict[float, FailureRate]](dict)
     for moment in moments:
         for failure in moment.failures:
-            region = failure.where.partition("/")[0]
-            if subject in {None, failure.service, region}:
+            if subject in {None, failure.service, failure.region or failure.where}:
                 by_service[failure.service, failure.where][moment.at_s] = failure
 
     impacts = []

@@ -118,7 +118,7 @@ def test_only_a_clear_rise_of_4xx_responses_is_reported(errors, requests, usual_
 @pytest.mark.parametrize(
     ("requests", "failed_newest_first", "expected"),
     [
-        (100, [30, 0, 0, 0, 0, 0], (30, 200, 20)),
+        (100, [30, 0, 0, 0, 0, 0], (30, 100, 10)),
         (30, [0, 2, 8, 0, 0, 0], None),
         (100, [0, 30, 30, 30, 30, 30], None),
         (100, [0, 0, 0, 0, 0, 6], None),
