@@ -23,7 +23,7 @@ def test_series_have_a_value_for_each_moment():
 
 
 def moment(at_s, error_rate=0.0):
-    failures = (FailureRate("www", "eu/a", 10.0, error_rate),) if error_rate else ()
+    failures = (FailureRate("www", "eu/a", 10.0, error_rate, "eu"),) if error_rate else ()
     return Moment(at_s, 10.0, error_rate, 0.1, {"eu": 10.0}, failures=failures)
 
 
