@@ -29,7 +29,7 @@ def cluster(tmp_path_factory, manager):
     }
     rules = {
         "region_down": {"for": "0s", "keep": "1s"},
-        "capacity_short": {"for": "2s", "keep": "1s"},
+        "servers_down": {"for": "2s", "keep": "1s"},
     }
     rules["process_failed"] = {"for": "0s"}
     box.file("gslb.yaml").add("alerts", {"receivers": receivers, "rules": rules})
