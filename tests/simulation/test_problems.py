@@ -113,9 +113,7 @@ def test_the_errors_of_an_outage_do_not_page_after_its_end(new_cluster):
     for _ in range(20):
         cluster.get("dublin")
     cluster.start()
-    send_requests(cluster, lambda: ("error_rate", "dublin/web") not in cluster.alerts())
-    problem = send_requests(cluster, lambda: shown(cluster, "error_rate"))
-    assert "but not right now" in problem.text
+    send_requests(cluster, lambda: "recovered" in {one.state for one in cluster.status().problems})
     send_requests(cluster, lambda: not shown(cluster, "error_rate"))
     assert not cluster.notified("error_rate")
 

@@ -51,9 +51,12 @@ PAGES_MAX = 200  # the part of ALERTS_MAX that is reserved for pages
 RULE_PAGES_MAX = 50  # a rule with so many pages leaves that part to the other rules
 # The default `for` of a ticket may be many minutes. A problem that pages instead waits this long.
 PAGE_FOR_MAX_S = 60.0
-# Each second without the problem takes back this much of a page's wait. So a region that is down
-# for 8 s of every 20 pages in the second round, and one that pauses once a minute never does.
-WAIT_DECAY = 0.25
+# A page that returns within this time resumes its wait, so a region that flaps can't avoid it.
+PAGE_GAP_MAX_S = 15.0
+# The same if it is a ticket meanwhile. The errors of deployments that are 20 s apart don't add up.
+TICKET_GAP_MAX_S = 8.0
+# A short fault stays listed as recovered for a minute. Only one that keeps returning stays this long.
+RECOVERED_FOR_S = 180.0
 UNOBSERVED_MAX_S = 3600.0  # after this time, an alert is resolved although nobody can confirm it
 # By rule, the rule that reports the same fault of the same component once the first no longer does.
 SUCCESSORS = {"region_down": "override_stale", "node_unreachable": "node_missing"}
@@ -88,16 +91,20 @@ _SAVED_ALERTS = ReportType[tuple[SavedAlert, ...]](
 
 @dataclass(slots=True)
 class _Wait:
-    """For how long a problem has held, at any level and as a page."""
+    """For how long a problem has held, at any level and as a page, and since it was last a page."""
 
     total_s: float = 0.0
     page_s: float = 0.0
+    gap_s: float = 0.0
 
     def add(self, level: AlertLevel | None, elapsed_s: float) -> None:
         """Count a time in which the problem had this level, or was absent."""
         self.total_s = self.total_s + elapsed_s if level else 0.0
-        change_s = elapsed_s if level == "page" else -WAIT_DECAY * elapsed_s
-        self.page_s = max(0.0, self.page_s + change_s)
+        self.gap_s = 0.0 if level == "page" else self.gap_s + elapsed_s
+        if level == "page":
+            self.page_s += elapsed_s
+        elif self.gap_s > (TICKET_GAP_MAX_S if level else PAGE_GAP_MAX_S):
+            self.page_s = 0.0
 
     def at(self, level: AlertLevel) -> float:
         return self.page_s if level == "page" else self.total_s
@@ -115,7 +122,7 @@ class _Alert:
         keep_s: That of the rules that give it this level; None after a restart.
         observers: The regions whose nodes reported the problem last; "" stands for the edges.
         is_own: Whether this process was among them.
-        inhibited_until: It can't fire until then, because it was a symptom of another problem.
+        explained_at: When it was last a symptom of another problem.
     """
 
     state: AlertState
@@ -129,7 +136,7 @@ class _Alert:
     observers: frozenset[str] = frozenset()
     is_own: bool = False
     command: str = ""
-    inhibited_until: float = -math.inf
+    explained_at: float = -math.inf
     wait: _Wait = field(default_factory=_Wait)
 
 
@@ -178,16 +185,16 @@ class Alerts:
         self._problems = current
         self._updated_at = now
         self._updated_unix_s = unix_s
-        self._admit(list(filter(_holds, current.values())), now)
+        self._admit(current.values(), now)
 
         events = []
         for key, alert in list(self._alerts.items()):
             problem = self._shown(key)
-            if problem and _holds(problem) and not _is_downgraded(alert, problem):
+            if problem and not _is_downgraded(alert, problem):
                 if self._follow(alert, problem, rules, now):
                     events.append(self._event("firing", key, alert, now, unix_s))
             elif alert.state is AlertState.PENDING:
-                if not alert.wait.page_s or now - alert.seen_at > PAGE_FOR_MAX_S:
+                if not alert.wait.page_s:
                     del self._alerts[key]
             elif self._wind_down(key, rules[key[0]], silent, now):
                 events.append(self._event("resolved", key, alert, now, unix_s))
@@ -208,7 +215,7 @@ class Alerts:
         """Add the time since the last update to the wait of each alert."""
         for key, alert in self._alerts.items():
             old = self._problems.get(key)
-            alert.wait.add(old.level if old and _holds(old) else None, now - self._updated_at)
+            alert.wait.add(old.level if old else None, now - self._updated_at)
             new = current.get(key)
             if old is None or new is None:
                 continue
@@ -236,12 +243,12 @@ class Alerts:
         """Update an alert from its problem, and return whether it fires or becomes a page now."""
         parts = paging_parts(self._problems[problem.key], self._problems) or [problem]
         if self._cause_of(problem.key):
-            alert.inhibited_until = now + _delay_s(problem.level, rules[problem.rule])
+            alert.explained_at = now
         is_pending = alert.state is AlertState.PENDING
         fires = (
             (is_pending or problem.level != alert.level)
             and not problem.stale  # only unreachable nodes have reported it, so it may have ended
-            and now > alert.inhibited_until
+            and now - alert.explained_at > _delay_s(problem, rules[problem.rule])
             and any(self._is_due(part, rules[part.rule]) for part in parts)
         )
         if fires or not is_pending:
@@ -266,7 +273,7 @@ class Alerts:
         if alert is None or problem.stale:
             return False
         has_fired = alert.state is not AlertState.PENDING and alert.level == problem.level
-        return not has_fired and alert.wait.at(problem.level) >= _delay_s(problem.level, rule)
+        return not has_fired and alert.wait.at(problem.level) >= _delay_s(problem, rule)
 
     def _began(self, problem: ClusterProblem) -> float:
         """Return the start of a problem on the monotonic clock."""
@@ -309,7 +316,7 @@ class Alerts:
         if is_resolved:  # the last error would read as if the problem continued
             clock = iso_time(ended_unix_s)[11:16]
             text = f"{_title(*key)}: ended at {clock} UTC, after {rough_duration(duration_s)}"
-            if key in self._problems and _holds(self._problems[key]):
+            if key in self._problems and self._problems[key].state is not ProblemState.RECOVERED:
                 text += "; the problem remains as a ticket"
         is_news = is_resolved or (alert.seen_at == now and self._cause_of(key) is None)
         return AlertEvent(
@@ -339,7 +346,7 @@ class Alerts:
         summaries = []
         for (rule, subject), alert in alerts:
             problem = self._shown((rule, subject))
-            if alert.state is AlertState.PENDING and not (problem and _holds(problem)):
+            if alert.state is AlertState.PENDING and problem is None:
                 continue
             text = one_line(problem.text)[:TEXT_MAX] if problem else alert.text
             if alert.state is AlertState.ENDING:
@@ -397,18 +404,16 @@ class Alerts:
             )
 
 
-def _delay_s(level: AlertLevel, rule: AlertRule) -> float:
-    """Return how long a problem of this level must last before its alert fires."""
-    is_escalated = level == "page" and rule.level == "ticket"
+def _delay_s(problem: ClusterProblem, rule: AlertRule) -> float:
+    """Return how long a problem must last before its alert fires."""
+    if problem.state is ProblemState.RECOVERED:
+        return max(rule.for_s, RECOVERED_FOR_S)
+    is_escalated = problem.level == "page" and rule.level == "ticket"
     return min(rule.for_s, PAGE_FOR_MAX_S) if is_escalated else rule.for_s
 
 
 def _fields_of(problem: ClusterProblem) -> AlertProblem:
     return AlertProblem(problem.subject, problem.headline, problem.details, problem.state)
-
-
-def _holds(problem: ClusterProblem) -> bool:
-    return problem.state is not ProblemState.RECOVERED
 
 
 def _is_downgraded(alert: _Alert, problem: ClusterProblem) -> bool:

@@ -33,7 +33,6 @@ UNEVEN = 2.0
 # The numbers of a minute outlast the fault, so a problem pages only if those of this time show it,
 # too. It is shorter than the default `for`, or the alert would page after the repair.
 RECENT_S = 10.0
-SOURCES_S = 20.0  # it takes longer to tell whose requests fail
 STRANGER_FAILURES_MIN = 2  # one failure may be all that a busy pool has sampled of a real user
 LATENCY_RATE_MIN = 1.0  # requests a second; with fewer, a batch job decides the percentile
 
@@ -84,7 +83,7 @@ def failing_pools(
             details = ("requests wait longer than timeouts.slow", hint)
         recent = recent or passive_health.delivered_by_pool(now - RECENT_S)
         share = recent[pool].error_rate
-        votes = list(passive_health.votes_of_pool(pool, now - SOURCES_S, now))
+        votes = list(passive_health.votes_of_pool(pool, now - RECENT_S, now))
         votes = without_strangers(votes, passive_health.broken_paths(pool))
         if share > rule.above and has_few_sources(votes, share, rule.above):
             details += ("these are the errors of a few client networks, or abandoned long polls",)

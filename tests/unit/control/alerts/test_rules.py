@@ -62,16 +62,26 @@ def test_problem_that_ends_while_pending_sends_no_alert():
 
 
 def test_short_pages_add_up_but_short_tickets_do_not():
-    assert run(Alerts("c"), ([1] * 4 + [0] * 4) * 10) == [(10, "firing")]
+    assert run(Alerts("c"), ([1] * 4 + [0] * 4) * 10) == [(9, "firing")]
     alerts = Alerts("c")
     ticket = replace(LOST, level="ticket")
     assert not any(alerts.update([ticket] if at % 5 else [], RULES, at) for at in range(99))
 
 
-def test_a_problem_that_has_recovered_has_no_alert():
+@pytest.mark.parametrize(
+    ("every_s", "sent"), [(20, [(25, "error_rate", "page")]), (40, [(180, "error_rate", "ticket")])]
+)
+def test_bursts_of_errors_page_only_if_they_are_close_together(every_s, sent):
+    """Each takes 5 s, and so its problem is active for 15 s."""
     alerts = Alerts("c")
-    assert alerts.update([problem("other", "x", state=ProblemState.RECOVERED)], RULES, 0.0) == []
-    assert alerts.describe(0.0) == []
+    rules = {"error_rate": AlertRule(for_s=20.0, level="page")}
+    active = problem("error_rate", "eu/web", level="page")
+    recovered = problem("error_rate", "eu/web", state=ProblemState.RECOVERED)
+    assert sent == [
+        (at, event.rule, event.level)
+        for at in range(300)
+        for event in alerts.update([active if at % every_s < 15 else recovered], rules, at)
+    ]
 
 
 def test_flapping_problem_fires_once():
