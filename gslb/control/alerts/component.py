@@ -201,10 +201,11 @@ class AlertManager(Component):
         for name, receiver in self._receivers.items():
             level = receiver.settings.level
             matching = [event for event in firing if level in {None, event.level}]
-            # A ticket replaces the end of its page, except for a receiver that gets only pages.
+            # A ticket that follows a page waits until the receiver has got the end of that page.
             latest = {event.fingerprint: event for event in matching}
             for event in ended:
-                latest.setdefault(event.fingerprint, event)
+                if event.fingerprint not in latest or self._deduplicator.has_page(name, event):
+                    latest[event.fingerprint] = event
             unsilenced = [event for event in latest.values() if event.rule not in silenced]
             repeat_s = REMIND_S if receiver.is_alertmanager else self._plans.config.alerts.repeat
             if due := self._deduplicator.due(name, unsilenced, repeat_s, now, unix_s):

@@ -149,6 +149,11 @@ class AlertDeduplicator:
             self._record(key, _Sent(state, round(at_s, 3), own=True))
             self._tried.pop(f"{key} {state}", None)
 
+    def has_page(self, receiver: str, event: AlertEvent) -> bool:
+        """Return whether a receiver's last notification about an alert was a page."""
+        last = self._sent.get(f"{receiver} {event.fingerprint}")
+        return last is not None and last.state == "page"
+
     def awaits_resolution(self, event: AlertEvent) -> bool:
         """Return whether a receiver still considers this alert to be firing."""
         last = (self._sent.get(f"{name} {event.fingerprint}") for name in self._receivers())

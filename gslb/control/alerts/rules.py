@@ -211,6 +211,15 @@ class Alerts:
         cause = self._problems[key].symptom_of if key in self._problems else None
         return cause if cause in self._problems and cause in self._alerts else None
 
+    def _has_cause_fired(self, key: Key) -> bool:
+        """Return whether this is a symptom of an alert that has fired with at least its level."""
+        cause_key = self._cause_of(key)
+        if cause_key is None:
+            return False
+        cause = self._alerts[cause_key]
+        is_as_urgent = worst_level(cause.level, self._alerts[key].level) == cause.level
+        return is_as_urgent and cause.state is not AlertState.PENDING
+
     def _count_waits(self, current: Mapping[Key, ClusterProblem], now: float) -> None:
         """Add the time since the last update to the wait of each alert."""
         for key, alert in self._alerts.items():
@@ -295,7 +304,7 @@ class Alerts:
     def firing(self, now: float, unix_s: float) -> list[AlertEvent]:
         """Return an event for each alert that has fired.
 
-        One that has become a symptom, or that no reachable node reports now, is `repeated`: it may
+        One whose cause has fired, too, or that no reachable node reports now, is `repeated`: it may
         remind a receiver, but it is no news. Another node may have resolved it already.
         """
         return [
@@ -318,7 +327,7 @@ class Alerts:
             text = f"{_title(*key)}: ended at {clock} UTC, after {rough_duration(duration_s)}"
             if key in self._problems and self._problems[key].state is not ProblemState.RECOVERED:
                 text += "; the problem remains as a ticket"
-        is_news = is_resolved or (alert.seen_at == now and self._cause_of(key) is None)
+        is_news = is_resolved or (alert.seen_at == now and not self._has_cause_fired(key))
         return AlertEvent(
             status,
             *key,

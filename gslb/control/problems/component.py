@@ -82,8 +82,8 @@ def _is_reporting(member: Member, now: float) -> bool:
 
 
 def _are_clients_failing(problem: ClusterProblem) -> bool:
-    """Return whether a page is about requests that fail now, which no drain excuses."""
-    return problem.rule == "error_rate" and problem.state is ProblemState.ACTIVE
+    """Return whether a page is about requests that fail or are slow now, which no drain excuses."""
+    return problem.rule in {"error_rate", "latency"} and problem.state is ProblemState.ACTIVE
 
 
 def _log_omission(text: str, site: str) -> None:
@@ -138,7 +138,7 @@ class ProblemList(Component):
         # The fields of this node's report, when they were made, and from which keys and levels.
         self._report: dict[str, object] = {}
         self._report_made_at = 0.0
-        self._report_made_from: dict[Key, AlertLevel] = {}
+        self._report_made_from: dict[Key, tuple[AlertLevel, ProblemState]] = {}
         self.problems: list[ClusterProblem] = []
         self._updated_at = 0.0
 
@@ -315,7 +315,7 @@ class ProblemList(Component):
         # `merge` ignores what a region says about another one.
         ignored = self._plans.config.regions.keys() - {region} if region else set()
         problems = [problem for problem in self._own if problem.subject.site not in ignored]
-        levels = {problem.key: problem.level for problem in problems}
+        levels = {problem.key: (problem.level, problem.state) for problem in problems}
         has_changed = levels != self._report_made_from
         newest_unix_s = max((problem.since_unix_s for problem in problems), default=0.0)
         # The text of a new problem soon gains detail, and that is when people read it.

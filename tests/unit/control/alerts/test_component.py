@@ -155,13 +155,15 @@ async def test_receivers_choose_a_level_and_hear_the_end_of_what_they_have_heard
 
 async def test_a_drained_region_pages_only_for_failing_requests(make):
     node = make({"duty": {"exec": ["/bin/true"], "level": "page"}})
-    node.found = [Problem(rule, about("eu/web"), "bad") for rule in ("latency", "error_rate")]
+    node.found = [
+        Problem(rule, about("eu/web"), "bad") for rule in ("several_leaders", "error_rate")
+    ]
     node.out_of_service = {"eu"}
     assert node.tick(0.0) == []
     assert node.tick(99.0) == [("duty", "firing", "error_rate", "eu/web")]
     node.out_of_service = set()
     assert node.tick(100.0) == []
-    assert node.tick(160.0) == [("duty", "firing", "latency", "eu/web")]
+    assert node.tick(160.0) == [("duty", "firing", "several_leaders", "eu/web")]
 
 
 async def test_a_page_that_became_a_ticket_during_a_silence_is_resolved_for_the_pager(make):
@@ -171,8 +173,8 @@ async def test_a_page_that_became_a_ticket_during_a_silence_is_resolved_for_the_
     node.found = [replace(LOST, level="ticket")]
     assert not any(node.tick(at_s) for at_s in (20.0, 50.0, 51.0))
     node.silence(0.0)
-    assert node.tick(52.0) == [("duty", "resolved", "region_down", "eu")]
-    assert node.tick(53.0) == []
+    assert node.tick(52.0) == [(name, "resolved", "region_down", "eu") for name in ("duty", "ops")]
+    assert node.tick(53.0) == [("ops", "firing", "region_down", "eu")]
 
 
 SPILLOVER = Problem("region_degraded", about("eu/web"), "eu fails requests")
@@ -318,3 +320,38 @@ async def test_the_end_of_an_old_silence_reaches_a_node_that_was_away(make):
     for number in range(200):
         node.alerts._silences.set(f"rule{number}", 0, reason="", author="", now_ms=now_ms)
     assert "region_down" in [row["rule"] for row in node.alerts.report()["silences"]]
+
+
+ERRORS = Problem("error_rate", about("eu/web"), "40 % fail")
+ERRORS_PAGE = ("ops", "firing", "error_rate", "eu/web")
+
+
+def run_with(node, problems, from_s, to_s, *, is_silenced=False):
+    node.found = problems
+    node.alerts.silence(SilenceRequest(rule="*", for_s=3600 if is_silenced else 0))
+    return [sent for second in range(from_s, to_s) for sent in node.tick(second)]
+
+
+async def test_a_page_that_becomes_a_ticket_in_a_silence_is_resolved_and_can_return(make):
+    node = make()
+    ticket = replace(ERRORS, level="ticket")
+    assert run_with(node, [ERRORS], 0, 40) == [ERRORS_PAGE]
+    assert run_with(node, [ticket], 40, 140, is_silenced=True) == []
+    assert [sent[1] for sent in run_with(node, [ticket], 140, 150)] == ["resolved", "firing"]
+    assert run_with(node, [ERRORS], 150, 190) == [ERRORS_PAGE]
+
+
+async def test_a_page_that_gets_a_cause_in_a_silence_is_sent_afterwards(make):
+    node = make()
+    both = [ERRORS, Problem("server_failing", about("eu/web/web-1"), "web-1 fails")]
+    assert run_with(node, [ERRORS], 0, 40, is_silenced=True) == []
+    assert run_with(node, both, 40, 50, is_silenced=True) == []
+    assert run_with(node, both, 50, 150) == [ERRORS_PAGE]
+
+
+async def test_a_drain_does_not_resolve_the_page_of_a_pool_that_is_still_slow(make):
+    node = make()
+    slow = [Problem("latency", about("eu/web"), "it is slow")]
+    assert run_with(node, slow, 0, 70)
+    node.out_of_service = {"eu"}
+    assert run_with(node, slow, 70, 170) == []

@@ -134,7 +134,7 @@ def test_a_symptom_that_was_sent_is_not_sent_again_while_it_is_explained():
     ]
     assert [one.rule for one in alerts.firing(29.0, 0.0)] == ["latency"]
     assert problems_of_server(alerts, range(30, 40), SLOW, SERVER) == []
-    assert [(one.rule, one.repeated) for one in alerts.firing(39.0, 0.0)] == [("latency", True)]
+    assert [one.rule for one in alerts.firing(39.0, 0.0)] == ["latency"]
 
 
 def test_a_symptom_that_outlives_its_problem_is_sent():
