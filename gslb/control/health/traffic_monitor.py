@@ -248,14 +248,12 @@ class TrafficMonitor(Component):
             region = self._context.region
             passive_health = self._passive_health
             rules = snapshot.rules
-            failing = failing_pools(
+            yield from failing_pools(
                 region, passive_health, snapshot.now, rules, self.common_source, self.shared_fault
             )
-            slow = slow_pools(region, self._traffic.summary, passive_health, snapshot.now, rules)
-            for problem in (*failing, *slow):
-                # If clients notice the fault of an internal pool, their own pool pages.
-                is_internal = problem.subject.pool in self._internal_pools
-                yield replace(problem, level="ticket") if is_internal else problem
+            yield from slow_pools(
+                region, self._traffic.summary, passive_health, snapshot.now, rules
+            )
 
     # Services
 

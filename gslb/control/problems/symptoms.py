@@ -70,6 +70,7 @@ SIMULTANEOUS_S = 20.0
 # What the other sites see until they have taken over, and how long a database may need for that.
 _DURING_FAILOVER = frozenset({"no_leader", "error_rate", "latency", "health_uncertain"})
 FAILOVER_MAX_S = 60.0
+DETECTION_S = 5.0  # what has begun longer before a region was found down has another cause
 
 
 def _follows_loss(symptom: ClusterProblem, loss: ClusterProblem, unix_s: float) -> bool:
@@ -77,7 +78,7 @@ def _follows_loss(symptom: ClusterProblem, loss: ClusterProblem, unix_s: float) 
     delay_s = symptom.since_unix_s - loss.since_unix_s
     if symptom.rule in _AT_SITE:
         return symptom.subject.region is None and abs(delay_s) <= SIMULTANEOUS_S
-    if symptom.rule not in _DURING_FAILOVER or not -SIMULTANEOUS_S <= delay_s <= FAILOVER_MAX_S:
+    if symptom.rule not in _DURING_FAILOVER or not -DETECTION_S <= delay_s <= FAILOVER_MAX_S:
         return False
     return symptom.state is ProblemState.RECOVERED or unix_s - loss.since_unix_s <= FAILOVER_MAX_S
 

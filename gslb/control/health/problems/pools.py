@@ -33,6 +33,7 @@ UNEVEN = 2.0
 # The numbers of a minute outlast the fault, so a problem pages only if those of this time show it,
 # too. It is shorter than the default `for`, or the alert would page after the repair.
 RECENT_S = 10.0
+STRANGERS_SHARE_MAX = 0.2  # of all networks
 STRANGER_FAILURES_MIN = 2  # one failure may be all that a busy pool has sampled of a real user
 LATENCY_RATE_MIN = 1.0  # requests a second; with fewer, a batch job decides the percentile
 
@@ -96,7 +97,8 @@ def failing_pools(
 def without_strangers(votes: list[Vote], broken_paths: Collection[bytes]) -> list[Vote]:
     """Leave out the networks that keep asking for URLs that have never worked, and nothing else.
 
-    They must be a minority, because no URL has ever worked for a node that starts in an outage.
+    They must be few: a new endpoint has never worked either, nor has any URL for a node that starts
+    in an outage.
     """
     failures = Counter[int]()
     clients = set()
@@ -107,7 +109,7 @@ def without_strangers(votes: list[Vote], broken_paths: Collection[bytes]) -> lis
             clients.add(vote.network)
     repeating = {network for network, count in failures.items() if count >= STRANGER_FAILURES_MIN}
     strangers = repeating - clients
-    if len(strangers) >= len(clients):
+    if len(strangers) >= STRANGERS_SHARE_MAX * len(strangers | clients):
         return votes
     return [vote for vote in votes if vote.network not in strangers]
 

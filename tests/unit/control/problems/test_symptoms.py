@@ -133,7 +133,7 @@ def test_each_of_thousands_of_symptoms_finds_its_own_cause():
         ("no_leader", "us/db", 1, 61, False),
         ("error_rate", "us/web", 5, 59, True),
         ("error_rate", "us/web", 5, 61, False),
-        ("error_rate", "us/web", -300, 10, False),
+        ("error_rate", "us/web", -15, 10, False),
         ("pool_overloaded", "us/web", 5, 30, False),
         ("several_leaders", "us/db", 5, 30, False),
     ],

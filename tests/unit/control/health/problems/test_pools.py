@@ -143,11 +143,11 @@ def test_the_error_rate_is_that_of_the_shortest_conclusive_time(
         pytest.param(24, 5, 5, b"/cart", False, id="a URL that has worked"),
         pytest.param(24, 5, 4, b"/broken", False, id="also other URLs"),
         pytest.param(24, 1, 1, b"/broken", False, id="a single request"),
-        pytest.param(60, 5, 5, b"/broken", False, id="most networks"),
+        pytest.param(60, 5, 5, b"/broken", False, id="many networks"),
     ],
 )
 def test_which_networks_are_strangers(networks, requests, failed, path, are_strangers):
-    served = [Vote(network, 1, 0, 0, 0) for network in range(100, 150)]
+    served = [Vote(network, 1, 0, 0, 0) for network in range(100, 250)]
     failing = [Vote(n, requests, failed, 0, failed, failed_path=path) for n in range(networks)]
     remaining = without_strangers(served + failing, {b"/broken"})
     assert remaining == (served if are_strangers else served + failing)
@@ -157,9 +157,9 @@ def test_which_networks_are_strangers(networks, requests, failed, path, are_stra
 def test_two_failing_urls_page_only_if_they_have_worked(has_worked, level):
     outcomes = outcomes_of_west(Spillover.OUTAGE)
     paths = b"/xa", b"/xb"
-    served = [Vote(n, 1, 0, 0, 0, paths[n % 2] if has_worked else b"/") for n in range(100, 150)]
+    served = [Vote(n, 1, 0, 0, 0, paths[n % 2] if has_worked else b"/") for n in range(100, 250)]
     failing = [Vote(n, 1, 1, 0, 1, failed_path=paths[n % 2]) for n in range(24)]
-    sample = RequestSample(RequestGroup(WWW, "web"), RequestCounts(74, 0, 24), 0, served + failing)
+    sample = RequestSample(RequestGroup(WWW, "web"), RequestCounts(174, 0, 24), 0, served + failing)
     for at_s in range(10):
         outcomes.add(1, [sample], 1, at_s)
     [problem] = failing_pools("eu", outcomes, 10, RulesSection(), lambda _: None, lambda _: None)
