@@ -10,6 +10,7 @@ import textwrap
 import time
 from collections.abc import Callable, Iterator, Sequence
 from datetime import datetime
+from itertools import pairwise
 from pathlib import Path
 
 import click
@@ -178,6 +179,9 @@ def _client_impact(response: HistoryResponse) -> Iterator[str]:
     elif not failures:
         for from_s, to_s in traffic.counted[-SUMMARY_MAX:]:
             yield f"No client impact from {_format_interval(from_s, to_s)}."
+    for (_, from_s), (to_s, _) in pairwise(traffic.counted[-SUMMARY_MAX:]):
+        gap = _format_interval(from_s, to_s)
+        yield f"This node has no data from {gap}: ask another one with --node."
     if response.external_regions:
         regions = ", ".join(response.external_regions)
         yield f"Client impact is unknown for {regions}: served by an external load balancer."

@@ -119,11 +119,11 @@ function alarm(viewName) {
       `${state.cluster.node} is not responding: showing data from ${clock(state.unreachableSince)}`,
     );
   }
-  const worst = worstNews(state.cluster);
-  if (!worst || viewName === "overview") return null;
-  const { text, since_unix_s } = worst;
+  if (!worstNews(state.cluster) || viewName === "overview") return null;
+  const { text, cause, since_unix_s } = state.cluster.impact;
   const since = since_unix_s ? `, since ${clock(since_unix_s * 1000)}` : "";
-  return h("a.alarm", { href: "#overview" }, icon("page"), `${text}${since}`);
+  const sentences = [`${text || "Unknown"}${since}`, cause].filter(Boolean);
+  return h("a.alarm", { href: "#overview" }, icon("page"), sentences.join(". "));
 }
 
 function updateHeader() {

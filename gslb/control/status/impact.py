@@ -95,7 +95,7 @@ def _evident_impact(facts: ClusterFacts) -> ClientImpact | None:
     )
     if impact is None:
         return None
-    cause = _largest(facts, [one for one in facts.problems if _may_cause(one, impact)])
+    cause = _find_cause(facts, impact)
     return replace(impact, cause=_describe_problem(facts, cause)) if cause else impact
 
 
@@ -180,12 +180,24 @@ def _without_impact(facts: ClusterFacts, unknown: Sequence[str]) -> ClientImpact
 # The cause
 
 
-def _may_cause(problem: ClusterProblem, impact: ClientImpact) -> bool:
-    """Return whether a problem pages, or is about servers in the region of the impact."""
-    if problem.rule in _EFFECT_RULES or impact.subject is None:
-        return False
-    is_nearby = problem.subject.pool is not None and problem.subject.region == impact.subject.region
-    return problem.level == "page" or is_nearby
+def _find_cause(facts: ClusterFacts, impact: ClientImpact) -> ClusterProblem | None:
+    affected = impact.subject
+    if affected is None:
+        return None
+    problems = [problem for problem in facts.problems if problem.rule not in _EFFECT_RULES]
+    candidates = [problem for problem in problems if _may_affect(problem, affected)]
+    if impact.level != "page":  # it may be minor, and must not hide a page
+        candidates += [problem for problem in problems if problem.level == "page"]
+    return _largest(facts, candidates)
+
+
+def _may_affect(problem: ClusterProblem, affected: Subject) -> bool:
+    subject = problem.subject
+    is_same_region = subject.region is not None and subject.region == affected.region
+    if problem.level != "page":
+        return is_same_region and subject.pool is not None
+    is_same_service = subject.service is not None and subject.service == affected.service
+    return is_same_region or is_same_service or problem.rule == "region_down"
 
 
 def _has_ended(facts: ClusterFacts, problem: ClusterProblem) -> bool:
@@ -297,33 +309,36 @@ def _main_country(rows: Collection[FailingService], failed_per_s: float) -> str 
     return next((country for country, rate in rates.items() if rate > failed_per_s / 2), None)
 
 
-def _subject(facts: ClusterFacts, label: str, region: str) -> Subject:
+def _subject(facts: ClusterFacts, label: str, region: str | None) -> Subject:
     """A report labels requests with their pool if their service is unknown."""
     is_service = any(service.name == label for service in facts.services)
     return Subject(region=region, service=label if is_service else None)
 
 
 def _waiting(facts: ClusterFacts, more_than: float) -> ClientImpact | None:
-    """Describe the service and region with the most waiting requests, if there are so many."""
-    counts = Counter[tuple[str, str]]()
-    starts = defaultdict[tuple[str, str], list[float]](list)
-    for _, region, traffic in facts.traffic_reports():
-        for row in traffic.waiting:
-            counts[row.service, region] += row.requests
-            starts[row.service, region].append(row.since_unix_s)
+    """Describe the service with the most waiting requests, if there are so many."""
+    rows = [
+        (region, row) for _, region, traffic in facts.traffic_reports() for row in traffic.waiting
+    ]
+    counts = Counter[str]()
+    for _, row in rows:
+        counts[row.service] += row.requests
     if max(counts.values(), default=0) <= more_than:
         return None
-    [((service, region), count)] = counts.most_common(1)
+    [(service, count)] = counts.most_common(1)
+    regions = {region for region, row in rows if row.service == service}
+    starts = [row.since_unix_s for _, row in rows if row.service == service]
     is_paused = any(
         override.action == PAUSE and OverrideTarget.parse(override.target).service == service
         for override in facts.overrides
     )
+    awaited = "a pause to end" if is_paused else "a primary"
     requests = "1 request waits" if count == 1 else f"{count:,} requests wait"
     return ClientImpact(
         level="unknown",  # it depends on the patience of the clients
-        text=f"{service} in {region}: {requests} for {'a pause to end' if is_paused else 'a primary'}",
-        subject=_subject(facts, service, region),
-        since_unix_s=min(facts.now_s, *starts[service, region]),
+        text=f"{service} in {some_names(regions)}: {requests} for {awaited}",
+        subject=_subject(facts, service, min(regions) if len(regions) == 1 else None),
+        since_unix_s=min(facts.now_s, *starts),
         others=len(counts) - 1,
     )
 
@@ -333,9 +348,17 @@ def _recovery(facts: ClusterFacts) -> ClientImpact | None:
     if not recovered:
         return None
     worst = recovered[0]
+    has_requests = any(
+        traffic.requests_per_s
+        for _, region, traffic in facts.traffic_reports()
+        if region == worst.region
+    )
+    result = (
+        "requests no longer fail" if has_requests else "no request has followed the failed ones"
+    )
     return ClientImpact(
         level="ok",
-        text=f"{worst.service} in {worst.where}: requests no longer fail",
+        text=f"{worst.service} in {worst.where}: {result}",
         subject=_subject(facts, worst.service, worst.region),
         since_unix_s=worst.since_unix_s,
     )

@@ -166,5 +166,6 @@ def test_a_gap_in_the_data_is_not_called_free_of_impact(summary):
     assert summary(counted=[(60, 120), (600, 660)]) == [
         "No client impact from 01-01 00:01 to 01-01 00:02.",
         "No client impact from 01-01 00:10 to 01-01 00:11.",
+        "This node has no data from 01-01 00:02 to 01-01 00:10: ask another one with --node.",
         "",
     ]

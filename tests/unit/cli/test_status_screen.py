@@ -95,7 +95,6 @@ def test_the_first_screen_says_what_is_wrong_and_what_to_do():
         )
     ) == [
         "www in eu-west/a: 4 % of the requests fail, mostly from GB, since 03:02.",
-        f"{text}.",
         "The error rate at edge-9 and eu-west/b is unknown: no recent report.",
         "",
         "Problems",

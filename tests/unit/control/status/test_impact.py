@@ -62,7 +62,7 @@ def headline_for(problems=(), **traffic):
 
 
 def test_the_cause_is_the_largest_problem():
-    problems = [problem("An unrelated ticket")]
+    problems = [problem("An unrelated page", "page"), problem("An unrelated ticket")]
     assert headline_for(problems, failing=[FAILS]).cause is None
     for name in ("eu-west/web/web-1", "eu-west/web", "eu-west"):
         problems.append(replace(problem(name, "page"), subject=about(name)))
@@ -87,6 +87,11 @@ def test_the_larger_of_the_failing_and_the_waiting_requests_comes_first(count, t
 def test_a_recovery_hides_no_other_page(rule, subject, text):
     page = replace(problem("A page", "page"), rule=rule, subject=about(subject))
     assert headline_for([page], recovered=[FAILS]).text == text
+
+
+def test_silence_after_failures_is_no_recovery():
+    found = headline_for(recovered=[FAILS], requests_per_s=0.0)
+    assert found.text == "www in eu-west: no request has followed the failed ones"
 
 
 def test_a_leader_that_is_down_leaves_its_clients_unserved():
