@@ -184,3 +184,17 @@ def test_the_maintenance_of_a_drained_region_pages_nobody(new_cluster):
         cluster.wait(30)
         assert {problem.level for problem in cluster.status().problems} == {"ticket"}
     assert "page" not in {alert.level for alert in cluster.trace.notifications}
+
+
+def test_one_client_of_a_drained_region_cannot_page(new_cluster):
+    cluster = new_cluster(servers_per_region=1)
+    cluster.file("dublin.yaml").update("balancer", region_failover="refuse")
+    cluster.start()
+    cluster.wait_ready()
+    cluster.output("drain", "dublin")
+    cluster.kill("dublin-web-1")
+    for _ in range(80):
+        assert cluster.get("dublin").status >= 500
+        cluster.wait(0.2)
+    assert ("error_rate", "dublin/web") in cluster.problems()
+    assert {problem.level for problem in cluster.status().problems} == {"ticket"}

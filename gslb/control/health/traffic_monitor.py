@@ -24,6 +24,7 @@ from gslb.control.health.problems.pools import (
     current_failures,
     dominant_client,
     failing_pools,
+    has_many_victims,
     has_new_client_errors,
     is_failing,
     shared_status,
@@ -74,6 +75,8 @@ COMPARE_S = SAMPLES_PER_COMPARISON * SAMPLE_INTERVAL_S
 WINDOW_STEPS = (2, 1)
 KINDS_MAX = 10_000  # kinds of failed requests that are stored at a time
 COUNTRIES_MAX = 3
+LOCATED_MAX = 200  # failing clients of a pool whose country is looked up
+INTERRUPTION_MAX_S = 20.0  # failures that return later have a new start
 CHECK_INTERVAL_S = 0.9  # a node reports once a second, and more often when something changes
 WAITING_FRESH_S = 2.0  # a worker counts its waiting requests once a second, unless it has none
 
@@ -124,6 +127,7 @@ class TrafficMonitor(Component):
         self._samples: Sequence[TrafficSample] = ()  # those of the last comparison
         self._magnitudes: dict[ServicePool, int] = {}  # see `_have_failures_changed`
         self._checked_at = 0.0
+        self._bad_before_drain: set[str | None] = set()  # pools
         publisher.on(FailedRequests, self._receive_failures)
         publisher.on(RequestSamples, self._receive_waiting)
 
@@ -244,16 +248,28 @@ class TrafficMonitor(Component):
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         yield from self._problems
-        if self._traffic is not None:
-            region = self._context.region
-            passive_health = self._passive_health
-            rules = snapshot.rules
-            yield from failing_pools(
-                region, passive_health, snapshot.now, rules, self.common_source, self.shared_fault
-            )
-            yield from slow_pools(
-                region, self._traffic.summary, passive_health, snapshot.now, rules
-            )
+        if self._traffic is None:
+            return
+        region = self._context.region
+        health = self._passive_health
+        now = snapshot.now
+        rules = snapshot.rules
+        problems = [
+            *failing_pools(region, health, now, rules, self.common_source, self.shared_fault),
+            *slow_pools(region, self._traffic.summary, health, now, rules),
+        ]
+        if not snapshot.status.draining:
+            self._bad_before_drain = {one.subject.pool for one in problems if one.level != "ticket"}
+            yield from problems
+            return
+
+        # A scanner may be the only client of a drained region, so a new page needs more evidence.
+        self._bad_before_drain &= {problem.subject.pool for problem in problems}
+        for problem in problems:
+            pool = problem.subject.pool
+            assert pool is not None
+            may_page = pool in self._bad_before_drain or has_many_victims(health, pool, now)
+            yield problem if may_page else replace(problem, level="ticket")
 
     # Services
 
@@ -272,6 +288,11 @@ class TrafficMonitor(Component):
             for key, counts in delivered(window_s).items()
             if key not in failing and is_failing(counts.failed, counts.requests)
         }
+        interrupted = [
+            key
+            for key, since_unix_s in self._since("recovered", recovered).items()
+            if self._context.unix_s() - since_unix_s < INTERRUPTION_MAX_S
+        ]
         recent = delivered(COMPARE_S)
         slow = {
             key: (counts.slow, counts.requests, COMPARE_S)
@@ -295,7 +316,7 @@ class TrafficMonitor(Component):
             error_rate=round(total.error_rate, 5) if total.requests else None,
             times=list(response_times(last, new, new.pools.keys() - self._internal_pools)),
             services=self._busiest_services(recent),
-            failing=self._error_rows("failed", failing, interrupted=recovered),
+            failing=self._error_rows("failed", failing, interrupted=interrupted),
             recovered=self._error_rows("recovered", recovered),
             client_errors=self._error_rows("4xx", rejecting),
             slow=self._error_rows("slow", slow),
@@ -510,7 +531,7 @@ class TrafficMonitor(Component):
         countries = Counter[str]()
         for request, count in self._visible_failures(pool):
             clients[request.client] += count
-        for client, count in clients.items():
+        for client, count in clients.most_common(LOCATED_MAX):
             address = parse_address(client)
             if address is not None:
                 network, _ = self._plans.locator.locate(int(address), address.version)

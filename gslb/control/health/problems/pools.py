@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import replace
 from operator import sub
+from statistics import median_high
 
 from gslb.balancer.failed_requests import NEARLY_ALL
 from gslb.balancer.passive_health import PassiveHealth
@@ -15,7 +16,7 @@ from gslb.control.health.problems.servers import BAD_MIN
 from gslb.control.traffic.models import RequestStatistics, TrafficSummary
 from gslb.control.traffic.summary import PERCENTILES
 from gslb.health.hang import OVERDUE_FACTOR
-from gslb.health.passive_checks import COUNTED_S, RequestCounts, Vote, has_few_sources
+from gslb.health.passive_checks import COUNTED_S, NETWORKS_MIN, RequestCounts, Vote, has_few_sources
 from gslb.model import ServicePool, Spillover
 from gslb.model.problems import Problem, ProblemState, Subject
 
@@ -92,6 +93,12 @@ def failing_pools(
         else:
             problem = Problem("error_rate", subject, headline, details)
             yield problem if share > rule.above else _recovered(problem)
+
+
+def has_many_victims(passive_health: PassiveHealth, pool: str, now: float) -> bool:
+    """Return whether the failed and slow requests of a pool come from more than a few networks."""
+    votes = passive_health.votes_of_pool(pool, now - COUNTED_S, now)
+    return len({vote.network for vote in votes if vote.bad or vote.failed}) >= NETWORKS_MIN
 
 
 def without_strangers(votes: list[Vote], broken_paths: Collection[bytes]) -> list[Vote]:
@@ -187,8 +194,8 @@ def current_failures(
     """Return the failures, the requests and the measured time of each service that fails now.
 
     A minute's error rate understates a new fault, and outlasts its repair. So this uses the shortest
-    time that shows either the fault or its end. If 30 requests have failed in the worst step, one
-    step without a failure shows the end. If only 2 have, it takes four steps.
+    time that shows either the fault or its end. If the steps with failures usually had 30 of them,
+    one step without a failure shows the end. If they had only 2, it takes four steps.
 
     Args:
         delivered: Returns the requests of so many recent seconds.
@@ -201,13 +208,13 @@ def current_failures(
         if not is_failing(total.failed, total.requests):
             continue
         sums = [delivered(last_s)[key].failed for last_s in times_s]
-        worst_step = max(map(sub, sums, [0, *sums]))
+        usual_step = median_high(filter(None, map(sub, sums, [0, *sums])))
         for steps, last_s in enumerate(times_s, start=1):
             recent = delivered(last_s)[key]
             if is_failing(recent.failed, recent.requests):
                 failing[key] = recent.failed, recent.requests, last_s
                 break
-            if steps * worst_step >= RECOVERY_EVIDENCE[min(recent.failed, FAILING_MIN - 1)]:
+            if steps * usual_step >= RECOVERY_EVIDENCE[min(recent.failed, FAILING_MIN - 1)]:
                 break
     return failing
 

@@ -123,8 +123,9 @@ def test_only_a_clear_rise_of_4xx_responses_is_reported(errors, requests, usual_
         (100, [0, 30, 30, 30, 30, 30], None),
         (100, [0, 0, 0, 0, 0, 6], None),
         (10, [0, 1, 1, 1, 1, 1], (5, 60, 60)),
+        (60, [2, 3, 18, 2, 2, 3], (5, 120, 20)),
     ],
-    ids=["new", "short", "repaired", "long over", "quiet"],
+    ids=["new", "short", "repaired", "long over", "quiet", "after a peak"],
 )
 def test_the_error_rate_is_that_of_the_shortest_conclusive_time(
     requests, failed_newest_first, expected
