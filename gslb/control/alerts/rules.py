@@ -153,6 +153,7 @@ class Alerts:
         self._alerts: dict[Key, _Alert] = {}
         self._resolves_after = -math.inf
         self._problems: dict[Key, ClusterProblem] = {}  # those of the last update
+        self._shown: dict[Key, ClusterProblem] = {}  # the same, as the status shows them
         self._updated_at = 0.0
         self._updated_unix_s = 0.0
         self.ignored = 0
@@ -183,13 +184,16 @@ class Alerts:
         current = {problem.key: problem for problem in problems if problem.rule in rules}
         self._count_waits(current, now)
         self._problems = current
+        self._shown = {
+            key: escalated(one, current, self._shown.get(key)) for key, one in current.items()
+        }
         self._updated_at = now
         self._updated_unix_s = unix_s
         self._admit(current.values(), now)
 
         events = []
         for key, alert in list(self._alerts.items()):
-            problem = self._shown(key)
+            problem = self._shown.get(key)
             if problem and not _is_downgraded(alert, problem):
                 if self._follow(alert, problem, rules, now):
                     events.append(self._event("firing", key, alert, now, unix_s))
@@ -200,11 +204,6 @@ class Alerts:
                 events.append(self._event("resolved", key, alert, now, unix_s))
                 del self._alerts[key]
         return events
-
-    def _shown(self, key: Key) -> ClusterProblem | None:
-        """Return a problem of the last update, as the status shows it."""
-        problem = self._problems.get(key)
-        return escalated(problem, self._problems) if problem else None
 
     def _cause_of(self, key: Key) -> Key | None:
         """Return the problem of which this one is a symptom, if there is room for its alert."""
@@ -354,7 +353,7 @@ class Alerts:
         alerts = sorted(self._alerts.items(), key=lambda item: (rank[item[1].state], item[1].began))
         summaries = []
         for (rule, subject), alert in alerts:
-            problem = self._shown((rule, subject))
+            problem = self._shown.get((rule, subject))
             if alert.state is AlertState.PENDING and problem is None:
                 continue
             text = one_line(problem.text)[:TEXT_MAX] if problem else alert.text

@@ -165,7 +165,7 @@ class ProblemList(Component):
             if problem.subject.site in out_of_service and not _are_clients_failing(problem):
                 problems[key] = replace(problem, level="ticket")
         problems = link_symptoms(problems, regions, self._context.unix_s())
-        roots = without_symptoms(problems)
+        roots = without_symptoms(problems, self.problems)
         for root in roots:
             # A page by its symptoms keeps that start if it goes on as a page of its own.
             if root.level != problems[root.key].level and root.key in self._seen:

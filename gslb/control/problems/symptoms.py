@@ -11,7 +11,7 @@ recognized by the time. If Frankfurt goes down at 03:02:00, these are one proble
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from gslb.common.text import some_names
@@ -175,18 +175,26 @@ def paging_parts(
     return [part for part in (root, *symptoms) if part.level == "page"]
 
 
-def escalated(root: ClusterProblem, problems: Mapping[Key, ClusterProblem]) -> ClusterProblem:
+def escalated(
+    root: ClusterProblem, problems: Mapping[Key, ClusterProblem], last: ClusterProblem | None
+) -> ClusterProblem:
     """Return a problem with the level and the start that the status, alerts and history show.
 
-    A ticket is a page while one of its symptoms pages. That page begins when both hold.
+    A ticket is a page while one of its symptoms pages. That page begins when both hold, and keeps
+    its start if one symptom follows another. `last` is the previous result for this problem.
     """
     if root.level == "page" or not (pages := paging_parts(root, problems)):
         return root
+    if last is not None and last.level == "page":
+        pages.append(last)
     first_unix_s = min(page.since_unix_s for page in pages)
     return replace(root, level="page", since_unix_s=max(root.since_unix_s, first_unix_s))
 
 
-def without_symptoms(problems: Mapping[Key, ClusterProblem]) -> list[ClusterProblem]:
+def without_symptoms(
+    problems: Mapping[Key, ClusterProblem], previous: Iterable[ClusterProblem] = ()
+) -> list[ClusterProblem]:
     """Return the `escalated` root causes from `link_symptoms`, worst first."""
     roots = (problem for problem in problems.values() if problem.symptom_of is None)
-    return worst_first(escalated(root, problems) for root in roots)
+    last = {problem.key: problem for problem in previous}
+    return worst_first(escalated(root, problems, last.get(root.key)) for root in roots)

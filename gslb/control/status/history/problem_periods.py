@@ -60,6 +60,8 @@ class ProblemPeriods:
                 due_at = now if problem.level == "page" else ticket_due_at
                 self.open[key] = ProblemPeriod(problem, due_at)
 
+        # A problem that has become the symptom of another one is no longer listed, but goes on.
+        symptoms = {key for problem in listed.values() for key in problem.symptoms}
         changed = []
         for key, period in list(self.open.items()):
             if key in listed:
@@ -71,7 +73,7 @@ class ProblemPeriods:
             elif not period.is_recorded:
                 del self.open[key]
             elif period.ended_at is None:
-                period.ended_at = now
+                period.ended_at = None if period.problem.key in symptoms else now
             elif now - period.ended_at >= GAP_MAX_S:
                 changed.append(self.open.pop(key))
         return changed

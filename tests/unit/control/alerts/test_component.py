@@ -355,3 +355,15 @@ async def test_a_drain_does_not_resolve_the_page_of_a_pool_that_is_still_slow(ma
     assert run_with(node, slow, 0, 70)
     node.out_of_service = {"eu"}
     assert run_with(node, slow, 70, 170) == []
+
+
+async def test_a_page_keeps_its_start_when_one_symptom_follows_another(make):
+    node = make()
+    overload = Problem("pool_overloaded", about("eu/web"), "overloaded", since=node.began - 100)
+    slow = Problem("latency", about("eu/web"), "slow", since=node.began - 90)
+    for symptom in (slow, ERRORS):
+        run_with(node, [overload, symptom], 0, 1)
+        [shown] = node.problems.problems
+        [alert] = [one for one in node.alerts._list_alerts().alerts if one.rule == shown.rule]
+        ages_s = [node.context.unix_s() - shown.since_unix_s, alert.duration_s]
+        assert min(ages_s) >= 89

@@ -45,3 +45,8 @@ def test_a_problem_ends_when_it_has_recovered():
 def test_the_periods_are_limited():
     many = [replace(SLOW, subject=about(f"eu/web/{number}")) for number in range(PERIODS_MAX + 9)]
     assert len(recorded([many] * 5)) == 2 * PERIODS_MAX
+
+
+def test_a_problem_does_not_end_by_becoming_a_symptom():
+    cause = replace(PAGE, rule="region_down", symptoms=(SLOW.key,))
+    assert (50, "ticket", 20) in recorded([[SLOW]] * 10 + [[cause]] * 10)
