@@ -146,6 +146,7 @@ function problemList() {
 // "are served by eu-west 60 %, us-east 40 %", from pairs of region and share.
 function destinationText(verb, destinations) {
   const significant = destinations.filter(([, share]) => share > 0.005);
+  if (!significant.length) return `${verb} no region`;
   const named = significant
     .slice(0, 3)
     .map(([region, share], index) => [

@@ -282,7 +282,13 @@ class TrafficMonitor(Component):
         def delivered(last_s: float) -> dict[ServicePool, RequestCounts]:
             return self._of_clients(self._passive_health.delivered(now - last_s))
 
-        failing = current_failures(delivered, window_s, COMPARE_S)
+        # The evidence for a recovery varies as the steps move, but only a new failure undoes it.
+        failing = {
+            key: failures
+            for key, failures in current_failures(delivered, window_s, COMPARE_S).items()
+            if key not in self._listed_since.get("recovered", ())
+            or delivered(COMPARE_S)[key].failed
+        }
         recovered = {
             key: (counts.failed, counts.requests, window_s)
             for key, counts in delivered(window_s).items()

@@ -129,8 +129,15 @@ def _unserved(facts: ClusterFacts) -> ClientImpact | None:
         if leader.region in down and not leader.passing
     ]:
         text = f"{orphans[0]}: clients are sent to the last leader, which is down"
-        subject = Subject(service=orphans[0])
-        return ClientImpact(level="unknown", text=text, subject=subject, others=len(orphans) - 1)
+        loss = "region_down", facts.status.leaders[orphans[0]].region
+        since_unix_s = next(one.since_unix_s for one in facts.problems if one.key == loss)
+        return ClientImpact(
+            level="unknown",
+            text=text,
+            subject=Subject(service=orphans[0]),
+            since_unix_s=since_unix_s,
+            others=len(orphans) - 1,
+        )
     if facts.edges and set(facts.edges) == set(_silent_edges(facts)):
         text = "No edge is reporting, so DNS queries may get no answer"
         return ClientImpact(level="unknown", text=text)

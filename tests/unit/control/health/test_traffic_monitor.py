@@ -130,3 +130,16 @@ def test_services_that_fail_are_reported_with_the_countries_of_their_clients(new
     assert node.monitor.common_source("web") == "for www.example.com/buy"
     node.go_on()
     assert node.monitor.report()["traffic"]["failing"][0][3] == 1000
+
+
+def test_failures_that_have_ended_return_only_with_a_new_one(new_node):
+    node = Node(new_node)
+    for _ in range(7):
+        node.go_on(failed=(0, 0, 0))
+    for ago_s in (2, 1):
+        sample = RequestSample(RequestGroup("", "web"), RequestCounts(6, failed=6), 0, ())
+        node.passive_health.add(1, [sample], 1.0, node.now - ago_s)
+    # The second time, the failures are in two steps, which alone would not show their end.
+    for later_s in (12, 18.5):
+        report = node.monitor._build_report(node.samples, node.now + later_s)
+        assert (len(report.failing), len(report.recovered)) == (0, 1)

@@ -99,7 +99,7 @@ def test_a_leader_that_is_down_leaves_its_clients_unserved():
     status = Status(leaders={"www": Leadership("eu-west")})
     found = cluster_view(facts(problems=[down], status=status)).impact
     assert found.text == "www: clients are sent to the last leader, which is down"
-    assert found.cause == "eu-west is down"
+    assert (found.cause, found.since_unix_s) == ("eu-west is down", down.since_unix_s)
 
 
 @pytest.mark.parametrize(
