@@ -202,6 +202,7 @@ def current_failures(
         window_s: The longest time.
         step_s: The shortest time.
     """
+    window_s = min(window_s, COUNTED_S)  # after a suspend, two samples may be days apart
     times_s = [step_s * steps for steps in range(1, round(window_s / step_s))] + [window_s]
     failing = {}
     for key, total in delivered(window_s).items():
