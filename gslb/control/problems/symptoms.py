@@ -118,6 +118,7 @@ def link_symptoms(
     """
     indexed = _causes_by_symptom(problems.values())
     overloaded = {node for rule, node in problems if rule == "host_overloaded"}
+    has_lost_nodes = any(rule == "node_unreachable" for rule, _ in problems)
     losses = [
         problems["region_down", name] for name in regions if ("region_down", name) in problems
     ]
@@ -134,7 +135,9 @@ def link_symptoms(
         is_timeout = is_behind or symptom.rule in SEEN_WHEN_OVERLOADED
         if is_timeout and overloaded.issuperset(symptom.nodes):
             yield from (("host_overloaded", node) for node in symptom.nodes)
-        yield from (loss.key for loss in losses if _follows_loss(symptom, loss, unix_s))
+        # While all nodes report, no site is lost, and a Redis server has a fault of its own.
+        if has_lost_nodes or symptom.rule != "store_unreachable":
+            yield from (loss.key for loss in losses if _follows_loss(symptom, loss, unix_s))
 
     causes: dict[Key, Key] = {}
     for key, problem in problems.items():
