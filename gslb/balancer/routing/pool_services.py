@@ -7,6 +7,7 @@ from ipaddress import ip_address
 
 from gslb.http.request import host_name
 from gslb.model import Plan, Route
+from gslb.model.listeners import UNIX
 from gslb.model.regions import is_private
 from gslb.model.units import split_host_port
 
@@ -87,7 +88,7 @@ def internal_pools(plan: Plan) -> set[str]:
 def _listen_hosts(plan: Plan) -> Iterator[tuple[str, str | None]]:
     """Yield the IP address of each listener that has one, with its TCP pool."""
     for listener in plan.listeners:
-        if not listener.address.startswith("unix:"):
+        if not listener.address.startswith(UNIX):
             yield split_host_port(listener.address)[0], listener.pool
 
 

@@ -124,7 +124,6 @@ class TrafficMonitor(Component):
         self._internal_pools: set[str] = set()
         self._services: Mapping[str, str] = {}  # by pool
         self._report: TrafficReport | None = None
-        self._samples: Sequence[TrafficSample] = ()  # those of the last comparison
         self._magnitudes: dict[ServicePool, int] = {}  # see `_have_failures_changed`
         self._checked_at = 0.0
         self._bad_before_drain: set[str | None] = set()  # pools
@@ -147,10 +146,8 @@ class TrafficMonitor(Component):
 
     async def run(self) -> None:
         while self._traffic is not None:
-            newest_first = list(self._traffic.samples)[::-SAMPLES_PER_COMPARISON]
-            self.compare(newest_first[::-1], time.monotonic())
-            for _ in range(SAMPLES_PER_COMPARISON):
-                await self._traffic.wait()
+            self.compare(_compared_samples(self._traffic), time.monotonic())
+            await self._traffic.wait(SAMPLES_PER_COMPARISON)
 
     # Servers
 
@@ -175,7 +172,6 @@ class TrafficMonitor(Component):
         self._faults = retained | current
         self._problems = list(problems_of(balancer.region, self._faults.values()))
         self._problems += self._find_overloads(samples, now)
-        self._samples = samples
         self._report = self._build_report(samples, now)
 
     def _find_overloads(self, samples: Sequence[TrafficSample], now: float) -> Iterator[Problem]:
@@ -450,8 +446,8 @@ class TrafficMonitor(Component):
         if self._report is None:
             return {}
         now = time.monotonic()
-        if self._have_failures_changed(now):
-            self._report = self._build_report(self._samples, now)
+        if self._traffic is not None and self._have_failures_changed(now):
+            self._report = self._build_report(_compared_samples(self._traffic), now)
         # These must agree with the problems, so they don't wait for the next comparison.
         servers, failing_open = self._server_summary()
         waiting = self._waiting_rows(now)
@@ -548,6 +544,12 @@ class TrafficMonitor(Component):
             CountryShare(country, round(count / total, 2))
             for country, count in countries.most_common(COUNTRIES_MAX)
         )
+
+
+def _compared_samples(traffic: TrafficSampler) -> list[TrafficSample]:
+    """Return samples that are COMPARE_S apart, up to the newest."""
+    newest_first = list(traffic.samples)[::-SAMPLES_PER_COMPARISON]
+    return newest_first[::-1]
 
 
 def _received(by_group: _CountsByGroup) -> RequestCounts:

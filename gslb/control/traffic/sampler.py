@@ -94,9 +94,10 @@ class TrafficSampler(Component):
             await asyncio.sleep(SAMPLE_INTERVAL_S)
             self._sample()
 
-    async def wait(self) -> None:
-        """Wait for the next sample."""
-        await self._sampled.wait()
+    async def wait(self, samples: int = 1) -> None:
+        """Wait for this many new samples."""
+        for _ in range(samples):
+            await self._sampled.wait()
 
     # Readers
 
