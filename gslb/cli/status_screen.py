@@ -215,7 +215,7 @@ class StatusScreen:
         return _Section("Recent events", [self._event(event) for event in self._cluster.events])
 
     def _event(self, event: EventResponse) -> list[Line]:
-        names_node = event.text.startswith(f"{event.node} ")
+        names_node = event.subject == event.node
         reporter = event.node if event.nodes == 1 else f"{event.nodes} nodes"
         prefix = "" if names_node or event.kind in SHARED_KINDS else f"{reporter}: "
         text = prefix + describe_event(event, EVENT_TEXT_MAX)
@@ -321,8 +321,8 @@ def cut(text: str, width: int) -> str:
 def describe_event(event: EventResponse, width: int) -> str:
     """Describe an event with its author, who is never cut, and as much of the reason as fits."""
     author = f" by {event.author}" if event.author else ""
-    text = cut(event.text.removesuffix(author), max(EVENT_TEXT_MIN, width - len(author))) + author
-    reason = event.details.get("reason", "")
-    if reason and reason not in text and len(text) + REASON_MIN < width:
+    text = cut(event.text, max(EVENT_TEXT_MIN, width - len(author))) + author
+    reason = event.details.get("reason")
+    if reason and len(text) + REASON_MIN < width:
         return cut(f"{text}: {reason}", width)
     return text

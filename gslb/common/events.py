@@ -35,7 +35,8 @@ class Event:
         kind: The kind of thing that changed, such as "region", "server" or "configuration".
         subject: Its name.
         state: Its new state, or the operator's action.
-        text: A sentence for operators.
+        text: A sentence for operators. It omits the author and the reason, which each display
+            adds in its own way. It names the node only if that is the subject.
         author: The operator who requested the change; "" if there is none.
         details: Further facts, such as `reason`.
         at_s: The time, on the monotonic clock of this host.
@@ -68,6 +69,8 @@ def emit(
     """
     text = text or f"{kind} {subject} is {state}"
     extra = {"event": {"kind": kind, "subject": subject, "state": state}, **details}
+    if author:
+        extra["author"] = author
     log.log(level, "%s", text, extra=extra)
 
     events = current_events.get()

@@ -125,9 +125,9 @@ class StatusEvaluator:
             self._save_last_good(new)
         node = self._context.node
         if new.draining and not old.draining:
-            emit(log, "node", node, "draining", f"draining: {drain_reason}")
+            emit(log, "node", node, "draining", f"{node} is draining: {drain_reason}")
         elif old.draining and not new.draining:
-            emit(log, "node", node, "serving", "no longer draining", level=logging.INFO)
+            emit(log, "node", node, "serving", f"{node} is no longer draining", level=logging.INFO)
         self_report = self._components.servers.report()
         self._publish(new)
         if self._components.servers.report() != self_report:

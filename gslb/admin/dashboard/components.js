@@ -213,7 +213,8 @@ export const isoTime = (unix_ms) => new Date(unix_ms).toISOString().slice(0, 19)
 
 function eventItem(event, withSeconds) {
   const reporter = event.nodes > 1 ? `${event.nodes} nodes` : event.node;
-  const details = [event.details?.reason, reporter].filter(Boolean).join("; ");
+  const author = event.author && `by ${event.author}`;
+  const details = [author, event.details?.reason, reporter].filter(Boolean).join("; ");
   return h(
     "li",
     {},

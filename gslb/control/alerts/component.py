@@ -268,7 +268,7 @@ class AlertManager(Component):
         """Start a silence, or end those of exactly this rule. Raises ChangeRefused."""
         response = self._set_silence(self._silences, body)
         change = f"silenced for {body.for_s:g} s" if body.for_s else "no longer silenced"
-        text = f"alerts {body.rule} are {change} by {body.author}"
+        text = f"alerts {body.rule} are {change}"
         state = "silenced" if body.for_s else "ended"
         emit(log, "silence", body.rule, state, text, author=body.author, reason=body.reason)
         self._members.own_changed.send()

@@ -165,9 +165,9 @@ class OverrideControl(Component):
         """Log an event for an override that an operator has set or removed."""
         details: JsonObject = {}
         if override.action.endswith("auto"):
-            text = f"override removed: {override.target} by {override.author}"
+            text = f"override removed: {override.target}"
         else:
-            text = f"override: {override.action} {override.target} by {override.author}"
+            text = f"override: {override.action} {override.target}"
             details["reason"] = override.reason or "no reason given"
             details["until"] = "it is removed"
             if override.expires_ms:
@@ -227,7 +227,7 @@ class OverrideControl(Component):
             self._set_failback_drain(hold.target, "held for manual failback", text)
         else:
             text = f"{hold.target} gets its clients back, because only this edge saw it down"
-            emit(log, "failback", hold.target, "withdrawn", text, author=FAILBACK)
+            emit(log, "failback", hold.target, "withdrawn", text)
             # A removal would spread. Instead, take up again what the drain has hidden.
             del self.overrides.entries[hold.key]
             for member in self._members.known.values():
@@ -258,7 +258,7 @@ class OverrideControl(Component):
             text = f"{target} gets its clients back at once, because `failback` can't be applied: {error}"
             emit(log, "failback", target, "refused", text, level=logging.ERROR)
             return False
-        emit(log, "failback", target, "pending", text, author=FAILBACK, reason=reason)
+        emit(log, "failback", target, "pending", text, reason=reason)
         return True
 
     # Reports between nodes

@@ -231,7 +231,7 @@ class RolloutApi(Component):
 
     def _log(self, step: Revision, state: str) -> None:
         author = manifest_of(step.manifest).author
-        text = f"configuration {step.version} was {state} by {author}"
+        text = f"configuration {step.version} was {state}"
         directory = str(self._context.config_directory)
         emit(log, "configuration", directory, state, text, author=author, level=logging.INFO)
 

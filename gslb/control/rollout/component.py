@@ -762,10 +762,10 @@ class Rollout(Component):
             config = await self.check_rollback(accepted)
             revisions = self.plans.revisions
             target = self.rollback_target()
-            text = f"a rollback of this node was requested by {author or 'an operator'}"
+            text = "a rollback of this node was requested"
             self._emit("rolled back", text, author=author)
             if revisions.on_trial and revisions.on_trial.is_leased:
-                self._end(revisions.on_trial, text)
+                self._end(revisions.on_trial, f"{text} by {author or 'an operator'}")
             elif target == revisions.confirmed:
                 self.update(transitions.rolled_back(revisions, author))
             else:

@@ -15,7 +15,6 @@ from dataclasses import replace
 
 from gslb.control.status.history.entries import SHARED_KINDS
 from gslb.control.status.history.models import EventResponse
-from gslb.health.overrides import FAILBACK
 from gslb.model.identifiers import OverrideTarget, ServerKey, region_of_node
 
 SIMILAR_S = 60.0  # similar events within this time are one change
@@ -73,6 +72,5 @@ def _merged(group: list[EventResponse]) -> EventResponse:
     return replace(
         first,
         text=f"{first.text} (and {len(others)} more)" if others else first.text,
-        author="" if first.author == FAILBACK else first.author,
         nodes=len({event.node for event in group}),
     )

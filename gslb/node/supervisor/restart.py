@@ -117,7 +117,7 @@ class InPlaceRestart:
 
     def _refuse(self, reason: str) -> None:
         self.refused += 1
-        text = "the restart is refused; the node continues as before"
+        text = f"the restart is refused; {self._context.node} continues as before"
         emit(
             log,
             "node",

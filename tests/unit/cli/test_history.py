@@ -32,7 +32,7 @@ def response(failures=(), counted=((1766570400, 1766574000),), **changes):
     return replace(empty, **changes)
 
 
-def row(number=0, text="override: drain eu-west by root for ada"):
+def row(number=0, text="override: drain eu-west"):
     return EventResponse(
         at=1766570712 + 60 * number,
         node="eu-west/a-host-with-a-long-name",
@@ -60,7 +60,7 @@ def shown(capsys, monkeypatch):
 
 def test_a_line_names_the_author_however_long_the_rest_is(shown):
     long = "override: drain " + "api.example.com@eu-west " * 5
-    day, first, second = shown(row(), row(1, f"{long}by root for ada"))
+    day, first, second = shown(row(), row(1, long))
     assert "2025-12-24" in day
     assert first.endswith("  override: drain eu-west by root for ada: new disks")
     assert second.endswith("… by root for ada")

@@ -71,7 +71,7 @@ def test_the_first_screen_says_what_is_wrong_and_what_to_do():
                 event(
                     kind="override",
                     author="ada",
-                    text="override: drain eu-west by ada",
+                    text="override: drain eu-west",
                     details={"reason": "new disks"},
                 ),
             ],

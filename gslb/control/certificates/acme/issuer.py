@@ -448,7 +448,7 @@ class CertificateIssuer(Component):
         self._unrevoked = _Setback()
         self._leaks[key] = replace(leak, is_revoked=True)
         self._save()
-        text = f"{leak.author} has revoked the certificate {held.info.label}"
+        text = f"the certificate {held.info.label} was revoked"
         emit(log, "certificate", held.public.name, "revoked", text, author=leak.author)
 
     def _may_be_in_use(self, key: tuple[str, int], now: float) -> bool:
@@ -567,7 +567,7 @@ class CertificateIssuer(Component):
         if name in self._certificates.names:
             self._withdrawn[name] = self._certificates.version_of(name)
             self._renewal(name).is_urgent = True
-            text = f"a new certificate for {name} was requested by {body.author}"
+            text = f"a new certificate for {name} was requested"
             emit(log, "certificate", name, "withdrawn", text, author=body.author)
         self._save()
         return response
@@ -588,7 +588,7 @@ class CertificateIssuer(Component):
         except OrderError as error:
             raise ChangeRefused(f"it was not deactivated: {error}", 409, "node_key") from None
         if had_account:
-            text = f"{body.author} has deactivated the ACME account of a compromised edge"
+            text = "the ACME account of a compromised edge was deactivated"
             emit(log, "certificate", "CA", "deactivated", text, author=body.author)
         return DeactivationResponse(had_account)
 

@@ -412,7 +412,7 @@ class UpdateControl(Component):
         if not changed:
             return
 
-        text = f"{update.key} changed {counted(len(changed), 'record')} of {update.zone}"
+        text = f"{counted(len(changed), 'record')} of {update.zone} changed"
         emit(log, "zone", update.zone, "updated", text, author=update.key, level=logging.INFO)
 
         await self._wait_until_served(changed)

@@ -50,7 +50,7 @@ class EventResponse:
     kind: Annotated[str, doc("the kind of subject, such as `region`, `server` or `configuration`")]
     subject: Annotated[str, doc("the name of what changed")]
     state: Annotated[str, doc("its new state, or the operator's action")]
-    text: Annotated[str, doc("a description for operators")]
+    text: Annotated[str, doc("a description for operators, without the author and the reason")]
     author: Annotated[str, doc("the operator who requested the change; empty if there is none")]
     details: Annotated[Mapping[str, str], doc("further facts, such as `reason`")]
     nodes: Annotated[int, doc("the number of nodes that reported it; 1 without `grouped`")] = 1

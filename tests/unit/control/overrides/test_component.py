@@ -211,10 +211,12 @@ def test_changes_are_logged(new_node, caplog):
     node.apply("us-east", "drain", reason="")
     node.apply("us-east", "auto")
     assert [
-        record.getMessage() for record in caplog.records if record.name == "gslb.overrides"
+        (record.getMessage(), record.author)
+        for record in caplog.records
+        if record.name == "gslb.overrides"
     ] == [
-        "override: drain us-east by ada",
-        "override removed: us-east by ada",
+        ("override: drain us-east", "ada"),
+        ("override removed: us-east", "ada"),
     ]
 
 
