@@ -11,7 +11,7 @@ from __future__ import annotations
 import logging
 import time
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextvars import ContextVar
 from dataclasses import dataclass
 
@@ -40,6 +40,7 @@ class Event:
         author: The operator who requested the change; "" if there is none.
         details: Further facts, such as `reason`.
         at_s: The time, on the monotonic clock of this host.
+        related: The names of the regions, services, pools, servers and nodes that it also concerns.
     """
 
     kind: str
@@ -49,6 +50,7 @@ class Event:
     author: str
     details: Mapping[str, str]
     at_s: float
+    related: tuple[str, ...] = ()
 
 
 def emit(
@@ -59,6 +61,7 @@ def emit(
     text: str = "",
     *,
     author: str = "",
+    related: Iterable[str] = (),
     level: int = logging.WARNING,
     **details: object,
 ) -> None:
@@ -81,4 +84,6 @@ def emit(
     at_s = time.monotonic()
     if events:
         at_s = max(at_s, events[-1].at_s + GAP_MIN_S)
-    events.append(Event(kind, subject, state, short_text, author, short_details, at_s))
+    events.append(
+        Event(kind, subject, state, short_text, author, short_details, at_s, tuple(related))
+    )

@@ -82,6 +82,12 @@ class OverrideTarget:
         """The pool or the server within the region."""
         return ServerKey(self.pool, self.server)
 
+    @property
+    def names(self) -> set[str]:
+        """The names by which an operator may search for it: its own, its pool's, and each part."""
+        pool = OverrideTarget(self.region, self.pool)
+        return {str(self), str(pool), self.region, self.pool, self.server, self.service} - {""}
+
     def __str__(self) -> str:
         if self.service:
             return service_key(self.service, self.region)

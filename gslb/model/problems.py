@@ -99,6 +99,12 @@ class Subject:
         owner = self.node or self.target or self.service or self.zone
         return " ".join(filter(None, (owner, self.address, self.aspect)))
 
+    @property
+    def names(self) -> list[str]:
+        """The names by which an operator may search for it."""
+        of_target = OverrideTarget.parse(self.target).names if self.target else ()
+        return sorted({*self.parts().values(), *of_target})
+
     def parts(self) -> dict[str, str]:
         """Return the fields that are set."""
         return {name: str(part) for name in self.__slots__ if (part := getattr(self, name))}

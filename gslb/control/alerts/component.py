@@ -148,6 +148,7 @@ class AlertManager(Component):
                 event.subject,
                 event.status,
                 text,
+                related=event.problem.subject.names if event.problem else (),
                 level=level,
                 rule=event.rule,
                 alert_level=event.level,

@@ -13,6 +13,7 @@ from gslb.health.probe_options import ProbeOptions
 from gslb.health.region_view import RegionHealth
 from gslb.health.targets import AddressSet, AddressState, Reach, Targets
 from gslb.model import RegionAddresses, State
+from gslb.model.problems import Subject
 
 log = logging.getLogger("gslb.control")
 
@@ -93,11 +94,21 @@ class AddressMonitor:
             if key in down and key not in self._logged:
                 self._logged.add(key)
                 text = f"address {key.address} of {owner_text(key.owner)} is down"
-                emit(log, "target", " ".join(key), "down", text, reason=status.reason)
+                subject = Subject.of_target(key.owner, address=key.address)
+                emit(
+                    log,
+                    "target",
+                    subject.name,
+                    "down",
+                    text,
+                    related=subject.names,
+                    reason=status.reason,
+                )
         for key in sorted(self._logged - down):
             self._logged.remove(key)
             text = f"address {key.address} of {owner_text(key.owner)} is no longer marked down"
-            emit(log, "target", " ".join(key), "up", text, level=logging.INFO)
+            subject = Subject.of_target(key.owner, address=key.address)
+            emit(log, "target", subject.name, "up", text, related=subject.names, level=logging.INFO)
 
     def omitted_text(self, owner: str) -> str:
         """Return a suffix for an owner's reason that lists the addresses omitted from answers."""

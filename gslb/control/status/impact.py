@@ -472,7 +472,7 @@ def _destinations_by_dns(facts: ClusterFacts, region: str) -> set[str]:
     for event in sorted(facts.events or (), key=lambda event: event.at):
         if event.subject == region and event.kind in {"clients", "region"}:
             if event.kind == "clients" and event.state == "left":
-                destinations.update(event.details.get("others", "").split(", "))
+                destinations.update(event.related)
             elif event.state in {"joined", State.UP}:
                 destinations.clear()
     return destinations & facts.regions.keys()

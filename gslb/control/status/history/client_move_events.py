@@ -47,11 +47,7 @@ class ClientMoves(Component):
             after = self._publisher.status
             networks = self._plans.recent.networks()  # not in the thread: the loop changes them
             for move in await asyncio.to_thread(self._find_moves, before, after, networks):
-                state = "left" if move.left else "joined"
-                others = ", ".join(name for name, _, _ in move.others if name)
-                emit(
-                    log, "clients", move.region, state, move.text, level=logging.INFO, others=others
-                )
+                _emit(move)
             before = after
             await asyncio.sleep(COOLDOWN_S)
 
@@ -66,3 +62,9 @@ class ClientMoves(Component):
         except GeoError as error:
             log.warning("can't determine which clients have moved", extra={"reason": str(error)})
             return []
+
+
+def _emit(move: ClientMove) -> None:
+    state = "left" if move.left else "joined"
+    others = [name for name, _, _ in move.others if name]
+    emit(log, "clients", move.region, state, move.text, related=others, level=logging.INFO)

@@ -25,7 +25,7 @@ _TRIM_TRAFFIC = "DELETE FROM traffic WHERE rowid <= (SELECT max(rowid) FROM traf
 # `instr` only saves the time to parse most rows. EventFilter decides.
 _READ_EVENTS = """
 SELECT node, tick_us, data FROM events
-WHERE at_s BETWEEN ? AND ? AND ? IN ('', kind) AND instr(subject || ' ' || node, ?)
+WHERE at_s BETWEEN ? AND ? AND ? IN ('', kind) AND instr(subject || node || data, ?)
 ORDER BY at_s DESC
 """
 # SQLite takes `data` from the row that has the maximum.

@@ -8,7 +8,6 @@ change. `grouped` turns them into one line, with the time of the first.
 from __future__ import annotations
 
 import math
-import re
 from collections.abc import Hashable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Annotated
@@ -25,12 +24,13 @@ from gslb.common.report_fields import (
     declare_field,
 )
 from gslb.control.status.history.models import EventResponse
-from gslb.model.identifiers import NodeId
+from gslb.model.identifiers import NodeId, OverrideTarget
 
 NEWEST_MAX = 20  # events that are sent again with each new one
 SHARED_S = 30.0  # all nodes fetch an event within this time
 DETAILS_MAX = 16  # details of one event
 DETAIL_MAX = 300  # characters of one detail
+RELATED_MAX = 16  # names in one event
 SAME_CHANGE_S = 30.0  # all nodes see the same change within this time
 # Many nodes report the same change of these kinds. The others are specific to one node.
 SHARED_KINDS = frozenset(
@@ -75,6 +75,7 @@ class Entry:
         Mapping[Annotated[str, Displayed(NAME_MAX)], Annotated[str, Displayed(DETAIL_MAX)]],
         Entries(DETAILS_MAX),
     ]
+    related: Annotated[tuple[Annotated[str, Displayed(NAME_MAX)], ...], Entries(RELATED_MAX)] = ()
 
     def to_response(self, node: str) -> EventResponse:
         """Return this event as the admin API shows it."""
@@ -87,6 +88,7 @@ class Entry:
             text=self.text,
             author=self.author,
             details=self.details,
+            related=self.related,
         )
 
 
@@ -154,10 +156,10 @@ class EventFilter:
 
 def concerns(name: str, event: EventResponse) -> bool:
     """Return whether an event is about a region, service, pool, server or node, or a part of it."""
-    names = {event.subject, *re.split(r"[/@ ]", event.subject)}
+    names = {event.subject, *event.related, *OverrideTarget.parse(event.subject).names}
     if event.kind not in SHARED_KINDS:
         names |= {event.node, NodeId.parse(event.node).name}
-    return name in names or event.subject.startswith(f"{name}/")
+    return name in names
 
 
 def grouped(events: Iterable[EventResponse]) -> list[EventResponse]:

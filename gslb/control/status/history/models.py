@@ -53,6 +53,10 @@ class EventResponse:
     text: Annotated[str, doc("a description for operators, without the author and the reason")]
     author: Annotated[str, doc("the operator who requested the change; empty if there is none")]
     details: Annotated[Mapping[str, str], doc("further facts, such as `reason`")]
+    related: Annotated[
+        tuple[str, ...],
+        doc("other names that it concerns, such as the regions that clients moved to"),
+    ] = ()
     nodes: Annotated[int, doc("the number of nodes that reported it; 1 without `grouped`")] = 1
 
 

@@ -13,6 +13,7 @@ from gslb.common.events import emit
 from gslb.control.problems.component import ProblemList
 from gslb.control.status.history.models import PastProblem
 from gslb.control.status.history.problem_periods import ProblemPeriod, ProblemPeriods
+from gslb.model.problems import Subject
 from gslb.model.units import iso_time
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
@@ -33,7 +34,7 @@ class ProblemEvents(Component):
     async def run(self) -> None:
         while True:
             for period in self._periods.update(self._problems.problems, time.monotonic()):
-                _emit(self._describe(period))
+                _emit(self._describe(period), period.problem.subject)
             await asyncio.sleep(TICK_S)
 
     def unfinished(self) -> list[PastProblem]:
@@ -53,7 +54,7 @@ class ProblemEvents(Component):
         )
 
 
-def _emit(problem: PastProblem) -> None:
+def _emit(problem: PastProblem, subject: Subject) -> None:
     details = {
         "rule": problem.rule,
         "alert_level": problem.level,
@@ -64,4 +65,13 @@ def _emit(problem: PastProblem) -> None:
         details["ended_at"] = iso_time(problem.to_unix_s)
         clock = time.strftime("%H:%M:%S", time.gmtime(problem.to_unix_s))
         state, text = "ended", f"ended at {clock} UTC: {problem.text}"
-    emit(log, "problem", problem.component, state, text, level=logging.INFO, **details)
+    emit(
+        log,
+        "problem",
+        problem.component,
+        state,
+        text,
+        related=subject.names,
+        level=logging.INFO,
+        **details,
+    )

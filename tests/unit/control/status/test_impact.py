@@ -339,9 +339,9 @@ def test_the_headline_names_the_regions_that_have_taken_the_clients_of_a_failed_
         "status": Status(regions=states),
     }
     events = [
-        event(NOW_S - 900, "clients", state="left", details={"others": "ap-south"}),
+        event(NOW_S - 900, "clients", state="left", related=("ap-south",)),
         event(NOW_S - 800, state="up"),
-        event(NOW_S - 5, "clients", state="left", details={"others": "us-east"}),
+        event(NOW_S - 5, "clients", state="left", related=("us-east",)),
     ]
     assert impact(**given)[0][0] == "eu-west is down. Its clients now go to other regions"
     assert impact(**given, events=events)[0][0] == "eu-west is down. Its clients now go to us-east"

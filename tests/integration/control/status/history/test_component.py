@@ -46,6 +46,13 @@ async def test_limit_applies_after_the_filter(context, history):
     assert await subjects(history, kind="alert") == []
 
 
+async def test_a_saved_event_is_found_by_a_related_name(context, history):
+    context.events.append(Event("clients", "eu", "left", "", "", {}, 0.0, related=("us-east",)))
+    await history._save()
+    assert await subjects(history, subject="us-east") == ["eu"]
+    assert await subjects(history, subject="left") == []
+
+
 async def test_oldest_events_are_deleted_at_the_limit(context, history, monkeypatch):
     monkeypatch.setattr(database, "EVENTS_MAX", 2)
     drain(context, "a", "b", "c")

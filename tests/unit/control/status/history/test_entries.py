@@ -7,12 +7,14 @@ from gslb.control.status.history.entries import (
     EARLIER_EVENTS,
     EVENTS,
     NEWEST_MAX,
+    RELATED_MAX,
     SHARED_S,
     RecentEvents,
     concerns,
     entry_of,
     grouped,
 )
+from gslb.model.problems import Subject
 
 
 def event(at_s=1.0, subject="eu-west", **more):
@@ -67,6 +69,27 @@ def test_region_filter_matches_its_servers_services_and_nodes(subject, found):
     assert concerns("eu-west", entry("edge-1", subject=subject)) is found
     assert concerns("eu-west", entry("eu-west/host-a", subject=subject)) is found
     assert concerns("eu-west", entry("eu-west/host-a", subject=subject, kind="server"))
+
+
+@pytest.mark.parametrize(
+    ("subject", "names"),
+    [
+        (Subject(node="eu/a", aspect="workers"), {"eu", "eu/a"}),
+        (Subject.of_target("eu/web/b", aspect="flapping"), {"eu", "web", "eu/web", "eu/web/b"}),
+        (Subject.of_target("www@eu", address="192.0.2.1"), {"eu", "www", "www@eu", "192.0.2.1"}),
+        (Subject(node="edge-1", aspect="web server"), set()),
+    ],
+)
+def test_a_problem_is_found_by_the_parts_of_its_subject(subject, names):
+    problem = entry("edge-1", kind="problem", subject=subject.name, related=subject.names)
+    searched = "eu", "eu/a", "web", "eu/web", "eu/web/b", "www", "www@eu", "192.0.2.1"
+    assert {name for name in searched if concerns(name, problem)} == names
+
+
+@pytest.mark.parametrize("count", [RELATED_MAX, 10_000])
+def test_an_event_keeps_its_first_related_names(count):
+    names = tuple(f"region-{number}" for number in range(count))
+    assert entry("edge-1", related=names).related == names[:RELATED_MAX]
 
 
 def test_a_change_that_many_nodes_report_is_one_row():
