@@ -42,15 +42,9 @@ DAY_S = 86_400
 
 @click.command()
 @click.option(
-    "--from",
-    "begin",
-    default="",
-    metavar="TIME",
-    help="The start of the range [default: a day ago].",
+    "--from", "begin", metavar="TIME", help="The start of the range [default: a day ago]."
 )
-@click.option(
-    "--to", "end", default="", metavar="TIME", help="The end of the range [default: now]."
-)
+@click.option("--to", "end", metavar="TIME", help="The end of the range [default: now].")
 @click.option(
     "--subject",
     default="",
@@ -59,7 +53,12 @@ DAY_S = 86_400
 )
 @node_options
 def history(
-    begin: str, end: str, subject: str, directory: Path, node: str | None, as_json: bool
+    begin: str | None,
+    end: str | None,
+    subject: str,
+    directory: Path,
+    node: str | None,
+    as_json: bool,
 ) -> int:
     """Show past failures, problems, overrides and events of the cluster.
 

@@ -45,7 +45,7 @@ def show_history(
 ) -> int:
     """Print the history of the servers that match the filters, and return the exit code."""
     # A time of day is in the operator's time zone, which the node doesn't know.
-    from_s, to_s = period(since, until or "", time.time())
+    from_s, to_s = period(since, until, time.time())
     query = {name: value for name, value in filters.items() if value}
     # `gslb servers` prints pool/server, and `gslb drain` takes region/pool/server.
     if (server := query.get("server")) and "unix:" not in server:

@@ -78,7 +78,7 @@ def facts(**changes: Any) -> ClusterFacts:
     given: dict[str, Any] = {
         "node": "edge-1",
         "now_s": NOW_S,
-        "isolation_reason": "",
+        "isolation_reason": None,
         "nodes": nodes,
         "edges": ["edge-1"],
         "regions": regions,

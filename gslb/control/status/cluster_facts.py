@@ -64,7 +64,7 @@ class ClusterFacts:
     Attributes:
         node: The name of this node.
         now_s: The current Unix time.
-        isolation_reason: Why this node receives no reports, or "" if it does.
+        isolation_reason: Why this node receives no reports, or None if it does.
         nodes: The nodes that have reported recently, including this one.
         edges: The configured edges.
         regions: The configured regions.
@@ -77,7 +77,7 @@ class ClusterFacts:
 
     node: str
     now_s: float
-    isolation_reason: str
+    isolation_reason: str | None
     nodes: Mapping[str, NodeFacts]
     edges: Collection[str]
     regions: Mapping[str, RegionFacts]

@@ -79,7 +79,7 @@ def cluster_view(facts: ClusterFacts) -> ClusterResponse:
         events=_recent_events(facts),
         nodes=ClusterNodeCounts(reporting=reporting, expected=reporting + len(missing)),
         missing=missing,
-        isolation_reason=facts.isolation_reason,
+        isolation_reason=facts.isolation_reason or "",
     )
 
 

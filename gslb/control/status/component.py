@@ -122,7 +122,7 @@ class ClusterMonitor(Component):
         return ClusterFacts(
             node=self._context.node,
             now_s=self._context.unix_s(),
-            isolation_reason=self._isolation_reason() or "",
+            isolation_reason=self._isolation_reason(),
             nodes=self._nodes(now),
             edges=self._plans.config.edges.keys(),
             regions=self._region_facts(),

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
 from functools import partial
+from typing import TypeVar
 
 from gslb.control.plans.comparison.answers import (
     Names,
@@ -38,6 +39,8 @@ NO_ALIAS = (
 )
 _ROUNDING_TOLERANCE = 1e-6
 _WILDCARD_LABEL = b"\1*"  # the label `*` in wire format
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -336,7 +339,7 @@ def _summarize_moves(clients: list[tuple[str, Regions, Regions]]) -> tuple[Move,
     return tuple(sorted(moves, key=lambda move: -move.share))
 
 
-def moved_parts(before: Regions, after: Regions) -> dict[tuple[str, str], float]:
+def moved_parts(before: Sequence[T], after: Sequence[T]) -> dict[tuple[T, T], float]:
     """Return the shares of one client's requests that move, by old and new region.
 
     The client gets each of its regions in turn.

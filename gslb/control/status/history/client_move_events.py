@@ -67,4 +67,5 @@ class ClientMoves(Component):
 def _emit(move: ClientMove) -> None:
     state = "left" if move.left else "joined"
     others = [name for name, _, _ in move.others if name]
-    emit(log, "clients", move.region, state, move.text, related=others, level=logging.INFO)
+    subject = move.region or "no region"
+    emit(log, "clients", subject, state, move.text, related=others, level=logging.INFO)

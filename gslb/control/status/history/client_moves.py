@@ -23,12 +23,16 @@ SHARE_MIN = 0.01  # a move of a smaller share of all clients isn't reported
 COUNTRIES_MAX = 3  # named for each region
 REGIONS_MAX = 4  # named in one move
 
+_NO_ANSWER = (None,)
+_Pair = tuple[str | None, str | None]  # the old and the new region
+_Clients = Counter[str | None]  # by region or by country; None has those without one
+
 
 class ClientMove(NamedTuple):
     """The clients that left a region, or that joined it.
 
     Attributes:
-        region: The region, or "" for clients without an answer.
+        region: The region, or None for clients without an answer.
         left: Whether the clients left the region, rather than joined it.
         share: Their share of the clients of `services` that the region had, or now has.
         others: The regions at the other end, each with its share of the moved clients and their
@@ -36,10 +40,10 @@ class ClientMove(NamedTuple):
         services: The services whose clients moved.
     """
 
-    region: str
+    region: str | None
     left: bool
     share: float
-    others: tuple[tuple[str, float, tuple[str, ...]], ...]
+    others: tuple[tuple[str | None, float, tuple[str, ...]], ...]
     services: frozenset[str] = frozenset()
 
     @property
@@ -97,11 +101,11 @@ def client_moves(
     work = sum(len(units) * len(service.regions) for service, units in queried)
     step = max(1, -(-work // WORK_MAX))
     # By old and new region: the moved clients by country, and their services.
-    moved: dict[tuple[str, str], Counter[str]] = {}
-    services: dict[tuple[str, str], set[str]] = {}
+    moved: dict[_Pair, _Clients] = {}
+    services: dict[_Pair, set[str]] = {}
     # By service: the clients of each region.
-    clients_before: dict[str, Counter[str]] = {}
-    clients_after: dict[str, Counter[str]] = {}
+    clients_before: dict[str, _Clients] = {}
+    clients_after: dict[str, _Clients] = {}
     for service, all_units in queried:
         units = all_units[::step]
         clients_before[service.name] = Counter()
@@ -113,24 +117,25 @@ def client_moves(
             clients_before[service.name].update(_shares(old))
             clients_after[service.name].update(_shares(new))
             if old != new:
-                country = network.location.country if network.location else ""
-                for pair, part in moved_parts(old or ("",), new or ("",)).items():
+                country = network.location.country if network.location else None
+                for pair, part in moved_parts(old or _NO_ANSWER, new or _NO_ANSWER).items():
                     countries = moved.setdefault(pair, Counter())
                     countries[country] += part  # type: ignore[assignment]  # fractions of clients
                     services.setdefault(pair, set()).add(service.name)
     return _summarize(moved, services, clients_before, clients_after)
 
 
-def _shares(regions: Regions) -> Mapping[str, float]:
-    """Return the share of a client's answers that has each region ("" is none)."""
-    return {name: count / max(1, len(regions)) for name, count in Counter(regions or ("",)).items()}
+def _shares(regions: Regions) -> Mapping[str | None, float]:
+    """Return the share of a client's answers that has each region."""
+    answers = regions or _NO_ANSWER
+    return {name: count / len(answers) for name, count in Counter(answers).items()}
 
 
 def _summarize(
-    moved: dict[tuple[str, str], Counter[str]],
-    services: Mapping[tuple[str, str], set[str]],
-    clients_before: Mapping[str, Counter[str]],
-    clients_after: Mapping[str, Counter[str]],
+    moved: dict[_Pair, _Clients],
+    services: Mapping[_Pair, set[str]],
+    clients_before: Mapping[str, _Clients],
+    clients_after: Mapping[str, _Clients],
 ) -> list[ClientMove]:
     """Group the pairs of regions into as few moves as possible, removing them from `moved`.
 
@@ -139,7 +144,7 @@ def _summarize(
     moves = []
     all_clients = sum(clients.total() for clients in clients_before.values())
     while moved:
-        sizes = Counter[tuple[str, bool]]()
+        sizes = Counter[tuple[str | None, bool]]()
         for (old, new), countries in moved.items():
             sizes[old, True] += countries.total()
             sizes[new, False] += countries.total()

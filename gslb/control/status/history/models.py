@@ -23,15 +23,15 @@ class PeriodQuery(QueryModel):
     """A time range, in the formats that period.py parses."""
 
     begin: Annotated[
-        str, doc("the start: a time of day (`03:00`), a timestamp, or an age (`2h`)", "from")
-    ] = ""
-    end: Annotated[str, doc("the end, in the same formats; default: now", "to")] = ""
+        str | None, doc("the start: a time of day (`03:00`), a timestamp, or an age (`2h`)", "from")
+    ] = None
+    end: Annotated[str | None, doc("the end, in the same formats; default: now", "to")] = None
 
 
 class EventsQuery(PeriodQuery):
     """A query for the events in a time range."""
 
-    subject: Annotated[str, doc("only this region, service, pool, server or node")] = ""
+    subject: Annotated[str | None, doc("only this region, service, pool, server or node")] = None
     limit: Annotated[int, Ge(1), Le(READ_MAX), doc("the maximum number of events")] = EVENTS_DEFAULT
     grouped: Annotated[
         YesNo, doc("`yes`: merge the events in which several nodes report the same change")

@@ -13,15 +13,17 @@ _UNIX = re.compile(r"\d{9,11}(?:\.\d{1,6})?")
 _HELP = "use a time of day (03:00), a timestamp (2026-12-24T03:00), or an age (2h)"
 
 
-def period(begin: str, end: str, now_s: float, zone: tzinfo | None = None) -> tuple[float, float]:
+def period(
+    begin: str | None, end: str | None, now_s: float, zone: tzinfo | None = None
+) -> tuple[float, float]:
     """Parse a time range, and return its start and end in Unix time.
 
     A time of day means its last occurrence. If that would put the end before the start, the end
     is the following occurrence.
 
     Args:
-        begin: The start, or "" for a day ago.
-        end: The end, or "" for now.
+        begin: The start, or None for a day ago.
+        end: The end, or None for now.
         now_s: The current Unix time.
         zone: The time zone, or None for that of this host.
 
@@ -30,7 +32,7 @@ def period(begin: str, end: str, now_s: float, zone: tzinfo | None = None) -> tu
     """
     from_s = moment(begin, now_s, zone) if begin else now_s - 86_400
     to_s = moment(end, now_s, zone) if end else now_s
-    if begin and to_s < from_s and _TIME_OF_DAY.fullmatch(end.strip()):
+    if begin and end and to_s < from_s and _TIME_OF_DAY.fullmatch(end.strip()):
         to_s = _unix_s(datetime.fromtimestamp(to_s, zone) + timedelta(days=1), zone)
     if to_s < from_s:
         raise GslbError(f"the end ({end or 'now'}) is before the start ({begin or 'a day ago'})")
