@@ -160,6 +160,13 @@ class Page:
         assert cut_off == [], view
 
 
+def set_override(sandbox, **order):
+    with contextlib.closing(sandbox.own_socket()) as connection:
+        connection.request("POST", "/v1/overrides", json.dumps(order))
+        response = connection.getresponse()
+        assert response.status == 200, response.read()
+
+
 def field(label: str) -> str:
     """The JavaScript expression for the field with this label."""
     return f"document.querySelector('#main :is(select, input)[aria-label=\"{label}\"]')"
@@ -486,6 +493,17 @@ async def test_a_region_dies_and_comes_back_while_the_browsers_clock_is_wrong(de
         text = await page.show("overview")
         assert "ap-south is down. Its clients now go to eu-west and us-east." in text
         assert "Clients with a cached DNS answer may still try ap-south" in text
+
+        # Forcing it up is a problem that can be ended with a button.
+        set_override(sandbox, target="ap-south", action="up", reason="a mistake")
+        await page.shows("gslb undrain ap-south", 30)
+        await page.shows(r"override: up ap-south\s+by [^;]+; a mistake")
+        await page.browser.look("document.querySelector('.actions:has(code) a').click()")
+        await page.shows("End the override of ap-south")
+        await page.click("End the override of ap-south")
+        await page.shows("The override has ended")
+
+        await page.show("overview")
         os.kill(int((logs / "demo.pid").read_text()), signal.SIGUSR1)
         text = await page.shows("No client impact", 60)
         assert "2001" not in text
@@ -495,11 +513,7 @@ async def test_a_region_dies_and_comes_back_while_the_browsers_clock_is_wrong(de
 async def test_html_in_override_reason_is_escaped(demo, browser):
     sandbox, address = demo
     evil = "<img src=x onerror=document.title='stolen'>"
-    connection = sandbox.own_socket()
-    order = {"target": "ap-south", "action": "weight", "percent": 90, "reason": evil}
-    connection.request("POST", "/v1/overrides", json.dumps(order))
-    assert connection.getresponse().status == 200
-    connection.close()
+    set_override(sandbox, target="ap-south", action="weight", percent=90, reason=evil)
     async with opened(browser, address) as page:
         await page.shows(re.escape(evil))
         assert "stolen" not in await page.browser.look("document.title")

@@ -99,18 +99,15 @@ function summary() {
   );
 }
 
+const SUGGESTION_LABELS = { drain: "Drain…", auto: "End the override…" };
+
 // The command that a problem suggests, with a button if the dashboard can do the same.
-function suggestedCommand({ command, subject }) {
-  const { service, region, pool, server } = subject;
-  const path = [region, pool, server].filter(Boolean).join("/");
-  const target = service ? `${service}@${region}` : path;
-  const suggests = (verb) =>
-    [`gslb ${verb} ${target}`, `gslb ${verb} '${target}'`].includes(command);
+function suggestedCommand({ command, override }) {
+  const label = SUGGESTION_LABELS[override?.action];
   return h(
     "p.actions",
     {},
-    suggests("drain") && link(overrideUrl("drain", target), "Drain…", ".button"),
-    suggests("undrain") && link(overrideUrl("auto", target), "End the drain…", ".button"),
+    label && link(overrideUrl(override.action, override.target), label, ".button"),
     h("code", {}, command),
   );
 }

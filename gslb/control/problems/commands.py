@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from gslb.config.schema.config import Config
-from gslb.control.problems.merge import ClusterProblem
+from gslb.control.problems.merge import ClusterProblem, SuggestedOverride
 from gslb.health.overrides import Override
 from gslb.model.identifiers import NodeId
 
@@ -44,18 +44,20 @@ class CommandBuilder:
     config: Config
     overrides: Sequence[Override]
 
-    def command_for(self, problem: ClusterProblem) -> str:
-        """Return the command to run next, quoted for a shell; "" if none would help."""
-        arguments = self._remedy(problem) or self._inspection(problem)
-        return shlex.join(["gslb", *arguments]) if arguments else ""
+    def with_command(self, problem: ClusterProblem) -> ClusterProblem:
+        """Add the command to run next, quoted for a shell, if any would help."""
+        override = self._remedy(problem)
+        arguments = _arguments(override) if override else self._inspection(problem)
+        command = shlex.join(["gslb", *arguments]) if arguments else ""
+        return replace(problem, command=command, override=override)
 
-    def _remedy(self, problem: ClusterProblem) -> list[str]:
-        """Return the arguments of a command that changes something, if there is a safe one."""
+    def _remedy(self, problem: ClusterProblem) -> SuggestedOverride | None:
+        """Return the change that ends a problem, if there is a safe one."""
         target = problem.subject.target
         if problem.stale or target is None:
-            return []
+            return None
         if problem.rule in _OUTLIER_RULES and self._is_known_server(problem):
-            return ["drain", target]
+            return SuggestedOverride(target, "drain")
         if problem.rule == "override_stale":
             overrides = [override for override in self.overrides if override.target == target]
             if problem.subject.aspect is None:  # it is forced up
@@ -63,10 +65,10 @@ class CommandBuilder:
             else:
                 overrides = [override for override in overrides if not override.expires_ms]
             if any(override.weight is None for override in overrides):
-                return ["undrain", target]
+                return SuggestedOverride(target, "auto")
             if overrides:
-                return ["override", "weight", target, "auto"]
-        return []
+                return SuggestedOverride(target, "weight:auto")
+        return None
 
     def _is_known_server(self, problem: ClusterProblem) -> bool:
         """Return whether this node knows the server. Otherwise it would refuse to drain it."""
@@ -92,3 +94,13 @@ class CommandBuilder:
         if any(name in names for names in (config.regions, config.edges, config.services)):
             return ["history", "--subject", name]
         return []
+
+
+def _arguments(override: SuggestedOverride) -> list[str]:
+    match override.action:
+        case "drain":
+            return ["drain", override.target]
+        case "auto":
+            return ["undrain", override.target]
+        case "weight:auto":
+            return ["override", "weight", override.target, "auto"]

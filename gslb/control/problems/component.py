@@ -173,11 +173,11 @@ class ProblemList(Component):
         if len(roots) > SHOWN_MAX:
             _log_omission("the status of %s lists only the worst problems", self._context.node)
         commands = CommandBuilder(self._context.node, self._plans.config, self._overrides())
-        self.problems = [
-            replace(root, command=commands.command_for(root)) for root in roots[:SHOWN_MAX]
-        ]
+        self.problems = [commands.with_command(root) for root in roots[:SHOWN_MAX]]
         for root in self.problems:
-            problems[root.key] = replace(problems[root.key], command=root.command)
+            problems[root.key] = replace(
+                problems[root.key], command=root.command, override=root.override
+            )
         return list(problems.values())
 
     def reporting_regions(self, now: float) -> set[str]:

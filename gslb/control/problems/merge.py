@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, fields, replace
 from operator import attrgetter
 from statistics import median_low
-from typing import Annotated
+from typing import Annotated, Literal
 
 from pydantic import model_validator
 
@@ -30,6 +30,14 @@ _SEPARATORS = re.compile(r"[ /@]+")
 
 
 @dataclass(frozen=True, slots=True)
+class SuggestedOverride:
+    """A change of the overrides that ends a problem."""
+
+    target: str
+    action: Literal["drain", "auto", "weight:auto"]
+
+
+@dataclass(frozen=True, slots=True)
 class ClusterProblem:
     """A problem of the cluster, merged from the reports of all nodes that see it."""
 
@@ -44,6 +52,7 @@ class ClusterProblem:
     nodes: Annotated[tuple[str, ...], doc("the nodes that report it")] = ()
     symptom_of: Annotated[Key | None, doc("the rule and the component of its root cause")] = None
     symptoms: Annotated[tuple[Key, ...], doc("the problems that this one causes")] = ()
+    override: Annotated[SuggestedOverride | None, doc("what `command` changes, if anything")] = None
     # These follow from the above. They are fields so that the API has them.
     component: Annotated[str, doc("the name of the subject")] = field(init=False, default="")
     text: Annotated[str, doc("the headline and the details")] = field(init=False, default="")

@@ -55,7 +55,7 @@ def command(config, rule, component, *, on="edge-1", by="eu/a", state=ProblemSta
     problem = replace(
         ClusterProblem(rule, about(component), "page", 0.0, ""), nodes=(by,), state=state
     )
-    return CommandBuilder(on, config, overrides.active(2)).command_for(problem)
+    return CommandBuilder(on, config, overrides.active(2)).with_command(problem).command
 
 
 @pytest.mark.parametrize(
