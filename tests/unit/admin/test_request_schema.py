@@ -10,7 +10,7 @@ from gslb.errors import ChangeRefused
 
 def test_query_parameters_are_converted_to_field_types():
     query = read_query(EventsQuery, URL("?from=2h&limit=30&grouped=yes").query)
-    assert (query.begin, query.end, query.limit, query.grouped) == ("2h", "", 30, "yes")
+    assert (query.begin, query.end, query.limit, query.grouped) == ("2h", None, 30, "yes")
 
 
 @pytest.mark.parametrize(
