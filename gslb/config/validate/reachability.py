@@ -344,9 +344,3 @@ def _check_pools(document: Document, balancer: BalancerSection) -> None:
             document.add_at(
                 path, message, "write tls: {} in the pool, or choose the type http or tcp"
             )
-        elif pool.tls is not None and not pool.tls.verify:
-            message = (
-                "all servers would be down: the check requires a trusted certificate, but the pool "
-                "verifies none"
-            )
-            document.add_at(path, message, "remove verify: false, or choose the type http or tcp")

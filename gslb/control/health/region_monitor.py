@@ -570,7 +570,7 @@ def region_target(config: Config, plan: Plan, name: str, options: ProbeOptions) 
     region = plan.regions[name]
     rule = config.regions[name].check or CheckRule(RegionCheck(region=name))
     url = rule.url or region.url
-    has_tls = url.startswith("https:") or rule.ca is not None
+    has_tls = url.startswith("https:") or rule.ca is not None or not rule.verify
     tls = ServerTls(verify=rule.verify, ca=rule.ca or config.probe.ca) if has_tls else None
     addresses = direct_addresses(region, plan.services)
     token = token_for(config, plan, name)

@@ -121,6 +121,6 @@ class HttpCheck:
         if reply.certificate is None:
             return Result(True, f"status {reply.status}")
         days = reply.certificate.expires_in_s / DAY_S
-        if days < 0:  # the handshake accepts this with `verify: false`
+        if days < 0:
             return Result(False, "its certificate has expired")
         return Result(True, f"status {reply.status}, its certificate is valid for {int(days)} days")

@@ -31,9 +31,9 @@ class TlsCheck:
 
     def evaluate(self, reply: ProbeReply) -> Result:
         """Check the expiry. With an untrusted certificate, the handshake has already failed."""
-        if reply.certificate is None:
-            return Result(False, "it presents no certificate")
+        if reply.certificate is None:  # with `verify: false`
+            return Result(True, "the handshake succeeded; its certificate is not verified")
         days = reply.certificate.expires_in_s / DAY_S
-        if days < 0:  # the handshake accepts this with `verify: false`
+        if days < 0:
             return Result(False, "its certificate has expired")
         return Result(True, f"its certificate is valid for {int(days)} days")

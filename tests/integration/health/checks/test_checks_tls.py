@@ -8,10 +8,13 @@ from dataclasses import replace
 
 import pytest
 
+from gslb.config.compile.plan import compile_plan
+from gslb.control.health.region_monitor import region_target
 from gslb.health.check import DAY_S
 from gslb.health.checks.http import HttpCheck
 from gslb.health.checks.tcp import TcpCheck
 from gslb.health.checks.tls import TlsCheck
+from gslb.health.probing.prober import Prober
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.probing.runner import name_of
 from gslb.http.listeners.client_connections import ClientConnections
@@ -22,6 +25,7 @@ from gslb.http.tls.loader import read_pair
 from gslb.http.tls.material import TlsSecrets
 from gslb.model import KeyPair, ServerTls
 from tests.support.certificates import Authority
+from tests.support.config_files import loaded
 from tests.support.probe_runner import running
 from tests.support.proxy_harness import until
 
@@ -162,6 +166,38 @@ async def test_a_server_that_resets_before_its_reply_is_down_and_the_reason_name
     port = await serve(None, authority.issue("127.0.0.1"))
     ok, reason = await verdict(port, keys=keys_of(authority), tls=HERE)
     assert (ok, reason) == (False, "connection closed before the reply was complete")
+
+
+@pytest.mark.parametrize("check", [HttpCheck(), TlsCheck()], ids=["http", "tls"])
+@pytest.mark.parametrize("days", [90, -1])
+@pytest.mark.parametrize("verify", [True, False])
+async def test_any_certificate_passes_unless_it_is_verified(serve, authority, check, days, verify):
+    port = await serve(issued=authority.issue("stranger.example.net", days=days))
+    ok, reason = await verdict(port, check, tls=ServerTls(verify=verify))
+    assert ok is not verify, reason
+
+
+async def test_a_tls_check_needs_a_handshake_even_without_verification():
+    async with await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1") as server:
+        port = server.sockets[0].getsockname()[1]
+        ok, _ = await verdict(port, TlsCheck(), tls=ServerTls(verify=False))
+    assert not ok
+
+
+@pytest.mark.parametrize("scheme", ["http", "https"])
+async def test_the_tls_check_of_a_region_can_skip_verification(serve, authority, tmp_path, scheme):
+    port = await serve(issued=authority.issue("stranger.example.net"))
+    region = f"""
+        region: other
+        location: {{latitude: 53, longitude: -6}}
+        targets: [127.0.0.1]
+        url: {scheme}://127.0.0.1:{port}
+        check: {{type: tls, verify: false}}
+    """
+    config = loaded(tmp_path, {"other.yaml": region})
+    target = region_target(config, compile_plan(config), "other", config.probe)
+    result = await Prober().probe(target)
+    assert result.ok, result.reason
 
 
 async def test_head_has_no_body(serve):

@@ -55,7 +55,6 @@ REFUSED = [
     ({"service check": "tls"}, "check", "which has no tls"),
     ({"service check": "grpc"}, "check", "which has no HTTP/2"),
     ({"health": "tls"}, "health", "the pool speaks HTTP without it"),
-    ({"health": "tls", "pool": "tls unverified"}, "health", "the pool verifies none"),
 ]
 ACCEPTED = [
     {
@@ -67,6 +66,7 @@ ACCEPTED = [
     {"listener": "tls", "probe.ca": "no", **ONLY_REDIRECTED},
     {"listener": "proxy_protocol, tls behind a proxy"},
     {"listener": "h2c", "service check": "grpc", "health": "tls", "pool": "tls"},
+    {"health": "tls", "pool": "tls unverified"},
 ]
 
 

@@ -110,7 +110,6 @@ def test_a_certificate_must_not_have_expired(days, ok):
     assert (
         TlsCheck().evaluate(ProbeReply(certificate=PeerCertificate("www", days * DAY_S))).ok is ok
     )
-    assert not TlsCheck().evaluate(ProbeReply()).ok
 
 
 # Http: headers and the certificate
