@@ -471,12 +471,12 @@ class RegionHealth:
     def _with_failure(self, name: str, status: RegionStatus) -> RegionStatus:
         """Add the result of the last probe to the reason.
 
-        On the host of a blocked region, this node's own probes pass, and wouldn't explain why the
-        region is down. The failure of another observer is shown instead.
+        If this node is outvoted, its own probes pass, and wouldn't explain why the region is down.
+        The failure of another observer is shown instead.
         """
         observation = self.observations.get(name)
-        is_up_here = observation is not None and observation.tracker.state is State.UP
-        if not (name in self.blocked and is_up_here and status.state is State.DOWN):
+        passes_here = observation and observation.ok and observation.tracker.state is not State.DOWN
+        if not (passes_here and status.state is State.DOWN):
             return _with_probe_result(status, observation, self.node)
         failures = self.reasons(name)
         if not failures:

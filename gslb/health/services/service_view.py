@@ -310,7 +310,7 @@ class ServiceHealth:
     def _evaluate_pair(
         self, pair: Pair, views: Mapping[str, ServiceView], *, own: bool, isolated: bool
     ) -> RegionStatus:
-        states, last_probe = self._collect_votes(pair, views, own=own)
+        states = self._collect_votes(pair, views, own=own)
         observation = self.observations.get(pair)
         before = State.DOWN if pair in self.down else State.UP
         is_changing = (
@@ -329,7 +329,7 @@ class ServiceHealth:
             recovering=observation is not None and observation.tracker.recovering,
             sees_up=observation is not None and observation.tracker.state is State.UP,
         )
-        return _with_last_probe(status, last_probe)
+        return self._with_last_probe(status, pair, views, own=own)
 
     def _is_unprobed(self, region: str) -> bool:
         return self.region is not None and self.region not in self._region_observers[region]
@@ -354,7 +354,7 @@ class ServiceHealth:
             own = observation.has_ever_responded
             if observation.tracker.state is State.UP:
                 views = {}  # a leader that others don't reach still serves the clients that do
-        states, last_probe = self._collect_votes(pair, views, own=own)
+        states = self._collect_votes(pair, views, own=own)
         if states.get(self.vantage) is State.UNKNOWN:
             # All checks so far have failed. Count that as down at once, so that a node that has
             # just started doesn't wait for `fall` failures.
@@ -369,18 +369,29 @@ class ServiceHealth:
             before=before,
             changes_in_s=0.0 if observation is not None and observation.tracker.changing else None,
         )
-        return _with_last_probe(status, last_probe)
+        return self._with_last_probe(status, pair, views, own=own)
 
     def _collect_votes(
         self, pair: Pair, views: Mapping[str, ServiceView], *, own: bool
-    ) -> tuple[dict[str, State], str | None]:
-        """Return the state that each vantage sees, and the result of one probe, if any is known."""
+    ) -> dict[str, State]:
+        """Return the state that each vantage sees."""
         reports = (
             (view.vantage, {pair: State.DOWN if pair in view.down else State.UP})
             for view in views.values()
             if pair in view.down or pair in view.up
         )
         states = votes_on(pair, collect_votes(reports, best_state_first))
+
+        # This node's own result takes precedence at its vantage.
+        observation = self.observations.get(pair)
+        if observation is not None and observation.ok is not None and own:
+            states[self.vantage] = observation.tracker.state
+        return states
+
+    def _with_last_probe(
+        self, status: RegionStatus, pair: Pair, views: Mapping[str, ServiceView], *, own: bool
+    ) -> RegionStatus:
+        """Add this node's last probe to the reason, or another's failure if it is outvoted."""
         failures = (
             f"last probe from {node}: {quoted(failure)}"
             for node, view in views.items()
@@ -388,14 +399,16 @@ class ServiceHealth:
         )
         last_probe = next(failures, None)
 
-        # This node's own result takes precedence, both at its vantage and as the reason.
         observation = self.observations.get(pair)
         if observation is not None and observation.ok is not None and own:
-            states[self.vantage] = observation.tracker.state
-            last_probe = f"last probe from {self.node}: {observation.reason}"
+            own_probe = f"last probe from {self.node}: {observation.reason}"
             if observation.ok and observation.tracker.state is State.DOWN:
-                last_probe += f"; recovering after {observation.failure}"
-        return states, last_probe
+                last_probe = f"{own_probe}; recovering after {observation.failure}"
+            elif not (observation.ok and status.state is State.DOWN):
+                last_probe = own_probe
+        if last_probe is None:
+            return status
+        return replace(status, reason=f"{status.reason}; {last_probe}")
 
     def responds(self, pair: Pair) -> bool:
         """Whether this node's last check got a response, even a wrong one."""
@@ -471,12 +484,6 @@ class ServiceHealth:
                     status = replace(status, changes_in_s=0.0)
                 statuses[service_key(service.name, region.name)] = status
         return statuses
-
-
-def _with_last_probe(status: RegionStatus, last_probe: str | None) -> RegionStatus:
-    if last_probe is None:
-        return status
-    return replace(status, reason=f"{status.reason}; {last_probe}")
 
 
 def choose(

@@ -295,6 +295,19 @@ def region_says(regions, node, region, now, view=None, state="up"):
     hear_votes(regions, node, payload, now)
 
 
+@pytest.mark.parametrize(
+    ("failures", "end"), [({"eu": "refused"}, "; last probe from edge-2: refused"), ({}, "")]
+)
+def test_an_outvoted_observer_shows_the_failure_that_the_others_see(failures, end):
+    regions = healthy()
+    report = {"regions": {"eu": "down", "us": "up"}, "region_failures": failures}
+    for node in ("edge-2", "edge-3"):
+        hear_votes(regions, node, report, 3)
+    regions.evaluate(3)
+    probe(regions, 5, eu=True, us=True, ap=True)  # which rules out a mass failure
+    assert regions.evaluate(5)["eu"].reason == f"2 of 3 observers see it down{end}"
+
+
 def test_a_regions_node_is_an_observer_of_the_others_and_not_of_its_own():
     regions = healthy()
     for tick in range(3, 6):

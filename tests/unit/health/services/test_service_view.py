@@ -89,9 +89,9 @@ def test_one_observer_never_takes_a_service_down_that_others_see_up():
         "api@eu": "2 of 3 observers see it down; last probe from edge-1: status 503"
     }
     deliver_reports(third, health, second)
-    assert down(third)["api@eu"].startswith(
-        "2 of 3 observers see it down; last probe from edge-3: status 200"
-    )
+    assert down(third) == {
+        "api@eu": '2 of 3 observers see it down; last probe from edge-1: "status 503"'
+    }
 
 
 def test_the_views_of_others_are_enough_and_end_with_their_reports():
