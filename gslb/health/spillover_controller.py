@@ -325,6 +325,7 @@ class SpilloverController:
         self.phase = Phase.KEEPING
         self.weight = 1.0
         self._worse_since = math.inf
+        self._before = Score()
         self._cuts = 0
         self.returns_fast = False
         self._has_relapsed = False
@@ -462,6 +463,7 @@ class SpilloverController:
                 self._judge_destination(name, moved, settle_s, now, was_reached=name in reached)
         if not self.destinations:
             self._keep_all("the forwarded requests were no more successful")
+            return
 
         # Close the trial to further networks once it has enough. Open it again if it has no result
         # after TRIAL_S, because those networks may have stopped sending requests.

@@ -495,6 +495,17 @@ def test_the_return_after_a_relapse_is_slow(healthy_s, points):
     assert rise(script, GOOD, WRITES_FAIL) == points
 
 
+@pytest.mark.parametrize("had_trial", [False, True])
+def test_the_return_from_an_overload_does_not_depend_on_an_earlier_fault(had_trial):
+    script = Script()
+    if had_trial:
+        script.move(FAILED)
+    assert script.run(100, GOOD).phase is Phase.KEEPING
+    script.run(4, GOOD, load=2.0)
+    assert script.run(2, FAILED).cause is SpilloverCause.ERRORS
+    assert rise(script, GOOD, WRITES_FAIL) == 1
+
+
 def test_a_full_region_is_not_tried():
     assert list(Script(b=0.0, c=0.0).run(5, FAILED, full={"b"}).destinations) == ["c"]
 
