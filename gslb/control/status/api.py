@@ -172,7 +172,11 @@ class AdminView(Component):
             status = replace(status, regions={**status.regions, query.without: down})
         world = World(self._plans.plan, status)
         inputs = ExplainInput(
-            world, self._plans.locator, self._regions.evidence(), zones=self._zones
+            world,
+            self._plans.locator,
+            self._regions.evidence(),
+            zones=self._zones,
+            pool_reports=self._regions.health.pool_reports,
         )
         explanation = explain(inputs, query.name, query.client, time.time())
         # A worker with a problem may answer differently, so include the state of the workers.

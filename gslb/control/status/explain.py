@@ -35,6 +35,7 @@ from gslb.edge.dns.zone_builder import wire_name
 from gslb.edge.dns.zones import Zones
 from gslb.errors import GslbError
 from gslb.health.evidence import RegionEvidence
+from gslb.health.region_reports import RegionReports
 from gslb.model import (
     Client,
     Decision,
@@ -86,6 +87,7 @@ class ExplainInput:
     Attributes:
         evidence: By region, the evidence for its state.
         offline: Whether there is only a configuration, and no running node.
+        pool_reports: What the regions report about their pools.
     """
 
     world: World
@@ -93,6 +95,7 @@ class ExplainInput:
     evidence: Mapping[str, RegionEvidence] = field(default_factory=dict)
     offline: bool = False
     zones: CompiledZones = field(default_factory=CompiledZones)
+    pool_reports: RegionReports = field(default_factory=dict)
 
 
 def parse_client(text: str) -> tuple[ipaddress.IPv4Network | ipaddress.IPv6Network, int]:
@@ -172,7 +175,7 @@ def explain(inputs: ExplainInput, name: str, client_text: str, now: float) -> Ex
         asn_organization=inputs.locator.holder(address, family),
         stale=status.stale,
         regions=regions,
-        summary=_summary(steering, decisions[shown], regions),
+        summary=_summary(steering, decisions[shown], regions, inputs.pool_reports),
         answers=answers,
         family_notes=_zone_notes(service, plan) or _family_notes(service, status),
         addresses_by_leader=by_leader,
@@ -422,7 +425,12 @@ def _allowed_order(steering: _Steering, excluded: Collection[str]) -> list[str]:
     return order
 
 
-def _summary(steering: _Steering, decision: Decision, regions: Sequence[ExplainedRegion]) -> str:
+def _summary(
+    steering: _Steering,
+    decision: Decision,
+    regions: Sequence[ExplainedRegion],
+    reports: RegionReports,
+) -> str:
     """Say where the client is sent, who serves it, and why it doesn't get its first region."""
     selected = [region for region in regions if region.selected]
     if decision.addresses:
@@ -432,7 +440,7 @@ def _summary(steering: _Steering, decision: Decision, regions: Sequence[Explaine
     text = f"This client is sent to {' or '.join(region.name for region in selected)}"
     if selected[0].state is State.DOWN:
         return f"{text} as a last resort (fail open): no region that it may use is up."
-    if (other := _forwarded_to(steering, selected[0], regions)) is not None:
+    if (other := _forwarded_to(steering, selected[0], regions, reports)) is not None:
         text += f", which forwards its requests to {other}"
     else:
         text += ", and is served there"
@@ -452,7 +460,10 @@ def _why_not(region: ExplainedRegion) -> str:
 
 
 def _forwarded_to(
-    steering: _Steering, region: ExplainedRegion, regions: Sequence[ExplainedRegion]
+    steering: _Steering,
+    region: ExplainedRegion,
+    regions: Sequence[ExplainedRegion],
+    reports: RegionReports,
 ) -> str | None:
     """Return the region to which `region` forwards the client as spillover, if any."""
     unit = steering.client.unit
@@ -461,13 +472,20 @@ def _forwarded_to(
     def is_forwarded(row: ExplainedRegion) -> bool:
         return spills_over(row.traffic_weight.passive_health.value, row.name, unit, key)
 
+    def is_full(row: ExplainedRegion) -> bool:
+        # `Status.full_regions` is empty at an edge. Without a path, any pool may be the client's.
+        pools = reports.get(row.name, {}).get(steering.service.name, ())
+        return any(pool.is_full for pool in pools)
+
     if not is_forwarded(region):
         return None
     up = [row for row in regions if row.rank and row.state is State.UP]
     with_room = [
         row.name
         for row in up
-        if not is_forwarded(row) and excess(row.traffic_weight, row.name, unit, key) is None
+        if not is_forwarded(row)
+        and not is_full(row)
+        and excess(row.traffic_weight, row.name, unit, key) is None
     ]
     limits = spillover_limits(steering.service, steering.views, [row.name for row in up])
     allowed = limits.destinations(with_room, is_outage=region.traffic_weight.is_outage)

@@ -11,15 +11,18 @@ from gslb.cli.render import evidence, print_explanation
 from gslb.common.json_documents import from_json, to_json
 from gslb.control.status.explain import CompiledZones, ExplainError, ExplainInput, explain
 from gslb.health.evidence import Evidence
+from gslb.health.region_reports import pool_reports
 from gslb.model import (
     Factor,
     Listener,
     Location,
     Plan,
+    PoolSpillover,
     Record,
     Region,
     RegionStatus,
     Service,
+    ServicePool,
     Spillover,
     State,
     Status,
@@ -337,6 +340,22 @@ def test_a_drain_changes_the_order_and_a_failure_does_not(state, order, end):
     explanation = explain(with_three_regions(RegionStatus(state)), "www.example.com", "11.0.0.1", 0)
     assert [region.name for region in explanation.regions if region.rank] == order
     assert explanation.summary.endswith(end)
+
+
+@pytest.mark.parametrize(
+    ("service", "is_full", "forwards"),
+    [
+        ("www.example.com", True, False),
+        ("www.example.com", False, True),
+        ("api.example.com", True, True),
+    ],
+)
+def test_no_client_is_forwarded_to_a_full_region(service, is_full, forwards):
+    reports = pool_reports({ServicePool(service, "web"): PoolSpillover(is_full=is_full)})
+    inputs = replace(with_three_regions(), pool_reports={"dublin": {service: reports}})
+    clients = (f"11.0.{number}.1" for number in range(50))
+    summaries = [explain(inputs, "www.example.com", client, 0.0).summary for client in clients]
+    assert any("forwards its requests to dublin" in text for text in summaries) is forwards
 
 
 def test_the_summary_says_when_gslb_fails_open():
