@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import errno
 import json
 import os
 import re
@@ -53,8 +52,6 @@ from gslb.tools.migration.zone_comparison import ZoneComparison, compare_zones, 
 ANSWER_MAX_S = 60.0
 ADDRESSES_MAX = 32  # the most addresses to probe, over all regions
 TIMEOUT_S = DEFAULT_MAX_S  # for each probe
-# This host may lack IPv6, which doesn't mean that the region is down.
-_NO_ROUTE = os.strerror(errno.ENETUNREACH)
 
 DS_RECORD = (
     "{} has a DS record in its parent zone, but {}: with new NS records, most resolvers would "
@@ -286,7 +283,8 @@ async def _probe(targets: Mapping[str, ProbeTarget]) -> dict[str, str]:
     return {
         address: result.reason
         for address, result in zip(targets, results, strict=True)
-        if not result.ok and _NO_ROUTE not in result.reason
+        # This host may lack IPv6, which doesn't mean that the region is down.
+        if not result.ok and not result.lacks_route
     }
 
 

@@ -1,5 +1,6 @@
 """`gslb plan` asks the addresses that clients would get."""
 
+import errno
 import json
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from threading import Thread
@@ -37,6 +38,18 @@ def region():
 def plan(folder, *options):
     files = ["--config", str(folder / "new"), "--against", str(folder / "old")]
     return CliRunner().invoke(cli, ["plan", *files, *options])
+
+
+@pytest.mark.parametrize("code", [errno.ENETUNREACH, errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT])
+def test_a_host_without_ipv6_does_not_blame_the_region(tmp_path, monkeypatch, code):
+    async def open_connection(*_):
+        raise OSError(code, "no IPv6")
+
+    monkeypatch.setattr("gslb.health.probing.probes.open_connection", open_connection)
+    for name, address in (("old", "::10"), ("new", "::11")):
+        (tmp_path / name).mkdir()
+        write(tmp_path / name, {**FILES, "west.yaml": FILES["west.yaml"].replace("::10", address)})
+    assert json.loads(plan(tmp_path, "--json").stdout)["unreachable"] == {}
 
 
 @pytest.mark.slow
