@@ -121,7 +121,7 @@ def client_groups(
     networks: Mapping[int, int],
     before: Status,
     now: Status,
-    service: str = "",
+    service: str | None = None,
 ) -> list[ClientGroup]:
     """Find the regions that the clients at each location get under two Statuses.
 
@@ -131,7 +131,7 @@ def client_groups(
         networks: The result of `group_by_location`.
         before: The earlier Status.
         now: The later Status.
-        service: The name of a service, or "" for all services.
+        service: The name of a service, or None for all services.
     """
     located = _located(list(networks), locator)
     units = [unit for unit, _ in located]
@@ -159,9 +159,9 @@ def client_groups(
     ]
 
 
-def _weighted_services(plan: Plan, name: str) -> list[tuple[Service, float]]:
+def _weighted_services(plan: Plan, name: str | None) -> list[tuple[Service, float]]:
     """Return the services to evaluate, with weights. One represents all that are steered alike."""
-    if name:
+    if name is not None:
         return [(plan.services[name], 1.0)]
     services = [service for service in plan.services.values() if not service.home]
     counts = Counter(steered_by(service) for service in services).most_common(KINDS_MAX)

@@ -113,11 +113,13 @@ class ClientMap(Component):
                 networks.update(dict(locations))
         return networks
 
-    async def find(self, service: str = "", after: Status | None = None) -> list[ClientGroup]:
+    async def find(
+        self, service: str | None = None, after: Status | None = None
+    ) -> list[ClientGroup]:
         """Find the regions that clients get now, and those that they got an hour ago.
 
         Args:
-            service: The name of a service, or "" for all services.
+            service: The name of a service, or None for all services.
             after: If given, compare this Status with the current one instead.
 
         Raises:
@@ -146,7 +148,7 @@ class ClientMap(Component):
             async with self._lock:
                 return await asyncio.to_thread(compute)
         inputs = (plan.generation, destinations(before), destinations(now), networks)
-        key = _cache_key(plan.services[service], before, now) if service else ""
+        key = _cache_key(plan.services[service], before, now) if service else None
         async with self._lock:
             if key not in self._cache or self._cache[key][0] != inputs:
                 if len(self._cache) >= CACHED_MAX:
@@ -161,7 +163,7 @@ class ClientMap(Component):
     async def _clients(self, query: ClientsQuery) -> ClientMapResponse:
         # Read this first: more clients may become known while `find` waits.
         is_measured = self._networks().total() >= NETWORKS_MIN
-        return ClientMapResponse(is_measured, await self.find(query.service))
+        return ClientMapResponse(is_measured, await self.find(query.service or None))
 
     def _services(self) -> ConfiguredServices:
         services = [

@@ -26,24 +26,21 @@ class BundleTransfers(Component):
     Args:
         members: The other nodes.
         held: Returns the texts that this node has, by digest, the most important first.
-
-    Attributes:
-        wants: The digest that is being fetched, or "".
     """
 
     def __init__(self, members: Members, held: Callable[[], Mapping[str, str]]) -> None:
-        self.wants = ""
+        self._wants: str | None = None  # the digest that is being fetched
         self._members = members
         self._held = held
-        self._supplier = ""
+        self._supplier: str | None = None
         self._asked_at: dict[str, float] = {}  # by supplier, for the wanted texts
         members.watch(lambda _: members.own_changed.send(), BUNDLE_REQUEST)
 
     async def fetch(self, digest: str) -> str | None:
         """Return the texts with this digest if they have arrived. Call it until then, and `cancel`."""
-        if digest != self.wants:
+        if digest != self._wants:
             self.cancel()
-            self.wants = digest
+            self._wants = digest
         now = time.monotonic()
         requests = self._members.values(BUNDLE_REQUEST, now)
         holders = [node for node, request in requests.items() if digest in request.has]
@@ -63,16 +60,16 @@ class BundleTransfers(Component):
 
     def cancel(self) -> None:
         """Stop asking for a bundle."""
-        self.wants = ""
-        self._supplier = ""
+        self._wants = None
+        self._supplier = None
         self._asked_at.clear()
         self._members.want(BUNDLE_TEXTS, [])
 
     def report(self) -> Mapping[str, object]:
         held = {digest: packed for digest, packed in self._held().items() if digest != OWN_FILES}
-        if not held and not self.wants:
+        if not held and self._wants is None:
             return {}
-        own = BundleRequest(tuple(held), self.wants, self._supplier)
+        own = BundleRequest(tuple(held), self._wants or "", self._supplier or "")
         report: dict[str, object] = {BUNDLE_REQUEST.name: json_fields(own)}
         wanted = {
             request.wants

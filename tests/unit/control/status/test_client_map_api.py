@@ -37,7 +37,7 @@ async def test_services_that_are_steered_alike_share_one_result(new_node, monkey
     for name in services:
         await clients.find()
         await clients.find(name)
-    assert computed_for == ["", "s0", "s7", "s9", "reversed", "overflows", "f0", "f2"]
+    assert computed_for == [None, "s0", "s7", "s9", "reversed", "overflows", "f0", "f2"]
 
 
 def test_a_region_node_shows_clients_at_the_leader_that_its_checks_find(new_node):
