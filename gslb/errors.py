@@ -86,7 +86,9 @@ class UnknownName(GslbError):
         names = sorted(known)
         close = difflib.get_close_matches(name, (*names, *aliases), 1)
         hint = f"did you mean {close[0]!r}? " if close else ""
-        super().__init__(f"unknown {kind} {name!r}; {hint}known: {', '.join(names)}")
+        self.message = f"unknown {kind} {name!r}"
+        self.remedy = f"{hint}known: {', '.join(names)}"
+        super().__init__(f"{self.message}; {self.remedy}")
 
 
 class NoBalancer(UnknownName):

@@ -35,6 +35,7 @@ from gslb.errors import GslbError
 
 LINES_MAX = 100  # event lines shown without --from
 NODE_WIDTH = 18
+INTERVAL_WIDTH = 18
 TIMEOUT_S = 30.0  # a query over many events and much traffic takes about a second
 SUMMARY_MAX = 10  # lines in each part of the summary
 DAY_S = 86_400
@@ -97,12 +98,8 @@ def _print(response: HistoryResponse, limit: int) -> None:
     width = 0  # unlimited
     if sys.stdout.isatty() or "COLUMNS" in os.environ:
         width = shutil.get_terminal_size().columns
-    for line in _summary(response):
-        if width:
-            indent = " " * 18 if line.startswith("  ") else ""
-            click.echo("\n".join(textwrap.wrap(line, width, subsequent_indent=indent)))
-        else:
-            click.echo(line)
+    for line in _summary(response, width):
+        click.echo(line)
     for line in _event_lines(events[-limit:], width):
         click.echo(line)
     if not events:
@@ -120,30 +117,36 @@ def _print(response: HistoryResponse, limit: int) -> None:
         click.echo(f"{response.node} can't store its history: {response.storage_error}")
 
 
-def _summary(response: HistoryResponse) -> Iterator[str]:
+def _summary(response: HistoryResponse, width: int) -> Iterator[str]:
     """Yield the lines about client impact, problems and overrides."""
-    problems = _section("Problems:", response.problems, _describe_problem)
+    impact = (_wrapped(line, width) for line in _client_impact(response))
+    problems = _section("Problems:", response.problems, _describe_problem, width)
     if response.traffic.failures:
-        yield from _client_impact(response)
+        yield from impact
         yield from problems
     else:  # a normal error rate is not the main thing about an outage
         yield from problems
-        yield from _client_impact(response)
-    yield from _section("Overrides:", response.overrides, _describe_override)
+        yield from impact
+    yield from _section("Overrides:", response.overrides, _describe_override, width)
     yield ""
 
 
 def _section(
-    title: str, intervals: Sequence[Interval], describe: Callable[[Interval], str]
+    title: str, intervals: Sequence[Interval], describe: Callable[[Interval], str], width: int
 ) -> Iterator[str]:
     """Yield a title and the lines of the SUMMARY_MAX worst intervals, oldest first."""
     if intervals:
         yield title
     worst = sorted(intervals, key=_severity, reverse=True)[:SUMMARY_MAX]
     for interval in sorted(worst, key=lambda interval: interval.from_unix_s):
-        yield f"  {_format_interval(interval.from_unix_s, interval.to_unix_s)}  {describe(interval)}"
+        start = f"  {_format_interval(interval.from_unix_s, interval.to_unix_s)}  "
+        yield _wrapped(start + describe(interval), width, indent=INTERVAL_WIDTH)
     if len(intervals) > SUMMARY_MAX:
         yield f"  … and {len(intervals) - SUMMARY_MAX} more"
+
+
+def _wrapped(line: str, width: int, indent: int = 0) -> str:
+    return textwrap.fill(line, width, subsequent_indent=" " * indent) if width else line
 
 
 def _severity(interval: PastProblem | PastOverride) -> tuple[bool, float]:

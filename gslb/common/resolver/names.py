@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import ipaddress
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from gslb.common.json_documents import JsonObject
 from gslb.common.resolver.dns_query import DnsReply
@@ -18,8 +18,6 @@ ADDRESSES_MAX = 16  # addresses of one name, or of one region, for each family
 # The shortest time between two lookups of a name, so a shorter TTL in our answers wouldn't help.
 TTL_MIN_S = 5
 _UNSPECIFIED = frozenset(map(ipaddress.ip_address, ("0.0.0.0", "::", "::ffff:0.0.0.0")))
-_NOT_YET = "not resolved yet"
-_RESTORED = "restored from the previous run"
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,23 +27,17 @@ class ResolvedName:
     Attributes:
         at: The Unix time of the last good reply.
         problem: Why the last lookup failed, or "".
+        was_looked_up: Whether a lookup has finished, possibly before a restart.
+        has_failed: Whether the last lookup since the start has failed.
     """
 
     ipv4: tuple[str, ...] = ()
     ipv6: tuple[str, ...] = ()
     ttl_s: int = TTL_MIN_S
     at: float = 0.0
-    problem: str = _NOT_YET
-
-    @property
-    def was_looked_up(self) -> bool:
-        """Whether a lookup has finished, possibly before a restart."""
-        return self.problem != _NOT_YET
-
-    @property
-    def has_failed(self) -> bool:
-        """Whether the last lookup since the start has failed."""
-        return self.problem not in {"", _NOT_YET, _RESTORED}
+    problem: str = "not resolved yet"
+    was_looked_up: bool = False
+    has_failed: bool = False
 
     def usable(self, now: float) -> bool:
         """Return whether the name has addresses that are not older than `KEEP_S`."""
@@ -72,7 +64,7 @@ def renewed(
     )
     if not any(reply.addresses for reply in good.values()):
         problem = problem or "it has no address"
-        return ResolvedName(previous.ipv4, previous.ipv6, previous.ttl_s, previous.at, problem)
+        return replace(previous, problem=problem, was_looked_up=True, has_failed=True)
     addresses = {
         kind: tuple(sorted(reply.addresses)[:ADDRESSES_MAX]) for kind, reply in good.items()
     }
@@ -81,7 +73,9 @@ def renewed(
     ttl_s = max(TTL_MIN_S, min(reply.ttl_s for reply in good.values() if reply.addresses))
     if (ipv4, ipv6) == (previous.ipv4, previous.ipv6):
         ttl_s = max(ttl_s, previous.ttl_s)
-    return ResolvedName(ipv4, ipv6, ttl_s, now, problem)
+    return ResolvedName(
+        ipv4, ipv6, ttl_s, now, problem, was_looked_up=True, has_failed=bool(problem)
+    )
 
 
 def _unless_blocked(reply: DnsReply | str) -> DnsReply | str:
@@ -97,4 +91,7 @@ def restored(saved: JsonObject) -> ResolvedName:
     """Restore a saved name, or raise `LookupError`, `TypeError` or `ValueError`."""
     ipv4 = tuple(map(str, saved["ipv4"]))
     ipv6 = tuple(map(str, saved["ipv6"]))
-    return ResolvedName(ipv4, ipv6, int(saved["ttl_s"]), float(saved["at"]), _RESTORED)
+    problem = "restored from the previous run"
+    return ResolvedName(
+        ipv4, ipv6, int(saved["ttl_s"]), float(saved["at"]), problem, was_looked_up=True
+    )

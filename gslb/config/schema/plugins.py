@@ -101,8 +101,7 @@ def build(
     try:
         cls = registry.get(name)
     except UnknownName as error:
-        message, _, remedy = str(error).partition("; ")
-        raise refusal_at(name_at, message, remedy) from None
+        raise refusal_at(name_at, error.message, error.remedy) from None
     fields = [field.name for field in dataclasses.fields(cls)]
     if not isinstance(options, Mapping):
         remedy = f"{name} has none"

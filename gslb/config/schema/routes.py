@@ -113,11 +113,7 @@ Prefix = Annotated[str, AfterValidator(_validate_prefix), Hint("path")]
 def _validate_location_template(text: str) -> str:
     if len(text) > URL_MAX:
         raise refusal("this is longer than a URL may be", f"write at most {URL_MAX} characters")
-    try:
-        RedirectLocation(text)
-    except ValueError as error:
-        message, _, remedy = str(error).partition(": ")
-        raise refusal(message, remedy) from None
+    RedirectLocation(text)  # raises ValueError
     return text
 
 

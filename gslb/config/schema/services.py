@@ -325,11 +325,9 @@ def _validate_record_type(text: str) -> str:
         raise refusal("the SOA record is generated from the zone's settings", remedy)
     try:
         return type_name(type_number(kind))
-    except ValueError as error:
-        message, _, _ = str(error).partition(";")
-        raise refusal(
-            message, f"{plugins.suggest(kind, TYPES)}, and all others by number, such as TYPE65400"
-        ) from None
+    except ValueError:
+        remedy = f"{plugins.suggest(kind, TYPES)}, and all others by number, such as TYPE65400"
+        raise refusal(f"unknown record type {kind!r}", remedy) from None
 
 
 Owner = Annotated[str, AfterValidator(_validate_owner), Hint("name in the zone")]

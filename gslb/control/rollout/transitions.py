@@ -31,6 +31,7 @@ from gslb.config.files.texts import Revision
 from gslb.model.identifiers import is_region_node
 
 LEASE_S = 30.0
+# A value of the protocol: `gslb apply` of any version recognizes it in reports, so don't reword it.
 ABORTED = "`gslb apply` was aborted"
 
 

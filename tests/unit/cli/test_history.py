@@ -87,7 +87,7 @@ def test_missing_redis_and_storage_error_are_shown(shown):
 def summary(monkeypatch):
     monkeypatch.setenv("TZ", "UTC")
     time.tzset()
-    yield lambda **more: list(_summary(response(**more)))
+    yield lambda **more: list(_summary(response(**more), width=0))
     monkeypatch.undo()
     time.tzset()
 

@@ -15,7 +15,7 @@ GOOD = renewed(
 
 
 def test_a_good_reply():
-    assert ResolvedName(("192.0.2.1", "192.0.2.2"), (), 30, 1000.0, "") == GOOD
+    assert ResolvedName(("192.0.2.1", "192.0.2.2"), (), 30, 1000.0, "", was_looked_up=True) == GOOD
     assert GOOD.usable(1000.0 + KEEP_S)
     assert not GOOD.usable(1001.0 + KEEP_S)
     assert not ResolvedName().usable(0.0)

@@ -37,7 +37,11 @@ def monitor(new_node, monkeypatch):
         node.context.admin_listen = "192.0.2.53:443"
         node.plans.plan = replace(node.plans.plan, regions={one.name: one for one in regions})
         made = RegionMonitor(node.context, node.plans, node.publisher, node.members, lambda: None)
-        made.names.known = {HOST: ResolvedName(at=999.0, ttl_s=30, problem=problem, **known)}
+        made.names.known = {
+            HOST: ResolvedName(
+                at=999.0, ttl_s=30, problem=problem, has_failed=bool(problem), **known
+            )
+        }
         made.health.configure([one.name for one in regions], ProbeOptions())
         sets = {one.name: AddressSet(one.name, made.names.addresses(one)) for one in regions}
         made.addresses.configure(sets, dict.fromkeys(sets, ProbeOptions()))

@@ -466,7 +466,10 @@ def with_alias(new_node, address, node="edge-1", redis=("redis://127.0.0.1",)):
 def resolve_to(component, address, now):
     status = Status(aliases={"cdn.example.net": RegionAddresses((address,))})
     component.observe(
-        status, {"cdn.example.net": ResolvedName((address,), problem="")}, now, is_isolated=False
+        status,
+        {"cdn.example.net": ResolvedName((address,), problem="", was_looked_up=True)},
+        now,
+        is_isolated=False,
     )
 
 
