@@ -198,3 +198,16 @@ def test_one_client_of_a_drained_region_cannot_page(new_cluster):
         cluster.wait(0.2)
     assert ("error_rate", "dublin/web") in cluster.problems()
     assert {problem.level for problem in cluster.status().problems} == {"ticket"}
+
+
+def test_a_crash_loop_pages_at_its_fourth_or_fifth_crash(new_cluster):
+    cluster = start(new_cluster, {})
+    start_crowds(cluster, Crowd("dublin", 5, from_s=0, networks=20))
+    for crashes in range(5):
+        assert crashes > 3 or all(one.level != "page" for one in cluster.trace.notifications)
+        for status, duration_s in ((200, 12), (500, 6), (200, 10)):
+            cluster.servers["dublin-web-1"].statuses["/"] = status
+            cluster.wait(duration_s)
+    assert [one.rule for one in cluster.trace.notifications if one.level == "page"] == [
+        "error_rate"
+    ]

@@ -55,6 +55,10 @@ PAGE_FOR_MAX_S = 60.0
 PAGE_GAP_MAX_S = 15.0
 # The same if it is a ticket meanwhile. The errors of deployments that are 20 s apart don't add up.
 TICKET_GAP_MAX_S = 8.0
+# Pages with longer gaps add up, too, but fade in between, as in BGP's route flap damping. They must
+# reach this multiple of `for`. Errors for 6 s in every 28 s page, but not the first three times.
+RECURRING_FACTOR = 2.5
+RECURRING_HALF_LIFE_S = 120.0
 # A short fault stays listed as recovered for a minute. Only one that keeps returning stays this long.
 RECOVERED_FOR_S = 180.0
 UNOBSERVED_MAX_S = 3600.0  # after this time, an alert is resolved although nobody can confirm it
@@ -96,6 +100,7 @@ class _Wait:
     total_s: float = 0.0
     page_s: float = 0.0
     gap_s: float = 0.0
+    recurring_s: float = 0.0  # like `page_s`, but a gap only makes it fade
 
     def add(self, level: AlertLevel | None, elapsed_s: float) -> None:
         """Count a time in which the problem had this level, or was absent."""
@@ -103,11 +108,16 @@ class _Wait:
         self.gap_s = 0.0 if level == "page" else self.gap_s + elapsed_s
         if level == "page":
             self.page_s += elapsed_s
-        elif self.gap_s > (TICKET_GAP_MAX_S if level else PAGE_GAP_MAX_S):
+            self.recurring_s += elapsed_s
+        else:
+            self.recurring_s *= 0.5 ** (elapsed_s / RECURRING_HALF_LIFE_S)
+        if self.gap_s > (TICKET_GAP_MAX_S if level else PAGE_GAP_MAX_S):
             self.page_s = 0.0
 
     def at(self, level: AlertLevel) -> float:
-        return self.page_s if level == "page" else self.total_s
+        if level == "page":
+            return max(self.page_s, self.recurring_s / RECURRING_FACTOR)
+        return self.total_s
 
 
 @dataclass(slots=True)
@@ -119,6 +129,7 @@ class _Alert:
         began: When the problem began.
         seen_at: When a reachable node last reported the problem.
         level: The level with which it has fired, or would fire.
+        shown_level: The level that its problem has, or had last.
         keep_s: That of the rules that give it this level; None after a restart.
         observers: The regions whose nodes reported the problem last; "" stands for the edges.
         is_own: Whether this process was among them.
@@ -132,6 +143,7 @@ class _Alert:
     text: str = ""
     problem: AlertProblem | None = None
     level: AlertLevel = "ticket"
+    shown_level: AlertLevel = "ticket"
     keep_s: float | None = None
     observers: frozenset[str] = frozenset()
     is_own: bool = False
@@ -194,6 +206,8 @@ class Alerts:
         events = []
         for key, alert in list(self._alerts.items()):
             problem = self._shown.get(key)
+            if problem:
+                alert.shown_level = problem.level
             if problem and not _is_downgraded(alert, problem):
                 if self._follow(alert, problem, rules, now):
                     events.append(self._event("firing", key, alert, now, unix_s))
@@ -368,7 +382,7 @@ class Alerts:
                     rule=rule,
                     subject=subject,
                     text=text,
-                    level=problem.level if problem else alert.level,
+                    level=alert.shown_level,
                     duration_s=round(now - began, 1),
                     command=alert.command,
                     problem=_fields_of(problem) if problem else alert.problem,
@@ -408,6 +422,7 @@ class Alerts:
                 text=saved.text,
                 problem=saved.problem,
                 level=saved.level,
+                shown_level=saved.level,
                 observers=frozenset(saved.observers),
             )
 

@@ -69,19 +69,27 @@ def test_short_pages_add_up_but_short_tickets_do_not():
 
 
 @pytest.mark.parametrize(
-    ("every_s", "sent"), [(20, [(25, "error_rate", "page")]), (40, [(180, "error_rate", "ticket")])]
+    ("active_s", "every_s", "bursts", "pages_at"),
+    [
+        pytest.param(16, 20, 2, [24], id="close together"),
+        pytest.param(17, 28, 3, [], id="three deployments"),
+        pytest.param(16, 28, 20, [93], id="a crash loop"),
+        pytest.param(8, 28, 20, [286], id="a crash loop in a busy pool"),
+        pytest.param(3, 28, 100, [], id="rarely above the threshold"),
+    ],
 )
-def test_bursts_of_errors_page_only_if_they_are_close_together(every_s, sent):
-    """Each takes 5 s, and so its problem is active for 15 s."""
+def test_which_bursts_of_errors_page(active_s, every_s, bursts, pages_at):
+    """A problem is active for up to 10 s longer than its errors."""
     alerts = Alerts("c")
     rules = {"error_rate": AlertRule(for_s=20.0, level="page")}
     active = problem("error_rate", "eu/web", level="page")
     recovered = problem("error_rate", "eu/web", state=ProblemState.RECOVERED)
-    assert sent == [
-        (at, event.rule, event.level)
-        for at in range(300)
-        for event in alerts.update([active if at % every_s < 15 else recovered], rules, at)
-    ]
+    sent = {"page": [], "ticket": []}
+    for at in range(every_s * bursts):
+        for event in alerts.update([active if at % every_s < active_s else recovered], rules, at):
+            sent[event.level].append(at)
+    assert sent["page"] == pages_at
+    assert sent["ticket"] == ([180] if min([*pages_at, at]) > 180 else [])
 
 
 def test_flapping_problem_fires_once():
@@ -389,3 +397,11 @@ def test_receivers_get_the_fields_of_a_problem_even_after_a_restart():
     assert fields.keys().isdisjoint(sent["labels"])
     [sent] = formats.pagerduty(notification, "key")
     assert fields.items() <= sent["payload"]["custom_details"].items()
+
+
+def test_an_ending_alert_keeps_the_last_level_of_its_problem():
+    alerts = Alerts("c")
+    run(alerts, [1] * 10)
+    for at, problems in ((10, [replace(LOST, level="ticket")]), (11, [])):
+        alerts.update(problems, RULES, at)
+        assert [(row.state, row.level) for row in alerts.describe(at)] == [("ending", "ticket")]
