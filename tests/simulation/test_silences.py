@@ -29,10 +29,6 @@ def test_a_silenced_alert_is_sent_when_the_silence_ends(new_cluster):
     cluster.start("virginia-web-1")
     cluster.until(lambda: alert not in cluster.alerts(), within_s=15)
     cluster.wait(2)
-    assert sent_by_the_edge(cluster) == [("firing", "virginia")]
-
-    cluster.output("alerts", "unsilence")
-    cluster.wait(2)
     assert sent_by_the_edge(cluster) == [("firing", "virginia"), ("resolved", "virginia")]
 
 

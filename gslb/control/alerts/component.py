@@ -43,6 +43,7 @@ from gslb.control.alerts.silences import Silences
 from gslb.control.cluster.members import Member, Members
 from gslb.control.plans.component import Plans
 from gslb.control.problems.component import ProblemList
+from gslb.control.problems.symptoms import unlink_errors_elsewhere
 from gslb.errors import ChangeRefused
 from gslb.model.alerts import AlertRule
 from gslb.model.units import iso_time
@@ -128,6 +129,8 @@ class AlertManager(Component):
         rules = alert_rules(self._plans.config)
         unix_s = self._context.unix_s()
         problems = self._problems.update(now)
+        if self._silences.covers("region_down", self._context.now_ms()):
+            problems = [unlink_errors_elsewhere(problem) for problem in problems]
         silent = {"", *self._plans.config.regions}
         if self._members.is_connected or not self._members.has_store:
             silent -= self._problems.reporting_regions(now)
@@ -197,19 +200,21 @@ class AlertManager(Component):
             for event in self._ended.values()
             if event.rule in rules and not self._alerts.has_returned(event)
         ]
-        present = {event.rule for event in (*firing, *ended)}
+        present = {event.rule for event in firing}
         silenced = {rule for rule in present if self._silences.covers(rule, now_ms)}
+        # A resolution passes a silence, or the receiver's incident would stay open and escalate.
+        unsilenced = [event for event in firing if event.rule not in silenced]
         for name, receiver in self._receivers.items():
             level = receiver.settings.level
-            matching = [event for event in firing if level in {None, event.level}]
+            matching = [event for event in unsilenced if level in {None, event.level}]
             # A ticket that follows a page waits until the receiver has got the end of that page.
             latest = {event.fingerprint: event for event in matching}
             for event in ended:
                 if event.fingerprint not in latest or self._deduplicator.has_page(name, event):
-                    latest[event.fingerprint] = event
-            unsilenced = [event for event in latest.values() if event.rule not in silenced]
+                    # A receiver of tickets doesn't know that its ticket has become a page.
+                    latest[event.fingerprint] = replace(event, level=level) if level else event
             repeat_s = REMIND_S if receiver.is_alertmanager else self._plans.config.alerts.repeat
-            if due := self._deduplicator.due(name, unsilenced, repeat_s, now, unix_s):
+            if due := self._deduplicator.due(name, latest.values(), repeat_s, now, unix_s):
                 receiver.enqueue(self._notification(due))
 
     def _update_receivers(self) -> None:

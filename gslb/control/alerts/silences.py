@@ -1,4 +1,4 @@
-"""Silences: alert rules that send no notifications for a while.
+"""Silences: alert rules that send nothing but resolutions for a while.
 
 An operator can set a silence at any node. Nodes share them, and the newest silence of a rule wins
 (common/lww_map.py). A silence that has ended remains as a tombstone.
@@ -29,7 +29,7 @@ def _check_pattern(rule: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Silence:
-    """Alerts whose rule matches `rule` send nothing until `until_ms`, on this node's clock."""
+    """Alerts whose rule matches `rule` are muted until `until_ms`, on this node's clock."""
 
     rule: Annotated[str, Strict(), Len(1, RULE_MAX), AfterValidator(_check_pattern)]
     until_ms: UnixMilliseconds

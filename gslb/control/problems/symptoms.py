@@ -170,6 +170,18 @@ def _describe_symptoms(loss: ClusterProblem, symptoms: Sequence[ClusterProblem])
         yield f"without a primary since then: {some_names(waiting)}"
 
 
+def unlink_errors_elsewhere(problem: ClusterProblem) -> ClusterProblem:
+    """Make an `error_rate` a problem of its own if its cause is the loss of another region.
+
+    An operator who has silenced `region_down` expects the loss, but not that clients fail elsewhere.
+    """
+    if problem.rule != "error_rate" or problem.symptom_of is None:
+        return problem
+    rule, component = problem.symptom_of
+    is_elsewhere = rule == "region_down" and component != problem.subject.region
+    return replace(problem, symptom_of=None) if is_elsewhere else problem
+
+
 def paging_parts(
     root: ClusterProblem, problems: Mapping[Key, ClusterProblem]
 ) -> list[ClusterProblem]:

@@ -38,6 +38,7 @@ class Node(Component):
 
     def __init__(self, new_node, receivers=RECEIVERS):
         self.found, self.sent = [LOST], []
+        self.events = []  # all that it has ever sent
         self.out_of_service = set()
         self._edge = new_node(alerts={"receivers": receivers, "rules": RULES})
         self.context, self.plans = self._edge.context, self._edge.plans
@@ -72,6 +73,7 @@ class Node(Component):
 
     def _take(self, receiver, message):
         self.sent += [(receiver, one.status, one.rule, one.subject) for one in message.alerts]
+        self.events += message.alerts
         self.alerts._on_sent(receiver, message)
 
     def silence(self, for_s):
@@ -99,12 +101,25 @@ async def test_what_is_silenced_is_sent_when_the_silence_ends(make):
     assert node.tick(0.0) == []
     node.silence(0.0)
     assert node.tick(1.0) == [("ops", "firing", "region_down", "eu")]
+
+
+async def test_a_silence_lets_through_only_the_end_of_what_was_sent(make):
+    node = make()
+    assert run_with(node, [LOST], 0, 5)
+    assert run_with(node, [LOST, US], 5, 10, is_silenced=True) == []
+    assert run_with(node, [], 10, 50, is_silenced=True) == [
+        ("ops", "resolved", "region_down", "eu")
+    ]
+    assert run_with(node, [], 50, 55) == []
+
+
+async def test_an_end_that_is_not_sent_yet_survives_a_restart(make):
+    node = make()
+    node.tick(0.0)
     node.found = []
-    node.silence(60.0)
+    node.members.has_store = True  # after each long gap, the node waits for the others
     assert node.tick(20.0) == node.tick(60.0) == []
-    node.start()  # the end is not forgotten
-    assert node.tick(1.0) == []
-    node.silence(0.0)
+    node.start()
     assert node.tick(2.0) == [("ops", "resolved", "region_down", "eu")]
     assert node.tick(3.0) == []
 
@@ -171,9 +186,10 @@ async def test_a_page_that_became_a_ticket_during_a_silence_is_resolved_for_the_
     node.tick(0.0)
     node.silence(60.0)
     node.found = [replace(LOST, level="ticket")]
-    assert not any(node.tick(at_s) for at_s in (20.0, 50.0, 51.0))
+    assert node.tick(20.0) == []
+    assert node.tick(50.0) == [(name, "resolved", "region_down", "eu") for name in ("duty", "ops")]
+    assert node.tick(51.0) == []
     node.silence(0.0)
-    assert node.tick(52.0) == [(name, "resolved", "region_down", "eu") for name in ("duty", "ops")]
     assert node.tick(53.0) == [("ops", "firing", "region_down", "eu")]
 
 
@@ -336,8 +352,8 @@ async def test_a_page_that_becomes_a_ticket_in_a_silence_is_resolved_and_can_ret
     node = make()
     ticket = replace(ERRORS, level="ticket")
     assert run_with(node, [ERRORS], 0, 40) == [ERRORS_PAGE]
-    assert run_with(node, [ticket], 40, 140, is_silenced=True) == []
-    assert [sent[1] for sent in run_with(node, [ticket], 140, 150)] == ["resolved", "firing"]
+    assert [sent[1] for sent in run_with(node, [ticket], 40, 140, is_silenced=True)] == ["resolved"]
+    assert [sent[1] for sent in run_with(node, [ticket], 140, 150)] == ["firing"]
     assert run_with(node, [ERRORS], 150, 190) == [ERRORS_PAGE]
 
 
@@ -367,3 +383,12 @@ async def test_a_page_keeps_its_start_when_one_symptom_follows_another(make):
         [alert] = [one for one in node.alerts._list_alerts().alerts if one.rule == shown.rule]
         ages_s = [node.context.unix_s() - shown.since_unix_s, alert.duration_s]
         assert min(ages_s) >= 89
+
+
+async def test_a_receiver_of_tickets_gets_the_end_of_its_ticket_and_nothing_of_a_page(make):
+    node = make({"desk": {"exec": ["/bin/true"], "level": "ticket"}})
+    run_with(node, [replace(LOST, level="ticket")], 0, 5)
+    run_with(node, [LOST, US], 5, 10)
+    run_with(node, [], 10, 50)
+    sent = [(one.status, one.subject, one.level) for one in node.events]
+    assert sent == [("firing", "eu", "ticket"), ("resolved", "eu", "ticket")]
