@@ -291,7 +291,7 @@ class Components:
             lambda: publisher.status,
             self.evidence_changed.send,
         )
-        self.leaders = LeaderMonitor(context, plans, self.regions.health, self.services)
+        self.leaders = LeaderMonitor(context, plans, self.regions, self.services)
         self._load_reports = LoadReports(context.scoreboard, publisher, self._server_stats)
         self.servers = ServerMonitor(publisher, probe, self._server_stats, self._load_reports.add)
         self.capacity = CapacityMonitor(plans)

@@ -130,6 +130,20 @@ def test_regions_page_nobody_while_they_wait_for_certificates_or_when_they_get_t
     assert pages(cluster) == set()
 
 
+def test_a_missing_leader_pages_only_after_the_installation(new_cluster):
+    cluster, ca = with_https_probes(new_cluster)
+    check = {"type": "http", "path": "/primary"}
+    cluster.file("gslb.yaml").update(f"services/{NEAREST}", steering=["leader"], check=check)
+    for server in cluster.servers.values():
+        server.statuses["/primary"] = 503
+    ca.unreachable_from = {"edge-1"}
+    cluster.start()
+    cluster.until(lambda: cluster.notified("no_leader"), 30, 1.0)
+    assert pages(cluster) == set()
+    ca.unreachable_from = set()
+    cluster.until(lambda: pages(cluster) == {("no_leader", NEAREST)}, 60, 1.0)
+
+
 def test_a_region_that_never_comes_up_pages_in_the_end(new_cluster):
     region_monitor.INSTALLATION_MAX_S = 5
     cluster, _ = small(new_cluster)

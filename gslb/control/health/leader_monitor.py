@@ -14,10 +14,10 @@ from gslb.common.json_documents import JsonObject, from_json, json_fields
 from gslb.config.files.zone_names import zone_of
 from gslb.control.health.models import SavedLeaders
 from gslb.control.health.problems.restrictions import unclear_leaders
+from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.health.responses import LeadersSection, ServiceLeader
 from gslb.control.health.service_monitor import ServiceMonitor
 from gslb.control.plans.component import Plans
-from gslb.health.region_view import RegionHealth
 from gslb.health.services.leadership import find_leader, with_cut_off
 from gslb.model import Leadership, Plan, RegionStatus, Service, State, Status
 from gslb.model.problems import Problem
@@ -36,7 +36,7 @@ class LeaderMonitor(Component):
     """
 
     def __init__(
-        self, context: NodeContext, plans: Plans, regions: RegionHealth, checks: ServiceMonitor
+        self, context: NodeContext, plans: Plans, regions: RegionMonitor, checks: ServiceMonitor
     ) -> None:
         self._context = context
         self._plans = plans
@@ -199,7 +199,7 @@ class LeaderMonitor(Component):
         responding = {
             name for name in leader.checks if self._checks.health.responds((service, name))
         }
-        if responding - {leader.region} or self._regions.reaches_beyond(leader.region, now):
+        if responding - {leader.region} or self._regions.health.reaches_beyond(leader.region, now):
             self._alone_since.pop(service, None)
         elif self._has_other_name_servers(service):
             alone_s = now - self._alone_since.setdefault(service, now)
@@ -229,7 +229,7 @@ class LeaderMonitor(Component):
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         if self._is_edge and not snapshot.is_starting:
-            problems = unclear_leaders(snapshot.status.leaders)
+            problems = unclear_leaders(snapshot.status.leaders, self._regions.new)
             yield from (one for one in problems if one.subject.service not in self._checks.paused)
 
     def describe(self) -> LeadersSection:

@@ -43,15 +43,22 @@ def fences_down(
         )
 
 
-def unclear_leaders(leaders: Mapping[str, Leadership]) -> Iterator[Problem]:
-    """Report each `leader` service whose check doesn't pass at exactly its leader."""
+def unclear_leaders(
+    leaders: Mapping[str, Leadership], new: Collection[str] = ()
+) -> Iterator[Problem]:
+    """Report each `leader` service whose check doesn't pass at exactly its leader.
+
+    `new` has the regions that are being installed. One of them may become the first leader.
+    """
     for service, leader in leaders.items():
         if leader.passing == [leader.region]:
             continue
         several = len(leader.passing) > 1
+        is_installing = leader.region is None and any(region in new for region in leader.checks)
         yield Problem(
             "several_leaders" if several else "no_leader",
             Subject(service=service),
             f"{service} has {'several leaders' if several else 'no leader'}",
             (leader.reason,),
+            "ticket" if is_installing and not several else None,
         )

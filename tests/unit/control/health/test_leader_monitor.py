@@ -43,7 +43,7 @@ class Edge:
         self.plan, self.publisher = plans.plan, node.publisher
         regions = RegionMonitor(context, plans, self.publisher, members, lambda: None)
         self.checks = ServiceMonitor(context, plans, regions, members)
-        self.leaders = LeaderMonitor(context, plans, regions.health, self.checks)
+        self.leaders = LeaderMonitor(context, plans, regions, self.checks)
         control = OverrideControl(context, plans, self.publisher, members, lambda: None, dict)
         self.overrides = OverrideApi(
             context,
