@@ -12,7 +12,7 @@ from tests.simulation.crowds import PATIENCE_S, Crowd, locate_crowds, start_crow
 from tests.simulation.helpers import configure, during_commands, start
 from tests.simulation.outcomes import between, error_rate, moved_share
 from tests.simulation.processes import clock
-from tests.simulation.programs import HTTP_PORT, FiniteServer, ServerWithDatabase
+from tests.simulation.programs import BROKEN_PATH, HTTP_PORT, FiniteServer, ServerWithDatabase
 from tests.simulation.trace import NEAREST
 
 IRISH_CLIENT = "11.0.1.7"
@@ -148,6 +148,19 @@ def test_the_error_rate_follows_a_fault_and_its_repair(new_cluster):
     assert cluster.status().impact.text == f"{NEAREST} in dublin: requests no longer fail"
 
 
+def test_the_errors_of_a_scanner_fail_the_status_only_if_others_have_errors_too(new_cluster):
+    cluster = with_clients(new_cluster)
+    start_crowds(cluster, Crowd("dublin", 5, from_s=0, networks=2, paths=(BROKEN_PATH,)))
+    cluster.wait(20)
+    status = cluster.status()
+    assert [(one.rule, one.level) for one in status.problems] == [("error_rate", "ticket")]
+    assert cluster.gslb("status").exit_code == 0
+    assert "a few client networks" in status.impact.text
+
+    cluster.servers["dublin-web-1"].error_share = 0.2
+    cluster.until(lambda: cluster.status().impact.level == "page", within_s=15, poll_s=1)
+
+
 # An application with a database
 
 
@@ -223,6 +236,16 @@ def test_a_database_that_does_not_fail_over_pages_again(new_cluster):
         cluster.wait(80)
         assert ("firing", "no_leader", "virginia/db") in sent_pages(cluster)
         assert "all requests fail" in cluster.status("edge-2").impact.text
+
+
+def test_a_silenced_loss_of_a_site_does_not_delay_the_page_for_errors_elsewhere(new_cluster):
+    cluster = with_database(new_cluster, wait_for_primary="0s")
+    cluster.output("alerts", "silence", "region_down", on="edge-2")
+    with cluster.power_off("dublin"):
+        cluster.wait(35)
+        assert sorted(sent_pages(cluster)) == [
+            ("firing", "error_rate", f"virginia/{pool}") for pool in ("db", "web")
+        ]
 
 
 def test_a_switchover_shows_its_errors_and_their_end_without_a_page(new_cluster):

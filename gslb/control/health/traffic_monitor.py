@@ -21,6 +21,9 @@ from gslb.balancer.routing.pool_services import internal_pools, services_of_pool
 from gslb.control.health.problems.overload import LoadStep, PoolOverload
 from gslb.control.health.problems.pools import (
     FAILING_MIN,
+    FAILING_SHARE,
+    RECENT_S,
+    are_others_served,
     current_failures,
     dominant_client,
     failing_pools,
@@ -56,6 +59,7 @@ from gslb.control.traffic.summary import (
     TrafficSample,
     response_times,
 )
+from gslb.health import passive_checks
 from gslb.health.passive_checks import RequestCounts, RequestGroup, Served
 from gslb.http.client_address import parse_address
 from gslb.http.request import host_name
@@ -127,6 +131,7 @@ class TrafficMonitor(Component):
         self._magnitudes: dict[ServicePool, int] = {}  # see `_have_failures_changed`
         self._checked_at = 0.0
         self._bad_before_drain: set[str | None] = set()  # pools
+        self._with_few_sources: set[str] = set()  # pools
         publisher.on(FailedRequests, self._receive_failures)
         publisher.on(RequestSamples, self._receive_waiting)
 
@@ -295,6 +300,7 @@ class TrafficMonitor(Component):
             for key, since_unix_s in self._since("recovered", recovered).items()
             if self._context.unix_s() - since_unix_s < INTERRUPTION_MAX_S
         ]
+        self._with_few_sources = self._find_few_sources(now) if failing else set()
         recent = delivered(COMPARE_S)
         slow = {
             key: (counts.slow, counts.requests, COMPARE_S)
@@ -326,6 +332,20 @@ class TrafficMonitor(Component):
             received_per_s=_received(by_group).requests / MEASURED_S,
             forwarded_per_s=_forwarded_per_s(by_group),
         )
+
+    def _find_few_sources(self, now: float) -> set[str]:
+        """Return the pools whose `error_rate` is a ticket, and whose other clients have no errors."""
+        health = self._passive_health
+        above = self._plans.config.alerts.rules.error_rate.above
+        # A busy pool keeps only its newest votes, which don't show whom earlier errors have hit.
+        newest = health.delivered_by_pool(now - passive_checks.RECENT_S)
+        return {
+            pool
+            for pool, counts in health.delivered_by_pool(now - RECENT_S).items()
+            if counts.error_rate > above
+            and (newest[pool].error_rate > above or pool in self._with_few_sources)
+            and are_others_served(health, pool, counts.error_rate, FAILING_SHARE, now)
+        }
 
     def _of_clients(self, counts: Mapping[_Key, RequestCounts]) -> dict[_Key, RequestCounts]:
         return {key: one for key, one in counts.items() if key.pool not in self._internal_pools}
@@ -420,6 +440,7 @@ class TrafficMonitor(Component):
                 error_rate=round(count / max(count, requests), 4),
                 since_unix_s=since[key],
                 countries=self._countries(key.pool) if kind == "failed" else (),
+                has_few_sources=kind == "failed" and key.pool in self._with_few_sources,
             )
             for key, (count, requests, window_s) in worst
         )

@@ -7,8 +7,9 @@ It first says what the clients of the services get now, and since when. The firs
 3. Another region serves them, because their own is slow or failing.
 4. They get far more 4xx responses than usual.
 5. Their requests are slow.
-6. Their requests no longer fail, or the error rate is normal. This isn't said while something else
-   pages: clients may then fail where nothing counts them, as with an expired certificate.
+6. Requests fail only for a few networks, or no longer fail, or the error rate is normal. This isn't
+   said while something else pages: clients may then fail where nothing counts them, as with an
+   expired certificate.
 
 Then it names the cause. Pages come before tickets, and within each the largest subject comes first:
 a site, a region or an edge, a pool, a server. If none of the above applies, the cause stands alone.
@@ -100,7 +101,10 @@ def _evident_impact(facts: ClusterFacts) -> ClientImpact | None:
 
 
 def _failing_or_waiting(facts: ClusterFacts, moves: Sequence[TrafficFlow]) -> ClientImpact | None:
-    failing = _without_spillover(failing_services(facts), moves)
+    def widespread(traffic: TrafficReport) -> list[FailingService]:
+        return [row for row in traffic.failing if not row.has_few_sources]
+
+    failing = _without_spillover(_summed_errors(facts, widespread), moves)
     failed_per_s = failing[0].requests_per_s * failing[0].error_rate if failing else 0.0
     moved_failed_per_s = moves[0].failed_per_s if moves else 0.0
     if waiting := _waiting(facts, more_than=_COMPARED_S * max(failed_per_s, moved_failed_per_s)):
@@ -154,11 +158,13 @@ def _without_impact(facts: ClusterFacts, unknown: Sequence[str]) -> ClientImpact
         if name not in counted
     )
     level: ImpactLevel = "unknown" if may_be_affected else "ok"
-    if recovery := _recovery(facts):
+    # Rule 1 has taken all other failures.
+    few = _of_rows(facts, attrgetter("failing"), "fail (a few client networks, or long polls)")
+    if minor := few or _recovery(facts):
         # The measured problems are about a longer time, and would contradict it.
         cause = _largest(facts, [one for one in facts.problems if not _has_ended(facts, one)])
         if cause is None or cause.level != "page":
-            return replace(recovery, level=level, unknown=unknown)
+            return replace(minor, level=level, unknown=unknown)
     else:
         cause = _largest(facts, facts.problems)
 

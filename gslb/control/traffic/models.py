@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, is_dataclass
 from typing import Annotated
 
 from annotated_types import MaxLen, Predicate
-from pydantic import AfterValidator
+from pydantic import AfterValidator, StrictBool
 
 from gslb.common.json_documents import json_fields
 from gslb.common.report_fields import (
@@ -89,6 +89,7 @@ class FailingService:
     error_rate: Share
     since_unix_s: UnixSeconds
     countries: Annotated[tuple[Row[CountryShare], ...], Entries(ROWS_MAX)]
+    has_few_sources: OrDefault[StrictBool] = False  # such as a scanner; the others are served
 
 
 @dataclass(frozen=True, slots=True)

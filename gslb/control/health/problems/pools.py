@@ -85,14 +85,25 @@ def failing_pools(
             details = ("requests wait longer than timeouts.slow", hint)
         recent = recent or passive_health.delivered_by_pool(now - RECENT_S)
         share = recent[pool].error_rate
-        votes = list(passive_health.votes_of_pool(pool, now - RECENT_S, now))
-        votes = without_strangers(votes, passive_health.broken_paths(pool))
-        if share > rule.above and has_few_sources(votes, share, rule.above):
+        if share > rule.above and are_others_served(passive_health, pool, share, rule.above, now):
             details += ("these are the errors of a few client networks, or abandoned long polls",)
             yield Problem("error_rate", subject, headline, details, "ticket")
         else:
             problem = Problem("error_rate", subject, headline, details)
             yield problem if share > rule.above else _recovered(problem)
+
+
+def are_others_served(
+    passive_health: PassiveHealth, pool: str, error_rate: float, tolerated: float, now: float
+) -> bool:
+    """Return whether a few networks explain a pool's `error_rate` of the last RECENT_S.
+
+    Up to four networks may fail at any URL. More are excused only for URLs that have never worked.
+    Among the requests of all others, at most the share `tolerated` may fail.
+    """
+    votes = list(passive_health.votes_of_pool(pool, now - RECENT_S, now))
+    votes = without_strangers(votes, passive_health.broken_paths(pool))
+    return has_few_sources(votes, error_rate, tolerated)
 
 
 def has_many_victims(passive_health: PassiveHealth, pool: str, now: float) -> bool:

@@ -89,6 +89,14 @@ def test_a_recovery_hides_no_other_page(rule, subject, text):
     assert headline_for([page], recovered=[FAILS]).text == text
 
 
+def test_the_errors_of_a_few_networks_hide_nothing_else():
+    few = ["api", 500.0, 0.9, NOW_S, [], True]
+    assert headline_for(failing=[few]).level == "ok"
+    assert headline_for(failing=[few, FAILS]) == headline_for(failing=[FAILS])
+    assert headline_for(failing=[few], slow=[FAILS]) == headline_for(slow=[FAILS])
+    assert headline_for([problem("A page", "page")], failing=[few]).text == "A page"
+
+
 def test_silence_after_failures_is_no_recovery():
     found = headline_for(recovered=[FAILS], requests_per_s=0.0)
     assert found.text == "www in eu-west: no request has followed the failed ones"
