@@ -373,6 +373,8 @@ class Alerts:
             text = one_line(problem.text)[:TEXT_MAX] if problem else alert.text
             if alert.state is AlertState.ENDING:
                 text = f"the {alert.level} ended {now - alert.ended_at:.0f} s ago: {text}"
+            elif (alert.level, alert.shown_level) == ("ticket", "page"):
+                text = f"the page is pending: {text}"
             if cause := self._cause_of((rule, subject)):
                 text += f" (inhibited by {_title(*cause)})"
             began = self._began(problem) if problem else alert.began

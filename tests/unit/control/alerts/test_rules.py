@@ -405,3 +405,13 @@ def test_an_ending_alert_keeps_the_last_level_of_its_problem():
     for at, problems in ((10, [replace(LOST, level="ticket")]), (11, [])):
         alerts.update(problems, RULES, at)
         assert [(row.state, row.level) for row in alerts.describe(at)] == [("ending", "ticket")]
+
+
+def test_a_ticket_that_becomes_a_page_says_so_until_that_is_sent():
+    alerts = Alerts("c")
+    for at in range(10):
+        alerts.update([replace(LOST, level="ticket")], RULES, at)
+    assert not alerts.update([LOST], RULES, 10)
+    assert alerts.describe(10)[0].text == f"the page is pending: {LOST.text}"
+    assert alerts.update([LOST], RULES, 20)
+    assert alerts.describe(20)[0].text == LOST.text
