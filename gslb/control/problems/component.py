@@ -175,9 +175,7 @@ class ProblemList(Component):
         commands = CommandBuilder(self._context.node, self._plans.config, self._overrides())
         self.problems = [commands.with_command(root) for root in roots[:SHOWN_MAX]]
         for root in self.problems:
-            problems[root.key] = replace(
-                problems[root.key], command=root.command, override=root.override
-            )
+            problems[root.key] = replace(problems[root.key], command=root.command)
         return list(problems.values())
 
     def reporting_regions(self, now: float) -> set[str]:
