@@ -167,7 +167,7 @@ class HttpExchange(Request):
     # The request holds these until `release`.
     concurrency: tuple[ConcurrencyLimiter, ...] = ()
 
-    unfinished: UnfinishedRequest | None = None  # for an incomplete body, or an upgrade
+    unfinished: UnfinishedRequest | None = None  # for an incomplete body
     mirrored: MirroredRequest | None = None  # the copy for the mirror, until its body is complete
 
     # These are for region failover.
@@ -242,10 +242,6 @@ class HttpExchange(Request):
         retries = self.request.retries
         was_received = self.was_received_here or (retries is not None and retries.was_received)
         return bool(self.request.message) and not was_received
-
-    @property
-    def awaits_slot(self) -> bool:
-        return self.unfinished is not None and self.unfinished.awaits_slot
 
     def reported_address(self) -> bytes:
         """Return `address`, or that of NOBODY if a trusted proxy's report is invalid."""

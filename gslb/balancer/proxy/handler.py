@@ -273,9 +273,8 @@ class RequestHandler:
         exchange = self.exchange
         route = self._rules.find(exchange)
 
-        # A request that goes to no server, or that is complete and asks for no allowed upgrade,
-        # can't occupy a server for long. It needs no special treatment.
-        if not route.config.pools or not (request.body_left or exchange.upgrade):
+        # The client of an upgrade may wait for the response before it sends more.
+        if not route.config.pools or not request.body_left or exchange.upgrade:
             self.dispatch()
             return
 
@@ -284,16 +283,12 @@ class RequestHandler:
             return
         request.pool_chosen(route.pool)
 
-        # Let an UnfinishedRequest decide when to dispatch. An upgrade needs a slot first, and a
-        # body is buffered so that a slow client doesn't occupy a server.
+        # The body is buffered, so that a slow client doesn't occupy a server.
         unfinished = UnfinishedRequest(
-            request, route.pool, self._connection, self._shared.guard, self.dispatch, self.shed
+            request, route.pool, self._connection, self._shared.guard, self.dispatch
         )
         exchange.held_back(unfinished)
-        if exchange.upgrade:
-            unfinished.dispatch_with_slot()
-        else:
-            unfinished.buffer_body(exchange.head, continues=continues)
+        unfinished.buffer_body(exchange.head, continues=continues)
 
     def send_body(self, pieces: Sequence[bytes | memoryview]) -> None:
         """Buffer or forward a part of the body. `request.body_left` is what is still to come."""
@@ -307,15 +302,14 @@ class RequestHandler:
             return
 
         request.send_body(pieces)
-        if unfinished is not None:
-            # The request can't be sent again any more, so its buffered body is not needed.
-            if unfinished.upload is not None and unfinished.upload.size_bytes:
-                unfinished.upload.release()
-                exchange.body_was_streamed()
-
-            # From now on the server, not the client, decides how long the request takes.
-            if not request.body_left:
-                unfinished.release_slot()
+        # The request can't be sent again any more, so its buffered body is not needed.
+        if (
+            unfinished is not None
+            and unfinished.upload is not None
+            and unfinished.upload.size_bytes
+        ):
+            unfinished.upload.release()
+            exchange.body_was_streamed()
 
         if exchange.mirrored is not None:
             exchange.copied_to(exchange.mirrored, pieces)
@@ -482,7 +476,7 @@ class RequestHandler:
         """Keep a request that is on its way from reaching a region that no longer leads."""
         request = self.request
         exchange = self.exchange
-        if request.phase not in BEFORE_RESPONSE or exchange.is_waiting or exchange.awaits_slot:
+        if request.phase not in BEFORE_RESPONSE or exchange.is_waiting:
             return
         if request.phase == WAITING and exchange.upgrade and not exchange.forwarded_to:
             request.cancel()  # its tunnel would stay at the standby

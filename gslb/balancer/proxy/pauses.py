@@ -80,8 +80,7 @@ class Pauses:
 
 def _is_in_flight(exchange: HttpExchange) -> bool:
     """Whether a pause must wait for this request. If it was forwarded, the other region tells."""
-    is_held = exchange.is_waiting or exchange.awaits_slot
-    return not (is_held or exchange.forwarded_to or _is_stream(exchange))
+    return not (exchange.is_waiting or exchange.forwarded_to or _is_stream(exchange))
 
 
 def _is_stream(exchange: HttpExchange) -> bool:

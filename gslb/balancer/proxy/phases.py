@@ -43,7 +43,7 @@ class RequestPhase(Enum):
 
     READY = auto()  # for nothing: there is no request, or it has yet to be dispatched
     COLLECTING = auto()  # for its body, which is being buffered
-    QUEUED = auto()  # for a free slot at a server or among those of its client, or for a primary
+    QUEUED = auto()  # for a free slot at a server, or for a primary
     CONNECTING = auto()  # for a connection, for the next try, or for the lookup of its session
     WAITING = auto()  # for the head of the response
     STREAMING = auto()  # for the rest of the response, or for the end of its tunnel

@@ -108,7 +108,7 @@ class PrimaryGate:
 
     def recalls(self, exchange: HttpExchange) -> bool:
         """Whether a request that waits for a free slot should wait for its service instead."""
-        if exchange.request.phase != QUEUED or exchange.is_waiting or exchange.awaits_slot:
+        if exchange.request.phase != QUEUED or exchange.is_waiting:
             return False
         return exchange.is_unsent and self._awaits_service(exchange)
 

@@ -147,7 +147,7 @@ class Proxy:
         # These are the cells of the gauges for connections, requests and tunnels.
         self._active_cells: list[int] = []
 
-        self.guard = ResourceGuard(runtime, len(others) + 1)
+        self.guard = ResourceGuard(runtime)
         self.limiter = Limiter(runtime, others, rate_limits or private_table(), control.send_usage)
         self.sessions = SessionSender(
             runtime.loop, self._stick_tables, runtime.wall_clock, control.send_sessions

@@ -139,8 +139,8 @@ class RegionRetries:
         With `spillover: outage`, that is allowed only while the pool moves clients anyway.
         """
         request = exchange.request
-        # Other regions are no way around a pause, or around the limit for one client.
-        if exchange.is_waiting or exchange.awaits_slot or request.is_check:
+        # Other regions are no way around a pause.
+        if exchange.is_waiting or request.is_check:
             return None
         if exchange.forwarded_to or exchange.was_turned_back or not exchange.is_unsent:
             return None

@@ -6,9 +6,8 @@ connections.
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict, deque
-from collections.abc import Callable, Iterable
-from typing import NamedTuple
+from collections import Counter, defaultdict
+from collections.abc import Iterable
 
 from gslb.balancer.limits.uploads import BufferMemory
 from gslb.balancer.proxy.client_side import ClientSide
@@ -18,104 +17,38 @@ from gslb.common.fair_share import Evictable, eviction_order
 from gslb.model import BuiltinLimit
 
 CHECK_INTERVAL_S = 1.0
-HEADROOM_SHARE = 10  # a pool's slots are scarce if at most a tenth of them is free
-# A client whose slow transfers hold most of a pool can't use that tenth for this long.
-RESTRICTED_S = 10.0
-
-SlotKey = tuple[bytes, str]  # a client, and the name of a pool
-
-
-class SlotWaiter(NamedTuple):
-    """A request that waits for another one of its client to end. `wake` hands it that slot."""
-
-    is_waiting: Callable[[], bool]
-    wake: Callable[[], None]
+RESTRICTED_S = 10.0  # the largest holders of memory are refused for this long
 
 
 class ResourceGuard:
     """Protects the buffer memory and the server slots of one worker from greedy clients.
 
     The proxy calls `sweep` periodically. While a resource is scarce, the sweep closes stalled
-    requests, and restricts the clients that hold too much of it. `refusing_limit` then refuses the
+    requests, and restricts the clients that hold too much memory. `refusing_limit` then refuses the
     new requests of these clients.
-
-    Uploads and WebSockets occupy a server for as long as their client likes, so they are also
-    counted when they start, by `hold_slot`.
 
     Clients are identified by `client_address.client_key`.
 
     Args:
         runtime: The shared state of the worker's proxy.
-        workers: The number of workers of the node, which share the slots of each pool.
     """
 
-    def __init__(self, runtime: Runtime, workers: int) -> None:
+    def __init__(self, runtime: Runtime) -> None:
         self.memory = BufferMemory()
         self.restricts_clients = False  # whether each request must pass `refusing_limit`
         self._runtime = runtime
-        self._workers = workers
         self._checked_at = 0.0
-        self._held: Counter[SlotKey] = Counter()  # see `hold_slot`
-        self._waiters: dict[SlotKey, deque[SlotWaiter]] = {}
-        self._restricted: dict[SlotKey, float] = {}  # with the end of the restriction
         # The clients that held at least the average amount of memory when it was last exhausted.
         self._large_holders: set[bytes] = set()
         self._large_holders_until = 0.0
 
     # New requests
 
-    def refusing_limit(self, client: bytes, pool: ProxyPool | None) -> BuiltinLimit | None:
+    def refusing_limit(self, client: bytes) -> BuiltinLimit | None:
         """Return the limit that refuses a new request of this client, if there is one."""
         if client in self._large_holders and self.memory.is_scarce:
             return BuiltinLimit.BUFFER_MEMORY
-        if pool is not None and (client, pool.name) in self._restricted and _are_slots_scarce(pool):
-            return BuiltinLimit.SERVER_SLOTS
         return None
-
-    # Uploads and WebSockets
-
-    def hold_slot(self, client: bytes, pool: ProxyPool) -> bool:
-        """Count a WebSocket or a streamed body for its client, until `release_slot`.
-
-        Returns:
-            False if the last free slots must be left to other clients.
-        """
-        key = client, pool.name
-        if self._is_most_of(pool, self._held[key]) and _are_slots_scarce(pool):
-            return False
-        self._held[key] += 1
-        return True
-
-    def wait_for_slot(self, key: SlotKey, waiter: SlotWaiter, waiters_max: int) -> bool:
-        """Queue a request that `hold_slot` has refused.
-
-        Returns:
-            False if `waiters_max` requests of this client are already waiting.
-        """
-        waiters = self._waiters.setdefault(key, deque())
-        while waiters and not waiters[0].is_waiting():
-            waiters.popleft()
-        if len(waiters) >= waiters_max:
-            return False
-        waiters.append(waiter)
-        return True
-
-    def release_slot(self, key: SlotKey) -> None:
-        """Stop counting a request for its client. One that waits takes over the slot."""
-        waiters = self._waiters.get(key)
-        while waiters:
-            waiter = waiters.popleft()
-            if waiter.is_waiting():
-                waiter.wake()
-                return
-        self._waiters.pop(key, None)
-        self._held[key] -= 1
-        if not self._held[key]:
-            del self._held[key]
-
-    def _is_most_of(self, pool: ProxyPool, slots: int) -> bool:
-        """Whether `slots` is at least half of this worker's part of the pool's slots."""
-        return 0 < pool.slots <= 2 * self._workers * slots
 
     # Running requests
 
@@ -124,7 +57,6 @@ class ResourceGuard:
         if now - self._checked_at < CHECK_INTERVAL_S:
             return
         self._checked_at = now
-        self._restricted = {key: until for key, until in self._restricted.items() if until > now}
         holders: dict[ClientSide, int] = {}
         # The requests that wait for their client. Their `since` may be in the future.
         waiting: list[Evictable[ClientSide]] = []
@@ -141,23 +73,17 @@ class ResourceGuard:
         for pool, candidates in _by_limited_pool(waiting).items():
             self._free_slots(pool, candidates, now)
         self._free_memory(waiting, holders, now)
-        self.restricts_clients = bool(self._restricted or self._large_holders)
+        self.restricts_clients = bool(self._large_holders)
 
     def _free_slots(
         self, pool: ProxyPool, waiting: list[Evictable[ClientSide]], now: float
     ) -> None:
-        """Restrict clients that hold most of a pool, and evict stalled requests if it is full."""
+        """Evict stalled requests from a full pool: one for each queued request, and one more."""
         stalled = [candidate for candidate in waiting if candidate.since <= now]
-        # With a queue, a full pool is normal, and the requests of a client that makes progress must
-        # wait their turn.
-        suspicious = waiting if pool.queue is None else stalled
-        for client, count in Counter(candidate.client for candidate in suspicious).items():
-            if self._is_most_of(pool, count):
-                self._restricted[client, pool.name] = now + RESTRICTED_S
         # Sticky sessions may be queued for one server while others have free slots.
         queued = len(pool.queue) if pool.queue is not None else 0
         if stalled and (queued or not pool.free_slots):
-            wanted = _headroom(pool) + queued
+            wanted = queued + 1
             for candidate in eviction_order(stalled)[:wanted]:
                 self._evict(candidate.work, BuiltinLimit.SERVER_SLOTS, pool=pool.name)
 
@@ -214,15 +140,6 @@ def _by_limited_pool(
         if request.server is not None and request.pool is not None and request.pool.slots:
             by_pool[request.pool].append(candidate)
     return by_pool
-
-
-def _headroom(pool: ProxyPool) -> int:
-    """Return the number of free slots at or below which a pool's slots are scarce."""
-    return max(1, pool.slots // HEADROOM_SHARE)
-
-
-def _are_slots_scarce(pool: ProxyPool) -> bool:
-    return bool(pool.slots) and pool.free_slots <= _headroom(pool)
 
 
 def _large_holders(holders: dict[ClientSide, int]) -> set[bytes]:

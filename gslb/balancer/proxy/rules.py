@@ -282,7 +282,7 @@ class Rules:
 
     def _restrict_client(self, exchange: HttpExchange) -> Refusal | None:
         """Refuse a client that holds too much of a scarce resource."""
-        limit = self._guard.refusing_limit(client_key(exchange.address), exchange.pool)
+        limit = self._guard.refusing_limit(client_key(exchange.address))
         if limit is None:
             return None
         self._runtime.limit_log.reached(limit, client=exchange.address.decode())

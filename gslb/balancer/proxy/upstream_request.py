@@ -327,7 +327,7 @@ class UpstreamRequest:
         return self.attempt
 
     def queued_until(self, deadline: float) -> None:
-        """Wait until the client holds fewer of the pool's slots, or for a primary."""
+        """Wait for a slot that a stream may take, or for a primary."""
         self.phase = QUEUED
         self.deadline = deadline
         self._pause_until_connected()

@@ -1,59 +1,51 @@
-"""Holds back requests whose client decides how long they take: uploads and protocol upgrades.
+"""Holds back uploads, whose client decides how long they take.
 
 The body of an upload is buffered before the request gets a server; `balancer/limits/uploads.py`
-decides how much of it. A request that is still unfinished after that counts against the share of
-server slots that one client may hold (`resources.py`).
+decides how much of it.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Callable, Sequence
-from functools import partial
 
 from gslb.balancer.limits.uploads import CALL_S, STREAM_S, Upload
 from gslb.balancer.proxy.client_side import ClientSide
-from gslb.balancer.proxy.phases import COLLECTING, WAITING
+from gslb.balancer.proxy.phases import COLLECTING
 from gslb.balancer.proxy.pool import ProxyPool
-from gslb.balancer.proxy.resources import ResourceGuard, SlotKey, SlotWaiter
-from gslb.balancer.proxy.upstream_request import NOT_CONNECTED, UpstreamRequest
+from gslb.balancer.proxy.resources import ResourceGuard
+from gslb.balancer.proxy.upstream_request import UpstreamRequest
 from gslb.http import grpc
-from gslb.http.client_address import client_key
 from gslb.http.forwarding import is_form, with_content_length, without_expect
 from gslb.http.listeners.http_server import BUSY
 from gslb.http.request_head import CHUNKED
-from gslb.model import BuiltinLimit, Queue
+from gslb.model import BuiltinLimit
 
 
 class UnfinishedRequest:
-    """One request with an incomplete body or an upgrade, and the resources that it holds.
+    """One request with an incomplete body, and the resources that it holds.
 
-    It starts with `buffer_body` or `dispatch_with_slot`, and ends with `release`.
+    It starts with `buffer_body`, and ends with `release`.
 
     Args:
         request: The request as it is forwarded.
         pool: The pool of its route.
         connection: The client's connection.
-        guard: Accounts for memory and server slots.
+        guard: Accounts for memory.
         dispatch: Sends the request on to its route.
-        shed: Refuses the request with a reason from `own_responses.ERRORS`.
 
     Attributes:
-        upload: The buffered body; None for an upgrade.
+        upload: The buffered body.
         is_grpc_call: Whether the body belongs to a gRPC call.
-        awaits_slot: Whether it waits for another request of its client to end.
     """
 
     __slots__ = (
         "_connection",
         "_dispatch",
         "_guard",
-        "_held_slot",
         "_is_chunked",
         "_pool",
         "_request",
-        "_shed",
-        "awaits_slot",
         "is_grpc_call",
         "upload",
     )
@@ -65,19 +57,15 @@ class UnfinishedRequest:
         connection: ClientSide,
         guard: ResourceGuard,
         dispatch: Callable[[], None],
-        shed: Callable[[str], None],
     ) -> None:
         self._request = request
         self._pool = pool
         self._connection = connection
         self._guard = guard
         self._dispatch = dispatch
-        self._shed = shed
         self._is_chunked = request.body_left == CHUNKED
-        self._held_slot: SlotKey | None = None  # see `ResourceGuard.hold_slot`
         self.upload: Upload | None = None
         self.is_grpc_call = False
-        self.awaits_slot = False
 
     # Buffering the body
 
@@ -156,79 +144,19 @@ class UnfinishedRequest:
         if request.body_left:
             if self._guard.memory.is_scarce:
                 runtime.limit_log.reached(BuiltinLimit.BUFFER_MEMORY)
-            self.dispatch_with_slot()
+            self._dispatch()
             return
         if self._is_chunked:
             remove_chunking(request)
         self._dispatch()
 
-    # Server slots
-
-    def dispatch_with_slot(self) -> None:
-        """Dispatch a request that will keep its server for as long as its client likes.
-
-        If the client holds too many of the pool's slots, the request waits or is refused.
-        """
-        request = self._request
-        runtime = request.runtime
-        pool = self._pool
-        if not pool.slots:
-            self._dispatch()
-            return
-        address = self._connection.client_address()
-        client = client_key(address)
-        key = client, pool.name
-        if self._guard.hold_slot(client, pool):
-            self._held_slot = key
-            self._dispatch()
-            return
-        runtime.limit_log.reached(
-            BuiltinLimit.SERVER_SLOTS, client=address.decode(), pool=pool.name
-        )
-        queue = pool.state.pool.queue
-        if queue is None and self.upload is not None and not self.is_grpc_call:
-            # An upload waits even without a configured queue: slots are free, and one of the
-            # client's own will be released soon.
-            queue = Queue()
-        attempt = request.begin_wait()
-        waiter = SlotWaiter(lambda: request.attempt == attempt, partial(self._take_slot, key))
-        if queue is not None and self._guard.wait_for_slot(key, waiter, queue.size):
-            self.awaits_slot = True
-            request.queued_until(runtime.clock() + queue.timeout_s)
-        else:
-            self._shed("client_limited")
-
-    def _take_slot(self, key: SlotKey) -> None:
-        """Take over the slot that another request of the client has released."""
-        self._held_slot = key
-        # Not at once: the other request is still being finished.
-        self._request.runtime.loop.call_soon(self._dispatch_after_wait, self._request.attempt)
-
-    def _dispatch_after_wait(self, attempt: int) -> None:
-        request = self._request
-        if request.attempt != attempt:  # the client has left
-            return
-        with request.contained():
-            self.awaits_slot = False
-            request.wait_ended()
-            self._dispatch()
-            if request.phase == WAITING and request.body_left:
-                self._connection.resume_body(NOT_CONNECTED)
-
     # Releasing
 
     def release(self) -> None:
-        """Return the memory and the slot that the request holds. May be called again."""
+        """Return the memory that the request holds. May be called again."""
         if self.upload is not None:
             self.upload.release()
             self._connection.upload_released()
-        self.release_slot()
-
-    def release_slot(self) -> None:
-        key = self._held_slot
-        if key is not None:
-            self._held_slot = None
-            self._guard.release_slot(key)
 
 
 def remove_chunking(request: UpstreamRequest) -> None:

@@ -142,7 +142,7 @@ async def test_queued_upload_is_released_when_its_client_disconnects(start, back
     await until(lambda: running.proxy.active == 1)
     leave(holding)
     await until(lambda: running.proxy.active == 0)
-    assert not running.proxy.guard._held
+    assert running.proxy.pools["web"].free_slots == 2
 
 
 @pytest.mark.parametrize("path", [b"/", b"/.well-known/gslb"])

@@ -11,7 +11,6 @@ from dataclasses import replace
 import pytest
 from h2.settings import SettingCodes
 
-from gslb.balancer.proxy.phases import QUEUED
 from gslb.http.listeners.handshakes import Handshakes
 from gslb.http.listeners.http_server import BUSY, LINGERING
 from gslb.model import Queue, Sticky, Timeouts
@@ -34,7 +33,6 @@ OTHER = "127.0.0.3"
 LARGE_BYTES = 12_000_000
 GET = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n"
 GET_LARGE = GET.replace(b"GET /", b"GET /large")
-UPGRADE = GET[:-2] + b"Connection: Upgrade\r\nUpgrade: websocket\r\n\r\n"
 POST = b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n"
 
 
@@ -42,12 +40,6 @@ async def serve(backend, reader, writer):
     while True:
         head = await read_head(reader)
         backend.heads.append(head)
-        if b"Upgrade" in head:
-            writer.write(
-                b"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n"
-            )
-            await reader.read()
-            return
         if b"/deny" in head:
             writer.write(OK.replace(b"200 OK", b"401 Unauthorized"))
             await reader.read()
@@ -146,57 +138,13 @@ def limit_count(running, limit):
 # Slots
 
 
-async def test_websockets_of_one_client_take_all_but_the_last_slots(start, backend, status_of):
-    running = await start(plan_of(pool_of([await backend(serve)], max_connections=20)))
-    assert [await status_of(running.port, HEAVY, UPGRADE) for _ in range(19)] == [101] * 18 + [503]
-    assert limit_count(running, "server_slots") == 1
-    assert await status_of(running.port, OTHER, UPGRADE) == 101
-    assert await status_of(running.port, OTHER) == 200
-
-
-async def test_the_log_names_the_key_if_a_pool_is_full(start, backend, status_of, caplog):
-    running = await start(plan_of(pool_of([await backend(serve)], max_connections=1)))
-    assert [
-        await status_of(running.port, HEAVY, UPGRADE),
-        await status_of(running.port, OTHER),
-    ] == [101, 503]
-    assert [(record.limit, record.pool) for record in caplog.records] == [("server_slots", "web")]
-
-
-async def test_one_client_can_send_as_many_large_uploads_as_a_pool_has_slots(start, backend, send):
-    running = await start(
-        plan_of(replace(pool_of([await backend(serve)], max_connections=10), buffer=False))
-    )
-    uploads = [await send(running.port, HEAVY, POST % 2 + b"x") for _ in range(10)]
-    await until(
-        lambda: any(connection.request.phase == QUEUED for connection in running.proxy.connections)
-    )
-    for _, writer in uploads:
-        writer.write(b"x")
-    assert [(await one_response(reader))[0] for reader, _ in uploads] == [200] * 10
-
-
-async def test_streamed_uploads_beyond_a_clients_share_wait_for_its_own(
-    start, backend, send, status_of
-):
+async def test_the_log_names_the_key_if_a_pool_is_full(start, backend, send, status_of, caplog):
     server = await backend(serve)
-    pool = replace(
-        pool_of([server], max_connections=10), buffer=False, queue=Queue(timeout_s=600.0)
-    )
-    running = await start(plan_of(pool))
-    running.proxy.guard.sweep = lambda *_: None  # the uploads pause for the test
-    uploads = [await send(running.port, HEAVY, POST % 2 + b"x") for _ in range(40)]
-    await until(
-        lambda: (
-            sum(connection.request.phase == QUEUED for connection in running.proxy.connections)
-            == 31
-        )
-    )
-    assert await status_of(running.port, OTHER) == 200
-    for _, writer in uploads:
-        writer.write(b"x")
-    assert [(await one_response(reader))[0] for reader, _ in uploads] == [200] * 40
-    assert (running.proxy.guard._held, running.proxy.guard._waiters) == ({}, {})
+    running = await start(plan_of(replace(pool_of([server], max_connections=1), buffer=False)))
+    await send(running.port, HEAVY, POST % 100_000 + bytes(50_000))
+    await until(lambda: server.heads)
+    assert await status_of(running.port, OTHER) == 503
+    assert [(record.limit, record.pool) for record in caplog.records] == [("server_slots", "web")]
 
 
 async def test_requests_with_a_window_of_0_do_not_keep_a_pool_full(http2, backend):
@@ -212,9 +160,6 @@ async def test_requests_with_a_window_of_0_do_not_keep_a_pool_full(http2, backen
         for _ in range(60):
             attacker.request("/large", headers=[("x-forwarded-for", HEAVY)])
         await until(lambda: limit_count(running, "server_slots") and pool.free_slots)
-        again = attacker.request("/large", headers=[("x-forwarded-for", HEAVY)])
-        await until(lambda: attacker.replies[again].status)
-        assert attacker.replies[again].fields["x-gslb-error"] == "client_limited"
         assert (await other.get(headers=[("x-forwarded-for", OTHER)])).status == 200
 
 
