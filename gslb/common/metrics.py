@@ -430,6 +430,14 @@ _ALL = (
         exported=False,
     ),
     Metric(
+        "gslb_http_queue_largest_client",
+        "gauge",
+        "The most requests that one client has in a worker's queue.",
+        ("pool",),
+        each=_per_own_pool,
+        exported=False,
+    ),
+    Metric(
         "gslb_http_queue_lifo_age",
         "gauge",
         "The age below which a worker wants the newest queued request to go first, in µs.",

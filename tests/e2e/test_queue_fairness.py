@@ -2,6 +2,7 @@
 
 import contextlib
 import http.client
+import ipaddress
 import os
 import signal
 import threading
@@ -50,11 +51,13 @@ def ask(connection, *paths):
 def connect(stack, port, workers):
     """A connection for each letter; those with the same letter have the same worker. The kernel chooses it."""
     found = {}
+    addresses = ipaddress.ip_network("127.0.0.0/16").hosts()
 
     def enough():
         for _ in range(10):
+            source = str(next(addresses)), 0
             connection = stack.enter_context(
-                contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, 99))
+                contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, 99, source))
             )
             found.setdefault(ask(connection, "/"), []).append(connection)
         return len(found) == len(set(workers)) and min(map(len, found.values())) >= max(

@@ -163,9 +163,10 @@ def plan_of(*pools: Pool, generation: int = 1, session_secret: bytes = b"", **ba
 FAST = Timeouts(connect_s=0.3, first_byte_s=0.6, idle_s=0.6, head_s=0.4, keepalive_s=0.5)
 
 
-async def talk(port: int, data: bytes, timeout_s: float = 60.0) -> bytes:
+async def talk(port: int, data: bytes, timeout_s: float = 60.0, source: str | None = None) -> bytes:
     """Sends `data` and reads until the proxy closes the connection."""
-    reader, writer = await asyncio.open_connection("127.0.0.1", port)
+    local = None if source is None else (source, 0)
+    reader, writer = await asyncio.open_connection("127.0.0.1", port, local_addr=local)
     try:
         writer.write(data)
         return await asyncio.wait_for(reader.read(), timeout_s)

@@ -449,7 +449,8 @@ class RequestHandler:
         primary_gate.wait_began(exchange)
 
         may_resume = partial(primary_gate.may_resume, exchange)
-        held = Held(request, request.begin_wait(), may_resume, self._resume)
+        request.begin_wait()
+        held = Held(request, may_resume, self._resume)
         if self._rules.pools.get(exchange.pool.name) is not exchange.pool:
             self._resume()  # a reload has removed the pool, whose queue nobody serves
         elif exchange.pool.hold(held):

@@ -1,17 +1,19 @@
 """The queue of requests that wait because all servers of their pool are at `max_connections`.
 
 Each worker has one queue for each pool. The waiting time is limited, and so is the number of
-requests in the queues of all workers. At most `workers - 1` more may wait, as in
-`selection/inflight.py`.
+requests in the queues of all workers. When they are full, the client with the most requests in any
+one worker loses its newest. That may be another worker than the one with the new request. So this is
+admitted first, and the worker of that client then restores the size.
 
 A queue consists of *lines*: a common one, and one for each server that sticky sessions wait for. So
 a slow server holds up only its own sessions, unless they fill the whole queue.
 
-queue_order.py decides whether the oldest or the newest request goes first. That order holds across
-all workers: each publishes in shared memory the *rank* of the next request of each line, and the
-lowest rank wins. When a request ends, its worker serves its own queue, unless a lower rank waits
-elsewhere. Then it wakes that worker and leaves the server to it. If the other worker hangs, or
-can't use this server, the server stays unused for at most HANDOVER_S.
+In each line, clients take turns (fair_queue.py), and queue_order.py decides whether the oldest or the
+newest request goes first. A client has a turn in each worker that it is connected to. The order of
+the turns holds across all workers: each publishes in shared memory the *rank* of the next request of
+each line, or 0 if it has none, and the lowest rank wins. When a request ends, its worker serves its
+own queue, unless a lower rank waits elsewhere. Then it wakes that worker and leaves the server to
+it. If the other worker hangs, or can't use this server, that stays unused for at most HANDOVER_S.
 
 Requests that wait for a primary (primary.py) are *held*. They count towards the same size, and keep
 their order. But others may pass them, because a pool can also serve services that have one.
@@ -23,8 +25,10 @@ import heapq
 import logging
 from collections import deque
 from collections.abc import Callable, Collection
-from typing import NamedTuple, Protocol
+from dataclasses import dataclass
+from typing import NamedTuple, Protocol, cast
 
+from gslb.balancer.fair_queue import FairLine, Occupancy, Turn
 from gslb.balancer.pool import PoolState
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.queue_order import QueueOrder
@@ -40,9 +44,6 @@ ORDER_US = 2_000
 HANDOVER_S = 0.004  # a server that was left to another worker is taken back after this time
 RECOUNT_S = 0.01  # a full queue looks for cancelled requests at most this often
 
-# A rank is the time at which a request was queued. While the newest goes first, that time is
-# subtracted from this number, which exceeds twice any time. A rank of 0 stands for an empty line.
-_LIFO_RANK = 1 << 52
 _COMMON = ""  # names the common line, in place of a server's id
 
 log = logging.getLogger("gslb.worker")
@@ -62,13 +63,14 @@ class Waiter(Protocol):
     attempt: int
 
     def contained(self) -> Contained: ...
+    def client_key(self) -> bytes: ...
+    def evict_from_queue(self) -> None: ...
 
 
 class Held(NamedTuple):
     """A Waiter whose `resume` is called as soon as it `may_resume`."""
 
     request: Waiter
-    attempt: int
     may_resume: Callable[[], bool]
     resume: Callable[[], None]
 
@@ -82,12 +84,15 @@ class QueuedRequest(Waiter, Protocol):
     def successor(self) -> Server | None: ...
 
 
-class _QueueEntry(NamedTuple):
+@dataclass(slots=True, eq=False)
+class _QueueEntry:
     """A request in the queue. It has stopped waiting if its `attempt` differs from this one."""
 
-    request: QueuedRequest
+    request: Waiter
     attempt: int
+    client: bytes
     queued_us: int  # when it was added, in monotonic microseconds
+    held: Held | None  # None for a QueuedRequest
 
     @property
     def is_waiting(self) -> bool:
@@ -116,10 +121,10 @@ class RequestQueue:
         self._inflight = inflight
         self._runtime = runtime
         self._order = QueueOrder()
-        self._lines: dict[str, deque[_QueueEntry]] = {}  # by server id; oldest first, never empty
-        self._entries = 0  # in all lines
+        self._lines: dict[str, FairLine[_QueueEntry]] = {}  # by server id; never empty
+        self._occupancy = Occupancy[_QueueEntry]()  # of all lines and the held requests
         self._recounted_at = 0.0
-        self._held: deque[Held] = deque()
+        self._held: deque[_QueueEntry] = deque()
         self._held_since = 0.0
         # How long requests were held. It is None once the servers have caught up.
         self._backlog_s: float | None = None
@@ -129,13 +134,14 @@ class RequestQueue:
         self._cells: Cells
         self._result_cells: dict[str, int] = {}
         self._size_cell: int | None = None
+        self._most_cell: int | None = None
         self._common_rank_cell: int | None = None
         self._lifo_cell: int | None = None
         self._server_cells = ServerCells("", {})
 
     def __len__(self) -> int:
         self.remove_cancelled()
-        return self._entries
+        return sum(map(len, self._lines.values()))
 
     @property
     def _rule(self) -> Queue:
@@ -154,14 +160,16 @@ class RequestQueue:
     @property
     def size(self) -> int:
         """The number of entries, including held ones and those that have just stopped waiting."""
-        return self._entries + len(self._held)
+        return self._occupancy.total
 
     def remove_cancelled(self) -> None:
         """Remove the requests that no longer wait, for example because their client has left."""
         for name, line in tuple(self._lines.items()):
-            self._lines[name] = deque(entry for entry in line if entry.is_waiting)
-            self._entries -= len(line) - len(self._lines[name])
+            line.remove_cancelled(self._now_us())
             self._update_rank(name)
+
+    def _now_us(self) -> int:
+        return int(self._runtime.clock() * MICROSECONDS)
 
     def configure(self, counters: Counters) -> None:
         for line in self._lines:  # a server that is removed keeps its cells, and may return
@@ -173,6 +181,7 @@ class RequestQueue:
             for result in ("served", "timeout", "full")
         }
         self._size_cell = counters.own("gslb_http_queue_waiting", pool=name)
+        self._most_cell = counters.own("gslb_http_queue_largest_client", pool=name)
         self._common_rank_cell = counters.own("gslb_http_queue_rank", pool=name)
         self._lifo_cell = counters.own("gslb_http_queue_lifo_age", pool=name)
         self._server_cells = ServerCells(name, counters.slots)
@@ -184,26 +193,64 @@ class RequestQueue:
         """Show the other workers how many requests wait here, and whether their clients give up."""
         if self._size_cell is not None:
             self._inflight.set(self._size_cell, self.size)
+        if self._most_cell is not None:
+            self._inflight.set(self._most_cell, self._occupancy.most)
         if self._lifo_cell is not None:
             age_s = self._order.lifo_age_s(self._runtime.clock())
             self._inflight.set(self._lifo_cell, int(age_s * MICROSECONDS))
 
-    def _is_full(self) -> bool:
-        """Whether the queues of all workers together have reached their size."""
-        others = self._inflight.sum_others(self._size_cell) if self._size_cell is not None else 0
-        room = self._rule.size - others - len(self._held)
-        if self._entries < room:
-            return False
-        # Counting exactly takes long, and an overloaded worker refuses many requests.
-        now = self._runtime.clock()
-        if now - self._recounted_at >= RECOUNT_S:
-            self._recounted_at = now
-            self.remove_cancelled()
-        return self._entries >= room
-
     def count(self, result: str) -> None:
         """Count a request by how its wait ended, or that the queue was full."""
         self._cells[self._result_cells[result]] += 1
+
+    # The size
+
+    def _room(self) -> int:
+        """Return how many more requests fit into the queues of all workers. It may be negative."""
+        others = self._inflight.sum_others(self._size_cell) if self._size_cell is not None else 0
+        own_max = self._rule.size - others
+        # Counting exactly takes long, and an overloaded worker refuses many requests.
+        now = self._runtime.clock()
+        if self.size >= own_max and now - self._recounted_at >= RECOUNT_S:
+            self._recounted_at = now
+            self.remove_cancelled()
+        return own_max - self.size
+
+    def _most_of_any_client(self) -> int:
+        if self._most_cell is None:
+            return self._occupancy.most
+        self._publish()
+        return self._inflight.highest(self._most_cell)
+
+    def _admit(self, request: Waiter, held: Held | None) -> _QueueEntry | None:
+        """Return an entry, unless the queue is full and the request's client would have the most."""
+        client = request.client_key()
+        entry = _QueueEntry(request, request.attempt, client, self._now_us(), held)
+        self._occupancy.discard_earlier(entry)
+        room = self._room()
+        if room <= 0:
+            has_most = self._occupancy.of(client) + 1 >= self._most_of_any_client()
+            # The second test bounds the queue while the worker that should shorten it hangs.
+            if has_most or room <= -self._rule.size:
+                self.count("full")
+                return None
+            self._serve_soon()
+        self._occupancy.add(entry)
+        self._publish()
+        return entry
+
+    def _evict_excess(self) -> None:
+        """Refuse requests of the client that has the most, until the queue has its size again."""
+        while self.size and self._room() < 0:
+            most = self._most_of_any_client()
+            if not self.size or self._occupancy.most < most:
+                self._wake_worker_with(self._most_cell, most)
+                return
+            entry = self._occupancy.pop_from_largest()
+            if entry.is_waiting:
+                self.count("full")
+                with entry.request.contained():
+                    entry.request.evict_from_queue()
 
     # New requests
 
@@ -239,49 +286,54 @@ class RequestQueue:
         `server` is that of its sticky session, if it has one.
         """
         is_open = self._state.has_queue or self._backlog_s is not None
-        if not is_open or self._is_full():
+        if not is_open:
             self.count("full")
             return False
-        name = _COMMON if server is None else server.id
-        now_us = int(self._runtime.clock() * MICROSECONDS)
-        line = self._lines.setdefault(name, deque())
-        line.append(_QueueEntry(request, request.attempt, now_us))
-        self._entries += 1
-        self._update_rank(name)
-        self._publish()
-        if len(line) == 1:
+        return self._add_to(_COMMON if server is None else server.id, request)
+
+    def _add_to(self, name: str, request: Waiter, held: Held | None = None) -> bool:
+        entry = self._admit(request, held)
+        if entry is None:
+            return False
+        if not self._update_rank(name):
+            self._lines[name] = FairLine(self._occupancy.discard)
             # Another worker may have freed a server just before it could see this request.
             self._serve_soon()
+        self._lines[name].add(entry)
+        self._update_rank(name)
         return True
 
     # Requests that wait for a primary
 
     def hold(self, held: Held) -> bool:
         """Add a request that waits for a primary; False if the queue is full."""
-        if self._is_full():
-            self.count("full")
+        entry = self._admit(held.request, held)
+        if entry is None:
             return False
         if not self._held:
             self._held_since = self._runtime.clock()
-        self._held.append(held)
-        self._publish()
+        self._held.append(entry)
         return True
 
     def resume_held(self, *, all_of_them: bool = False) -> int:
         """Resume the held requests that may go on, oldest first. Return their number."""
         resumed = 0
         for _ in range(len(self._held)):
-            held = self._held.popleft()
-            if held.request.attempt != held.attempt:
+            entry = self._held.popleft()
+            held = entry.held
+            assert held is not None
+            if not entry.is_waiting:
+                self._occupancy.discard(entry)
                 continue
             with held.request.contained():
                 if all_of_them or held.may_resume():
+                    self._occupancy.discard(entry)
                     resumed += 1
                     held_s = self._runtime.clock() - self._held_since
                     self._backlog_s = max(self._backlog_s or 0.0, held_s)
                     held.resume()
-                else:
-                    self._held.append(held)
+                    continue
+            self._held.append(entry)  # also after an exception, so that the next call discards it
         if not self._lines:
             self._backlog_s = None
         self._publish()
@@ -312,23 +364,18 @@ class RequestQueue:
         return self._inflight.highest(self._lifo_cell) if self._lifo_cell is not None else 0
 
     def _update_rank(self, name: str) -> int:
-        """Publish and return the rank of a line. Both of its ends are waiting afterwards."""
+        """Publish and return the rank of a line."""
+        turn = self._next_turn(name)
+        return 0 if turn is None else turn.rank
+
+    def _next_turn(self, name: str) -> Turn[_QueueEntry] | None:
+        """Find the next request of a line, and publish its rank."""
         line = self._lines.get(name)
-        for end in (0, -1):
-            while line and not line[end].is_waiting:
-                del line[end]
-                self._entries -= 1
-
-        if not line:
+        turn = None if line is None else line.next(self._now_us(), self._lifo_age_us())
+        if turn is None:
             self._lines.pop(name, None)
-            rank = 0
-        elif line[0].queued_us + self._lifo_age_us() > self._runtime.clock() * MICROSECONDS:
-            rank = _LIFO_RANK - line[-1].queued_us
-        else:
-            rank = line[0].queued_us
-
-        self._publish_rank(name, rank)
-        return rank
+        self._publish_rank(name, 0 if turn is None else turn.rank)
+        return turn
 
     def _publish_rank(self, name: str, rank: int) -> None:
         if (cell := self._rank_cell(name)) is not None:
@@ -376,6 +423,7 @@ class RequestQueue:
             _, name = heapq.heappop(turns)
             if self._serve_next(name, in_order=in_order):
                 heapq.heappush(turns, (self._update_rank(name), name))
+        self._evict_excess()
         self._publish()
 
         # Pass on the slots that may be left. A wake-up serves all pools, so one without a reason
@@ -389,23 +437,28 @@ class RequestQueue:
 
     def _serve_next(self, name: str, *, in_order: bool) -> bool:
         """End the wait of the next request of a line. Return False if there is none, or it stays."""
-        rank = self._update_rank(name)
-        if not rank:
+        turn = self._next_turn(name)
+        if turn is None:
             return False
-        line = self._lines[name]
-        request = line[0 if rank == line[0].queued_us else -1].request
+        rank = turn.rank if in_order else 0
+        request = cast("QueuedRequest", turn.entry.request)
         with request.contained():
             own = self._state.awaited_server(name)
             if own is None and not self._state.usable_servers:
                 request.leave_queue(None)
                 return True
-            server = self._server_for(request, own, rank if in_order else 0)
+            server = self._server_for(request, own, rank)
             if server is None:
                 return False
-            self.count("served")
+            self._served(name, turn.entry)
             self.served_at = self._runtime.clock()
             request.leave_queue(server)
         return True
+
+    def _served(self, name: str, entry: _QueueEntry) -> None:
+        self._lines[name].served(entry.client, self._now_us())
+        self._occupancy.discard(entry)
+        self.count("served")
 
     def _server_for(self, request: QueuedRequest, own: Server | None, rank: int) -> Server | None:
         """Return a free server that no lower rank waits for. A session takes only its `own`."""
@@ -448,8 +501,10 @@ class RequestQueue:
 
     def _wake_next_worker(self, name: str) -> None:
         """Wake the other worker whose line has the lowest rank, if there is one."""
-        rank = self._rank_elsewhere(name)
-        if rank and (cell := self._rank_cell(name)) is not None:
-            worker = self._inflight.find_other(cell, rank)
+        self._wake_worker_with(self._rank_cell(name), self._rank_elsewhere(name))
+
+    def _wake_worker_with(self, cell: int | None, value: int) -> None:
+        if value and cell is not None:
+            worker = self._inflight.find_other(cell, value)
             if worker is not None:
                 self._runtime.wake(worker)

@@ -61,6 +61,7 @@ class Downstream(Protocol):
     write_paused: bool
 
     def addresses(self) -> ConnectionAddresses: ...
+    def client_key(self) -> bytes: ...
     def pause_body(self, reason: int) -> None: ...
     def resume_body(self, reason: int) -> None: ...
     def waits_for_client(self) -> bool: ...
@@ -427,6 +428,14 @@ class UpstreamRequest:
             self.deadline = min(self.deadline, self.retries.deadline)
         self._pause_until_connected()
         return True
+
+    def client_key(self) -> bytes:
+        return self._downstream.client_key()
+
+    def evict_from_queue(self) -> None:
+        """Give up the place in a full queue to a client with fewer requests."""
+        self.attempt += 1
+        self.fail("queue_full")
 
     def successor(self) -> Server | None:
         """Return the server that takes over the request's sticky session, if it has one."""

@@ -33,7 +33,7 @@ from gslb.common.limit_log import LimitLog
 from gslb.common.server_streams import connect_unix
 from gslb.common.tasks import Contained, Recovering
 from gslb.common.telemetry import MICROSECONDS, Counters
-from gslb.http.client_address import NOBODY, parse_address
+from gslb.http.client_address import NOBODY, client_key, parse_address
 from gslb.http.listeners.acceptor import ListeningSocket
 from gslb.http.listeners.client_connections import ClientConnections
 from gslb.http.listeners.proxy_protocol_acceptor import ProxyProtocolAcceptor
@@ -218,6 +218,7 @@ class TcpSession:
         "_connect_timeout",
         "_deadline",
         "_forwarder",
+        "_is_resumed",
         "_pool",
         "_relay",
         "_server",
@@ -244,6 +245,7 @@ class TcpSession:
         self._relay: Relay | None = None
         self._connect_timeout: asyncio.Timeout | None = None  # during a connect
         self.attempt = 0  # see Waiter
+        self._is_resumed: asyncio.Future[bool]  # while it waits for a primary
 
         # A task is needed only until a server is connected. The relay works without one.
         self._task: asyncio.Task[None] | None = forwarder.loop.create_task(self._run())
@@ -325,12 +327,20 @@ class TcpSession:
         def may_resume() -> bool:
             return self._is_wait_futile() or (clock() >= wait.retry_at and not pool.awaits_primary)
 
-        resumed = asyncio.Event()
-        if not pool.hold(Held(self, self.attempt, may_resume, resumed.set)):
+        self._is_resumed = is_resumed = self._forwarder.loop.create_future()
+        held = Held(self, may_resume, partial(is_resumed.set_result, True))
+        if not (pool.hold(held) and await is_resumed):
             self._forwarder.limit_log.reached(BuiltinLimit.QUEUE_SIZE, pool=self.pool_name)
             return False
-        await resumed.wait()
         return not self._is_wait_futile()
+
+    def client_key(self) -> bytes:
+        return client_key(self._source.encode())
+
+    def evict_from_queue(self) -> None:
+        """Give up the place in a full queue to a client with fewer connections."""
+        self.attempt += 1
+        self._is_resumed.set_result(False)
 
     def _is_wait_futile(self) -> bool:
         """Whether the client has left, or this worker is ending and may never see the next primary."""

@@ -68,13 +68,15 @@ class Site:
         self.now += seconds
         await until(lambda: self.running.proxy.runtime.now == self.now)
 
-    def send(self, path="/", *, host=APP, method="POST", body=b"", fields="") -> asyncio.Task:
+    def send(
+        self, path="/", *, host=APP, method="POST", body=b"", fields="", source=None
+    ) -> asyncio.Task:
         """Send a request. Its result is the code of gslb's error, or else the status."""
         head = f"{method} {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n{fields}"
         message = f"{head}Content-Length: {len(body)}\r\n\r\n".encode() + body
 
         async def run():
-            reply = parsed(await talk(self.running.port, message))
+            reply = parsed(await talk(self.running.port, message, source=source))
             return reply.headers.get("X-Gslb-Error", reply.status)
 
         return asyncio.create_task(run())
@@ -339,6 +341,23 @@ async def test_the_default_queue_holds_a_thousand_requests(regions):
     assert await east.send() == "queue_full"
     east.sees("east")
     assert set(await asyncio.gather(*requests)) == {200}
+
+
+async def test_a_greedy_client_does_not_keep_others_from_waiting_for_a_leader(regions):
+    east, _ = await regions(stay_silent, {"max_connections": 1}, {"queue": {"size": 5}})
+    east.sees()
+    *greedy, newest = [await east.queue(f"/{number}") for number in range(5)]
+    other = east.send("/other", source="127.0.0.2")
+    await until(lambda: newest.done() or other.done())
+    assert not other.done()
+    assert await newest == "queue_full"
+    east.sees("east")
+    for number in range(5):
+        await until(lambda number=number: len(east.paths) > number)
+        await east.advance(0.1)
+        east.answer()
+    assert await asyncio.gather(other, *greedy) == [200] * 5
+    assert east.paths == ["/0", "/1", "/other", "/2", "/3"]
 
 
 async def test_the_backlog_is_served_in_order_and_is_not_slow(regions):

@@ -235,7 +235,8 @@ async def test_first_come_first_served_over_two_workers(start, backend):
     )
     tasks = []
     for number, worker in enumerate((0, 0, 0, 1, 1, 0, 1, 0)):  # the first one is at the server
-        tasks.append(asyncio.create_task(talk(pair[worker].port, GET % number)))
+        request = talk(pair[worker].port, GET % number, source=f"127.0.0.{number + 1}")
+        tasks.append(asyncio.create_task(request))
         await until(lambda number=number: len(server.heads) + sum(map(waiting, pair)) == number + 1)
     for number in range(8):
         held.word.release()

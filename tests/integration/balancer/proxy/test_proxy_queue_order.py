@@ -1,4 +1,4 @@
-"""Which queued request gets a free server, in two workers: impatient clients and sticky sessions."""
+"""Which queued request gets a free server, in two workers: greedy and impatient clients, sessions."""
 
 from __future__ import annotations
 
@@ -13,6 +13,8 @@ from tests.support.proxy_harness import OK, one_response, plan_of, pool_of, read
 from tests.support.sticky_sessions import SECRET
 
 pytestmark = pytest.mark.quick_clock
+
+GREEDY = "127.0.1.1"
 
 
 class Client:
@@ -47,14 +49,21 @@ class Node:
     def paths(self, server=0) -> str:
         return "".join(head.split()[1][1:].decode() for head in self.servers[server].heads)
 
-    async def send(self, path: str, worker=0, cookie="a=b") -> Client:
+    async def start(self, path: str, worker=0, cookie="a=b", source=None) -> Client:
+        """Send a request, by default from a new address in the same network."""
+        local = source or f"127.0.0.{len(self.clients) + 1}", 0
+        port = self.workers[worker].port
+        client = Client(*await asyncio.open_connection("127.0.0.1", port, local_addr=local))
+        client.writer.write(f"GET /{path} HTTP/1.1\r\nHost: a\r\nCookie: {cookie}\r\n\r\n".encode())
+        self.clients.append(client)
+        return client
+
+    async def send(self, path: str, worker=0, cookie="a=b", source=None) -> Client:
         def accepted() -> int:
             return self.queued + sum(len(server.heads) for server in self.servers)
 
         before = accepted()
-        client = Client(*await asyncio.open_connection("127.0.0.1", self.workers[worker].port))
-        client.writer.write(f"GET /{path} HTTP/1.1\r\nHost: a\r\nCookie: {cookie}\r\n\r\n".encode())
-        self.clients.append(client)
+        client = await self.start(path, worker, cookie, source)
         await until(lambda: accepted() > before)
         self.now += 0.01
         return client
@@ -67,6 +76,7 @@ class Node:
         heads = self.servers[server].heads
         for before in range(len(heads), len(heads) + count):
             self.answer(server)
+            self.now += 0.01
             await until(lambda before=before: len(heads) > before)
         return self.paths(server)[-count:]
 
@@ -108,6 +118,49 @@ async def node_with(start, backend, monkeypatch):
     yield run
     for client in node.clients:
         client.writer.close()
+
+
+# Greedy clients
+
+
+@pytest.mark.parametrize("worker", [0, 1])
+async def test_a_greedy_client_delays_others_by_one_turn(node_with, worker):
+    node = await node_with()
+    for path in "ABCDE":
+        await node.send(path, source=GREEDY)
+    for path in "ab":
+        await node.send(path, worker)
+    assert await node.serve(6) == "BabCDE"
+
+
+@pytest.mark.parametrize("worker", [0, 1])
+async def test_a_full_queue_refuses_the_greedy_client(node_with, worker, caplog):
+    node = await node_with(queue=Queue(size=3))
+    *_, newest = [await node.send(path, source=GREEDY) for path in "ABCD"]
+    await node.start("a", worker)
+    await until(lambda: caplog.records)
+    assert [(record.limit, record.client) for record in caplog.records] == [("queue_size", GREEDY)]
+    for refused in (newest, await node.start("E", source=GREEDY)):
+        assert (await refused.fields())["x-gslb-error"] == "queue_full"
+    assert await node.serve(3) == "BaC"
+
+
+async def test_a_full_queue_of_equal_clients_refuses_the_new_one(node_with):
+    node = await node_with(queue=Queue(size=2))
+    for path in "abc":
+        await node.send(path)
+    refused = await node.start("d", worker=1)
+    assert (await refused.fields())["x-gslb-error"] == "queue_full"
+    assert await node.serve(2) == "bc"
+
+
+async def test_one_address_is_served_newest_first_too(node_with):
+    node = await node_with()
+    await node.send("A", source=GREEDY)
+    await node.give_up(await node.send("B", source=GREEDY), after_s=10)
+    for path in "CDE":
+        await node.send(path, source=GREEDY)
+    assert await node.serve(3) == "EDC"
 
 
 # Clients that give up
