@@ -16,7 +16,7 @@ If it fails there, the retry goes to c, because a suspect is better than no serv
 from __future__ import annotations
 
 import itertools
-from collections import OrderedDict
+from collections import Counter, OrderedDict
 from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping
 from dataclasses import replace
 
@@ -82,11 +82,13 @@ class PoolState:
         report: Like `observe`.
         holds_back: The pool fails open: it has only servers whose checks fail. They are a last
             resort, so sessions must not find them. See `ProxyPool.failing_open`.
-        has_queue: Whether requests wait for full servers. That needs one with `max_connections`.
+        has_slots: Whether any server has `max_connections`.
+        has_queue: Whether requests wait for full servers. That needs slots.
     """
 
     inflight: InflightCounters = ALONE
     holds_back = False
+    has_slots = False
     has_queue = False
     observe: Callable[[str, float, bool, float], None] | None
     report: Callable[[str, LoadReport, float], None] | None
@@ -108,6 +110,7 @@ class PoolState:
 
         self._eligible = EligibleServers((), 0, 0, panic=False)
         self._active: dict[str, int] = {}
+        self._slotless = Counter[str]()  # see `count_slotless`
 
         # Each usable server is either in `_full_servers`, if it has reached `max_connections` or
         # is overloaded, or in `_free_servers`.
@@ -229,8 +232,8 @@ class PoolState:
                     self._picker.started(server)
 
         self.pool = pool
-        has_limit = any(server.max_connections for server in pool.servers)
-        self.has_queue = has_limit and pool.queue is not None
+        self.has_slots = any(server.max_connections for server in pool.servers)
+        self.has_queue = self.has_slots and pool.queue is not None
         self._states = states
         self._breakers = own_breakers
         self._servers_by_id = {server.id: server for server in (*pool.servers, *usable)}
@@ -260,7 +263,7 @@ class PoolState:
         self._full_servers = {
             server.id: server
             for server in usable
-            if 0 < server.max_connections <= self._active.get(server.id, 0)
+            if 0 < server.max_connections <= self._own_slots(server.id)
             or server.id in self._overloaded
         }
         self._free_servers = OrderedDict(
@@ -381,14 +384,32 @@ class PoolState:
             return False
         return (
             self._active.get(server.id, 0) + self.inflight.others(server.id)
-            >= server.max_connections
+            >= server.max_connections  # this quicker test is usually enough
+            and self.slots_in_use(server.id) >= server.max_connections
         )
+
+    def _own_slots(self, server_id: str) -> int:
+        return self._active.get(server_id, 0) - self._slotless.get(server_id, 0)
+
+    def slots_in_use(self, server_id: str) -> int:
+        """Return how many requests of all workers count towards a server's `max_connections`."""
+        others = self.inflight.others(server_id) - self.inflight.slotless_others(server_id)
+        return self._own_slots(server_id) + others
+
+    def count_slotless(self, server_id: str, change: int) -> None:
+        """Change the number of active requests that count for everything but `max_connections`."""
+        self._slotless[server_id] += change
+        self.inflight.put_slotless(server_id, self._slotless[server_id])
+        if not self._slotless[server_id]:
+            del self._slotless[server_id]
+        self._update_fullness(server_id, self.active(server_id))
 
     def share_inflight(self, counters: InflightCounters) -> None:
         """Start sharing the counts of active requests. Overwrites those of a dead worker."""
         self.inflight = counters
         for server in self.pool.servers:
             counters.put(server.id, self.active(server.id))
+            counters.put_slotless(server.id, self._slotless[server.id])
         if isinstance(self._picker, SharingPicker):
             self._picker.share_inflight(counters)
 
@@ -469,7 +490,7 @@ class PoolState:
         if server is None:
             return
 
-        full = 0 < server.max_connections <= active
+        full = 0 < server.max_connections <= active - self._slotless.get(server_id, 0)
         if full and server_id in self._free_servers:
             self._full_servers[server_id] = self._free_servers.pop(server_id)
         elif not full and server_id in self._full_servers and server_id not in self._overloaded:

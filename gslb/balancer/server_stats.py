@@ -23,6 +23,7 @@ ACTIVE = 7  # active requests; written at least once a second
 CPU = 8
 MEMORY = 9
 QUEUE_RANK = 10  # of the sessions that wait for it: see proxy/request_queue.py
+SLOTLESS = 11  # those of the active requests that hold no slot: see proxy/streams.py
 # The remaining cells are a histogram of response times. Each covers four buckets of TIMES.
 TIMES_FIRST = SERVER_CELLS - len(SERVER_TIMES) - 1
 _LOAD_UNIT = 1_000_000
@@ -66,6 +67,7 @@ def clear_loads(cells: Cells, slots: Mapping[str, int]) -> None:
         if "/" in key.partition("\t")[0]:  # a server, not a metric
             write_load(cells, first, 0, NO_LOAD)
             cells[first + QUEUE_RANK] = 0
+            cells[first + SLOTLESS] = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,6 +82,7 @@ class ServerStats:
     # The share of the CPU in use, if the server reports it.
     cpu: float | None = None
     memory: float | None = None
+    slots_in_use: int = 0  # the running requests that count towards `max_connections`
 
     @property
     def total(self) -> int:
@@ -116,6 +119,7 @@ def stats_of(rows: Sequence[Cells], first: int) -> ServerStats:
         seconds=took_s,
         cpu=cpu,
         memory=memory,
+        slots_in_use=cells[ACTIVE] - cells[SLOTLESS],
     )
 
 
@@ -142,7 +146,7 @@ class PoolCounters:
     lost: Sequence[int]
     took_us: Sequence[int]
     client_errors: Sequence[int]  # responses with a 4xx status
-    active: int = 0  # the running requests of all its servers
+    slots_in_use: int = 0  # of all its servers
 
     def aligned(self, newer: PoolCounters) -> PoolCounters:
         """Return this snapshot for the servers of `newer`. An added server has no difference."""
@@ -208,5 +212,5 @@ def pool_counters(rows: Sequence[Cells], firsts: Mapping[str, int]) -> PoolCount
         lost=column(LOST),
         took_us=column(TOOK_US),
         client_errors=column(CLIENT_ERRORS),
-        active=sum(column(ACTIVE)),
+        slots_in_use=sum(column(ACTIVE)) - sum(column(SLOTLESS)),
     )

@@ -438,6 +438,22 @@ _ALL = (
         exported=False,
     ),
     Metric(
+        "gslb_http_stream_slots",
+        "gauge",
+        "The streams that hold a slot.",
+        ("pool",),
+        each=_per_own_pool,
+        exported=False,
+    ),
+    Metric(
+        "gslb_http_queue_stream_rank",
+        "gauge",
+        "The rank of the next stream in a worker's queue; 0 if none.",
+        ("pool",),
+        each=_per_own_pool,
+        exported=False,
+    ),
+    Metric(
         "gslb_http_queue_lifo_age",
         "gauge",
         "The age below which a worker wants the newest queued request to go first, in µs.",

@@ -47,6 +47,7 @@ ERRORS = {
     "not_leader": (503, "another region leads this service; connect again"),
     "servers_full": (503, "all servers of this pool are at their limit; try again"),
     "servers_overloaded": (503, "the servers for this request are overloaded; try again"),
+    "streams_full": (503, "too many streams are open to the servers of this pool; try again"),
     "queue_full": (503, "too many requests are waiting for a server of this pool; try again"),
     "queue_timeout": (503, "all servers of this pool were at their limit for too long; try again"),
     "concurrency_limited": (503, "too many concurrent requests; try again"),

@@ -390,6 +390,9 @@ class Algorithm(Protocol):
         """Create the picker of one worker."""
 
 
+StreamSlots = Literal["event_streams", "websockets", "all", "none"]
+
+
 @dataclass(frozen=True, slots=True)
 class Pool:
     """Servers that serve the same requests.
@@ -410,6 +413,7 @@ class Pool:
         auto_host_rewrite: Whether each server gets its own name as the Host.
         role: "primary" if its check tells the primary from standbys. It then has `close_on_down`,
             `panic: fail` and `initial: down`.
+        stream_slots: Which open streams count towards `max_connections`.
     """
 
     name: str
@@ -437,6 +441,15 @@ class Pool:
     close_on_down: bool = False
     auto_host_rewrite: bool = False
     role: Literal["primary"] | None = None
+    stream_slots: StreamSlots = "event_streams"
+
+    @property
+    def tunnels_hold_slots(self) -> bool:
+        return self.stream_slots in {"websockets", "all"}
+
+    @property
+    def event_streams_hold_slots(self) -> bool:
+        return self.stream_slots in {"event_streams", "all"}
 
     @property
     def balances_by_load(self) -> bool:

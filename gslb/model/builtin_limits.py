@@ -80,6 +80,11 @@ class BuiltinLimit(Enum):
         "balancer.pools.NAME.servers.max_connections",
         "",
     )
+    STREAM_SLOTS = (
+        "streams hold three quarters of a pool's slots: further ones are refused",
+        "balancer.pools.NAME.stream_slots",
+        "",
+    )
     SERVER_BACKLOG = (
         (
             "the listen backlog of a server's Unix socket is full, so connections wait: raise it in "

@@ -2,6 +2,7 @@
 
 import contextlib
 import http.client
+import socket
 import threading
 
 import pytest
@@ -60,6 +61,23 @@ def test_two_workers_share_the_places_of_a_server(sandbox):
             >= ASKED - MOST - WORKERS + 1
         )
         until(lambda: sandbox.metric(taken) == 0, 10, "all places free")
+
+
+def test_the_status_names_the_setting_if_a_stream_is_refused(sandbox):
+    sandbox.file("eu-west.yaml").set("balancer/workers", WORKERS)
+    only_first_server(sandbox, max_connections=MOST)
+    address = "127.0.0.1", sandbox.ports["8101"]
+    request = f"GET / HTTP/1.1\r\nHost: {HOST}\r\nAccept: text/event-stream\r\n\r\n".encode()
+    with contextlib.ExitStack() as stack:
+        [server] = stack.enter_context(faulty_servers(sandbox.ports["9001"]))
+        stack.enter_context(running(sandbox.cluster(), "eu-west"))
+        until(lambda: ask(address[1]) == 200, 20, "eu-west")
+        assert "`stream_slots`" not in str(sandbox.status("9471"))
+        server.silent.set()
+        for _ in range(MOST + WORKERS):
+            stack.enter_context(socket.create_connection(address)).sendall(request)
+        until(lambda: "`stream_slots`" in str(sandbox.status("9471")), 20, "the problem")
+        server.silent.clear()
 
 
 def ask(port):

@@ -163,6 +163,17 @@ def plan_of(*pools: Pool, generation: int = 1, session_secret: bytes = b"", **ba
 FAST = Timeouts(connect_s=0.3, first_byte_s=0.6, idle_s=0.6, head_s=0.4, keepalive_s=0.5)
 
 
+async def two_workers(start, plan):
+    """Two proxies that share their counters and wake each other, as the workers of a node."""
+    pair = [await start(plan) for _ in range(2)]
+    for worker, other in (pair, pair[::-1]):
+        worker.proxy.pools["web"].inflight._others = (other.counters.cells,)
+        worker.proxy.runtime.wake = lambda _, other=other: other.proxy.runtime.loop.call_soon(
+            other.proxy.serve_queues
+        )
+    return pair
+
+
 async def talk(port: int, data: bytes, timeout_s: float = 60.0, source: str | None = None) -> bytes:
     """Sends `data` and reads until the proxy closes the connection."""
     local = None if source is None else (source, 0)

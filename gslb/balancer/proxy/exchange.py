@@ -84,7 +84,11 @@ class Wait:
     """The decision to let a request wait for a primary, or for the end of a pause."""
 
 
-Verdict = Refusal | OwnResponse | Forward | RegionRedirect | Unserved | Wait
+class WaitForStreams:
+    """The decision to let a stream wait until others hold fewer slots."""
+
+
+Verdict = Refusal | OwnResponse | Forward | RegionRedirect | Unserved | Wait | WaitForStreams
 
 # A step returns None to pass the request on. It raises HttpError if the request is invalid.
 Step = Callable[["HttpExchange"], Verdict | None]
@@ -160,12 +164,15 @@ class HttpExchange(Request):
     lookup: Lookup | None = None  # of its session, if the request waits for one
     coding = ""  # the content coding that the client accepts, if the route compresses
     compressible = False  # whether the response is of a kind that is compressed
+    has_event_stream = False  # as its response; only known if the pool has slots
 
     queued_at: float | None = None  # when it began to wait for a free server, until it `gave_up`
     was_dropped = False  # from the queue, because its client has left
 
     # The request holds these until `release`.
     concurrency: tuple[ConcurrencyLimiter, ...] = ()
+    stream_of: ProxyPool | None = None  # the pool that counts it as a stream
+    needs_release = False  # it has held either
 
     unfinished: UnfinishedRequest | None = None  # for an incomplete body
     mirrored: MirroredRequest | None = None  # the copy for the mirror, until its body is complete
@@ -312,6 +319,7 @@ class HttpExchange(Request):
 
     def admitted_by(self, limiter: ConcurrencyLimiter) -> None:
         self.concurrency += (limiter,)
+        self.needs_release = True
 
     def rewritten(self, message: bytes) -> None:
         """Change the request for the servers of this region. Another region gets the `original`."""
@@ -364,6 +372,31 @@ class HttpExchange(Request):
         request = self.request
         self.mirrored = mirrored.add(pieces, not request.body_left, request.started)
 
+    # Streams: see streams.py
+
+    def stream_began(self) -> None:
+        """Count the request among the streams that hold a slot."""
+        self.stream_ended()
+        self.stream_of = self.pool
+        self.needs_release = True
+        self.pool.streams.add(self.request)
+
+    def slot_released(self) -> None:
+        """Count it among the streams that hold none."""
+        assert self.request.server is not None
+        self.stream_ended()
+        self.stream_of = self.pool
+        self.needs_release = True
+        self.pool.release_slot(self.request, self.request.server)
+
+    def event_stream_began(self) -> None:
+        self.has_event_stream = True
+
+    def stream_ended(self) -> None:
+        if self.stream_of is not None:
+            self.stream_of.stream_ended(self.request)
+            self.stream_of = None
+
     # Other regions
 
     def failed_here(self, reason: str) -> None:
@@ -380,6 +413,7 @@ class HttpExchange(Request):
         self.is_moved = True
 
     def forwarded(self, decision: Forward) -> None:
+        self.stream_ended()
         self.forwarded_to = decision.server.id
         self.queued_at = None
         self.may_turn_back = decision.may_turn_back
@@ -480,10 +514,11 @@ class HttpExchange(Request):
         self.sent_status = sent_status
 
     def release(self) -> None:
-        """Release the request's concurrency limits. A second call has no effect."""
+        """Release the request's concurrency limits and its stream. A second call has no effect."""
         for limiter in self.concurrency:
             limiter.leave()
         self.concurrency = ()
+        self.stream_ended()
 
     def choose_coder(
         self, head: bytes, parsed: ResponseHead, length: int, *, takes_chunks: bool

@@ -31,6 +31,7 @@ from gslb.balancer.proxy.exchange import (
     Unserved,
     Verdict,
     Wait,
+    WaitForStreams,
 )
 from gslb.balancer.proxy.phases import BEFORE_RESPONSE, COLLECTING, HELD, QUEUED, STREAMING, WAITING
 from gslb.balancer.proxy.pool import ProxyPool
@@ -44,6 +45,7 @@ from gslb.balancer.proxy.resources import ResourceGuard
 from gslb.balancer.proxy.rules import Rules
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.sticky import StickySessions
+from gslb.balancer.proxy.streams import tunnel_opened, upload_ended
 from gslb.balancer.proxy.upstream import Upstream
 from gslb.balancer.proxy.upstream_request import UpstreamRequest
 from gslb.balancer.routing.rewrite import HeaderEdits
@@ -209,7 +211,7 @@ class RequestHandler:
         if exchange.log_target:
             log_response(exchange, status_line, seconds, server)
 
-        if exchange.concurrency or exchange.unfinished or self.request.retries:
+        if exchange.needs_release or exchange.unfinished or self.request.retries:
             self._release()
 
         self.exchange = NO_EXCHANGE
@@ -302,6 +304,9 @@ class RequestHandler:
             return
 
         request.send_body(pieces)
+        if exchange.stream_of is not None and not request.body_left:
+            upload_ended(exchange)
+
         # The request can't be sent again any more, so its buffered body is not needed.
         if (
             unfinished is not None
@@ -328,6 +333,10 @@ class RequestHandler:
 
     def _carry_out(self, verdict: Verdict) -> None:
         """Answer a request that gets no server here, or send it to another region."""
+        if isinstance(verdict, WaitForStreams):
+            self._enqueue_stream()
+            return
+
         # The limits that have admitted the request must stop counting it.
         self.exchange.release()
 
@@ -355,7 +364,9 @@ class RequestHandler:
             return
         if exchange.wait is not None:  # it may have been mirrored before it had to wait
             return
-        if actions is not None and actions.mirror is not None and actions.mirror.next():
+        if actions is None or actions.mirror_pool not in self._rules.pools:
+            return  # a reload has removed that pool while the request waited
+        if actions.mirror is not None and actions.mirror.next():
             copy = MirroredRequest(self._shared.mirrors, self._rules.pools[actions.mirror_pool])
             exchange.copied_to(copy, (request.message,))
 
@@ -418,6 +429,29 @@ class RequestHandler:
         exchange.pool.queue.client_waits(network_of(exchange.address))
         exchange.queued(self._runtime.clock())
         return True
+
+    def _enqueue_stream(self) -> None:
+        request = self.request
+        request.pool_chosen(self.exchange.pool)
+        request.begin_wait()
+        wait_s = self.exchange.pool.enqueue_stream(request, self._resume_stream)
+        if wait_s is None:
+            self.fail("queue_full")
+        else:
+            total_s = request.deadlines.timeouts.total_s or wait_s
+            request.queued_until(self._runtime.clock() + min(wait_s, total_s))
+
+    def _resume_stream(self) -> None:
+        """Continue after `admit_stream`. Only the choice of a server follows that step."""
+        request = self.request
+        exchange = self.exchange
+        request.begin_wait()
+        request.wait_ended()
+        request.clock_restarted()
+        exchange.stream_began()
+        self._shared.sticky.pick(exchange)
+        self._forward(exchange)
+        request.resume_after_wait()
 
     def client_left(self) -> bool:
         """Note that the client has closed its side. Return whether to drop the request at once."""
@@ -551,6 +585,7 @@ class RequestHandler:
         # If the response comes from another region, that has set its own cookie.
         if exchange.pool is self.request.pool:
             response = sticky.add_cookie(exchange, response)
+            tunnel_opened(exchange)
         self._writer.respond(response)
         self._meter.responded(exchange, data)
         exchange.protocol_switched()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from bisect import bisect_left
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from typing import NamedTuple
 
@@ -12,9 +12,10 @@ from gslb.balancer.availability import of_pool
 from gslb.balancer.pool import PoolState
 from gslb.balancer.primary_wait import PrimaryTimer
 from gslb.balancer.proxy.reports.outcome_reporter import OutcomeRecorder, OutcomeReporter
-from gslb.balancer.proxy.request_queue import Held, QueuedRequest, RequestQueue
+from gslb.balancer.proxy.request_queue import Held, QueuedRequest, RequestQueue, Waiter
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.service_cells import ServiceCells
+from gslb.balancer.proxy.stream_share import StreamShare
 from gslb.balancer.proxy.upstream import ServerConnections
 from gslb.balancer.request_key import RequestKey, parse_key
 from gslb.balancer.retry_policy import RetryBudget
@@ -122,6 +123,7 @@ class ProxyPool:
         "started",
         "state",
         "stickiness",
+        "streams",
         "timing_out",
         "try_deadline",
     )
@@ -140,6 +142,7 @@ class ProxyPool:
         self.budget = RetryBudget(state.pool.retries.budget)
         self._queue = RequestQueue(state, inflight, runtime)
         self.queue: RequestQueue | None = None
+        self.streams = StreamShare(state, lambda: self.slots)
         self._primary_timer = PrimaryTimer()
         self.stickiness: CookieStickiness | StickTable | None = None
         self.recorder: OutcomeRecorder | None = None
@@ -219,6 +222,7 @@ class ProxyPool:
             self._slots_per_server = 0
 
         self._queue.configure(counters)
+        self.streams.configure(counters)
         self._choose_queue()
         self._update_stickiness(pool, plan)
         self.report = self.state.report
@@ -269,7 +273,7 @@ class ProxyPool:
         """The number of `slots` that no request of any worker occupies."""
         free = 0
         for server in self.state.usable_servers:
-            in_use = self.state.active(server.id) + self.inflight.others(server.id)
+            in_use = self.state.slots_in_use(server.id)
             free += max(0, server.max_connections - in_use)
         return free
 
@@ -312,7 +316,7 @@ class ProxyPool:
         """
         if server is None and not self.state.usable_servers:
             return 0.0, "no_healthy_server"
-        if self.queue is None:
+        if self.queue is None or not self.queue.is_open:
             return 0.0, "servers_overloaded" if self.state.is_overloaded(server) else "servers_full"
         if not self.queue.add(request, server):
             return 0.0, "queue_full"
@@ -376,6 +380,34 @@ class ProxyPool:
         if own_cookie is not None:
             own_cookie.forwards = stickiness.forwards
             own_cookie.update(pool.name, pool.servers, plan.old_session_secrets)
+
+    # Streams: see streams.py
+
+    @property
+    def admits_stream(self) -> bool:
+        """Whether a new stream may hold a slot at once."""
+        return self.streams.has_room and not self._queue.has_streams
+
+    def enqueue_stream(self, request: Waiter, resume: Callable[[], None]) -> float | None:
+        """Let a stream wait for others to end. Return for how long, or None if the queue is full."""
+        is_added = self._queue.add_stream(Held(request, self._may_resume_stream, resume))
+        self._choose_queue()
+        return self._queue.timeout_s if is_added else None
+
+    def _may_resume_stream(self) -> bool:
+        # With `queue: false`, it would have waited only to be refused by full servers.
+        would_fail = self.slots and not (self._queue.is_open or self.state.has_free_slot)
+        return self.streams.has_room and not would_fail
+
+    def release_slot(self, request: Waiter, server: Server) -> None:
+        """Free the slot of a stream, which stays active at its server."""
+        self.streams.add_without_slot(request, server.id)
+        if self.queue is not None:
+            self.queue.slot_released(server)
+
+    def stream_ended(self, request: Waiter) -> None:
+        self.streams.remove(request)
+        self._queue.stream_ended()
 
     # Load reports
 
@@ -464,6 +496,7 @@ class ProxyPool:
         self.services = ServiceCells(scratch)
         self.inflight.update({})
         self._queue.configure(scratch)
+        self.streams.configure(scratch)
 
     def answered(self, digit: int, seconds: float, host: str, server_id: str = "") -> None:
         """Count a response in the metrics of its pool, its service and its server.

@@ -6,7 +6,8 @@ one worker loses its newest. That may be another worker than the one with the ne
 admitted first, and the worker of that client then restores the size.
 
 A queue consists of *lines*: a common one, and one for each server that sticky sessions wait for. So
-a slow server holds up only its own sessions, unless they fill the whole queue.
+a slow server holds up only its own sessions, unless they fill the whole queue. One more line has the
+uploads that wait for other streams to end (streams.py).
 
 In each line, clients take turns (fair_queue.py), and queue_order.py decides whether the oldest or the
 newest request goes first. A client has a turn in each worker that it is connected to. The order of
@@ -45,6 +46,7 @@ HANDOVER_S = 0.004  # a server that was left to another worker is taken back aft
 RECOUNT_S = 0.01  # a full queue looks for cancelled requests at most this often
 
 _COMMON = ""  # names the common line, in place of a server's id
+_STREAMS = " streams"  # no server has this id
 
 log = logging.getLogger("gslb.worker")
 
@@ -136,6 +138,7 @@ class RequestQueue:
         self._size_cell: int | None = None
         self._most_cell: int | None = None
         self._common_rank_cell: int | None = None
+        self._stream_rank_cell: int | None = None
         self._lifo_cell: int | None = None
         self._server_cells = ServerCells("", {})
 
@@ -145,8 +148,13 @@ class RequestQueue:
 
     @property
     def _rule(self) -> Queue:
-        """The settings. A pool without any has a queue only for requests that were held."""
+        """The settings. A pool without any has a queue only for streams and held requests."""
         return self._state.pool.queue or Queue()
+
+    @property
+    def is_open(self) -> bool:
+        """Whether requests may wait for a free slot."""
+        return self._state.has_queue or self._backlog_s is not None
 
     @property
     def timeout_s(self) -> float:
@@ -183,9 +191,10 @@ class RequestQueue:
         self._size_cell = counters.own("gslb_http_queue_waiting", pool=name)
         self._most_cell = counters.own("gslb_http_queue_largest_client", pool=name)
         self._common_rank_cell = counters.own("gslb_http_queue_rank", pool=name)
+        self._stream_rank_cell = counters.own("gslb_http_queue_stream_rank", pool=name)
         self._lifo_cell = counters.own("gslb_http_queue_lifo_age", pool=name)
         self._server_cells = ServerCells(name, counters.slots)
-        for line in (_COMMON, *self._lines):
+        for line in (_COMMON, _STREAMS, *self._lines):
             self._update_rank(line)
         self._publish()
 
@@ -285,10 +294,6 @@ class RequestQueue:
 
         `server` is that of its sticky session, if it has one.
         """
-        is_open = self._state.has_queue or self._backlog_s is not None
-        if not is_open:
-            self.count("full")
-            return False
         return self._add_to(_COMMON if server is None else server.id, request)
 
     def _add_to(self, name: str, request: Waiter, held: Held | None = None) -> bool:
@@ -301,6 +306,32 @@ class RequestQueue:
             self._serve_soon()
         self._lines[name].add(entry)
         self._update_rank(name)
+        return True
+
+    # Streams that wait for others to end
+
+    @property
+    def has_streams(self) -> bool:
+        """Whether streams wait in any worker, which a new one must not pass."""
+        return self._has_earlier(_STREAMS, self._runtime.clock())
+
+    def add_stream(self, held: Held) -> bool:
+        """Add a stream; False if the queue is full."""
+        return self._add_to(_STREAMS, held.request, held)
+
+    def stream_ended(self) -> None:
+        if _STREAMS in self._lines:
+            self._serve_soon()
+        else:
+            self._wake_next_worker(_STREAMS)
+
+    def _resume_stream(self, entry: _QueueEntry, rank: int) -> bool:
+        assert entry.held is not None
+        if not entry.held.may_resume() or self._hands_over(_STREAMS, rank):
+            return False
+        self._served(_STREAMS, entry)
+        with entry.request.contained():
+            entry.held.resume()
         return True
 
     # Requests that wait for a primary
@@ -384,6 +415,8 @@ class RequestQueue:
     def _rank_cell(self, name: str) -> int | None:
         if name == _COMMON:
             return self._common_rank_cell
+        if name == _STREAMS:
+            return self._stream_rank_cell
         first = self._server_cells[name]
         return first + QUEUE_RANK if first else None
 
@@ -401,6 +434,11 @@ class RequestQueue:
             self._wake_next_worker(server.id)
         if self._lines or self._rank_elsewhere(_COMMON):
             self._serve_soon()  # not at once: the request that ended is still being finished
+
+    def slot_released(self, server: Server) -> None:
+        """Like `ended`, for a stream that goes on without its slot."""
+        self._wake_next_worker(server.id)
+        self._serve_soon()
 
     def _serve_soon(self) -> None:
         if not self._is_scheduled:
@@ -441,6 +479,8 @@ class RequestQueue:
         if turn is None:
             return False
         rank = turn.rank if in_order else 0
+        if name == _STREAMS:
+            return self._resume_stream(turn.entry, rank)
         request = cast("QueuedRequest", turn.entry.request)
         with request.contained():
             own = self._state.awaited_server(name)

@@ -78,12 +78,12 @@ class ResourceGuard:
     def _free_slots(
         self, pool: ProxyPool, waiting: list[Evictable[ClientSide]], now: float
     ) -> None:
-        """Evict stalled requests from a full pool: one for each queued request, and one more."""
+        """Evict stalled requests from a full pool: one for each queued request, but at least one."""
         stalled = [candidate for candidate in waiting if candidate.since <= now]
         # Sticky sessions may be queued for one server while others have free slots.
         queued = len(pool.queue) if pool.queue is not None else 0
         if stalled and (queued or not pool.free_slots):
-            wanted = queued + 1
+            wanted = max(1, queued)
             for candidate in eviction_order(stalled)[:wanted]:
                 self._evict(candidate.work, BuiltinLimit.SERVER_SLOTS, pool=pool.name)
 
@@ -137,8 +137,11 @@ def _by_limited_pool(
     by_pool: defaultdict[ProxyPool, list[Evictable[ClientSide]]] = defaultdict(list)
     for candidate in candidates:
         request = candidate.work.request
-        if request.server is not None and request.pool is not None and request.pool.slots:
-            by_pool[request.pool].append(candidate)
+        pool = request.pool
+        if request.server is None or pool is None:
+            continue
+        if pool.slots and not pool.streams.has_released_slot(request):
+            by_pool[pool].append(candidate)
     return by_pool
 
 

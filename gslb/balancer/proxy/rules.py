@@ -29,6 +29,7 @@ from gslb.balancer.proxy.resources import ResourceGuard
 from gslb.balancer.proxy.runtime import RouteDeadlines, Runtime
 from gslb.balancer.proxy.spillover import SpilloverForwarder
 from gslb.balancer.proxy.sticky import StickySessions
+from gslb.balancer.proxy.streams import admit_stream, notice_event_stream
 from gslb.balancer.routing.access import AccessControl
 from gslb.balancer.routing.actions import compile_actions
 from gslb.balancer.routing.fixed_response import FixedResponse
@@ -236,6 +237,8 @@ class Rules:
     def _picking_steps(self, config: Route, pools: Sequence[ProxyPool]) -> Iterator[Step]:
         if any(pool.key is not None for pool in pools):
             yield _find_key
+        if _has_slots(pools):
+            yield admit_stream
         has_cookie = any(isinstance(pool.stickiness, CookieStickiness) for pool in pools)
         if has_cookie and config.request_fields is None:
             yield self._sticky.pick_cached
@@ -246,6 +249,8 @@ class Rules:
         self, route: CompiledRoute, pools: Sequence[ProxyPool]
     ) -> Iterator[ResponseStep]:
         actions = route.actions
+        if _has_slots(pools):
+            yield notice_event_stream
         if route.compression is not None:
             yield _announce_coding
         if route.config.rewrite_location:
@@ -304,6 +309,10 @@ class Rules:
             if (verdict := step(exchange)) is not None:
                 return verdict
         return None
+
+
+def _has_slots(pools: Iterable[ProxyPool]) -> bool:
+    return any(pool.state.has_slots for pool in pools)
 
 
 def _has_sessions(pools: Iterable[ProxyPool]) -> bool:

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
+from gslb.balancer.server_stats import ACTIVE, SLOTLESS
 from gslb.common.telemetry import Cells
 
 ALL = ""  # stands for all servers, in place of an id
@@ -47,6 +48,12 @@ class InflightCounters:
         if index is not None:
             self._cells[index] = active
 
+    def put_slotless(self, server_id: str, count: int) -> None:
+        """Publish how many of these hold no slot."""
+        index = self._cell_by_server.get(server_id)
+        if index is not None:
+            self._cells[index - ACTIVE + SLOTLESS] = count
+
     def set(self, cell: int, value: int) -> None:
         """Write to any other cell of this worker."""
         self._cells[cell] = value
@@ -80,6 +87,11 @@ class InflightCounters:
             if cells[cell] == value:
                 return index
         return None
+
+    def slotless_others(self, server_id: str) -> int:
+        """Return how many of the `others` hold no slot."""
+        index = self._cell_by_server.get(server_id)
+        return self.sum_others(index - ACTIVE + SLOTLESS) if index is not None else 0
 
     def others(self, server_id: str) -> int:
         """Return the number of the other workers' active requests on the server."""

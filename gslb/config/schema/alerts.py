@@ -300,6 +300,10 @@ class RulesSection(Section):
         AlertRule(for_s=0.0),
         description="a server redirects to the name from which the front door redirects to it",
     )
+    streams_refused: AlertRule = Field(
+        AlertRule(for_s=0.0),
+        description="event streams or WebSockets are refused, because they hold too many slots",
+    )
     mass_failure: AlertRule = Field(
         AlertRule(for_s=10.0, level="page"),
         description="regions keep their state, because all fail at once",

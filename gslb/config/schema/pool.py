@@ -43,6 +43,7 @@ from gslb.model import (
     Sticky,
     Thresholds,
 )
+from gslb.model.balancing import StreamSlots
 from gslb.model.keys import Hint, NullIs, Section, WrittenAs, fields_of, refusal
 from gslb.model.listeners import ADMIN_SOCKET_PREFIX, UNIX_PATH_BYTES_MAX
 from gslb.model.routes import BodySize
@@ -329,6 +330,10 @@ class PoolSection(Section):
             "where requests wait for servers that are at their `max_connections`; `false`: they "
             "go to another region, or get 503"
         ),
+    )
+    stream_slots: StreamSlots = Field(
+        "event_streams",
+        description="which open streams count towards `max_connections`: see docs/reference/limits.md",
     )
     slow_start: SlowStart | None = Field(
         None,

@@ -426,7 +426,7 @@ class ServerMonitor(Component):
         watched = self._watched.get(str(key))
         if watched is not None and (watched.has_timed_out or watched.was_refused):
             return False
-        return not 0 < server.max_connections <= self._stats_of(key).active
+        return not 0 < server.max_connections <= self._stats_of(key).slots_in_use
 
     def primaries(self, pool: Pool) -> Primaries:
         """Return how many primaries a pool with a role has, by its checks and the overrides."""

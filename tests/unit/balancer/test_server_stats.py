@@ -3,6 +3,7 @@
 from gslb.balancer.server_stats import (
     LOST,
     NOTHING,
+    SLOTLESS,
     TIMES_FIRST,
     TOOK_US,
     PoolCounters,
@@ -29,9 +30,10 @@ def test_the_counters_of_a_server_are_summed_over_the_workers():
         cells[first + LOST] += 1
     write_load(rows[1], first, 3, (None, None))
     write_load(rows[2], first, 1, (0.25, 0.0))
+    rows[1][first + SLOTLESS] = 3
     stats = stats_of(rows, first)
     assert stats == ServerStats(
-        active=4, answers=8, errors=2, lost=2, seconds=4.0, cpu=0.25, memory=0.0
+        active=4, answers=8, errors=2, lost=2, seconds=4.0, cpu=0.25, memory=0.0, slots_in_use=1
     )
     assert (stats.total, stats.failed, stats.average_s) == (10, 4, 0.5)
     assert stats_of(rows, ServerCells("web", SLOTS)["b"]) is NOTHING

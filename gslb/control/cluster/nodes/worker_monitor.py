@@ -134,15 +134,14 @@ class WorkerMonitor(Component):
             }
             yield from self._problems.frontdoor_full(over_limit, plan.forwarding.max_rate, now)
         else:
-            loop = BuiltinLimit.REDIRECT_LOOP
-            loops = total(
-                scoreboard.counters,
-                plan.counters,
-                LIMIT_REACHED,
-                limit=loop.label,
-                key=loop.region_key,
-            )
+            loops = self._times_reached(BuiltinLimit.REDIRECT_LOOP, plan)
             yield from self._problems.redirect_loops(loops, now)
+            refusals = self._times_reached(BuiltinLimit.STREAM_SLOTS, plan)
+            yield from self._problems.streams_refused(refusals, now)
+
+    def _times_reached(self, limit: BuiltinLimit, plan: Plan) -> int:
+        rows = self._context.scoreboard.counters
+        return total(rows, plan.counters, LIMIT_REACHED, limit=limit.label, key=limit.region_key)
 
     def describe(self) -> WorkerStatus:
         now = time.monotonic()

@@ -52,6 +52,15 @@ class WorkerProblems:
             remedy = "set the service's frontdoor.mode to proxy"
             yield Problem("redirect_loop", Subject(node=self._node), headline, (remedy,), "ticket")
 
+    def streams_refused(self, count: int, now: float) -> Iterator[Problem]:
+        """Report if the `count` of refusals has risen recently. This never pages either."""
+        if self._counters.changed_within("streams", count, FAILURE_WINDOW_S, now):
+            headline = f"{self._node} refuses streams, which hold three quarters of a pool's slots"
+            remedy = "set the pool's `stream_slots` to none if a stream needs no thread of a server"
+            yield Problem(
+                "streams_refused", Subject(node=self._node), headline, (remedy,), "ticket"
+            )
+
     def frontdoor_full(
         self, over_limit: Mapping[str, int], max_rate: float, now: float
     ) -> Iterator[Problem]:

@@ -64,7 +64,7 @@ class LoadStep:
     def is_saturated(self) -> bool:
         """Whether the servers answer as many requests as they can, or as their limits allow."""
         slots = sum(server.max_connections for server in self.servers)
-        is_full = self.has_limit and self.counters[-1].active >= FULL_SHARE * slots > 0
+        is_full = self.has_limit and self.counters[-1].slots_in_use >= FULL_SHARE * slots > 0
         return is_full or self.has_backlog
 
 
@@ -122,7 +122,7 @@ class PoolOverload:
         if not self._had_backlog and self._answers < USUAL_SHARE * max(1, self._usual_answers):
             evidence = "long requests use up `max_connections`"
             remedy = (
-                "look for WebSockets, long polls, lost servers, "
+                "look for event streams, long polls, lost servers, "
                 "or a slow dependency such as a database"
             )
         # The load has jumped, or has slowly grown beyond what the servers can do.

@@ -443,12 +443,13 @@ async def test_a_wait_in_the_other_region_is_no_timeout(regions):
 
 
 async def test_held_requests_give_other_services_no_queue(regions):
-    east, _ = await regions(stay_silent, {"max_connections": 1}, {"queue": False})
+    east, west = await regions(stay_silent, {"max_connections": 1}, {"queue": False})
     east.sees()
     held = await east.queue()
     running = east.send(host=BLOG)
     await until(lambda: east.paths)
-    assert await east.send(host=BLOG) == "queue_full"
+    assert await east.send("/surplus", host=BLOG) == 200
+    assert west.paths == ["/surplus"]
     east.answer()
     assert await running == 200
     held.cancel()

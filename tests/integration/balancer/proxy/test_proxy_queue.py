@@ -20,6 +20,7 @@ from tests.support.proxy_harness import (
     read_body,
     read_head,
     talk,
+    two_workers,
     until,
 )
 from tests.support.steady_loop import now_s
@@ -214,17 +215,6 @@ async def test_a_new_request_does_not_overtake_when_another_worker_frees_the_ser
     held.word.release()
     await asyncio.gather(first, newcomer)
     assert [head.split()[1] for head in server.heads] == [b"/0", b"/1"]
-
-
-async def two_workers(start, plan):
-    """Two proxies that share their counters and wake each other, as the workers of a node."""
-    pair = [await start(plan) for _ in range(2)]
-    for worker, other in (pair, pair[::-1]):
-        worker.proxy.pools["web"].inflight._others = (other.counters.cells,)
-        worker.proxy.runtime.wake = lambda _, other=other: other.proxy.runtime.loop.call_soon(
-            other.proxy.serve_queues
-        )
-    return pair
 
 
 async def test_first_come_first_served_over_two_workers(start, backend):

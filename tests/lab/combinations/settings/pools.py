@@ -181,6 +181,21 @@ def a_request_waits_for_the_server(trial: Trial, value: str) -> Claims:
     yield waiting.result(), waiting.result().status, 200
 
 
+@setting("all", "none")
+def stream_slots(draft: Draft, value: str) -> None:
+    draft.pool["stream_slots"] = value
+    draft.add_local_pool("streams")
+    draft.pools["streams"]["servers"]["a"]["max_connections"] = 2
+
+
+@stream_slots.promise
+def only_streams_with_slots_are_limited(trial: Trial, value: str) -> Claims:
+    events = replace(_local("streams", "events"), fields={"accept": "text/event-stream"})
+    with trial.holding(events):
+        second = trial.send(events)
+    yield second, second.status, 503 if value == "all" else 200
+
+
 # Servers that fail
 
 

@@ -714,6 +714,21 @@ async def test_waiting_connections_are_limited_in_number_and_time(start, server)
     surplus_writer.close()
 
 
+async def test_a_full_queue_closes_a_connection_of_the_client_with_the_most(start, server):
+    pool = pool_of([(await server()).port])
+    running = await start(replace(pool, role="primary", queue=Queue(size=2)))
+    primary_is(running, None)
+    oldest, (newest, newest_writer) = [await connect(running) for _ in range(2)]
+    await until(lambda: running.count("gslb_http_queue_waiting") == 2)
+    other = await asyncio.open_connection("127.0.0.1", running.port, local_addr=("127.0.0.2", 0))
+    assert await newest.read() == b""
+    newest_writer.close()
+    primary_is(running, "web-1")
+    for reader, writer in (oldest, other):
+        assert await whole(reader, writer, b"hello") == b"hello"
+        writer.close()
+
+
 async def test_a_replaced_worker_closes_its_waiting_connections(start, free_port):
     running = await start(replace(pool_of([free_port]), role="primary"))
     primary_is(running, None)

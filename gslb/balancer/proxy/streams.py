@@ -1,0 +1,90 @@
+"""The steps that keep streams from using up the slots (`max_connections`) of a pool.
+
+A *stream* lasts for as long as its client likes: a WebSocket or another tunnel, an event stream, or
+a request whose body is still arriving. Servers usually handle WebSockets without a thread for each,
+so these give up their slot once they are open. An event stream may well occupy a thread, and keeps
+its slot. The pool's `stream_slots` changes either.
+
+Streams that hold slots have a limited share of them (stream_share.py). Beyond it, a subscription is
+refused at once, because the others may stay for hours. Uploads and other writes usually end soon,
+so they wait in the queue.
+
+Only routes to a pool with `max_connections` have these steps.
+"""
+
+from __future__ import annotations
+
+import re
+
+from gslb.balancer.proxy.exchange import HttpExchange, Refusal, WaitForStreams
+from gslb.model import BuiltinLimit
+
+_is_event_stream = re.compile(rb"\n(?i:content-type:[ \t]*+text/event-stream)").search
+
+
+def admit_stream(exchange: HttpExchange) -> Refusal | WaitForStreams | None:
+    """Count a request that is going to hold a slot as a stream. This is on the hot path."""
+    request = exchange.request
+    if not (request.body_left or exchange.upgrade or b"text/event-stream" in exchange.head):
+        return None
+    pool = exchange.pool
+    is_tunnel = exchange.upgrade and pool.state.pool.tunnels_hold_slots
+    if not (request.body_left or is_tunnel or _asks_for_counted_events(exchange)):
+        return None
+
+    if pool.admits_stream:
+        exchange.stream_began()
+        return None
+    if exchange.method == b"GET":
+        _report(exchange, BuiltinLimit.STREAM_SLOTS)
+        return Refusal.of("streams_full")
+    _report(exchange, BuiltinLimit.SERVER_SLOTS)
+    return WaitForStreams()
+
+
+def upload_ended(exchange: HttpExchange) -> None:
+    """Stop counting an upload, since the server now decides how long the request takes."""
+    if not (exchange.has_event_stream or exchange.upgrade or _asks_for_counted_events(exchange)):
+        exchange.stream_ended()
+
+
+def tunnel_opened(exchange: HttpExchange) -> None:
+    """Release the slot that the handshake has needed, unless tunnels keep theirs."""
+    if not exchange.pool.state.pool.tunnels_hold_slots:
+        exchange.slot_released()
+
+
+def notice_event_stream(exchange: HttpExchange, head: bytes) -> bytes:
+    """Account for an event stream by its response, because a client need not announce one."""
+    if not _is_event_stream(head):
+        return head
+    exchange.event_stream_began()
+    pool = exchange.pool
+    if not pool.state.pool.event_streams_hold_slots:
+        exchange.slot_released()
+    elif exchange.stream_of is None:
+        # A write has been carried out by now, and its client would repeat it.
+        if pool.streams.has_room or exchange.method != b"GET":
+            exchange.stream_began()
+        else:
+            # The response is just being forwarded, and may turn out to be complete.
+            pool.runtime.loop.call_soon(_close, exchange, exchange.request.number)
+    return head
+
+
+def _close(exchange: HttpExchange, number: int) -> None:
+    request = exchange.request
+    if request.number == number and request.server is not None:
+        with request.contained():
+            _report(exchange, BuiltinLimit.STREAM_SLOTS)
+            request.cancel(logged_as="streams_full")
+            exchange.connection.abort()
+
+
+def _asks_for_counted_events(exchange: HttpExchange) -> bool:
+    return exchange.pool.state.pool.event_streams_hold_slots and exchange.wants_event_stream
+
+
+def _report(exchange: HttpExchange, limit: BuiltinLimit) -> None:
+    pool = exchange.pool
+    pool.runtime.limit_log.reached(limit, pool=pool.name, client=exchange.address.decode())
