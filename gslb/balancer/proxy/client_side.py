@@ -230,7 +230,7 @@ class ClientSide(HttpConnection):
     def tunnel_ended(self, upstream: Upstream) -> None:
         """Clean up after both ends of the tunnel have closed."""
         upstream.stop_counting()
-        self.request.tunnel_ended()
+        self.request.upstream_detached()
         self.connection_lost(None)
 
     # For the ResourceGuard

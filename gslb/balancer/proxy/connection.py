@@ -15,6 +15,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 
+from gslb.balancer.proxy.abandoned import keep_slot_if_running
 from gslb.balancer.proxy.bodies.uploads import remove_chunking
 from gslb.balancer.proxy.client_side import CLIENT_LEFT, ClientSide
 from gslb.balancer.proxy.handler import DROP_AFTER_S, RequestHandler, SharedComponents
@@ -463,8 +464,10 @@ class Connection(ClientSide):
     def connection_lost(self, exc: Exception | None) -> None:
         """Cancel the current request, and break the reference cycles."""
         super().connection_lost(exc)
-        if self.request.server is not None and self.handler.exchange.is_slow:
-            self.request.count_abandoned()
+        if self.request.server is not None:
+            if self.handler.exchange.is_slow:
+                self.request.count_abandoned()
+            keep_slot_if_running(self.request)
         self.request.cancel()
         self.handler.close()
         del self.handler, self.request

@@ -8,6 +8,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import math
 import re
 import ssl
@@ -599,6 +600,15 @@ class Upstream(SocketReader, asyncio.Protocol):
         self.request = None
         self._write_batch.flush(self.transport)
         self.transport.abort()
+
+    def half_close(self, protocol: asyncio.Protocol) -> None:
+        """Like `abort`, but close only our side, and leave the other one to `protocol`."""
+        self.phase = DISCONNECTED
+        self.request = None
+        self._write_batch.flush(self.transport)
+        self.transport.set_protocol(protocol)
+        with contextlib.suppress(OSError):  # the server has reset the connection
+            self.transport.write_eof()
 
     def pause_writing(self) -> None:
         if self.request is not None:

@@ -406,7 +406,8 @@ class UpstreamRequest:
         self.writer.close_after_response()
         self.inspects_response = True
 
-    def tunnel_ended(self) -> None:
+    def upstream_detached(self) -> None:
+        """Forget the connection to the server, so that `cancel` doesn't close it."""
         self.upstream = None
 
     # Waiting for a server

@@ -88,6 +88,37 @@ async def test_the_server_of_a_client_that_leaves_is_notified(sent, start, backe
     await until(lambda: running.proxy.active == 0)
 
 
+@pytest.mark.parametrize("end", ["response", "close", "first_byte", "total"])
+async def test_the_slot_is_held_while_the_server_works_on(end, start, backend, connect):
+    is_notified = asyncio.Event()
+
+    async def ignore_the_close(server, reader, writer):
+        await slow_query(server, reader, writer)
+        is_notified.set()
+        await writer.wait_closed()
+
+    server = await backend(ignore_the_close)
+    timeouts = Timeouts(
+        first_byte_s=10.0 if end == "first_byte" else 1e6, total_s=10.0 if end == "total" else 0.0
+    )
+    running = await start(plan_of(pool_of([server], max_connections=1), timeouts=timeouts))
+    pool = running.proxy.pools["web"]
+    _, writer = await connect(running)
+    writer.write(GET)
+    await until(lambda: server.heads)
+    leave(writer)
+    await is_notified.wait()
+    assert (running.proxy.active, pool.free_slots) == (0, 0)
+
+    [server_side] = server.writers
+    if end == "response":
+        server_side.write(OK)
+    elif end == "close":
+        server_side.close()
+    await until(lambda: pool.free_slots == 1)
+    assert pool.connections["web-1"].open == 0
+
+
 async def test_an_upload_that_its_server_does_not_read(start, backend, connect):
     running = await start(plan_of(replace(pool_of([await backend(deaf)]), buffer=False)))
     _, writer = await connect(running)
