@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import heapq
 from collections import OrderedDict, defaultdict, deque
-from collections.abc import Callable, Hashable
+from collections.abc import Callable
 from typing import Generic, NamedTuple, Protocol, TypeVar
 
 JUST_SERVED_US = 1_000_000
@@ -34,7 +34,7 @@ class Entry(Protocol):
     @property
     def is_waiting(self) -> bool: ...
     @property
-    def request(self) -> Hashable: ...
+    def request(self) -> object: ...
 
 
 E = TypeVar("E", bound=Entry)
@@ -157,7 +157,7 @@ class Occupancy(Generic[E]):
     def __init__(self) -> None:
         self.total = 0
         self.most = 0
-        self._by_client = defaultdict[bytes, OrderedDict[Hashable, E]](OrderedDict)  # by request
+        self._by_client = defaultdict[bytes, OrderedDict[object, E]](OrderedDict)  # by request
         # For each number, the clients that have at least so many entries.
         self._with_at_least = defaultdict[int, OrderedDict[bytes, None]](OrderedDict)
 

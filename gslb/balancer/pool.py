@@ -455,7 +455,7 @@ class PoolState:
         active = self._active.get(server_id, 0) + 1
         self._active[server_id] = active
 
-        if server.max_connections:
+        if server.max_connections and active >= server.max_connections:
             self._update_fullness(server_id, active)
         if server.max_connections or self._picker_counts:
             self.inflight.put(server_id, active)
@@ -490,7 +490,8 @@ class PoolState:
         if server is None:
             return
 
-        full = 0 < server.max_connections <= active - self._slotless.get(server_id, 0)
+        limit = server.max_connections
+        full = 0 < limit <= active and limit <= self._own_slots(server_id)
         if full and server_id in self._free_servers:
             self._full_servers[server_id] = self._free_servers.pop(server_id)
         elif not full and server_id in self._full_servers and server_id not in self._overloaded:

@@ -287,7 +287,7 @@ class RequestQueue:
         """Whether a line of any worker has requests that a new one must not pass."""
         if name in self._lines and self._update_rank(name):
             return True
-        return self._is_behind(name, int(now * MICROSECONDS))
+        return 0 < self._rank_elsewhere(name) < now * MICROSECONDS - ORDER_US
 
     def add(self, request: QueuedRequest, server: Server | None = None) -> bool:
         """Add a request with its current `attempt`; False if the queue is full.
@@ -422,7 +422,8 @@ class RequestQueue:
 
     def _rank_elsewhere(self, name: str) -> int:
         """Return the lowest rank of a line in the other workers; 0 if no request waits there."""
-        cell = self._rank_cell(name)
+        # Each request asks twice for the common line, so save the call.
+        cell = self._common_rank_cell if name == _COMMON else self._rank_cell(name)
         return self._inflight.least_other(cell) if cell is not None else 0
 
     # Free servers

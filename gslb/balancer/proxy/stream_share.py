@@ -6,7 +6,7 @@ streams.py decides what a stream is. Of 10 slots, streams get 7, in all workers 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable
+from collections.abc import Callable
 
 from gslb.balancer.pool import PoolState
 from gslb.common.telemetry import Counters
@@ -25,8 +25,8 @@ class StreamShare:
     def __init__(self, state: PoolState, slots: Callable[[], int]) -> None:
         self._state = state
         self._slots = slots
-        self._with_slot: set[Hashable] = set()
-        self._without_slot: dict[Hashable, str] = {}  # with the id of the server
+        self._with_slot: set[object] = set()
+        self._without_slot: dict[object, str] = {}  # with the id of the server
         self._cell: int | None = None
 
     def configure(self, counters: Counters) -> None:
@@ -40,18 +40,18 @@ class StreamShare:
         others = 0 if self._cell is None else self._state.inflight.sum_others(self._cell)
         return not slots or len(self._with_slot) + others < max(1, int(STREAM_SHARE * slots))
 
-    def has_released_slot(self, request: Hashable) -> bool:
+    def has_released_slot(self, request: object) -> bool:
         return request in self._without_slot
 
-    def add(self, request: Hashable) -> None:
+    def add(self, request: object) -> None:
         self._with_slot.add(request)
         self._publish()
 
-    def add_without_slot(self, request: Hashable, server_id: str) -> None:
+    def add_without_slot(self, request: object, server_id: str) -> None:
         self._without_slot[request] = server_id
         self._state.count_slotless(server_id, 1)
 
-    def remove(self, request: Hashable) -> None:
+    def remove(self, request: object) -> None:
         if request in self._without_slot:
             self._state.count_slotless(self._without_slot.pop(request), -1)
         self._with_slot.discard(request)
