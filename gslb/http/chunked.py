@@ -12,7 +12,6 @@ import re
 from collections.abc import Callable, Sequence
 from enum import Enum, auto
 from functools import cache
-from itertools import repeat
 
 from gslb.errors import HttpError
 from gslb.http.compression import Coder
@@ -36,6 +35,7 @@ SMALL_BYTES_MAX = 255
 # as one without.
 SMALL_EXTENDED_MAX = 64
 
+_LF = ord("\n")
 _QUOTED = rb'"(?:[\t \x21\x23-\x5b\x5d-\x7e\x80-\xff]|\\[\t \x21-\x7e\x80-\xff])*"'
 _EXTENSIONS = (
     rb"(?:[ \t]*+;[ \t]*+" + TOKEN + rb"(?:[ \t]*+=[ \t]*+(?:" + TOKEN + rb"|" + _QUOTED + rb"))?)*"
@@ -396,42 +396,66 @@ class ObservedChunks:
 
 @cache
 def _one_small_chunk() -> re.Pattern[bytes]:
-    """Compile this large pattern on first use, because few configurations need it."""
+    """Compile this large pattern on first use, because few requests need it."""
     return re.compile(_small_chunks(), re.DOTALL)
 
 
-class PayloadCounter:
-    """Measures a chunked body without its framing.
+class ChunkDecoder:
+    """Removes the framing from what `ChunkedBody` forwards.
 
-    It reads what `ChunkedBody` forwards, which is valid, and never ends within a size line.
-    `ChunkedBody` doesn't count by itself, so that bodies without a size limit cost no more.
+    That is valid, never ends within a line, and has the last chunk and the trailers in one part.
+    `ChunkedBody` can remove the framing, too, but takes ten times as long for tiny chunks.
+
+    Attributes:
+        size_bytes: The size of all chunks that have begun so far.
     """
 
-    __slots__ = ("_chunk_remaining", "_size_bytes")
+    __slots__ = ("_chunk_remaining", "_last_chunk", "size_bytes")
 
     def __init__(self) -> None:
-        self._size_bytes = 0
+        self.size_bytes = 0
         # This many bytes of the current chunk are still to come, including its CRLF.
         self._chunk_remaining = 0
+        self._last_chunk = b""  # with the trailers
 
-    def add(self, data: bytes) -> int:
-        """Count the next part, and return the size of all chunks that have begun so far."""
+    def feed(self, data: bytes) -> list[bytes | memoryview]:
+        """Return the payload of the next part."""
+        view = memoryview(data)
         offset = self._chunk_remaining
+        payload: list[bytes | memoryview] = [view[: max(0, offset - 2)]]
         while (line := _PLAIN_SIZE_LINE(data, offset)) and (size := int(line[1], 16)):
             run = _SMALL_CHUNKS(data, offset) if size <= SMALL_BYTES_MAX else None
             if run is None:
-                self._size_bytes += size
+                payload.append(view[line.end() : line.end() + size])
+                self.size_bytes += size
                 offset = line.end() + size + 2
                 continue
 
-            # Count a run of small chunks without a loop in Python: see _SMALL_CHUNKS.
+            # Split a run of small chunks with one call: see _SMALL_CHUNKS.
             chunks = _one_small_chunk().findall(data, offset, run.end())
-            digits = sum(map(bytes.index, chunks, repeat(b"\r")))
-            self._size_bytes += run.end() - offset - digits - len(b"\r\n\r\n") * len(chunks)
+            payload.append(b"".join([chunk[chunk.index(_LF) + 1 : -2] for chunk in chunks]))
+            self.size_bytes += len(payload[-1])
             offset = run.end()
 
         self._chunk_remaining = max(0, offset - len(data))
-        return self._size_bytes
+        self._last_chunk += data[offset:]
+        return payload
+
+    @property
+    def needs_chunks(self) -> bool:
+        """Whether the body is incomplete, or has trailers, which only chunks can carry."""
+        return self._last_chunk != b"0\r\n\r\n"
+
+    def framing(self) -> tuple[bytes, bytes]:
+        """Return what precedes and what follows the payload so far, to make one chunk of it.
+
+        If a chunk is incomplete, that one includes its rest. So the remaining parts of the body can
+        follow unchanged.
+        """
+        if not self.size_bytes:
+            return b"", self._last_chunk
+        after = b"" if self._chunk_remaining else b"\r\n" + self._last_chunk
+        return b"%x\r\n" % self.size_bytes, after
 
 
 class ChunkedEncoder:

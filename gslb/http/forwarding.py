@@ -16,10 +16,6 @@ from gslb.http.client_certificate import NO_CERTIFICATE, ClientCertificate
 from gslb.http.request_head import CHUNKED, HOST, Field, RequestHead
 from gslb.http.response_head import ResponseHead, bad_response
 
-# `with_content_length` converts up to DECHUNKED_MAX chunks, which takes about 6 ms, or more if
-# their average size is at least CHUNK_BYTES_MIN.
-DECHUNKED_MAX = 16_384
-CHUNK_BYTES_MIN = 64
 _is_address = re.compile(rb"[0-9A-Fa-f.:]{2,45}").fullmatch
 _is_request_id = re.compile(rb"[\x21-\x7e]{1,128}").fullmatch
 _HOP_BY_HOP = frozenset(
@@ -49,6 +45,16 @@ _EXPECT_LINE = re.compile(rb"\nexpect:[^\n]*+\n", re.IGNORECASE)
 _CODING_LINE = re.compile(rb"\ntransfer-encoding:[^\n]*+\n", re.IGNORECASE)
 _FORM_LINE = re.compile(
     rb"\ncontent-type:[ \t]*+(?:multipart/form-data|application/x-www-form-urlencoded)",
+    re.IGNORECASE,
+).search
+_UNBUFFERED = rb"x-accel-buffering:[ \t]*+no\b"
+_STREAM_REQUEST_LINE = re.compile(
+    rb"\n(?:upload-offset:|content-range:|" + _UNBUFFERED + rb")", re.IGNORECASE
+).search
+_STREAM_RESPONSE_LINE = re.compile(
+    rb"\n(?:content-type:[ \t]*+(?:text/event-stream|application/grpc|multipart/x-mixed-replace)|"
+    + _UNBUFFERED
+    + rb")",
     re.IGNORECASE,
 ).search
 _is_scheme = re.compile(rb"[A-Za-z]{2,5}").fullmatch
@@ -313,33 +319,15 @@ def without_expect(message: bytes) -> bytes:
     return _EXPECT_LINE.sub(b"\n", message[:end], count=1) + message[end:]
 
 
-def with_content_length(message: bytes) -> bytes:
-    """Convert a complete chunked request to one with a Content-Length.
+def split_message(message: bytes) -> tuple[bytes, bytes]:
+    """Return the head of a valid message, and what follows it."""
+    end = message.index(b"\r\n\r\n") + 4
+    return message[:end], message[end:]
 
-    WSGI applications read a chunked body as empty. `message` must have the chunks as `ChunkedBody`
-    forwards them: valid, and without extensions. It is returned unchanged if it has trailers, which
-    only chunks can carry, or very many tiny chunks.
-    """
-    end = message.index(b"\r\n\r\n") + 2
-    view = memoryview(message)
-    payloads = []
-    offset = end + 2
 
-    for _ in range(max(DECHUNKED_MAX, len(message) // CHUNK_BYTES_MIN)):
-        start = message.index(b"\n", offset) + 1
-        size = int(message[offset:start], 16)
-        if not size:
-            break
-        payloads.append(view[start : start + size])
-        offset = start + size + 2
-
-    # Give up if the loop has reached its limit, or if trailers follow the last chunk.
-    if size or start + 2 != len(message):
-        return message
-
-    length_line = b"\nContent-Length: %d\r\n" % sum(map(len, payloads))
-    head = _CODING_LINE.sub(length_line, message[:end], count=1)
-    return b"".join((head, b"\r\n", *payloads))
+def with_content_length(head: bytes, length: int) -> bytes:
+    """Replace a request's Transfer-Encoding, because Django reads a chunked body as empty."""
+    return _CODING_LINE.sub(b"\nContent-Length: %d\r\n" % length, head, count=1)
 
 
 def is_chunked(head: bytes) -> bool:
@@ -350,6 +338,24 @@ def is_chunked(head: bytes) -> bool:
 def is_form(head: bytes) -> bool:
     """Return whether the body is an HTML form, which clients send without waiting for a reply."""
     return _FORM_LINE(head) is not None
+
+
+def is_stream_request(head: bytes) -> bool:
+    """Return whether the body must not be buffered.
+
+    An upload that is interrupted can be resumed only after the part that its server has got.
+    """
+    return _STREAM_REQUEST_LINE(head) is not None
+
+
+def marked_as_stream(head: bytes) -> bytes:
+    """Return a request head for which `is_stream_request` holds."""
+    return head[:-2] + b"X-Accel-Buffering: no\r\n\r\n"
+
+
+def is_stream_response(head: bytes) -> bool:
+    """Return whether the server needs to notice a slow client, to skip what is out of date."""
+    return _STREAM_RESPONSE_LINE(head) is not None
 
 
 # Switching protocols

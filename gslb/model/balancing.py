@@ -405,7 +405,7 @@ class Pool:
             disables this.
         panic: Whether "all" servers then get requests, or requests "fail".
         limits: The names of the limits that its requests must pass.
-        buffer: Whether a request's body is buffered before it is sent to a server.
+        buffer: Whether bodies are buffered, so that slow clients don't occupy its servers.
         http2: Whether to use HTTP/2 to the servers.
         http2_for_grpc: Without ``http2``: whether gRPC calls use it, if the server supports it.
         body_bytes_max: The largest request body, or 0 for the limit of the balancer.
@@ -544,7 +544,7 @@ class Timeouts:
 
 @dataclass(frozen=True, slots=True)
 class Buffers:
-    """Memory for requests and responses: see docs/reference/proxy.md."""
+    """Memory and disk space for requests and responses: see docs/reference/proxy.md."""
 
     head_bytes: Annotated[
         Size,
@@ -560,10 +560,7 @@ class Buffers:
         Size,
         SizeRange("1KiB", "64MiB"),
         Hint("size, 1KiB to 64MiB", "`1MiB`"),
-        doc(
-            "a request body up to this size is buffered before its request goes to a server",
-            name="body",
-        ),
+        doc("how much of one buffered body is kept in memory", name="body"),
     ] = 1 << 20
     memory_bytes: Annotated[
         Size,
@@ -576,6 +573,26 @@ class Buffers:
             name="memory",
         ),
     ] = 0
+    file_bytes: Annotated[
+        Size,
+        SizeRange("0KiB", "1024GiB"),
+        Hint("size, up to 1024GiB", "`1GiB`"),
+        doc(
+            "the largest temporary file for one body; `0KiB` keeps bodies off the disk, as an edge "
+            "always does",
+            name="file",
+        ),
+    ] = 1 << 30
+    disk_bytes: Annotated[
+        Size,
+        SizeRange("1MiB", "1024GiB"),
+        Hint("size, 1MiB to 1024GiB", "`8GiB`"),
+        doc(
+            "for all temporary files of one worker; a node never takes more than half of the free "
+            "space",
+            name="disk",
+        ),
+    ] = 8 << 30
 
     def __post_init__(self) -> None:
         if 0 < self.memory_bytes < 4 * self.body_bytes:

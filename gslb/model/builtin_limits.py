@@ -63,11 +63,18 @@ class BuiltinLimit(Enum):
         NO_KEY,
     )
     BUFFERED_BODY = (
-        (
-            "a chunked request body is too large to be buffered: its server gets it without a "
-            "Content-Length"
-        ),
-        "balancer.buffers.body",
+        "a body is too large to be buffered: its rest is streamed at the pace of its client",
+        "balancer.buffers.file",
+        "",
+    )
+    BUFFER_DISK = (
+        "the worker or one client has too much in temporary files: further bodies are streamed",
+        "balancer.buffers.disk",
+        "",
+    )
+    TEMPORARY_FILE = (
+        "the disk for temporary files is full, slow or failing: large bodies are streamed",
+        "state.directory",
         "",
     )
     BODY_SIZE = (

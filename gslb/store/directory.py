@@ -84,6 +84,7 @@ class StateDirectory:
 
     Attributes:
         path: The folder on the disk, or the one in memory that replaces it.
+        disk_path: The folder on the disk, even if it is unusable.
         lock: The descriptor of the lock file.
         unsaved: The files that can't be written, with the reasons.
     """
@@ -110,7 +111,7 @@ class StateDirectory:
 
         disk = Path(path) / node
         _check_permissions(disk)
-        self.path = disk
+        self.path = self.disk_path = disk
         self.unsaved: dict[str, str] = {}
         # The content of the files that couldn't be written, for `retry`.
         self._unsaved_content: dict[str, bytes] = {}

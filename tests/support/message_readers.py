@@ -60,7 +60,7 @@ from gslb.health.region_view import RegionHealth
 from gslb.health.targets import AddressSet, Reach, Targets
 from gslb.http import grpc
 from gslb.http.access_lines import AccessLines, Details
-from gslb.http.chunked import ChunkedBody, ChunkedEncoder, ObservedChunks, PayloadCounter
+from gslb.http.chunked import ChunkDecoder, ChunkedBody, ChunkedEncoder, ObservedChunks
 from gslb.http.client_address import NOBODY, client_end, parse_networks
 from gslb.http.client_certificate import forwarded_certificate
 from gslb.http.compression import Compression, coded_head, not_modified_head
@@ -70,8 +70,12 @@ from gslb.http.forwarding import (
     is_chunked,
     is_form,
     is_plain,
+    is_stream_request,
+    is_stream_response,
+    marked_as_stream,
     request_head,
     response_head,
+    split_message,
     switch_head,
     upgrades,
     with_content_length,
@@ -182,6 +186,8 @@ def read_request(data: bytes) -> None:
     server_name_for(FOLLOWING_HOST, sent)
     needs_alternative(UpstreamProtocol.HTTP2_UNSHARED, sent)
     is_form(without_expect(sent))
+    is_stream_request(marked_as_stream(with_content_length(split_message(sent)[0], 1)))
+    is_stream_response(sent)
     has_token(data, [b"token"])
     is_forwarded("auto", b"GET", data, head.end)
     survives_redirect(data, head.end)
@@ -220,12 +226,8 @@ def read_response(data: bytes) -> None:
 
 
 def read_chunks(data: bytes, blame: str = "client") -> None:
-    body = ObservedChunks(ChunkedBody(blame), PayloadCounter().add)
+    body = ObservedChunks(ChunkedBody(blame), ChunkDecoder().feed)
     pieces, _ = body.feed(data)
-    if body.done:
-        with_content_length(
-            b"".join((b"POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n", *pieces))
-        )
     ChunkedEncoder(COMPRESSION.coder("gzip")).encode(pieces)
     ChunkedEncoder(COMPRESSION.coder("zstd")).encode(pieces)
 

@@ -16,6 +16,7 @@ The life of a request:
    one from `connector.py`. If a try fails, it chooses another server.
 5. `upstream.py`: this connection, an `Upstream`, reads the response.
 6. `RequestHandler.send_head` runs the route's response steps, and `response_writer.py` writes the result.
+   If the client falls behind, `bodies/downloads.py` buffers the rest.
 7. `response_done` goes back up: the UpstreamRequest counts the response, the RequestHandler logs it and
    releases its limits, and the connection (`client_side.py`) waits for the next request.
 
@@ -35,7 +36,7 @@ Each object changes only its own state, in methods that are named after events
 - The `UpstreamRequest` has the message to forward, the current try, and the deadline. `phases.py`
   has its phases, with a diagram. It is reused, and `begin` resets it. What lasts only as long as
   the tries in one region belongs in its `RequestRetries`, which is then dropped as a whole.
-- An `UnfinishedRequest` has the buffered body and the slot of an upload or an upgrade.
+- An `UnfinishedRequest` has the buffered body of the request, and a `Download` that of the response.
 - The `ResponseWriter` knows how the response is framed, and whether it is the connection's last.
   The `Connection` has the parser of the request's body, and the client that a proxy has named.
 

@@ -27,7 +27,7 @@ def keep_slot_if_running(request: UpstreamRequest) -> None:
     pool, server, upstream = request.pool, request.server, request.upstream
     if pool is None or server is None or upstream is None or not server.max_connections:
         return
-    if request.phase != WAITING or request.body_left or upstream.phase != REQUEST_SENT:
+    if request.phase != WAITING or request.has_unsent_body or upstream.phase != REQUEST_SENT:
         return
     if upstream.connections.http2 or upstream.connections.tls or upstream.transport.is_closing():
         return

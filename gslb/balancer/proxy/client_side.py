@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from dataclasses import replace
+from typing import Protocol
 
-from gslb.balancer.limits.uploads import Upload
 from gslb.balancer.proxy.phases import STREAMING, WAITING
 from gslb.balancer.proxy.response_writer import ResponseWriter
 from gslb.balancer.proxy.runtime import Runtime
@@ -39,6 +39,13 @@ WINDOW_BYTES_MIN = 16_384
 
 # This is a reason to pause reading, like SLOW_SERVER and NOT_CONNECTED.
 CLIENT_LEFT = 8
+
+
+class Upload(Protocol):
+    """The buffered body of a request. See `UnfinishedRequest`."""
+
+    @property
+    def memory_bytes(self) -> int: ...
 
 
 class ClientSide(HttpConnection):
@@ -263,9 +270,10 @@ class ClientSide(HttpConnection):
             size_bytes += _buffered_bytes(upstream.transport)
         return size_bytes
 
-    def upload_bytes(self) -> int:
-        """Return the memory that the buffered body of the current request takes."""
-        return 0 if self.upload is None else self.upload.size_bytes
+    def buffered_bytes(self) -> int:
+        """Return the memory that the buffered bodies of the current request take."""
+        bodies = self.upload, self.writer.backlog
+        return sum(body.memory_bytes for body in bodies if body is not None)
 
     def observe_progress(self, now: float) -> float | None:
         """Measure the client's progress.

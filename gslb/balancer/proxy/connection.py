@@ -388,23 +388,23 @@ class Connection(ClientSide):
     # Slow and departed clients
 
     def pause_writing(self) -> None:
-        """Stop reading the server's response, because the client reads slowly."""
+        """Buffer the server's response or stop reading it, because the client reads slowly."""
         self.write_paused = True
 
         # This may be called while a head is being written, which no error response may follow.
         with Recovering("a request", self.abort):
             # The client now sets the pace, so the request's duration says nothing about the server.
             self.request.client_set_pace()
-
-            if self.request.upstream is not None:
-                self.request.upstream.pause(SLOW_SINK)
+            self.handler.client_fell_behind()
 
     def resume_writing(self) -> None:
         self.write_paused = False
         with self.contained():
             if self.phase == BUSY:
                 self.request.body_moved()
-                if self.request.upstream is not None:
+                if self.writer.backlog is not None:
+                    self.writer.backlog.send()
+                elif self.request.upstream is not None:
                     self.request.upstream.resume(SLOW_SINK)
             elif self.phase == FLUSHING:
                 self.response_done()

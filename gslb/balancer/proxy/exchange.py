@@ -8,6 +8,7 @@ from typing import NamedTuple, cast
 
 from gslb.balancer.limits.concurrency import ConcurrencyLimiter
 from gslb.balancer.primary_wait import RequestWait
+from gslb.balancer.proxy.bodies.downloads import Download
 from gslb.balancer.proxy.bodies.mirror import MirroredRequest
 from gslb.balancer.proxy.bodies.uploads import UnfinishedRequest
 from gslb.balancer.proxy.client_side import ClientSide
@@ -176,6 +177,8 @@ class HttpExchange(Request):
 
     unfinished: UnfinishedRequest | None = None  # for an incomplete body
     mirrored: MirroredRequest | None = None  # the copy for the mirror, until its body is complete
+    server_head: bytes | None = None  # of a response that is forwarded in parts
+    download: Download | None = None  # once the client has fallen behind
 
     # These are for region failover.
     original = b""  # the message before a step changed it: another region applies its own rules
@@ -249,6 +252,11 @@ class HttpExchange(Request):
         retries = self.request.retries
         was_received = self.was_received_here or (retries is not None and retries.was_received)
         return bool(self.request.message) and not was_received
+
+    @property
+    def is_past_server(self) -> bool:
+        """Whether its server has sent the whole response, of which the client still lacks a part."""
+        return self.download is not None and self.download.complete is not None
 
     def reported_address(self) -> bytes:
         """Return `address`, or that of NOBODY if a trusted proxy's report is invalid."""
@@ -489,6 +497,12 @@ class HttpExchange(Request):
 
     # The response
 
+    def response_began(self, server_head: bytes) -> None:
+        self.server_head = server_head
+
+    def download_began(self, download: Download) -> None:
+        self.download = download
+
     def became_slow(self) -> None:
         self.is_slow = True
 
@@ -512,6 +526,9 @@ class HttpExchange(Request):
         self.tried = (server.id,)
         self.cancel_reason = reason
         self.sent_status = sent_status
+
+    def download_cut_off(self, reason: str) -> None:
+        self.cancel_reason = self.cancel_reason or reason
 
     def release(self) -> None:
         """Release the request's concurrency limits and its stream. A second call has no effect."""

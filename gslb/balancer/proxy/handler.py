@@ -13,7 +13,9 @@ from http import HTTPStatus
 from typing import NamedTuple
 
 from gslb.balancer.proxy.access_log import log_closed, log_response, log_unserved
+from gslb.balancer.proxy.bodies.downloads import Download, may_buffer
 from gslb.balancer.proxy.bodies.mirror import MirroredRequest, Mirrors
+from gslb.balancer.proxy.bodies.spool import SpoolStorage
 from gslb.balancer.proxy.bodies.uploads import UnfinishedRequest
 from gslb.balancer.proxy.client_side import ClientSide
 from gslb.balancer.proxy.connector import Connector
@@ -41,7 +43,6 @@ from gslb.balancer.proxy.region_retry import OVERLOAD_ERRORS, SAFE_METHODS, Regi
 from gslb.balancer.proxy.reports.outcome_reporter import ERROR_LABELS, is_server_failure
 from gslb.balancer.proxy.request_meter import RequestMeter, network_of
 from gslb.balancer.proxy.request_queue import Held
-from gslb.balancer.proxy.resources import ResourceGuard
 from gslb.balancer.proxy.rules import Rules
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.sticky import StickySessions
@@ -62,6 +63,7 @@ from gslb.http.probe_token import has_token
 from gslb.http.region_hop import MISDIRECTED, is_check
 from gslb.http.request_head import RequestHead
 from gslb.http.response_head import ResponseHead
+from gslb.http.socket_reader import SLOW_SINK
 from gslb.model import BuiltinLimit, Server
 from gslb.model.routes import ErrorPage
 
@@ -89,7 +91,7 @@ class SharedComponents(NamedTuple):
     failover: RegionFailover
     connector: Connector
     mirrors: Mirrors
-    guard: ResourceGuard
+    spools: SpoolStorage
     meter: RequestMeter
     region_retries: RegionRetries
     primary_gate: PrimaryGate
@@ -193,6 +195,7 @@ class RequestHandler:
         """Run the response steps on a server's final head, and write it. `body` is all of it."""
         exchange = self.exchange
         self._meter.responded(exchange, head)
+        server_head = head
 
         # If the response comes from another region, that has applied its own rules.
         if exchange.pool is self.request.pool:
@@ -202,6 +205,9 @@ class RequestHandler:
         if body is None:
             self._writer.respond(head)
             self.request.response_started()
+            exchange.response_began(server_head)
+            if self._connection.write_paused:
+                self.client_fell_behind()
         else:
             self._writer.whole(head, body)
 
@@ -220,6 +226,39 @@ class RequestHandler:
     def call_failed(self) -> None:
         """Count a gRPC call that has failed after its head."""
         self._meter.failed_after_head(self.exchange)
+
+    # Slow downloads
+
+    def client_fell_behind(self) -> None:
+        """Buffer the rest of the response, or else stop reading it until the client catches up."""
+        request = self.request
+        exchange = self.exchange
+        if request.upstream is None or exchange.download is not None:
+            return
+        if exchange.server_head is not None and may_buffer(request, exchange.server_head):
+            download = Download(self._connection, self._shared.spools)
+            exchange.download_began(download)
+            self._writer.set_backlog(download)
+            request.upstream.resume(SLOW_SINK)  # the client may have been slow before the head
+        else:
+            request.upstream.pause(SLOW_SINK)
+
+    def server_finished(self, status_line: bytes, server: Server | None) -> bool:
+        """Handle the end of a buffered response. Return whether its client still lacks a part."""
+        exchange = self.exchange
+        download = exchange.download
+        assert download is not None
+        assert server is not None
+        if download.is_sent:
+            download.release()
+            return False
+
+        download.server_finished(status_line, server)
+        exchange.cut_off(server, "", int(status_line[9:12]))  # in case the client leaves
+        if exchange.unfinished is not None:
+            exchange.unfinished.release()
+        exchange.release()
+        return True
 
     # Requests that are not plain
 
@@ -287,7 +326,7 @@ class RequestHandler:
 
         # The body is buffered, so that a slow client doesn't occupy a server.
         unfinished = UnfinishedRequest(
-            request, route.pool, self._connection, self._shared.guard, self.dispatch
+            request, route.pool, self._connection, self._shared.spools, self.dispatch
         )
         exchange.held_back(unfinished)
         unfinished.buffer_body(exchange.head, continues=continues)
@@ -308,12 +347,8 @@ class RequestHandler:
             upload_ended(exchange)
 
         # The request can't be sent again any more, so its buffered body is not needed.
-        if (
-            unfinished is not None
-            and unfinished.upload is not None
-            and unfinished.upload.size_bytes
-        ):
-            unfinished.upload.release()
+        if unfinished is not None and unfinished.message_bytes:
+            unfinished.charge_message()
             exchange.body_was_streamed()
 
         if exchange.mirrored is not None:
@@ -367,6 +402,9 @@ class RequestHandler:
         if actions is None or actions.mirror_pool not in self._rules.pools:
             return  # a reload has removed that pool while the request waited
         if actions.mirror is not None and actions.mirror.next():
+            if request.spooled is not None:
+                self._shared.mirrors.count("too_large")
+                return
             copy = MirroredRequest(self._shared.mirrors, self._rules.pools[actions.mirror_pool])
             exchange.copied_to(copy, (request.message,))
 
@@ -656,7 +694,7 @@ class RequestHandler:
         if reason == "queue_timeout":
             self._waited_in_vain()
 
-        # Another region can take the request only while all of it is still in memory.
+        # Another region can take the request only while all of it is still buffered.
         if self._shared.failover.pools and request.message and self._try_elsewhere(reason, pool):
             return
 
@@ -946,6 +984,8 @@ class RequestHandler:
             if not status and upstream is not None and self.request.phase == STREAMING:
                 status = int(upstream.status_line[9:12])
             exchange.cut_off(server, reason or logged_as, status)
+        elif exchange.is_past_server:
+            exchange.download_cut_off(reason or logged_as)
         self._release()
 
     def _release(self) -> None:
@@ -960,6 +1000,8 @@ class RequestHandler:
             exchange.tries_ended(request.retries.tried)
         request.tries_ended()
 
+        if exchange.download is not None:
+            exchange.download.release()
         if exchange.unfinished is not None:
             exchange.unfinished.release()
         exchange.release()
@@ -972,7 +1014,8 @@ class RequestHandler:
         self._meter.closed(self.exchange)
         if self.request.phase in BEFORE_RESPONSE:
             self.exchange.failed()
-        if self.exchange.sent_status != SWITCHING_PROTOCOLS:  # a tunnel is counted when it begins
+        # A tunnel is counted when it begins, and a download when its server has finished.
+        if self.exchange.sent_status != SWITCHING_PROTOCOLS and not self.exchange.is_past_server:
             self.request.count_cut_off(self.exchange.sent_status)
         if self.exchange.log_target:
             log_closed(self.exchange)

@@ -46,7 +46,7 @@ class RequestPhase(Enum):
     QUEUED = auto()  # for a free slot at a server, or for a primary
     CONNECTING = auto()  # for a connection, for the next try, or for the lookup of its session
     WAITING = auto()  # for the head of the response
-    STREAMING = auto()  # for the rest of the response, or for the end of its tunnel
+    STREAMING = auto()  # for the client to get the rest of the response, or for its tunnel to end
 
 
 class UpstreamPhase(Enum):

@@ -13,20 +13,22 @@ import time
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from functools import partial
+from pathlib import Path
 from typing import cast
 
 from gslb.balancer.failed_requests import FailureCounts
+from gslb.balancer.limits.buffers import MEMORY_DEFAULT_BYTES
 from gslb.balancer.limits.table import CounterTable, private_table
-from gslb.balancer.limits.uploads import MEMORY_DEFAULT_BYTES
 from gslb.balancer.pool import PoolState
 from gslb.balancer.proxy.bodies.mirror import Mirrors
+from gslb.balancer.proxy.bodies.spool import SpoolStorage
 from gslb.balancer.proxy.client_side import CLIENT_LEFT
 from gslb.balancer.proxy.connection import Connection
 from gslb.balancer.proxy.connector import Connector
 from gslb.balancer.proxy.handler import SharedComponents
 from gslb.balancer.proxy.limiter import Limiter
 from gslb.balancer.proxy.pauses import Pauses
-from gslb.balancer.proxy.phases import QUEUED
+from gslb.balancer.proxy.phases import QUEUED, STREAMING
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.primary import PrimaryGate
 from gslb.balancer.proxy.protocols import protocols_of
@@ -104,6 +106,7 @@ class Proxy:
         rate_limits: The counters of the node's rate limits.
         wake: Makes another worker, by its index in `others`, call `serve_queues` soon.
         default_buffer_bytes: `buffers.memory`, if that isn't configured.
+        spool_directory: The place for the temporary files of bodies; by default, the system's.
         clients: The connections of all listeners of the worker; by default, only the proxy's.
         control: Sends reports and requests to control.
         keys: The certificates and authorities that the first Plan needs. See `certify`.
@@ -120,6 +123,7 @@ class Proxy:
         rate_limits: CounterTable | None = None,
         wake: Callable[[int], None] = lambda _: None,
         default_buffer_bytes: int = MEMORY_DEFAULT_BYTES,
+        spool_directory: Path | None = None,
         clients: ClientConnections | None = None,
         control: ControlChannel = NO_CONTROL,
         keys: TlsSecrets | None = None,
@@ -148,6 +152,7 @@ class Proxy:
         self._active_cells: list[int] = []
 
         self.guard = ResourceGuard(runtime)
+        self.spools = SpoolStorage(runtime, self.guard.memory, spool_directory, len(others) + 1)
         self.limiter = Limiter(runtime, others, rate_limits or private_table(), control.send_usage)
         self.sessions = SessionSender(
             runtime.loop, self._stick_tables, runtime.wall_clock, control.send_sessions
@@ -179,7 +184,7 @@ class Proxy:
             self.failover,
             self.connector,
             self._mirrors,
-            self.guard,
+            self.spools,
             self.meter,
             self._region_retries,
             self.primary_gate,
@@ -283,6 +288,8 @@ class Proxy:
         self.runtime.configure(plan, balancer, counters)
         self.guard.memory.limit_bytes = balancer.buffers.memory_bytes or self._default_buffer_bytes
         self.guard.memory.body_bytes_max = balancer.buffers.body_bytes
+        self.spools.quota.limit_bytes = balancer.buffers.disk_bytes
+        self.spools.quota.file_bytes_max = balancer.buffers.file_bytes
         self._active_cells = [
             counters.index(name)
             for name in (
@@ -610,8 +617,9 @@ class Proxy:
                 if self._count_if_slow(connection):
                     expirations[connection].append(connection.handler.hedge)
                 if request.server is not None and request.pool is not None:
-                    requests += 1
                     request.pool.active += 1
+                if request.server is not None or request.phase == STREAMING:
+                    requests += 1
                     total_s = request.deadlines.timeouts.total_s
                     if total_s and request.started - request.collected_s + total_s < now:
                         expirations[connection].append(request.expire_total)
@@ -747,6 +755,6 @@ class Proxy:
         for connection in tuple(self.connections):
             # Aborting raises RuntimeError if the event loop is already closing.
             with contextlib.suppress(RuntimeError):
-                connection.transport.abort()
+                connection.abort()
         for connections in self._server_connections.values():
             connections.retire()

@@ -167,6 +167,7 @@ class RegionRetries:
             and not method_overrides(request.message)
             and exchange.route.config.region_retry
             and request.repeatable
+            and request.spooled is None  # a spool has only one reader
             and not (request.is_check or exchange.upgrade or exchange.wants_event_stream)
             and request.private is None
             and not self._has_session(exchange)
@@ -263,6 +264,9 @@ class RegionRetry:
 
     def successor(self, tried: Collection[str]) -> None:
         return None
+
+    def server_finished(self, status_line: bytes, server: Server | None) -> bool:
+        return False
 
     def can_leave_region(self) -> bool:
         return False

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterable
 
-from gslb.balancer.limits.uploads import BufferMemory
+from gslb.balancer.limits.buffers import BufferMemory
 from gslb.balancer.proxy.client_side import ClientSide
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.runtime import Runtime
@@ -67,7 +67,7 @@ class ResourceGuard:
             if not transit_bytes and stalls_at is None:
                 continue
             self.memory.transit_bytes += transit_bytes
-            holders[connection] = transit_bytes + connection.upload_bytes()
+            holders[connection] = transit_bytes + connection.buffered_bytes()
             if stalls_at is not None:
                 waiting.append(Evictable(connection, connection.client_key(), stalls_at))
         for pool, candidates in _by_limited_pool(waiting).items():

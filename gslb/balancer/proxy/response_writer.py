@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from typing import Protocol
 
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.routing.fixed_response import FixedResponse
@@ -18,6 +19,15 @@ from gslb.http.request import Request
 from gslb.http.request_head import CHUNKED, RequestHead
 from gslb.http.response_head import UNTIL_CLOSE, ResponseHead
 from gslb.model.routes import ErrorPage
+
+
+class Backlog(Protocol):
+    """Takes the body of a response whose client has fallen behind. See `Download`."""
+
+    @property
+    def memory_bytes(self) -> int: ...
+    def add(self, pieces: Sequence[bytes | memoryview]) -> None: ...
+    def send(self) -> None: ...
 
 
 class ResponseWriter:
@@ -34,6 +44,7 @@ class ResponseWriter:
         "_write",
         "_write_soon",
         "_write_to_stream",
+        "backlog",
         "closing",
         "minor",
         "runtime",
@@ -54,6 +65,7 @@ class ResponseWriter:
         )  # the current response gets "Connection: close" and is the last one
         self.sent_bytes = 0  # the size of the last response, for the access log
         self._encoder: ChunkedEncoder | None = None  # if the current body gets new chunks
+        self.backlog: Backlog | None = None
 
     def request_parsed(self, head: RequestHead) -> None:
         """Follow the client's version of HTTP, and its wish to close the connection."""
@@ -113,6 +125,17 @@ class ResponseWriter:
         """Forward a part of the body without copying it."""
         if self._encoder is not None:
             pieces = self._encoder.encode(pieces)
+        if self.backlog is None:
+            self.write_body(pieces)
+        else:
+            self.backlog.add(pieces)
+
+    def set_backlog(self, backlog: Backlog | None) -> None:
+        """Give the rest of the current body to `backlog`, which calls `write_body` when it can."""
+        self.backlog = backlog
+
+    def write_body(self, pieces: Sequence[bytes | memoryview]) -> None:
+        """Write a part of the body that is already framed."""
         size = sum(map(len, pieces))
         self.runtime.sent += size
         self.sent_bytes += size
@@ -125,8 +148,9 @@ class ResponseWriter:
     def end_body(self) -> None:
         """Write the last chunk, if the body gets new chunks."""
         if self._encoder is not None:
-            self._write(self._encoder.finish())
+            last_chunk = self._encoder.finish()
             self._encoder = None
+            self.body((last_chunk,))
 
     # Gslb's own responses
 

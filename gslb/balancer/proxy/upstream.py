@@ -102,6 +102,8 @@ class SentRequest(Protocol):
     @property
     def body_left(self) -> int: ...
     @property
+    def has_unsent_body(self) -> bool: ...
+    @property
     def inspects_response(self) -> bool: ...
 
 
@@ -478,6 +480,7 @@ class Upstream(SocketReader, asyncio.Protocol):
         "response_begun",
         "reusable",
         "status_line",
+        "write_paused",
     )
 
     def __init__(self, connections: ServerConnections) -> None:
@@ -498,6 +501,7 @@ class Upstream(SocketReader, asyncio.Protocol):
         self.fresh = True
         self.response_begun = False
         self.paused = 0
+        self.write_paused = False
         self.interim_count = 0
         self._resume_callback = None  # see SocketReader
         self.got_eof = False
@@ -611,11 +615,13 @@ class Upstream(SocketReader, asyncio.Protocol):
             self.transport.write_eof()
 
     def pause_writing(self) -> None:
+        self.write_paused = True
         if self.request is not None:
             with self.request.contained():
                 self.request.pause_body()
 
     def resume_writing(self) -> None:
+        self.write_paused = False
         if self.request is not None:
             with self.request.contained():
                 self.request.resume_body()
@@ -853,7 +859,7 @@ class Upstream(SocketReader, asyncio.Protocol):
         # Reuse the connection only if it's certain where the next message begins on both sides.
         # That isn't the case after surplus data, an unfinished request, or malformed chunks.
         reusable = self.reusable and not (
-            extra or request.body_left or (self.chunks and not self.chunks.is_clean)
+            extra or request.has_unsent_body or (self.chunks and not self.chunks.is_clean)
         )
 
         # Reset the state for the next request.

@@ -6,7 +6,7 @@ failure, `RequestRetries` applies the rules of `balancer/retry_policy.py`.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Sequence
 from typing import Protocol
 
 from gslb.balancer.proxy.connector import (
@@ -69,6 +69,16 @@ class Downstream(Protocol):
     def abort(self, *, truncated: bool = False) -> None: ...
 
 
+class SpooledBody(Protocol):
+    """A request's body that is too large for its message. See `SpooledUpload`."""
+
+    @property
+    def is_sent(self) -> bool: ...
+    def restart(self) -> None: ...
+    def add(self, pieces: Sequence[bytes | memoryview]) -> None: ...
+    def send(self) -> None: ...
+
+
 class RequestOwner(Protocol):
     """What an UpstreamRequest reports to its RequestHandler, and what it needs to know for a retry."""
 
@@ -76,6 +86,7 @@ class RequestOwner(Protocol):
     def response_head(self, data: bytes, head: ResponseHead, length: int) -> bool: ...
     def protocol_switched(self, upstream: Upstream, data: bytes, head: ResponseHead) -> None: ...
     def response_done(self, status_line: bytes, seconds: float, server: Server | None) -> None: ...
+    def server_finished(self, status_line: bytes, server: Server | None) -> bool: ...
     def call_failed(self) -> None: ...
     def fail(self, reason: str) -> None: ...
     def crashed(self) -> None: ...
@@ -103,7 +114,8 @@ class UpstreamRequest:
         host: The request's host, in lower case.
         message: The whole request as it is forwarded, while it can be sent again. It is empty after
             more of the body was sent.
-        body_left: The rest of the request's body: a number of bytes, or CHUNKED.
+        spooled: What follows `message` in each try, if the body has gone to a temporary file.
+        body_left: What the client has yet to send of the body: a number of bytes, or CHUNKED.
         key: The value that the pool's algorithm hashes, if it hashes one.
         inspects_response: Even a plain response head must be parsed.
         is_check: It is a health check. These come every second, and would distort the metrics.
@@ -149,6 +161,7 @@ class UpstreamRequest:
         "runtime",
         "send_head",
         "server",
+        "spooled",
         "started",
         "tried_at",
         "upstream",
@@ -178,11 +191,12 @@ class UpstreamRequest:
         self.private: PrivateConnections | None = None
 
         # To save time on the hot path, `begin` doesn't reset these. A request that completes puts
-        # `phase` back to READY, and releases its `server` and `upstream`. `started` and `deadline`
-        # keep old values, which the next request overwrites before it uses them.
+        # `phase` back to READY, and releases its `server`, `upstream` and `spooled`. `started` and
+        # `deadline` keep old values, which the next request overwrites before it uses them.
         self.phase = READY
         self.server: Server | None = None
         self.upstream: Upstream | None = None
+        self.spooled: SpooledBody | None = None
         self.started = self.tried_at = 0.0
         self.deadline = 0.0
         self.begin(0)
@@ -259,6 +273,13 @@ class UpstreamRequest:
         self.upstream = upstream
         self.phase = WAITING
         self.deadline = self.pool.try_deadline  # type: ignore[union-attr]  # set by `try_server`
+        if self.spooled is not None:
+            # The server may answer before it has read the body, which the plain path doesn't expect.
+            self.inspects_response = True
+            self.is_paced = True
+            upstream.send(self, self.message, may_wait=False)
+            self.spooled.restart()
+            return
         # The result of `has_safe_idle` holds only for this moment.
         upstream.send(self, self.message, may_wait=not self.body_left and self.method in IDEMPOTENT)
 
@@ -289,9 +310,17 @@ class UpstreamRequest:
             self.retries.answered()
         self.upstream = None
         self.message = b""  # an idle connection must not keep a body
+        if self.writer.backlog is not None and self._handler.server_finished(status_line, server):
+            return
         self.phase = READY
         self.deadlines = self.runtime
         self._handler.response_done(status_line, seconds, server)
+
+    def download_sent(self, status_line: bytes, server: Server | None) -> None:
+        """End a request whose client has taken longer than its server."""
+        self.phase = READY
+        self.deadlines = self.runtime
+        self._handler.response_done(status_line, self.runtime.clock() - self.started, server)
 
     # What the head says
 
@@ -316,11 +345,15 @@ class UpstreamRequest:
         self.phase = COLLECTING
         self.deadline = deadline
 
-    def collected(self, body: Iterable[bytes | bytearray], seconds: float) -> None:
-        """Add the part of the body that was buffered for this long."""
-        self.message = b"".join((self.message, *body))
+    def collected(self, message: bytes, spooled: SpooledBody | None, seconds: float) -> None:
+        """Take the request with the part of its body that was buffered for this long."""
+        self.message = message
+        self.spooled = spooled
         self.collected_s = seconds
         self.phase = READY
+
+    def spool_released(self) -> None:
+        self.spooled = None
 
     def begin_wait(self) -> int:
         """Make earlier callbacks stale, and return the `attempt` for a new one."""
@@ -548,17 +581,29 @@ class UpstreamRequest:
         """Forward a part of the request's body. `body_left` is what is still to come."""
         # This part of the body isn't kept, so the request can't be sent again.
         self.message = b""
-        self._body_at = self.runtime.now
         self.is_paced = True
+        self.part_sent()
+        if self.spooled is not None:
+            self.spooled.add(pieces)
+        elif pieces and self.upstream is not None:
+            self.upstream.transport.writelines(pieces)
 
+    def part_sent(self) -> None:
+        """Note that the server has got a part of the body after the message."""
+        self._body_at = self.runtime.now
+        self._restart_timeout()
+
+    def _restart_timeout(self) -> None:
         # The wait for the response's first byte starts when the body is complete.
-        if self.body_left or self.phase == STREAMING:
+        if self.has_unsent_body or self.phase == STREAMING:
             self.deadline = self.deadlines.idle_deadline
         else:
             self.deadline = self.deadlines.first_byte_deadline
 
-        if pieces and self.upstream is not None:
-            self.upstream.transport.writelines(pieces)
+    @property
+    def has_unsent_body(self) -> bool:
+        """Whether a part of the body is still at the client, or in the spool."""
+        return bool(self.body_left) or (self.spooled is not None and not self.spooled.is_sent)
 
     def pause_body(self) -> None:
         """Stop reading the body, because the server reads slowly."""
@@ -567,9 +612,12 @@ class UpstreamRequest:
             self._downstream.pause_body(SLOW_SERVER)
 
     def resume_body(self) -> None:
-        """Read the body again, because the server has caught up."""
-        self._downstream.resume_body(SLOW_SERVER)
-        self.body_moved()
+        """Send more of the body, because the server has caught up."""
+        self._restart_timeout()
+        if self.spooled is None:
+            self._downstream.resume_body(SLOW_SERVER)
+        else:
+            self.spooled.send()
 
     def response_started(self) -> None:
         """Note that a final head was written to the client. There are no retries after that."""
@@ -645,7 +693,7 @@ class UpstreamRequest:
 
     @property
     def repeatable(self) -> bool:
-        """Whether the request may be sent twice, and all of it is still in memory.
+        """Whether the request may be sent twice, and all of it is still buffered.
 
         A login that has begun on one connection would be refused on another one, and the user would
         be asked for a password.
@@ -670,7 +718,7 @@ class UpstreamRequest:
 
         # Take a reset as a sign of an unread request only if the request is small, because many
         # servers close the connection when a request is too large.
-        is_small = len(self.message) <= SMALL_BYTES_MAX
+        is_small = len(self.message) <= SMALL_BYTES_MAX and self.spooled is None
         retries.connection_closed(unread=unread and self.repeatable and is_small)
 
         # The server has probably just closed an idle connection, so try it again.
@@ -789,7 +837,7 @@ class UpstreamRequest:
     @property
     def idle_s(self) -> float:
         """How long ago the last part of the request came."""
-        return self.runtime.now - (self.started if self.message else self._body_at)
+        return self.runtime.now - (self.completed_at if self.message else self._body_at)
 
     @property
     def completed_at(self) -> float:
@@ -831,7 +879,7 @@ class UpstreamRequest:
         else:
             # If the body is unfinished, the server has stopped reading it. Otherwise the response
             # is late, which is reported unless the pool has its own timeout for each try.
-            if self.body_left and self.phase == WAITING:
+            if self.has_unsent_body and self.phase == WAITING:
                 self._downstream.report_timeout(BuiltinLimit.IDLE_TIMEOUT)
             elif self.pool is None or not self.pool.state.pool.retries.per_try_s:
                 self._downstream.report_timeout(BuiltinLimit.FIRST_BYTE_TIMEOUT)
@@ -903,7 +951,7 @@ class UpstreamRequest:
         return blamed(
             reason,
             len(self.message),
-            unfinished=bool(self.body_left),
+            unfinished=self.has_unsent_body,
             is_late=late_s > LATE_BODY_S,
             is_paced=self.is_paced,
         )

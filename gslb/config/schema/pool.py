@@ -300,7 +300,7 @@ class PoolSection(Section):
     buffer: bool = Field(
         True,
         description=(
-            "whether a request's body is buffered before it is sent to a server: see docs/reference/proxy.md"
+            "whether the bodies of requests and responses are buffered: see docs/reference/proxy.md"
         ),
     )
     breaker: BreakerRule | None = Field(

@@ -178,7 +178,9 @@ class BalancerSection(Section):
         description="protocols that a client's connection may be upgraded to; `[]`: none",
     )
     timeouts: Timeouts = Field(Timeouts(), description="timeouts of a request")
-    buffers: Buffers = Field(Buffers(), description="memory for requests and responses")
+    buffers: Buffers = Field(
+        Buffers(), description="memory and disk space for requests and responses"
+    )
     body_bytes_max: BodySize = Field(
         0,
         alias="max_body_size",

@@ -19,7 +19,7 @@ import time
 from collections.abc import Callable, Sequence
 from http import HTTPStatus
 
-from gslb.balancer.limits.uploads import MEMORY_DEFAULT_BYTES
+from gslb.balancer.limits.buffers import MEMORY_DEFAULT_BYTES
 from gslb.balancer.proxy.reports.channel import NO_CONTROL, ControlChannel
 from gslb.balancer.routing.rewrite import own_response_edits
 from gslb.common.request_logs.request_log import renewed

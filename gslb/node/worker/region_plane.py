@@ -69,6 +69,8 @@ class RegionPlane(DataPlane):
                 rate_limits=self._context.scoreboard.rate_limits.table,
                 wake=lambda index: others[index].wake(),
                 default_buffer_bytes=self._listeners.default_buffer_bytes,
+                # Unlike /tmp, this is on a disk, and writable in a container with a read-only root.
+                spool_directory=self._context.directory.disk_path,
                 clients=self._listeners.clients,
                 control=self._control_channel(),
                 keys=self._keys,

@@ -70,7 +70,6 @@ NOT_DRIVEN = {
     "gslb.http.request_head.plain_request": "it joins our own expressions",
     "gslb.edge.dns.edns.opt_record": "it writes our own options",
     "gslb.edge.dns.edns.encode_option": "it writes our own texts",
-    "gslb.balancer.limits.uploads.Upload.add": "it collects what ChunkedBody has read, which is driven",
     "gslb.balancer.sessions.stickiness.StickTable.put_back": "it keeps what it is given",
     "gslb.edge.dns.responder.Responder.over_tcp": "it copies the question of a message that parse_query reads, too",
     "gslb.edge.dns.responder.Responder.respond": "it reads by parse_query and parse_opt, which are driven",

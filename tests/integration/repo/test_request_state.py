@@ -99,7 +99,14 @@ def test_begin_resets_all_that_belongs_to_one_request():
     }
     bound_methods = {"fail", "response_head", "send_head"}
     of_a_try = {"_connecting", "deadline", "phase", "server", "started", "tried_at", "upstream"}
-    own = set(UpstreamRequest.__slots__) - of_connection - bound_methods - of_a_try
+    released_at_the_end = {"spooled"}
+    own = (
+        set(UpstreamRequest.__slots__)
+        - released_at_the_end
+        - of_connection
+        - bound_methods
+        - of_a_try
+    )
 
     request = new_request()
     fresh = {name: getattr(request, name) for name in own}

@@ -20,9 +20,9 @@ from gslb.http.chunked import (
     STEPS_MAX,
     TRAILER_BYTES_MAX,
     TRAILER_FIELDS_MAX,
+    ChunkDecoder,
     ChunkedBody,
     ObservedChunks,
-    PayloadCounter,
 )
 from tests.support.random_input import RANDOMS, noise
 
@@ -296,15 +296,31 @@ PAYLOADS = st.sampled_from([b"x", b"\r\n", b"1\r\nx\r\n"]).flatmap(
 SIZE_LINES = st.sampled_from([b"%x\r\n", b"00%X\r\n", b"%x;a=b\r\n"])
 
 
-@given(st.lists(st.tuples(SIZE_LINES, PAYLOADS), max_size=12), st.integers(1, 2000))
+@given(
+    st.lists(st.tuples(SIZE_LINES, PAYLOADS), max_size=12),
+    st.integers(1, 2000),
+    st.sampled_from([b"", b"A: 5\r\n"]),
+)
 @settings(max_examples=60)
-def test_the_payload_is_counted_without_its_framing(chunks, read_bytes):
+def test_decoding_can_stop_after_any_part(chunks, read_bytes, trailers):
     framed = b"".join(line % len(payload) + payload + b"\r\n" for line, payload in chunks)
-    framed += b"0\r\nA: 5\r\n\r\n"
-    counter = PayloadCounter()
-    sizes = []
-    body = ObservedChunks(ChunkedBody("client"), lambda data: sizes.append(counter.add(data)))
+    framed += b"0\r\n%b\r\n" % trailers
+    expected = b"".join(payload for _, payload in chunks)
+    parts = []
+    body = ObservedChunks(ChunkedBody("client"), parts.append)
     offset = 0
     while not body.done:
         offset += body.feed(framed[offset : offset + read_bytes])[1]
-    assert max(sizes) == sizes[-1] == len(decoded(framed))
+
+    decoder = ChunkDecoder()
+    payload = b""
+    while parts:
+        assert decoder.needs_chunks
+        payload += b"".join(decoder.feed(parts.pop(0)))
+        if len(parts) < 50:
+            before, after = decoder.framing()
+            reframed = b"".join((before, payload, after, *parts))
+            assert decoded(reframed) == expected
+            assert reframed.endswith(b"0\r\n%b\r\n" % trailers)
+    assert (payload, decoder.size_bytes) == (expected, len(expected))
+    assert decoder.needs_chunks == bool(trailers)

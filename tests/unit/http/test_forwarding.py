@@ -6,7 +6,6 @@ import pytest
 
 from gslb.errors import HttpError
 from gslb.http.forwarding import (
-    DECHUNKED_MAX,
     Peer,
     is_plain,
     plain_suffix,
@@ -269,23 +268,9 @@ def test_the_server_may_switch_to_what_was_offered_only():
 CHUNKED_HEAD = b"POST / HTTP/1.1\r\nHost: a\r\ntransfer-encoding: chunked\r\n\r\n"
 
 
-@pytest.mark.parametrize("count", [0, 1, DECHUNKED_MAX - 1])
-def test_a_complete_chunked_body_gets_a_length(count):
-    payload = b"\ntransfer-encoding: x\n"
-    message = CHUNKED_HEAD + b"%x\r\n%b\r\n" % (len(payload), payload) * count + b"0\r\n\r\n"
-    head = b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n" % (len(payload) * count)
-    assert with_content_length(message) == head + payload * count
-
-
-@pytest.mark.parametrize(("count", "trailers"), [(1, b"Digest: a\r\n"), (DECHUNKED_MAX, b"")])
-def test_a_body_with_trailers_or_too_many_chunks_stays_chunked(count, trailers):
-    message = CHUNKED_HEAD + b"1\r\na\r\n" * count + b"0\r\n" + trailers + b"\r\n"
-    assert with_content_length(message) == message
-
-
-def test_a_large_body_may_have_more_chunks():
-    message = CHUNKED_HEAD + b"100\r\n%b\r\n" % bytes(256) * 20_000 + b"0\r\n\r\n"
-    assert b"Content-Length: 5120000" in with_content_length(message)[:100]
+def test_a_length_replaces_the_transfer_encoding():
+    head = b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 7\r\n\r\n"
+    assert with_content_length(CHUNKED_HEAD, 7) == head
 
 
 def test_expect_is_removed_from_the_head_only():

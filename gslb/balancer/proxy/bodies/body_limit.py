@@ -9,7 +9,7 @@ from __future__ import annotations
 from gslb.balancer.routing.request_limits import RequestLimits
 from gslb.common.limit_log import LimitLog
 from gslb.errors import HttpError
-from gslb.http.chunked import PayloadCounter
+from gslb.http.chunked import ChunkDecoder
 from gslb.http.forwarding import is_chunked
 from gslb.http.own_responses import ERRORS
 from gslb.model import BuiltinLimit
@@ -18,13 +18,13 @@ from gslb.model import BuiltinLimit
 class BodyLimit:
     """Measures the body of one request. Its methods raise HttpError (413) if it is too large."""
 
-    __slots__ = ("_client", "_counter", "_limit_log", "_limits")
+    __slots__ = ("_client", "_decoder", "_limit_log", "_limits")
 
     def __init__(self, limits: RequestLimits, limit_log: LimitLog, client: bytes) -> None:
         self._limits = limits
         self._limit_log = limit_log
         self._client = client
-        self._counter = PayloadCounter()
+        self._decoder = ChunkDecoder()
 
     def check_start(self, message: bytes, body_left: int) -> None:
         """Check the head and the first part of the body, as in `UpstreamRequest.message`."""
@@ -36,7 +36,8 @@ class BodyLimit:
 
     def check_chunks(self, data: bytes) -> None:
         """Check the next part of a chunked body."""
-        self._check(self._counter.add(data))
+        self._decoder.feed(data)
+        self._check(self._decoder.size_bytes)
 
     def _check(self, size_bytes: int) -> None:
         if size_bytes <= self._limits.body_bytes_max:

@@ -11,6 +11,7 @@ from dataclasses import replace
 
 import pytest
 
+from gslb.model import Buffers
 from tests.support.proxy_harness import (
     FAST,
     OK,
@@ -154,7 +155,7 @@ async def test_curl_up_and_down(start, backend, tmp_path):
 
 
 @pytest.mark.quick_clock
-async def test_a_slow_client_pauses_the_server(start, backend):
+async def test_without_a_disk_a_slow_client_pauses_the_server(start, backend):
     written = 0
 
     async def flood(backend, reader, writer):
@@ -166,7 +167,7 @@ async def test_a_slow_client_pauses_the_server(start, backend):
             await writer.drain()
             written += len(piece)
 
-    running = await start(plan_of(pool_of([await backend(flood)])))
+    running = await start(plan_of(pool_of([await backend(flood)]), buffers=Buffers(file_bytes=0)))
     reader, writer = await asyncio.open_connection("127.0.0.1", running.port, limit=65_536)
     writer.write(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")
     await until(lambda: written > 0)
@@ -183,7 +184,7 @@ async def test_a_slow_client_pauses_the_server(start, backend):
 
 
 @pytest.mark.quick_clock
-async def test_a_slow_server_pauses_the_client(start, backend):
+async def test_without_a_disk_a_slow_server_pauses_the_client(start, backend):
     go = asyncio.Event()
 
     async def lazy(backend, reader, writer):
@@ -192,7 +193,7 @@ async def test_a_slow_server_pauses_the_client(start, backend):
         if all([await reader.readexactly(len(BLOCK)) == BLOCK for _ in range(LARGE // len(BLOCK))]):
             writer.write(OK)
 
-    running = await start(plan_of(pool_of([await backend(lazy)])))
+    running = await start(plan_of(pool_of([await backend(lazy)]), buffers=Buffers(file_bytes=0)))
     reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
     writer.write(b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n" % (LARGE))
     sent = 0

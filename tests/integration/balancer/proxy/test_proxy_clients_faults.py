@@ -13,7 +13,7 @@ from operator import itemgetter
 import pytest
 
 from gslb.balancer.algorithms.peak_ewma import PeakEwma, PeakEwmaPicker
-from gslb.model import BreakerRule, Timeouts
+from gslb.model import BreakerRule, Buffers, Timeouts
 from tests.support.counters import server_stats
 from tests.support.proxy_harness import OK, one_response, plan_of, pool_of, read_head, until
 
@@ -191,7 +191,8 @@ async def failures_of(server, request, client, start, backend, buffer):
     behind = await backend(handler)
     rule = BreakerRule(failures=100)
     pool = replace(pool_of([behind], attempts=1), breaker=rule, buffer=buffer)
-    running = await start(plan_of(pool, timeouts=TIMEOUTS))
+    # Without a disk, the server notices what the client of a large body does.
+    running = await start(plan_of(pool, timeouts=TIMEOUTS, buffers=Buffers(file_bytes=0)))
     outcomes = []
     running.proxy.reporter.report = outcomes.extend
     for count in (1, 2):

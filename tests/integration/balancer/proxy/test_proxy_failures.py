@@ -355,7 +355,7 @@ async def test_a_server_that_does_not_read_the_body_is_504(start, backend):
 
     running = await start(plan_of(pool_of([await backend(deaf)]), timeouts=FAST))
     reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
-    writer.write(b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 100000000\r\n\r\n")
+    writer.write(b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 2000000000\r\n\r\n")
     await until(lambda: running.proxy.active == 1)
     (client,) = running.proxy.connections
     while not client.socket.is_paused(SLOW_SERVER):

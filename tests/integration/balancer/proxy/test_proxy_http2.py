@@ -14,7 +14,7 @@ from h2.settings import SettingCodes
 from gslb.http.http2 import multiplexer
 from gslb.http.http2.frames import PREFACE
 from gslb.http.http2.window import STREAM_WINDOW_BYTES, STREAM_WINDOW_BYTES_MAX
-from gslb.model import Queue, Timeouts
+from gslb.model import Buffers, Queue, Timeouts
 from tests.support.http2_client import Http2Client, frame
 from tests.support.http2_server import answer_ok, serving
 from tests.support.proxy_harness import FAST, OK, busy_turn, fields_of, pool_of, read_head, until
@@ -133,7 +133,7 @@ async def test_a_client_that_reads_nothing_pauses_its_server_and_no_other_stream
             await writer.drain()
             sent += 100_000
 
-    running = await http2(await backend(answer))
+    running = await http2(await backend(answer), buffers=Buffers(body_bytes=1024, file_bytes=0))
     async with Http2Client(running.port, reads=False) as client:
         # of the connection; the stream has 64 KiB
         client.h2.increment_flow_control_window(1_000_000)
@@ -154,7 +154,9 @@ async def test_an_answer_before_the_end_of_the_request(http2, backend):
 
     running = await http2(await backend(refuse))
     async with Http2Client(running.port) as client:
-        stream = client.request(method="POST", headers=[("content-length", "100000000")], end=False)
+        stream = client.request(
+            method="POST", headers=[("content-length", "2000000000")], end=False
+        )
         # so much is collected before a server gets it
         await client.send(stream, b"x" * 300_000, end=False)
         reply = await client.reply(stream)

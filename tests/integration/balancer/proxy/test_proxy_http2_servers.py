@@ -193,7 +193,7 @@ async def test_a_client_that_reads_nothing_pauses_its_stream_and_no_other(http2,
         await call.send(b"x" * (10_000_000 if call.fields[":path"] == "/large" else 400_000))
 
     server = await backend(serving(answer, calls))
-    running = await http2(pool(server))
+    running = await http2(replace(pool(server), buffer=False))
     async with Http2Client(running.port, reads=False) as slow, Http2Client(running.port) as other:
         for _ in range(8):
             slow.request("/large")

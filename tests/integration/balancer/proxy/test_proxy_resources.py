@@ -149,7 +149,8 @@ async def test_the_log_names_the_key_if_a_pool_is_full(start, backend, send, sta
 
 async def test_requests_with_a_window_of_0_do_not_keep_a_pool_full(http2, backend):
     running = await http2(
-        pool_of([await backend(serve)], max_connections=60), trusted_proxies=("127.0.0.1",)
+        replace(pool_of([await backend(serve)], max_connections=60), buffer=False),
+        trusted_proxies=("127.0.0.1",),
     )
     pool = running.proxy.pools["web"]
     async with (

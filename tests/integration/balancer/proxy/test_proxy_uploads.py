@@ -9,7 +9,7 @@ from dataclasses import replace
 
 import pytest
 
-from gslb.balancer.limits.uploads import STREAM_S
+from gslb.balancer.proxy.bodies.uploads import STREAM_S
 from gslb.balancer.proxy.phases import COLLECTING
 from gslb.model import Buffers
 from tests.support.proxy_harness import (
@@ -59,7 +59,7 @@ async def test_unfinished_uploads_take_no_slots(head, start, backend):
         assert b" 200 OK" in await talk(running.port, GET)
         assert server.connections == 1
     await until(lambda: not running.proxy.active)
-    assert running.proxy.guard.memory.upload_bytes == 0
+    assert running.proxy.guard.memory.buffered_bytes == 0
 
 
 async def test_an_idle_connection_keeps_no_body(start, backend):
@@ -74,9 +74,9 @@ async def test_an_idle_connection_keeps_no_body(start, backend):
     ("memory_bytes", "size"), [(0, 300_000), (0, 1_500_000), (4 << 20, 300_000)]
 )
 async def test_many_parallel_uploads_of_one_client_all_arrive(memory_bytes, size, start, backend):
-    """Also if they are too large to be buffered, or if memory is scarce: no request waits for memory."""
+    """Also if they are too large for memory, or if memory is scarce: no request waits for memory."""
     server = await backend()
-    running = await start(plan_of(pool_of([server]), buffers=Buffers(1 << 20, memory_bytes)))
+    running = await start(plan_of(pool_of([server]), buffers=Buffers(memory_bytes=memory_bytes)))
     # the server in this process is slow; that is another test
     running.proxy.guard.sweep = lambda *_: None
     body = os.urandom(size)
@@ -84,14 +84,23 @@ async def test_many_parallel_uploads_of_one_client_all_arrive(memory_bytes, size
         answers = await asyncio.gather(*(one_response(reader) for reader, _ in opened))
     assert [status for status, _, _ in answers] == [200] * 40
     assert server.bodies == [body] * 40
-    assert running.proxy.guard.memory.upload_bytes == 0
+    await until(lambda: not running.proxy.guard.memory.buffered_bytes)
 
 
-async def test_a_body_is_streamed_while_memory_is_scarce(start, backend, caplog):
+async def test_small_bodies_go_to_the_disk_before_memory_is_scarce(start, backend):
+    server = await backend()
+    running = await start(plan_of(pool_of([server]), buffers=Buffers(memory_bytes=8 << 20)))
+    running.proxy.guard.sweep = lambda *_: None  # the uploads pause for the test
+    async with clients(running.port, [POST % 900_000 + bytes(800_000)] * 5):
+        await until(lambda: running.proxy.spools.quota.used_bytes)
+    await until(lambda: not running.proxy.spools.quota.used_bytes)
+
+
+async def test_a_body_is_streamed_while_memory_is_exhausted(start, backend, caplog):
     server = await backend()
     running = await start(plan_of(pool_of([server]), buffers=Buffers(memory_bytes=4 << 20)))
     running.proxy.guard.sweep = lambda *_: None  # the uploads pause for the test
-    async with clients(running.port, [POST % 900_000 + bytes(800_000)] * 3):
+    async with clients(running.port, [POST % 900_000 + bytes(100_000)] * 45):
         await until(lambda: server.heads)
     assert (caplog.records[0].limit, caplog.records[0].key) == (
         "buffer_memory",
@@ -134,10 +143,12 @@ async def test_the_log_names_the_key_if_a_chunked_body_is_too_large_to_be_buffer
     start, backend, caplog
 ):
     server = await backend()
-    running = await start(plan_of(pool_of([server]), buffers=Buffers(body_bytes=1024)))
+    running = await start(
+        plan_of(pool_of([server]), buffers=Buffers(body_bytes=1024, file_bytes=0))
+    )
     async with clients(running.port, [CHUNKED + b"50000\r\n" + bytes(0x50000)]):
         await until(lambda: server.heads)
-    assert [record.key for record in caplog.records] == ["balancer.buffers.body"]
+    assert [record.key for record in caplog.records] == ["balancer.buffers.file"]
 
 
 async def test_a_slow_form_is_not_taken_for_a_stream(start, backend):
