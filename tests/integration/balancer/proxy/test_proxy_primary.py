@@ -288,7 +288,7 @@ async def test_clients_cannot_crowd_out_the_check(regions):
 # Waiting
 
 
-@pytest.mark.parametrize("size", [10, 3_000_000], ids=["buffered", "streamed"])
+@pytest.mark.parametrize("size", [10, 3_000_000], ids=["in memory", "in a file"])
 async def test_a_request_waits_in_both_regions_and_is_rewritten_once(regions, size):
     route = {"match": {}, "pool": "web", "request_headers": {"add": {"X-Added": "1"}}}
     east, west = await regions(routes=[route], pool={"sticky": {}})
@@ -302,6 +302,22 @@ async def test_a_request_waits_in_both_regions_and_is_rewritten_once(regions, si
     assert await request == 200
     assert (east.paths, west.server.bodies) == ([], [b"x" * size])
     assert west.server.heads[0].count(b"X-Added") == 1
+
+
+async def test_a_large_upload_that_is_handed_back_follows_the_leader(regions):
+    east, west = await regions()
+    east.sees()
+    west.sees()
+    body = bytes(range(250)) * 12_000
+    request = await east.queue(body=body)
+    east.sees("west")
+    await until(lambda: west.waiting)
+    east.sees("east")
+    west.sees("east")
+    await until(lambda: east.waiting or east.paths)
+    await east.advance(1)
+    assert await request == 200
+    assert (east.server.bodies == [body], west.paths) == (True, [])
 
 
 async def test_a_broken_check_delays_requests_once(regions, caplog):
