@@ -15,6 +15,7 @@ from gslb.common.telemetry import Counters, total
 from gslb.control.cluster.nodes.models import FailedTask, WorkerStatus
 from gslb.control.cluster.nodes.overload import OverloadDetector
 from gslb.control.cluster.nodes.worker_problems import (
+    DISK_REMEDIES,
     FAILURE_WINDOW_S,
     OVERLOAD_EFFECTS,
     WorkerProblems,
@@ -138,6 +139,8 @@ class WorkerMonitor(Component):
             yield from self._problems.redirect_loops(loops, now)
             refusals = self._times_reached(BuiltinLimit.STREAM_SLOTS, plan)
             yield from self._problems.streams_refused(refusals, now)
+            for limit in DISK_REMEDIES:
+                yield from self._problems.unbuffered(limit, self._times_reached(limit, plan), now)
 
     def _times_reached(self, limit: BuiltinLimit, plan: Plan) -> int:
         rows = self._context.scoreboard.counters

@@ -7,6 +7,7 @@ from itertools import islice
 
 from gslb.control.cluster.counters import CounterChanges
 from gslb.control.cluster.nodes.models import FailedTask
+from gslb.model import BuiltinLimit
 from gslb.model.problems import Aspect, Problem, Subject
 
 FAILURE_WINDOW_S = 600.0  # a replaced process, a failed task or a loop is reported for this time
@@ -16,6 +17,10 @@ TASKS_MAX = 10  # failed tasks that get an alert of their own
 OVERLOAD_EFFECTS = {
     "redirected": "requests are redirected instead",
     "forwarded": "those that can't be redirected may wait",
+}
+DISK_REMEDIES = {
+    BuiltinLimit.BUFFER_DISK: "raise `buffers.disk`, or look in the log for a client that uses it up",
+    BuiltinLimit.TEMPORARY_FILE: "the disk of the state directory is full, slow or failing: see the log",
 }
 
 
@@ -60,6 +65,13 @@ class WorkerProblems:
             yield Problem(
                 "streams_refused", Subject(node=self._node), headline, (remedy,), "ticket"
             )
+
+    def unbuffered(self, limit: BuiltinLimit, count: int, now: float) -> Iterator[Problem]:
+        """Report if the `count` of bodies that met one of DISK_REMEDIES has risen recently."""
+        if self._counters.changed_within(limit.label, count, FAILURE_WINDOW_S, now):
+            headline = f"{self._node} can't buffer large bodies, so slow clients occupy its servers"
+            subject = Subject(node=self._node, aspect=limit.label)
+            yield Problem("resource_shortage", subject, headline, (DISK_REMEDIES[limit],), "ticket")
 
     def frontdoor_full(
         self, over_limit: Mapping[str, int], max_rate: float, now: float

@@ -8,6 +8,7 @@ from gslb.control.cluster.nodes.worker_problems import (
     WorkerProblems,
     failed_task_problems,
 )
+from gslb.model import BuiltinLimit
 
 
 def test_all_workers_that_are_behind_are_one_problem():
@@ -39,6 +40,14 @@ def test_redirect_loops_are_a_ticket_for_a_while_however_many_there_are():
     [problem] = detector.redirect_loops(1_000_000, 0.0)
     assert (problem.rule, problem.level) == ("redirect_loop", "ticket")
     assert list(detector.redirect_loops(1_000_000, FAILURE_WINDOW_S)) == []
+
+
+def test_a_lack_of_disk_space_for_bodies_is_a_ticket_for_a_while():
+    detector = WorkerProblems("eu/a")
+    assert list(detector.unbuffered(BuiltinLimit.BUFFER_DISK, 0, 0.0)) == []
+    [problem] = detector.unbuffered(BuiltinLimit.BUFFER_DISK, 3, 0.0)
+    assert (problem.level, "buffers.disk" in problem.text) == ("ticket", True)
+    assert list(detector.unbuffered(BuiltinLimit.BUFFER_DISK, 3, FAILURE_WINDOW_S)) == []
 
 
 def test_a_full_front_door_names_what_clients_have_noticed_recently():
