@@ -48,7 +48,8 @@ balancer:
   discoverNamespaces: []  # the namespaces of the Services in `discover: {kubernetes: …}`
   ports: {http: 8080, https: 0, admin: 9470}
   service: {type: LoadBalancer, annotations: {}, sourceRanges: [], loadBalancerIP: "", loadBalancerClass: ""}
-  storage: {size: 1Gi, className: ""}
+  # Half of it may hold the bodies of slow clients: see "Disk" in docs/reference/limits.md.
+  storage: {size: 10Gi, className: ""}
   resources: {requests: {cpu: 500m, memory: 256Mi}, limits: {memory: 1Gi}}
   nodeSelector: {}
   tolerations: []

@@ -43,7 +43,7 @@ class Node:
             path = self._cluster.folder / f"volume-{number}"
             (path / "lost+found").mkdir(parents=True)
             spec = {
-                "capacity": {"storage": "1Gi"},
+                "capacity": {"storage": "10Gi"},
                 "accessModes": ["ReadWriteOnce"],
                 "local": {"path": str(path)},
                 "nodeAffinity": {"required": {"nodeSelectorTerms": [anywhere]}},
