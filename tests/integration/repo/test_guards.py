@@ -28,6 +28,7 @@ SIMULATED_TESTS = "tests/simulation/test_rules.py"
 LAST_CAPACITY_TESTS = "tests/simulation/test_last_capacity.py"
 OTHER_HOSTS_TESTS = "tests/integration/balancer/proxy/test_proxy_other_hosts.py"
 PRIMARY_TESTS = "tests/integration/balancer/proxy/test_proxy_primary.py"
+SPOOLING_TESTS = "tests/integration/balancer/proxy/test_proxy_spooling.py"
 LEADER_TESTS = "tests/unit/control/health/test_leader_monitor.py"
 
 
@@ -444,6 +445,34 @@ GUARDS = [
         " or not exchange.is_unsent",
         "",
         f"{PRIMARY_TESTS} -k has_read",
+    ),
+    Guard(
+        29,
+        "gslb/balancer/proxy/bodies/downloads.py",
+        "        spool.spill()\n",
+        "",
+        f"{SPOOLING_TESTS} -k does_not_read",
+    ),
+    Guard(
+        29,
+        "gslb/balancer/proxy/bodies/uploads.py",
+        "return spool.is_writing",
+        "return False",
+        f"{SPOOLING_TESTS} -k when_it_is_complete",
+    ),
+    Guard(
+        29,
+        "gslb/balancer/proxy/stream_share.py",
+        "STREAM_SHARE * slots",
+        "slots",
+        "tests/integration/balancer/proxy/test_proxy_streams.py -k last_quarter",
+    ),
+    Guard(
+        29,
+        "gslb/balancer/proxy/request_queue.py",
+        "client = request.client_key()",
+        'client = b""',
+        "tests/integration/balancer/proxy/test_proxy_queue_order.py -k greedy",
     ),
 ]
 
