@@ -72,7 +72,7 @@ class LimitLog:
 
     def refused_by(self, route: Route, path: bytes, client: bytes) -> None:
         """Report that a request was refused by the rules of a route that it doesn't match."""
-        match = route.pattern or route.path or "/*"
+        match = route.path_label
         if self._throttle.allows(match, self._clock()):
             log.warning(
                 "request refused by the rules of the route %s: a server may read its path as that",

@@ -282,9 +282,19 @@ class Route:
         return next((one.name for one in self.conditions if one.source == "listener"), "")
 
     @property
+    def refuses_all(self) -> bool:
+        """Whether it responds with a client error, such as 403 or 404."""
+        return isinstance(self.action, Respond) and 400 <= self.action.status < 500
+
+    @property
     def is_restricted(self) -> bool:
-        """Whether it refuses some clients."""
-        return self.access is not None or self.requires_certificate
+        """Whether it refuses some clients, or all."""
+        return self.access is not None or self.requires_certificate or self.refuses_all
+
+    @property
+    def path_label(self) -> str:
+        """Its path or regular expression; `/*` if it matches any path."""
+        return self.pattern or ("/*" if self.path in ("", "*") else self.path)
 
     @property
     def stays_in_region(self) -> bool:

@@ -1,15 +1,18 @@
 """Decides whether a client may send a request: `allow`, `deny` and `client_certificate`.
 
 A request must pass the rule of the balancer, that of its route, and those of the other routes to
-which a server may think that it belongs (possible_routes.py).
+which a server may think that it belongs (possible_routes.py). If one of those responds with a client
+error, it counts as a rule that denies everyone.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import NamedTuple
 
 from gslb.balancer.routing.possible_routes import PossibleRoutes
+from gslb.balancer.routing.router import Router
 from gslb.http.probe_token import is_signed_check
 from gslb.http.request import Request
 from gslb.model import Address, Balancer, Route
@@ -22,6 +25,34 @@ class AccessDenial(NamedTuple):
     route: Route | None
 
 
+class _ClosedPaths:
+    """Tells for which requests a route that responds with a client error closes its path.
+
+    Such a route has no `allow`, so its exceptions are earlier routes with the same path: `/admin`
+    goes to a pool at the office's listener, and gets 403 at the others. A request that would be
+    served with the usual spelling may use the other spellings, too.
+    """
+
+    __slots__ = ("_routers",)
+
+    def __init__(self, routes: Sequence[Route]) -> None:
+        by_path: dict[str, list[Route]] = {one.path_label: [] for one in routes if one.refuses_all}
+        for route in routes:
+            if route.path_label in by_path:
+                by_path[route.path_label].append(route)
+        # These routers select only by the host and the conditions.
+        self._routers = {
+            path: Router([replace(route, path="", pattern="") for route in group], group)
+            for path, group in by_path.items()
+        }
+
+    def closes(self, route: Route, request: Request) -> bool:
+        """Return whether a route would refuse the request if that had the route's path."""
+        if not route.refuses_all:
+            return False
+        return next(self._routers[route.path_label].matching(request, "/"), None) is route
+
+
 class AccessControl:
     """The access rules of a balancer and of its routes.
 
@@ -30,11 +61,12 @@ class AccessControl:
         secrets: The keys with which the cluster's health checks may be signed.
     """
 
-    __slots__ = ("_for_all", "_possible", "_secrets")
+    __slots__ = ("_closed", "_for_all", "_possible", "_secrets")
 
     def __init__(self, balancer: Balancer, secrets: Sequence[bytes]) -> None:
         self._for_all = balancer.access
         self._secrets = secrets
+        self._closed = _ClosedPaths(balancer.routes)
         self._possible: PossibleRoutes | None = None
         if any(route.is_restricted for route in balancer.routes):
             self._possible = PossibleRoutes(balancer.routes, lambda route: route.is_restricted)
@@ -52,6 +84,11 @@ class AccessControl:
         """
         routes = self._possible.beside(route, request) if self._possible is not None else []
         if route is not None:
+            # Only a server can misread a path, so redirects and fixed responses stay as they are.
+            if routes and route.pools:
+                for one in routes:
+                    if self._closed.closes(one, request):
+                        return AccessDenial("forbidden", one)
             routes.insert(0, route)
 
         # Health checks are not exempt from this, because their signature can be replayed.

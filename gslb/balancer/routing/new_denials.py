@@ -13,7 +13,7 @@ from http import HTTPStatus
 from gslb.balancer.routing.access import AccessControl
 from gslb.balancer.routing.router import Router
 from gslb.http.request import Request
-from gslb.model import Address, Balancer, Respond, Route
+from gslb.model import Address, Balancer, Route
 
 DENIALS = frozenset({HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND})
 
@@ -44,13 +44,9 @@ class _Rules:
 
     def denies(self, request: Request, client: Address, has_certificate: bool) -> bool:
         route = self._router.choose(request)
-        if route is None or _denies_all(route):
+        if route is None or route.refuses_all:
             return True
         return bool(self._access.refusal(route, request, client, has_certificate=has_certificate))
-
-
-def _denies_all(route: Route) -> bool:
-    return isinstance(route.action, Respond) and route.action.status in DENIALS
 
 
 def may_deny_others(old: Balancer, new: Balancer) -> bool:
@@ -58,6 +54,6 @@ def may_deny_others(old: Balancer, new: Balancer) -> bool:
 
     def settings(route: Route) -> object:
         match = route.hosts, route.path, route.pattern, route.methods, route.conditions
-        return match, route.access, route.requires_certificate, _denies_all(route)
+        return match, route.access, route.requires_certificate, route.refuses_all
 
     return (old.access, *map(settings, old.routes)) != (new.access, *map(settings, new.routes))

@@ -140,6 +140,43 @@ async def region(request, tmp_path, start, backend):
         yield new_region
 
 
+ADMIN = ["/admin", "/admin/*"]
+ADMIN_SPELLINGS = "/admin.json", "/ADMIN", "/admin;x", "//x/admin"
+
+
+def refusing(status=403, **match):
+    return {"match": match, "respond": {"status": status}}
+
+
+@pytest.mark.parametrize("status", [401, 403, 404])
+async def test_a_route_that_refuses_covers_other_spellings(region, status, caplog):
+    await region.run(refusing(status, path=ADMIN), route("/*"))
+    for path in "/admin", "/admin/":
+        assert await region.status(path) == status, path
+    for path in ADMIN_SPELLINGS:
+        assert await region.status(path) == 403, path
+    assert region.server.heads == []
+    assert "refused by the rules of the route /admin" in caplog.text
+    for path in "/administrator", "/admin.css", "//about", "/a;jsessionid=1":
+        assert await region.status(path) == 200, path
+
+
+async def test_an_exception_from_a_refusal_covers_other_spellings(region):
+    staff = {"x-staff": "1"}
+    exception = {"match": {"path": ADMIN, "headers": staff}, "pool": "web"}
+    await region.run(exception, refusing(path=ADMIN), route("/*"))
+    for path in "/admin/", *ADMIN_SPELLINGS:
+        assert await region.status(path, staff) == 200, path
+        assert await region.status(path) == 403, path
+
+
+async def test_a_refusal_of_other_clients_or_hosts_closes_no_path(region):
+    site = {"match": {"host": WWW}, "pool": "web"}
+    await region.run(refusing(headers={"user-agent": "bot"}), site, refusing(404))
+    for path in ADMIN_SPELLINGS:
+        assert await region.status(path) == 200, path
+
+
 async def test_several_hosts_and_paths(region):
     match = {"host": ["a.test", "*.b.test"], "path": ["/old/*", "/older/*"]}
     await region.run({"match": match, "pool": "web", "rewrite": {"prefix": "/new/"}})
