@@ -8,11 +8,12 @@ changes.
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from gslb.http.client_address import HOPS_MAX, LISTS, forwarded_hops, parse_address, single_hop
 from gslb.http.client_certificate import NO_CERTIFICATE, ClientCertificate
+from gslb.http.request import host_name
 from gslb.http.request_head import CHUNKED, HOST, Field, RequestHead
 from gslb.http.response_head import ResponseHead, bad_response
 
@@ -58,6 +59,10 @@ _STREAM_RESPONSE_LINE = re.compile(
     re.IGNORECASE,
 ).search
 _is_scheme = re.compile(rb"[A-Za-z]{2,5}").fullmatch
+# This also finds them in a malformed Forwarded field, which servers may read more leniently.
+_find_host_parameters = re.compile(
+    rb'host[ \t]*+=(?:"([^"]++)"(?![^;,])|([^;,]*+))', re.IGNORECASE
+).findall
 _TLS_SCHEMES = frozenset({b"https", b"wss"})  # Traefik sends wss for WebSockets
 
 
@@ -124,6 +129,7 @@ def request_head(
     peer: Peer,
     default_host: bytes,
     request_id: bytes,
+    accepts_host: Callable[[str], bool],
     upgrade: bytes = b"",
     client: bytes = b"",
     scheme: bytes = b"",
@@ -136,11 +142,13 @@ def request_head(
         peer: The other end of the connection.
         default_host: The Host for an HTTP/1.0 client that has sent none.
         request_id: The value of X-Request-Id.
+        accepts_host: Whether a trusted proxy may report a name as the client's Host.
         upgrade: The protocols that the server may switch to.
         client: The client's address, if it is behind trusted proxies.
         scheme: The result of `client_scheme`, if it is already known.
     """
     dropped = [field for field in head.specials if _is_dropped(field.name, head, peer)]
+    host = head.host or default_host
 
     # The forwarding fields of a trusted proxy are extended. Repeated fields form one list.
     trusted_fields: dict[bytes, bytes] = {}
@@ -150,9 +158,10 @@ def request_head(
                 trusted_fields[name] += b", " + value
             elif name in _FORWARDING_FIELDS or name == peer.real_ip_header.encode():
                 trusted_fields[name] = value
+        if b"x-forwarded-host" in trusted_fields or b"forwarded" in trusted_fields:
+            _remove_unknown_hosts(trusted_fields, host, accepts_host)
 
     lines = [head.method + b" " + head.target + b" HTTP/1.1\r\n"]
-    host = head.host or default_host
     if head.absolute or not head.host:
         lines.append(b"Host: " + host + b"\r\n")
     lines += _kept_lines(data, data.index(b"\r\n") + 2, head.end - 2, dropped, head.options)
@@ -226,6 +235,40 @@ def _is_dropped(name: bytes, head: RequestHead, peer: Peer) -> bool:
     return not (peer.trusted and name.startswith(b"x"))
 
 
+def _remove_unknown_hosts(
+    trusted_fields: dict[bytes, bytes], host: bytes, accepts_host: Callable[[str], bool]
+) -> None:
+    """Remove the hosts that a client may have forged from the fields of a trusted proxy.
+
+    Most proxies pass on a client's X-Forwarded-Host, and only append to its Forwarded. Applications
+    build links from these, so a stranger could have a password reset point to a site of their own.
+    """
+    requested = host_name(host.decode().lower())
+
+    def is_known(authority: bytes) -> bool:
+        if not HOST(authority):
+            return False
+        name = host_name(authority.decode().lower())
+        return name == requested or accepts_host(name)
+
+    original_host = trusted_fields.pop(b"x-forwarded-host", b"").partition(b",")[0]
+    if is_known(original_host):
+        trusted_fields[b"x-forwarded-host"] = original_host
+
+    elements = trusted_fields.get(b"forwarded", b"")
+    hosts = [quoted or plain for quoted, plain in _find_host_parameters(elements)]
+    if len(hosts) > HOPS_MAX or not all(map(is_known, hosts)):
+        trusted_fields[b"forwarded"] = b", ".join(
+            _element_without_host(hop, scheme) for hop, scheme in forwarded_hops(elements)
+        )
+
+
+def _element_without_host(hop: str, scheme: bytes) -> bytes:
+    """Build an element of a Forwarded field from a result of `forwarded_hops`."""
+    element = b"for=" + _to_forwarded_node(_from_forwarded_node(hop.encode("latin-1")))
+    return element + b";proto=" + scheme if _is_scheme(scheme) else element
+
+
 def _forwarding_lines(
     peer: Peer, host: bytes, trusted_fields: dict[bytes, bytes], client: bytes, scheme: bytes
 ) -> bytes:
@@ -234,9 +277,7 @@ def _forwarding_lines(
     These are Forwarded (RFC 7239) and the older X- fields, and any other `real_ip_header`. All of
     them say the same, because applications differ in which one they read.
     """
-    original_host = trusted_fields.get(b"x-forwarded-host", b"").partition(b",")[0]
-    if HOST(original_host):
-        host = original_host
+    host = trusted_fields.get(b"x-forwarded-host", host)
     quoted_host = b'"' + host + b'"' if b":" in host else host
     element = b"for=%b;host=%b;proto=%b" % (_to_forwarded_node(peer.address), quoted_host, scheme)
 

@@ -680,6 +680,7 @@ class Balancer:
         routes: The routes, in order.
         pools: The pools, by name.
         real_ip_header: The field in which ``trusted_proxies`` give the client's address.
+        trust_forwarded_host: Whether they may report any Host, and not only configured names.
         client_connections: The limit on one client's connections to each worker, or 0 for none.
         upgrades: The protocols to which a connection may be upgraded.
         admins: The admin addresses of all nodes, which no server may have.
@@ -699,6 +700,7 @@ class Balancer:
     buffers: Buffers = Buffers()
     trusted_proxies: tuple[str, ...] = ()
     real_ip_header: str = "x-forwarded-for"
+    trust_forwarded_host: bool = False
     client_connections: int = 0
     upgrades: tuple[str, ...] = ("websocket",)
     admins: tuple[tuple[str, int], ...] = ()

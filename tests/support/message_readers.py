@@ -171,7 +171,9 @@ def read_request(data: bytes) -> None:
     verify(request.header(b"x-gslb-hop") or b"", head.method, head.host, head.target, b"secret", 1)
     forwarded_certificate(head.specials, b"digest")
     peer = Peer(b"192.0.2.1", trusted=True)
-    sent = request_head(data, head, peer, b"host", b"id", upgrades(head, frozenset({b"websocket"})))
+    sent = request_head(
+        data, head, peer, b"host", b"id", lambda _: False, upgrades(head, frozenset({b"websocket"}))
+    )
     method_overrides(data)
     REWRITE.apply(without_cookie(sent, b"session"), head.target)
     escaped(data)

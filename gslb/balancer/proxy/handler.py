@@ -294,6 +294,7 @@ class RequestHandler:
             hop or connection.peer,
             host,
             exchange.request_id,
+            self._runtime.accepts_forwarded_host,
             exchange.upgrade,
             exchange.address,
             exchange.scheme,

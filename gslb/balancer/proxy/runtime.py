@@ -18,6 +18,7 @@ from gslb.http.client_address import NOBODY, client_end, is_trusted, parse_addre
 from gslb.http.forwarding import Peer
 from gslb.http.listeners.client_connections import ClientConnections
 from gslb.http.listeners.http_server import HttpConnection, HttpServer
+from gslb.http.request import host_name
 from gslb.http.request_head import Field, extra_special_for
 from gslb.http.scheduler import TurnWatch, get_scheduler
 from gslb.model import Address, Balancer, BuiltinLimit, Plan, Timeouts
@@ -76,6 +77,8 @@ class Runtime(HttpServer):
         self.default_host = region.authority.encode() if region is not None else b"localhost"
         self.upgrades = frozenset(token.encode() for token in balancer.upgrades)
         self._trusted_networks = parse_networks(balancer.trusted_proxies)
+        route_hosts = (host_name(host) for route in balancer.routes for host in route.hosts)
+        self._configured_hosts = {*plan.services, *plan.aliases, *route_hosts}
         self.extra_special = extra_special_for(balancer.real_ip_header)
         self.limit_log.configure(counters, at_edge=not balancer.region)
         index = counters.index
@@ -116,6 +119,13 @@ class Runtime(HttpServer):
             unknown,
         )
         return str(client).encode(), scheme
+
+    def accepts_forwarded_host(self, name: str) -> bool:
+        """Return whether a trusted proxy may report this name as the client's Host.
+
+        Wildcards don't count, because the names below one may belong to different customers.
+        """
+        return self.balancer.trust_forwarded_host or name in self._configured_hosts
 
     # Connections
 

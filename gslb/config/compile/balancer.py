@@ -57,6 +57,7 @@ def compile_balancer(
         buffers=balancer.buffers,
         trusted_proxies=balancer.trusted_proxies,
         real_ip_header=balancer.real_ip_header.lower(),
+        trust_forwarded_host=balancer.trust_forwarded_host,
         client_connections=balancer.client_connections or 0,
         upgrades=balancer.upgrades,
         limits=_compile_limits(balancer),

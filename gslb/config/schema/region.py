@@ -165,6 +165,13 @@ class BalancerSection(Section):
     )
     trusted_proxies: TrustedProxies = ()
     real_ip_header: RealIpHeader = "X-Forwarded-For"
+    trust_forwarded_host: bool = Field(
+        False,
+        description=(
+            "accept any X-Forwarded-Host from `trusted_proxies`, and not only configured names; "
+            "they must then replace a client's own"
+        ),
+    )
     access_log: OptionalAccessLog = None
     client_connections: Annotated[int, Ge(1), Le(CONNECTIONS_MAX)] | None = Field(
         None,

@@ -24,11 +24,15 @@ PEER = Peer(b"192.0.2.9", False)
 TRUSTED = Peer(b"2001:db8::9", True)
 
 
+def is_configured(name: str) -> bool:
+    return name == "b"
+
+
 def forwarded(data: bytes, peer: Peer = PEER) -> list[bytes]:
     """The lines of the head that a server gets."""
     request = parse_request(data)
     assert request is not None
-    out = request_head(data, request, peer, b"default.example", b"id-1")
+    out = request_head(data, request, peer, b"default.example", b"id-1", is_configured)
     assert out.endswith(b"\r\n\r\n")
     again = parse_request(out)  # what we send is valid by our own rules
     assert again is not None
@@ -117,6 +121,9 @@ def test_forwarded_headers_are_replaced_if_untrusted_and_extended_if_trusted():
         (b"X-Forwarded-Proto: https\r\n", b"https", b"a"),
         (b"X-Forwarded-Proto: https, http\r\nX-Forwarded-Host: b:8443\r\n", b"https", b"b:8443"),
         (b"X-Forwarded-Proto: wss\r\nX-Forwarded-Host: b, c\r\n", b"wss", b"b"),
+        (b"X-Forwarded-Host: A:8443\r\n", b"http", b"A:8443"),
+        (b"X-Forwarded-Host: evil, b\r\n", b"http", b"a"),
+        (b"X-Forwarded-Host: b:80@evil\r\n", b"http", b"a"),
         (b'X-Forwarded-Proto: "\r\nX-Forwarded-Host: b;for=c\r\n', b"http", b"a"),
     ],
 )
@@ -153,6 +160,21 @@ def test_both_fields_name_the_addresses_of_the_one_that_the_proxy_writes(header,
     lines = forwarded(head + b"\r\n", Peer(b"10.0.0.1", True, real_ip_header=header))
     assert b"X-Forwarded-For: " + listed + b", 10.0.0.1" in lines
     assert b"Forwarded: " + elements + b", for=10.0.0.1;host=a;proto=http" in lines
+
+
+@pytest.mark.parametrize(
+    ("sent", "kept"),
+    [
+        (b'for=192.0.2.1;host="b:81"', b'for=192.0.2.1;host="b:81"'),
+        (b'Host=evil, for="[::1]:80";host=b;proto=https', b'for=unknown, for="[::1]";proto=https'),
+        (b'host="b;@evil", for=192.0.2.1', b"for=unknown, for=192.0.2.1"),
+        (b'for=10.0.0.2;host = "evil, for=192.0.2.1', b"for=unknown"),
+    ],
+)
+def test_forwarded_keeps_only_configured_hosts(sent, kept):
+    head = b"GET / HTTP/1.1\r\nHost: a\r\nForwarded: " + sent + b"\r\n\r\n"
+    lines = forwarded(head, Peer(b"10.0.0.1", True, real_ip_header="forwarded"))
+    assert b"Forwarded: " + kept + b", for=10.0.0.1;host=a;proto=http" in lines
 
 
 @pytest.mark.parametrize(
@@ -247,7 +269,7 @@ ALLOWED = frozenset({b"websocket", b"chat/2"})
 def test_only_protocols_that_may_be_switched_to_are_offered(data, offered):
     head = parse_request(data)
     assert upgrades(head, ALLOWED) == offered
-    out = request_head(data, head, PEER, b"a", b"1", offered)
+    out = request_head(data, head, PEER, b"a", b"1", is_configured, offered)
     assert parse_request(out).upgrade == offered
 
 

@@ -228,10 +228,10 @@ async def test_forwarding_fields_of_a_trusted_peer_are_extended(start, backend):
     fields, head = await forwarded(start, backend, CLAIMS, trusted_proxies=("127.0.0.0/8",))
     assert fields["x-forwarded-for"] == "192.0.2.1, 192.0.2.2, 127.0.0.1"
     assert head.lower().count(b"x-forwarded-for:") == 1
-    assert (fields["x-forwarded-proto"], fields["x-forwarded-host"]) == ("https", "b")
+    assert (fields["x-forwarded-proto"], fields["x-forwarded-host"]) == ("https", "a")
     assert fields["x-forwarded-port"] == "443"
     assert fields["x-real-ip"] == "192.0.2.2"
-    assert fields["forwarded"] == "for=192.0.2.1, for=192.0.2.2, for=127.0.0.1;host=b;proto=https"
+    assert fields["forwarded"] == "for=192.0.2.1, for=192.0.2.2, for=127.0.0.1;host=a;proto=https"
     assert fields["x-request-id"] == "theirs"
     assert b"192.0.2.3" not in head
 

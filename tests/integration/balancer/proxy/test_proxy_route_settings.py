@@ -469,6 +469,29 @@ async def test_any_header_can_name_the_client(region, header):
     ] == [(INSIDE, INSIDE, f"{INSIDE}, {PROXY}"), *[(OUTSIDE,) * 3] * 2]
 
 
+@pytest.mark.parametrize("trusts_any", [False, True])
+async def test_a_proxy_may_forward_only_configured_hosts_by_default(region, trusts_any):
+    named = {"match": {"host": ["shop.test", "*.apps.test"]}, "pool": "web"}
+    settings = {"trust_forwarded_host": True} if trusts_any else {}
+    await region.run(named, route("/*"), trusted_proxies=[PROXY], **settings)
+
+    async def passed_on(host, source=PROXY):
+        await region.ask("/", {"x-forwarded-host": host}, source=source)
+        return fields_of(region.server.heads[-1])["x-forwarded-host"]
+
+    assert await passed_on("Shop.test:8443") == "Shop.test:8443"
+    assert await passed_on("shop.test", source=OUTSIDE) == WWW
+    for host in "evil.example", "evil.apps.test":
+        assert await passed_on(host) == (host if trusts_any else WWW)
+
+
+async def test_a_proxy_may_forward_the_name_of_a_service(cluster):
+    await cluster.run(balancer={"trusted_proxies": ["127.0.0.1"]})
+    sent = request("GET", f"X-Forwarded-Host: {WWW}", "Connection: close", host="origin.test")
+    await talk(cluster.ports["eu"], sent)
+    assert fields_of(cluster.servers["eu"].heads[0])["x-forwarded-host"] == WWW
+
+
 async def test_any_header_can_name_the_client_at_the_front_door(cluster):
     door = {"trusted_proxies": [CLIENT], "real_ip_header": "Fastly-Client-IP"}
     door["response_headers"] = {"set": {"X-For": "{client}"}}
