@@ -22,6 +22,7 @@ from gslb.model.types import FilePath, HostName, Name, context_of, listen_addres
 UNIX = "unix:"  # the prefix of a Unix socket's address
 UNIX_PATH_BYTES_MAX = 107  # sun_path, unix(7)
 ADMIN_SOCKET_PREFIX = "gslb-"  # of its file name; commands are sent to no other socket
+ALL_NETWORKS = ("0.0.0.0/0", "::/0")
 CERTIFICATES_MAX = 10_000  # certificates of one listener
 NETWORKS_MAX = 1000
 # Those of Mozilla's "intermediate" configuration: only with forward secrecy, and without CBC.
@@ -56,7 +57,7 @@ def _parse_proxy_networks(value: Any) -> tuple[str, ...]:
     if value is False:
         return ()
     if value is True:
-        return ("0.0.0.0/0", "::/0")
+        return ALL_NETWORKS
     is_valid = (
         isinstance(value, list)
         and 0 < len(value) <= NETWORKS_MAX

@@ -13,6 +13,7 @@ from gslb.config.files.zone_names import absolute, zone_of
 from gslb.config.schema.config import Config
 from gslb.config.schema.plugins import suggest
 from gslb.config.schema.services import UpdateKeySection
+from gslb.config.validate.access_notes import access_notes
 from gslb.config.validate.child_zones import missing_ds_notes
 from gslb.config.validate.other_hosts import other_host_notes
 from gslb.config.validate.region_notes import region_notes
@@ -93,6 +94,7 @@ def notes(config: Config) -> list[str]:
         *_note_missing_families(config, plan),
         *_note_wildcard_urls(config),
         *_note_open_claims(config),
+        *access_notes(config, plan),
         *region_notes(config),
         *other_host_notes(config, plan),
         *forwarding_notes(config),

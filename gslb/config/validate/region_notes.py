@@ -40,7 +40,6 @@ def region_notes(config: Config) -> Iterator[str]:
         )
         yield from (f"{name}: {note}" for note in notes)
     yield from _note_sessions(config)
-    yield from _note_unprotected_regions(config)
 
 
 def _note_addresses(config: Config) -> Iterator[str]:
@@ -235,31 +234,6 @@ def _note_other_listeners(balancer: BalancerSection) -> Iterator[str]:
                 f"{route.match.listener}, but another route serves all its paths without one. "
                 "For other listeners, add a route with the same host and path that responds 403"
             )
-
-
-def _note_unprotected_regions(config: Config) -> Iterator[str]:
-    """Note services that have access rules, or require certificates, in some of their regions only."""
-    effect = "so clients that other regions refuse are served there"
-    balancers = config.balancers
-    for name, service in config.services.items():
-        regions = [region for region in service.regions if region in balancers]
-        without_rules = []
-        without_certificates = []
-        for region in regions:
-            balancer = balancers[region]
-            routes = routes_serving(balancer, name)
-            if not (
-                balancer.allow or balancer.deny or any(one.allow or one.deny for one in routes)
-            ):
-                without_rules.append(region)
-            if not any(route.requires_certificate for route in routes):
-                without_certificates.append(region)
-
-        if 0 < len(without_rules) < len(regions):
-            yield f"{name}: there is no `allow` or `deny` in {', '.join(without_rules)}, {effect}"
-        if 0 < len(without_certificates) < len(regions):
-            names = ", ".join(without_certificates)
-            yield f"{name}: no route requires a client certificate in {names}, {effect}"
 
 
 def _note_sessions(config: Config) -> Iterator[str]:

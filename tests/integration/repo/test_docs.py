@@ -25,7 +25,9 @@ from ruamel.yaml import YAML
 
 from gslb.cli.main import cli
 from gslb.cli.node import _explain_offline
+from gslb.config.compile.plan import compile_plan
 from gslb.config.schema.alerts import RulesSection
+from gslb.config.validate.access_notes import access_notes
 from tests.support import features
 from tests.support.json_schema import schema_errors
 from tests.support.primary_designs import DESIGNS, apply_design
@@ -182,18 +184,30 @@ def test_the_configuration_in_the_readme_is_a_whole_cluster_of_20_lines(tmp_path
         assert [row.name for row in explained.regions if row.selected] == [region]
 
 
-@pytest.mark.parametrize("design", DESIGNS)
-def test_a_design_for_one_primary_fits_the_cluster_of_the_tutorial(
-    design: str, tmp_path: Path
+def notes_in(output: str) -> list[str]:
+    """The notes of `gslb check`, except that on alerts: no example can have a real receiver."""
+    return re.findall(r"^note: (?!alerts go nowhere)(.*)", output, re.MULTILINE)
+
+
+def test_the_sample_gets_no_notes() -> None:
+    checked = CliRunner().invoke(cli, ["check", str(ROOT / "regions")])
+    assert (checked.exit_code, notes_in(checked.output)) == (0, [])
+
+
+@pytest.mark.parametrize("design", [None, *DESIGNS])
+def test_the_cluster_of_the_tutorial_gets_no_notes_with_any_design_for_one_primary(
+    design: str | None, tmp_path: Path
 ) -> None:
     [init] = (line for where, line in GSLB if "/tutorial.md" in where and line.startswith("init"))
     with contextlib.chdir(tmp_path):
         created = CliRunner().invoke(cli, init)
     assert created.exit_code == 0, created.output
-    apply_design(design, tmp_path / "my-cluster")
+    if design:
+        apply_design(design, tmp_path / "my-cluster")
     checked = CliRunner().invoke(cli, ["check", "--config", str(tmp_path / "my-cluster/config")])
     assert checked.exit_code == 0, checked.output
     assert "warning" not in checked.output.lower()
+    assert notes_in(checked.output) == []
 
 
 # The feature page
@@ -284,7 +298,9 @@ def merged(old: Any, new: Any) -> Any:
 
 
 def problems(folder: Path, file: str, content: str) -> list[str]:
-    """What the loader says of the sample with this file in it; if nothing, what the JSON Schema says."""
+    """What the loader says of the sample with this file in it; if nothing, what the JSON Schema says,
+    and the notes about access.
+    """
     from gslb.config.load import load
     from gslb.errors import ConfigError
 
@@ -303,10 +319,12 @@ def problems(folder: Path, file: str, content: str) -> list[str]:
         (folder / f"regions/{name}.key").write_text("0" * 64)
     (folder / "regions/slack.url").write_text("https://hooks.slack.com/services/T0/B0/x")
     try:
-        load(folder / "regions", environment={})
+        config = load(folder / "regions", environment={})
     except ConfigError as error:
         return [str(problem) for problem in error.problems]
-    return schema_errors(folder / "regions" / file)
+    # An example stands for all regions, so those of the sample aren't compared with it.
+    gaps = access_notes(config.model_copy(update={"services": {}}), compile_plan(config))
+    return [*schema_errors(folder / "regions" / file), *gaps]
 
 
 def as_part(folder: Path, text: str) -> list[str]:
@@ -360,6 +378,8 @@ def test_documented_yaml_is_accepted(block: Block, tmp_path: Path) -> None:
         ("algorithm: least_connections", True),
         ("algorithm: least_conections", False),
         ("capacity: 20000", True),
+        ("routes: [{match: {path: [/a, /a/*]}, respond: {status: 403}}, {pool: web}]", True),
+        ("routes: [{match: {path: /a/*}, respond: {status: 403}}, {pool: web}]", False),
     ],
 )
 def test_a_wrong_part_would_be_noticed(text: str, accepted: bool, tmp_path: Path) -> None:

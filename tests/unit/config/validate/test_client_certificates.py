@@ -4,8 +4,10 @@ import json
 
 import pytest
 
+from gslb.config.compile.plan import compile_plan
 from gslb.config.files.source import KeyChecks
 from gslb.config.load import load
+from gslb.config.validate.access_notes import access_notes
 from gslb.config.validate.region_notes import region_notes
 from gslb.errors import ConfigError
 from tests.support.config_files import EAST, FILES, changed, write
@@ -76,8 +78,9 @@ def test_the_check_of_a_service_needs_an_open_route(tmp_path):
 
 
 def test_a_region_without_the_requirement_is_noted(tmp_path):
-    [note] = region_notes(check(tmp_path, [STRICT, PLAIN], [PROTECTED]))
-    assert "www.example.com: no route requires a client certificate in west" in note
+    config = check(tmp_path, [STRICT, PLAIN], [PROTECTED])
+    [note] = access_notes(config, compile_plan(config))
+    assert "www.example.com: nothing restricts /* in west" in note
 
 
 def test_requests_that_fall_through_at_other_listeners_are_noted(tmp_path):
