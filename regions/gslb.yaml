@@ -58,6 +58,7 @@ services:
   api.example.com:
     regions: [us-east, eu-west]
     steering: [{failover: {order: [us-east, eu-west]}}]
+    failback: immediate          # or manual, if the primary must catch up before its clients return
     when_all_down: primary
 
   # Two regions share the clients three to one; a client stays where it is.

@@ -15,6 +15,7 @@ from gslb.config.schema.plugins import suggest
 from gslb.config.schema.services import UpdateKeySection
 from gslb.config.validate.access_notes import access_notes
 from gslb.config.validate.child_zones import missing_ds_notes
+from gslb.config.validate.failover_notes import failover_notes
 from gslb.config.validate.other_hosts import other_host_notes
 from gslb.config.validate.region_notes import region_notes
 from gslb.config.validate.urls import (
@@ -95,6 +96,7 @@ def notes(config: Config) -> list[str]:
         *_note_wildcard_urls(config),
         *_note_open_claims(config),
         *access_notes(config, plan),
+        *failover_notes(config, plan),
         *region_notes(config),
         *other_host_notes(config, plan),
         *forwarding_notes(config),

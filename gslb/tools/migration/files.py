@@ -163,6 +163,9 @@ def _service_lines(name: str, service: ImportedService) -> Iterator[str]:
             yield f"  {key}: {flow(getattr(service, key))}"
     if len(service.regions) > 1:
         yield from _chain_lines("  steering", service.steering)
+        # A policy is its name, or a mapping from its name to its options.
+        if any("failover" in policy for policy in service.steering):
+            yield "  failback: immediate  # as in Route 53"
     if service.by_location:
         yield "  by_location:"
     for kind, chains in service.by_location.items():

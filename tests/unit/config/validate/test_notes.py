@@ -115,9 +115,8 @@ def test_rules_for_countries_that_do_not_exist(tmp_path, rules, codes):
     ],
 )
 def test_an_order_of_regions_that_a_later_policy_undoes(tmp_path, chain, undone_by):
-    messages = notes_of(
-        tmp_path, gslb=CLUSTER.replace("steering: [nearest]", f"steering: {chain}", 1)
-    )
+    settings = f"steering: {chain}\n    failback: immediate"
+    messages = notes_of(tmp_path, gslb=CLUSTER.replace("steering: [nearest]", settings, 1))
     assert [note.rpartition("order of ")[2].partition(" ")[0] for note in messages] == undone_by
 
 
@@ -272,7 +271,7 @@ def test_records_that_lead_to_no_records(tmp_path, kind, data, missing):
 def test_nobody_is_located_without_a_database(tmp_path):
     [note] = notes_of(tmp_path, geo="geo: {database: null}\n")
     assert note.startswith("www.example.com: geo.database is null")
-    failover_config = CLUSTER.replace("steering: [nearest]", "steering: [failover]", 1)
+    failover_config = CLUSTER.replace("[nearest]", "[failover]\n    failback: immediate", 1)
     assert notes_of(tmp_path, geo="geo: {database: null}\n", gslb=failover_config) == []
     assert (
         notes_of(tmp_path, geo="geo: {database: null, corrections: {10.0.0.0/8: {region: east}}}\n")

@@ -146,6 +146,11 @@ def test_the_geo_pools_of_octodns_fall_back_in_order(tmp_path):
 # What is written
 
 
+def test_a_failover_pair_needs_no_choice_of_failback(tmp_path):
+    edge = imported(tmp_path, pair(WWW, ONE, TWO))
+    assert not [note for note in notes(edge.config) if "failback" in note]
+
+
 def test_weights_keep_their_proportions(tmp_path):
     inner = [checked(EU, ONE, Weight=1), checked(EU, TWO, Weight=2)]
     edge = imported(tmp_path, [alias(WWW, EU, Weight=1), checked(WWW, THREE, Weight=3), *inner])

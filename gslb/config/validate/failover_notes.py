@@ -1,0 +1,119 @@
+"""The notes of ``gslb check`` about risky defaults of failovers and health checks.
+
+gslb can't know whether they suit the application, so writing any choice ends the note.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from gslb.balancer.own_address import is_loopback
+from gslb.common.text import some_names
+from gslb.config.schema.config import Config
+from gslb.config.schema.pool import PoolSection
+from gslb.config.schema.region import BalancerSection
+from gslb.config.validate.hosts import routes_serving
+from gslb.config.validate.urls import takes_all
+from gslb.health.checks.tcp import TcpCheck
+from gslb.model import Plan, Spillover
+from gslb.steering.policies.failover import Failover
+
+MYSQL_PORT = 3306
+
+
+def failover_notes(config: Config, plan: Plan) -> Iterator[str]:
+    """Yield all notes about failovers and health checks."""
+    yield from _note_default_failback(config)
+    yield from _note_unlimited_servers(config, plan)
+    yield from _note_health_checks(config)
+
+
+def _note_default_failback(config: Config) -> Iterator[str]:
+    """Note services with a standby whose clients return to a primary that may have stale data."""
+    affected = []
+    for name, service in config.services.items():
+        uses_failover = any(isinstance(policy, Failover) for policy in service.steering)
+        sections = service, *(config.regions[region] for region in service.regions)
+        is_decided = any("failback" in section.model_fields_set for section in sections)
+        if uses_failover and len(service.regions) > 1 and not is_decided:
+            affected.append(name)
+    if affected:
+        yield (
+            f"{some_names(affected)}: with `failover`, clients return to a recovered region at "
+            "once, and two regions may serve at the same time. Write `failback: manual` if that "
+            "would corrupt your data, or else `failback: immediate`"
+        )
+
+
+def _note_unlimited_servers(config: Config, plan: Plan) -> Iterator[str]:
+    """Note services without spillover, whose servers are marked down when they are overloaded."""
+    balancers = config.balancers
+    affected: dict[str, list[str]] = {}
+    for name, service in config.services.items():
+        if plan.services[name].spillover is not Spillover.OFF or len(service.regions) < 2:
+            continue
+        # A service's own addresses may lead past the balancer, as those of a database do.
+        proxied = (balancers.keys() & service.regions) - service.addresses.keys()
+        if regions := [region for region in proxied if _lacks_limit(balancers[region], name)]:
+            affected.setdefault(some_names(regions), []).append(name)
+    for where, names in affected.items():
+        yield (
+            f"{some_names(names)}: the servers in {where} have no `max_connections`. With "
+            "`spillover: off`, which `leader` and `failback: manual` imply, a traffic peak can then "
+            "take a region down. Set a limit (see docs/howto/overload.md), or 0 for none"
+        )
+
+
+def _lacks_limit(balancer: BalancerSection, service: str) -> bool:
+    """Return whether a service has HTTP servers in the file, and none with `max_connections`."""
+    pools = set() if balancer.routes else balancer.pools.keys() - _tcp_pools(balancer)
+    for route in routes_serving(balancer, service):
+        pools.update(route.pool_names)
+        if takes_all(route):
+            break
+    servers = [server for pool in pools for server in balancer.pools[pool].servers]
+    return bool(servers) and not any("max_connections" in one.model_fields_set for one in servers)
+
+
+def _tcp_pools(balancer: BalancerSection) -> set[str]:
+    return {listener.pool for listener in balancer.listen if listener.pool}
+
+
+def _note_health_checks(config: Config) -> Iterator[str]:
+    """Note checks that lock us out of MySQL, and pools that only seem to be strict."""
+    blocked = []
+    lenient = []
+    for region, balancer in config.balancers.items():
+        for name, pool in balancer.pools.items():
+            if _only_connects_to_mysql(pool):
+                blocked.append(f"{region}/{name}")
+            if _seems_strict(pool) and name not in _tcp_pools(balancer):
+                lenient.append(f"{region}/{name}")
+    if blocked:
+        yield (
+            f"{some_names(blocked)}: MySQL and MariaDB block a host after 100 health checks in a "
+            "row that don't log in. Use the check in docs/reference/tcp.md#mariadb, or write "
+            f"`port: {MYSQL_PORT}` in `health` to keep this one"
+        )
+    if lenient:
+        yield (
+            f"{some_names(lenient)}: despite `initial: down` and `close_on_down`, servers that "
+            "fail their check get requests if they are busy, or if all fail. Write `role: primary` "
+            "or `panic: fail` to prevent that, or `panic: all` to accept it"
+        )
+
+
+def _only_connects_to_mysql(pool: PoolSection) -> bool:
+    health = pool.health
+    if health is None or health.port or not isinstance(health.check, TcpCheck) or health.check.send:
+        return False
+    if pool.discovery is not None and pool.discovery.port == MYSQL_PORT:
+        return True
+    # MySQL never blocks loopback.
+    return any(one.port == MYSQL_PORT and not is_loopback(one.host) for one in pool.servers)
+
+
+def _seems_strict(pool: PoolSection) -> bool:
+    if pool.role or "panic" in pool.model_fields_set:
+        return False
+    return pool.close_on_down and pool.health is not None and pool.health.initial == "down"

@@ -1,0 +1,69 @@
+"""The notes about risky defaults of failovers and health checks. Writing a choice ends each."""
+
+import pytest
+
+from gslb.config.validate.notes import added_notes
+from tests.support.config_files import EAST, changed, loaded
+
+NEAREST = "steering: [nearest]"
+FAILOVER = "steering: [failover]"
+CAUTIOUS = "      close_on_down: true\n      health: {type: http, initial: down}\n"
+WITH_TCP = EAST.replace('"0.0.0.0:80"', '"0.0.0.0:80", {address: "0.0.0.0:81", tcp: web}')
+MYSQL = EAST.replace("port: 80", "port: 3306")
+
+
+@pytest.fixture
+def check(tmp_path):
+    """Returns the notes that the settings of a service, and the file of east, add."""
+
+    def run(*service, east=EAST):
+        cluster = changed("gslb.yaml", NEAREST, "\n    ".join(service))
+        before = loaded(tmp_path)
+        return added_notes(before, loaded(tmp_path, {"gslb.yaml": cluster, "east.yaml": east}))
+
+    return run
+
+
+def test_failover_without_a_choice_of_failback(check):
+    [note] = check(FAILOVER)
+    assert note.startswith("www.example.com: with `failover`, clients return")
+    assert check(FAILOVER, "failback: immediate") == []
+    assert check(FAILOVER, east=EAST + "failback: after 10m\n") == []
+
+
+@pytest.mark.parametrize(
+    "service",
+    [["spillover: off"], ["failback: manual"], ["steering: [leader]", "check: {type: http}"]],
+)
+def test_no_spillover_without_a_limit(check, service):
+    service = [*service, "families: ipv4"]
+    [note] = check(*service)
+    assert note.startswith("www.example.com: the servers in east have no `max_connections`")
+    for limit in 0, 10:
+        assert check(*service, east=EAST.replace("80}", f"80, max_connections: {limit}}}")) == []
+    assert check(*service, east=WITH_TCP) == []
+
+
+@pytest.mark.parametrize(
+    ("east", "count"),
+    [
+        (MYSQL, 1),
+        (MYSQL + "      health: {type: tcp, expect: mysql}", 1),
+        (EAST + "      discover: {name: db.example.net, port: 3306}", 1),
+        (MYSQL + "      health: {type: tcp, port: 3306}", 0),
+        (MYSQL + "      health: {type: tcp, send: login}", 0),
+        (MYSQL + "      health: none", 0),
+        (MYSQL.replace("backend.example.net", "127.0.0.1"), 0),
+    ],
+)
+def test_a_check_that_never_logs_in_to_mysql(check, east, count):
+    assert [note[:15] for note in check(east=east)] == ["east/web: MySQL"] * count
+
+
+def test_a_pool_that_only_seems_strict(check):
+    [note] = check(east=EAST + CAUTIOUS)
+    assert note.startswith("east/web: despite `initial: down`")
+    for choice in "panic: fail", "panic: all", "role: primary":
+        assert check(east=f"{EAST}{CAUTIOUS}      {choice}") == []
+    assert check(east=WITH_TCP + CAUTIOUS) == []
+    assert check(east=EAST + "      close_on_down: true") == []
