@@ -4,7 +4,7 @@
 cluster: example                 # the prefix of all keys in Redis
 
 state:
-  redis: []                      # [] keeps state in each process; in production one URL per region
+  redis: []                      # [] keeps state in each process; in production two or three URLs
   directory: ../.gslb            # persistent state; paths are relative to this file
 
 geo:

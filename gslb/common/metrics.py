@@ -243,7 +243,7 @@ _ALL = (
         "counter",
         "DNS queries received.",
         ("transport",),
-        ("udp", "tcp", "tls"),
+        ("udp", "tcp"),
     ),
     Metric("gslb_dns_answers_total", "counter", "DNS answers sent.", ("rcode",), RCODES),
     Metric(

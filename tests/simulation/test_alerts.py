@@ -130,6 +130,19 @@ def test_the_reboot_of_an_edge_sends_nothing(new_cluster):
     assert cluster.trace.notifications == []
 
 
+def test_a_silence_for_the_maintenance_of_an_edge_lets_other_pages_through(new_cluster):
+    """This is the silence in docs/howto/deploy.md."""
+    cluster = start(new_cluster, {}, edge_count=2)
+    cluster.output("alerts", "silence", "node_*", "--for", "15m")
+    cluster.wait(5)
+    cluster.kill("edge-2")
+    cluster.wait(60)
+    assert cluster.alerts()["node_unreachable", "edge-2"] == "firing"
+    assert cluster.trace.notifications == []
+    cluster.kill("dublin")
+    wait_for(cluster, "region_down", FIRING)
+
+
 def test_a_different_cookie_key_is_sent_a_minute_after_it_is_shown_as_a_page(new_cluster):
     cluster = new_cluster(servers_per_region=1)
     file = cluster.file("gslb.yaml")

@@ -5,6 +5,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from aiohttp import web
 
 from gslb.tools.demo.clients import NoAnswer
 from tests.simulation import simulation
@@ -33,6 +34,12 @@ ADDRESSES = {"dublin": "192.0.2.21", "virginia": "198.51.100.21"}
 PATRONI_PORT = 8008
 
 
+class Patroni(VirtualHosts):
+    async def respond(self, request):
+        response = await super().respond(request)
+        return web.json_response({"xlog": {"location": 1}}, status=response.status)
+
+
 @pytest.fixture
 def cluster(new_cluster):
     """A cluster without Redis, in which no member is the primary yet."""
@@ -44,7 +51,7 @@ def cluster(new_cluster):
     cluster.file("gslb.yaml").update("services", **parse(example)["services"])
     alert_at_once(cluster, "no_leader", "several_leaders")
     for region, address in ADDRESSES.items():
-        cluster.add(f"{region}-db", partial(VirtualHosts, port=PATRONI_PORT), address)
+        cluster.add(f"{region}-db", partial(Patroni, port=PATRONI_PORT), address)
     set_primaries(cluster)
     start(cluster)
     return cluster

@@ -77,7 +77,7 @@ class StateSection(Section):
     redis: Annotated[tuple[RedisUrl, ...], MaxLen(REDIS_MAX)] = Field(
         (),
         description=(
-            "URLs of the Redis servers through which nodes share state, one per region; without "
+            "URLs of the Redis servers through which nodes share state, at different sites; without "
             "any, state isn't shared"
         ),
     )

@@ -90,7 +90,7 @@ class AdminView(Component):
     # Endpoints
 
     def add_routes(self, api: Operations) -> None:
-        api.get("/healthz", "Whether this node is ready: 200 or 503", self._health, is_probe=True)
+        api.get("/healthz", "Whether all workers serve: 200 or 503", self._health, is_probe=True)
         text = "Whether its start is complete, or what it waits for"
         api.get("/readyz", text, self._startup, is_probe=True)
         api.get(METRICS, "Prometheus metrics", self._serve_metrics, media="text/plain")
