@@ -25,7 +25,7 @@ JUST_SERVED_US = 1_000_000
 _LIFO_RANK = 1 << 52
 
 
-class Entry(Protocol):
+class LineEntry(Protocol):
     """A queued request. It may stop waiting at any time, without notice."""
 
     client: bytes
@@ -37,10 +37,10 @@ class Entry(Protocol):
     def request(self) -> object: ...
 
 
-E = TypeVar("E", bound=Entry)
+E = TypeVar("E", bound=LineEntry)
 
 
-class Turn(NamedTuple, Generic[E]):
+class NextEntry(NamedTuple, Generic[E]):
     """The next request of a line. Among several lines or workers, the lowest rank goes first."""
 
     rank: int
@@ -81,7 +81,7 @@ class FairLine(Generic[E]):
         self._served_us[client] = now_us
         self._may_jump.pop(client, None)
 
-    def next(self, now_us: int, lifo_age_us: int) -> Turn[E] | None:
+    def next(self, now_us: int, lifo_age_us: int) -> NextEntry[E] | None:
         """Return the request to serve, if any. See `QueueOrder.lifo_age_s`."""
         self._correct_first_turn()
         if not self._turns:
@@ -89,11 +89,11 @@ class FairLine(Generic[E]):
         since_us, client = self._turns[0]
         entries = self._by_client[client]
         if now_us - since_us >= lifo_age_us:
-            return Turn(since_us, entries[0])
+            return NextEntry(since_us, entries[0])
         if (newest := self._newest()) is not None:
-            return Turn(_LIFO_RANK - newest.queued_us, newest)
+            return NextEntry(_LIFO_RANK - newest.queued_us, newest)
         is_patient = now_us - entries[0].queued_us >= lifo_age_us
-        return Turn(_LIFO_RANK + since_us, entries[0 if is_patient else -1])
+        return NextEntry(_LIFO_RANK + since_us, entries[0 if is_patient else -1])
 
     def remove_cancelled(self, now_us: int) -> None:
         """Remove all entries that have stopped waiting, and forget clients that have none left."""

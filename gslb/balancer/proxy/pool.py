@@ -24,6 +24,7 @@ from gslb.balancer.server_stats import (
     ACTIVE,
     LOST,
     NO_LOAD,
+    SLOTLESS,
     TIMES_FIRST,
     TOOK_US,
     ServerCells,
@@ -185,14 +186,14 @@ class ProxyPool:
         """
         # Share the counts of active requests with the other workers.
         self._bind_metrics(counters)
-        cells: dict[str, int | None] = {
-            server.id: first + ACTIVE
-            for server in pool.servers
-            if (first := self.servers[server.id])
-        }
+        firsts = {server.id: first for server in pool.servers if (first := self.servers[server.id])}
+        cells: dict[str, int | None] = {key: first + ACTIVE for key, first in firsts.items()}
         if pool.bounds_loads:
             cells[ALL] = counters.own("gslb_pool_slots_in_use", pool=pool.name)
-        self.inflight.update({key: cell for key, cell in cells.items() if cell is not None})
+        self.inflight.update(
+            {key: cell for key, cell in cells.items() if cell is not None},
+            {key: first + SLOTLESS for key, first in firsts.items()},
+        )
         self.update_status(pool, status, self.runtime.clock())
         self.state.share_inflight(self.inflight)
 

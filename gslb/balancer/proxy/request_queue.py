@@ -29,7 +29,7 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol, cast
 
-from gslb.balancer.fair_queue import FairLine, Occupancy, Turn
+from gslb.balancer.fair_queue import FairLine, NextEntry, Occupancy
 from gslb.balancer.pool import PoolState
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.queue_order import QueueOrder
@@ -399,7 +399,7 @@ class RequestQueue:
         turn = self._next_turn(name)
         return 0 if turn is None else turn.rank
 
-    def _next_turn(self, name: str) -> Turn[_QueueEntry] | None:
+    def _next_turn(self, name: str) -> NextEntry[_QueueEntry] | None:
         """Find the next request of a line, and publish its rank."""
         line = self._lines.get(name)
         turn = None if line is None else line.next(self._now_us(), self._lifo_age_us())

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from gslb.balancer.server_stats import ACTIVE, SLOTLESS
 from gslb.common.telemetry import Cells
 
 ALL = ""  # stands for all servers, in place of an id
@@ -26,21 +25,23 @@ class InflightCounters:
         others: The cells of each other worker.
     """
 
-    __slots__ = ("_cell_by_server", "_cells", "_others")
+    __slots__ = ("_cell_by_server", "_cells", "_others", "_slotless_cells")
 
     def __init__(self, cells: Cells, others: Sequence[Cells]) -> None:
         self._cells = cells
         self._others = others
         self._cell_by_server: Mapping[str, int] = {}  # by server id
+        self._slotless_cells: Mapping[str, int] = {}
 
     @property
     def has_others(self) -> bool:
         """Whether the node has more than one worker."""
         return bool(self._others)
 
-    def update(self, index: Mapping[str, int]) -> None:
-        """Set the index of each server's cell. Only the pool writes to these cells."""
+    def update(self, index: Mapping[str, int], slotless: Mapping[str, int] | None = None) -> None:
+        """Set the index of each server's cells. Only the pool writes to these cells."""
         self._cell_by_server = index
+        self._slotless_cells = slotless or {}
 
     def put(self, server_id: str, active: int) -> None:
         """Publish the number of this worker's active requests on the server."""
@@ -50,9 +51,9 @@ class InflightCounters:
 
     def put_slotless(self, server_id: str, count: int) -> None:
         """Publish how many of these hold no slot."""
-        index = self._cell_by_server.get(server_id)
+        index = self._slotless_cells.get(server_id)
         if index is not None:
-            self._cells[index - ACTIVE + SLOTLESS] = count
+            self._cells[index] = count
 
     def set(self, cell: int, value: int) -> None:
         """Write to any other cell of this worker."""
@@ -90,8 +91,8 @@ class InflightCounters:
 
     def slotless_others(self, server_id: str) -> int:
         """Return how many of the `others` hold no slot."""
-        index = self._cell_by_server.get(server_id)
-        return self.sum_others(index - ACTIVE + SLOTLESS) if index is not None else 0
+        index = self._slotless_cells.get(server_id)
+        return self.sum_others(index) if index is not None else 0
 
     def others(self, server_id: str) -> int:
         """Return the number of the other workers' active requests on the server."""

@@ -78,8 +78,8 @@ def test_a_slow_dependency_gets_no_limit():
     assert calm().play(3, 6, 2, timing_out=BOTH).text.endswith("such as a database")
 
 
-def test_websockets_that_take_all_slots_are_named():
-    assert "WebSockets" in calm(3).play(2, 6, 0, active=6).text
+def test_long_polls_that_take_all_slots_are_named():
+    assert "long polls" in calm(3).play(2, 6, 0, active=6).text
 
 
 def test_a_burst_a_hang_slow_checks_or_new_long_polls_are_no_overload():
