@@ -1,4 +1,4 @@
-"""Features specific to Linux: child processes that exit with their parent, and memory files.
+"""Features specific to Linux: child processes that exit with their parent, and memory.
 
 The Python builds of conda-forge and uv target an old C library, so they may lack `os.memfd_create`
 and the constants for seals, even on a new system. This module therefore always calls the C library
@@ -20,6 +20,9 @@ _MFD_CLOEXEC = 0x1
 _MFD_ALLOW_SEALING = 0x2
 _MFD_NOEXEC_SEAL = 0x8
 _PR_SET_PDEATHSIG = 1
+# These two belong to glibc: see mallopt(3).
+_M_TRIM_THRESHOLD = -1
+_M_MMAP_THRESHOLD = -3
 
 F_ADD_SEALS = 1033
 F_SEAL_SEAL = 0x1
@@ -52,6 +55,16 @@ def require_linux() -> None:
 def end_with_parent() -> None:
     """Have the kernel kill this process when the thread that started it exits."""
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+
+
+def keep_freed_memory() -> None:
+    """Make glibc take buffers of up to 2 MiB from the heap, and keep 4 MiB free at its end.
+
+    By default it returns large buffers to the kernel, so each read of a transfer faults on every page.
+    """
+    if mallopt := getattr(ctypes.CDLL(None), "mallopt", None):  # musl has none
+        mallopt(_M_MMAP_THRESHOLD, 2 << 20)
+        mallopt(_M_TRIM_THRESHOLD, 4 << 20)
 
 
 def memfd_create(name: str) -> int:

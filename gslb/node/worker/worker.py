@@ -20,6 +20,7 @@ from functools import partial
 
 import uvloop
 
+from gslb.common.linux import keep_freed_memory
 from gslb.common.tasks import keep_running, run_once, watch
 from gslb.errors import GslbError
 from gslb.model import Plan, Status, World
@@ -344,5 +345,6 @@ def run_worker(context: NodeContext, index: int, channel: socket.socket) -> int:
     gc.set_threshold(GC_THRESHOLD, 50, 100)
     gc.enable()
     raise_descriptor_limit()
+    keep_freed_memory()
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         return runner.run(_main(context, index, channel))
