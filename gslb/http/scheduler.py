@@ -20,6 +20,9 @@ from functools import partial
 from gslb.common.tasks import Contained, NodeLocal
 
 SLICE_S = 0.004  # the time that one queue gets in a turn
+# See HandshakeQueue.
+BURST_S = 0.5
+BURST_SHARE = 1 / 8
 # A cheap task, such as resuming a socket, causes more work later in the turn. So their number is
 # limited, too, and is lower after a turn that was longer than TURN_S.
 TASKS_PER_TURN_MAX = 128
@@ -88,6 +91,9 @@ class RunQueue:
         self._scheduled_at = now
         asyncio.get_running_loop().call_soon(self._run)
 
+    def _slice_s(self, now: float) -> float:
+        return SLICE_S
+
     def _run(self) -> None:
         """Run tasks until this turn's limit on their number or their time is reached."""
         tasks = self._tasks
@@ -96,7 +102,7 @@ class RunQueue:
         count = max(TASKS_PER_TURN_MIN, int(self._per_turn_max * TURN_S / turn_s))
         if not self._runs_new_tasks:
             count = min(count, len(tasks))
-        ends_at = now + SLICE_S
+        ends_at = now + self._slice_s(now)
         with Contained("a task of a run queue"):
             for _ in range(count):
                 _, task = tasks.popleft()
@@ -108,13 +114,41 @@ class RunQueue:
             self._schedule(time.monotonic())
 
 
+class HandshakeQueue(RunQueue):
+    """A RunQueue that lets open connections be served between its tasks.
+
+    A request needs two turns, and would wait for a whole slice of handshakes in each. So this queue
+    gets only BURST_SHARE of the time that the rest of the turn took, and at least one task. The share
+    is small because each new connection brings a request, which prolongs the next turn.
+
+    The additional turns cost CPU time. If the queue isn't empty after BURST_S, as when all clients
+    of another region arrive, throughput matters more, and it gets whole slices.
+    """
+
+    __slots__ = ("_burst_ends_at",)
+
+    def __init__(self) -> None:
+        super().__init__(runs_new_tasks=True)
+        self._burst_ends_at = 0.0
+
+    def submit(self, task: Task) -> None:
+        if not self._is_scheduled:
+            self._burst_ends_at = time.monotonic() + BURST_S
+        super().submit(task)
+
+    def _slice_s(self, now: float) -> float:
+        if now > self._burst_ends_at:
+            return SLICE_S
+        return min(SLICE_S, (now - self._scheduled_at) * BURST_SHARE)
+
+
 class FairQueue:
-    """A RunQueue in which clients take turns: each delays another by at most one task."""
+    """A HandshakeQueue in which clients take turns: each delays another by at most one task."""
 
     __slots__ = ("_of_client", "queue")
 
     def __init__(self) -> None:
-        self.queue = RunQueue(runs_new_tasks=True)  # has one task for each client that waits
+        self.queue = HandshakeQueue()  # has one task for each client that waits
         self._of_client: dict[bytes, deque[tuple[float, Task]]] = {}
 
     def delay_s(self, client: bytes) -> float:

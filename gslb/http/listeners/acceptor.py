@@ -10,24 +10,27 @@ from collections.abc import Callable
 ACCEPTS_MAX = 64  # connections that are accepted in one callback, by default
 RETRY_S = 0.1  # the pause after an accept that failed because no file descriptor was free
 LONG_TURN_S = 0.002  # after a turn of this length, more connections may be waiting
+# For PACED_S, a burst is accepted in steps of this size. See ProtocolServer.
+PACED_ACCEPTS = 4
+PACED_S = 0.1
 
 OnSocket = Callable[[socket.socket, str], None]
 
 
-def accept_waiting(listening: socket.socket, on_socket: OnSocket, accepts_max: int) -> bool:
-    """Accept the waiting connections. Returns False if no file descriptor was free."""
-    for _ in range(accepts_max):
+def accept_waiting(listening: socket.socket, on_socket: OnSocket, accepts_max: int) -> int | None:
+    """Accept the waiting connections. Returns their number, or None if no file descriptor was free."""
+    for count in range(accepts_max):
         try:
             sock, peer = listening.accept()
         except (BlockingIOError, InterruptedError, ConnectionAbortedError):
-            break
+            return count
         except OSError:
-            return False
+            return None
         sock.setblocking(False)
         if sock.family != socket.AF_UNIX:
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         on_socket(sock, peer[0] if isinstance(peer, tuple) else "127.0.0.1")
-    return True
+    return accepts_max
 
 
 class ProtocolServer:
@@ -36,6 +39,10 @@ class ProtocolServer:
     This takes a third less time per connection than a ListeningSocket. But libuv accepts only one
     connection in each turn: with turns of 20 ms, a busy worker would accept 50 new clients a
     second. So after a long turn, this class accepts the other connections itself.
+
+    Setting up 200 connections in one turn would stall the open ones for 20 ms, so it begins with a
+    few in each turn. If that hasn't emptied the kernel's queue after PACED_S, it accepts as many as
+    it may, because a health probe may be waiting there.
 
     Args:
         protocol: Creates the protocol for a connection that the event loop has accepted.
@@ -53,6 +60,7 @@ class ProtocolServer:
         self._protocol = protocol
         self._on_socket = on_socket
         self._accepted_at = 0.0
+        self._burst_began_at: float | None = None  # set while connections are left waiting
 
     async def start(self, sock: socket.socket, backlog: int) -> None:
         loop = asyncio.get_running_loop()
@@ -67,8 +75,17 @@ class ProtocolServer:
         self._duplicate.close()
 
     def _accepted(self) -> asyncio.BaseProtocol:
-        if time.monotonic() - self._accepted_at > LONG_TURN_S:
-            accept_waiting(self._duplicate, self._on_socket, self._accepts_max)
+        now = time.monotonic()
+        if self._burst_began_at is None and now - self._accepted_at > LONG_TURN_S:
+            self._burst_began_at = now
+
+        if self._burst_began_at is not None:
+            limit = self._accepts_max
+            if now - self._burst_began_at < PACED_S:
+                limit = min(limit, PACED_ACCEPTS)
+            if accept_waiting(self._duplicate, self._on_socket, limit) != limit:
+                self._burst_began_at = None
+
         self._accepted_at = time.monotonic()
         return self._protocol()
 
@@ -106,7 +123,7 @@ class ListeningSocket:
             self._sock.close()
 
     def _accept(self) -> None:
-        if not accept_waiting(self._sock, self._on_socket, self._accepts_max):
+        if accept_waiting(self._sock, self._on_socket, self._accepts_max) is None:
             # Retrying at once would be a busy loop.
             self._loop.remove_reader(self._sock.fileno())
             self._loop.call_later(RETRY_S, self._read)

@@ -10,16 +10,19 @@ import pytest
 
 from gslb.common.keepalive import enable_keepalive
 from gslb.http import scheduler
-from gslb.http.listeners.acceptor import ProtocolServer
+from gslb.http.listeners import acceptor
+from gslb.http.listeners.acceptor import PACED_ACCEPTS, ProtocolServer
 from gslb.http.scheduler import (
     BATCH_MESSAGE_BYTES_MAX,
     BATCH_MESSAGES_MAX,
     TASKS_PER_TURN_MAX,
     TASKS_PER_TURN_MIN,
+    HandshakeQueue,
     RunQueue,
     WriteBatch,
 )
 from gslb.http.socket_reader import SocketReader
+from tests.support.manual_clock import ManualClock
 from tests.support.proxy_harness import until
 
 
@@ -49,6 +52,27 @@ async def test_a_turn_has_a_limited_number_of_tasks_and_fewer_after_a_long_one(
 async def test_a_turn_ends_when_its_time_is_over(monkeypatch):
     monkeypatch.setattr(scheduler, "SLICE_S", -1.0)
     assert await tasks_in_each_turn(3) == [1, 1, 1]
+
+
+async def test_handshakes_get_one_turn_each_until_their_burst_lasts_too_long(monkeypatch):
+    clock = ManualClock()
+    monkeypatch.setattr(scheduler, "time", clock)
+    queue = HandshakeQueue()
+
+    def handshake():
+        clock.now += scheduler.SLICE_S / 3.5
+
+    async def tasks_in_turn():
+        waiting = len(queue)
+        await asyncio.sleep(0)
+        return waiting - len(queue)
+
+    for _burst in range(2):
+        for _ in range(10):
+            queue.submit(handshake)
+        assert [await tasks_in_turn(), await tasks_in_turn()] == [1, 1]
+        clock.now += scheduler.BURST_S
+        assert [await tasks_in_turn(), await tasks_in_turn()] == [4, 4]
 
 
 async def test_a_task_that_fails_stops_no_other():
@@ -107,7 +131,8 @@ async def test_a_transport_that_has_closed_or_fails_stops_no_other():
     assert write_counts([closed, other]) == [0, 1]
 
 
-async def test_after_a_long_turn_all_waiting_connections_are_accepted_with_keepalive():
+async def test_after_a_long_turn_all_waiting_connections_are_accepted_with_keepalive(monkeypatch):
+    monkeypatch.setattr(acceptor, "PACED_S", 0.0)
     accepted = []
 
     class Closes(asyncio.Protocol):
@@ -127,6 +152,34 @@ async def test_after_a_long_turn_all_waiting_connections_are_accepted_with_keepa
         assert {sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE) for sock in accepted} == {
             60
         }
+
+
+async def test_a_burst_is_accepted_in_small_steps_at_first(monkeypatch):
+    clock = ManualClock(1000.0)
+    monkeypatch.setattr(acceptor, "time", clock)
+    steps = [0]
+
+    class Closes(asyncio.Protocol):
+        def __init__(self):
+            steps.append(0)
+            clock.now += 0.6 * acceptor.PACED_S
+
+        def connection_made(self, transport):
+            transport.abort()
+
+    def count(sock, _peer):
+        steps[-1] += 1
+        sock.close()
+
+    with contextlib.ExitStack() as stack:
+        listening = socket.create_server(("127.0.0.1", 0))
+        server = ProtocolServer(Closes, count)
+        await server.start(listening, 100)
+        stack.callback(server.close)
+        for _ in range(2 * PACED_ACCEPTS + 30 + 3):  # the event loop accepts one in each step
+            stack.enter_context(socket.create_connection(listening.getsockname()))
+        await until(lambda: len(steps) > 3)
+        assert steps == [PACED_ACCEPTS, PACED_ACCEPTS, 30, 0]
 
 
 async def test_a_server_that_closes_leaves_its_unix_socket_to_the_other_workers(
