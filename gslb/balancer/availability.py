@@ -14,6 +14,9 @@ For the same reason, a pool in which no server passes its check fails open, to t
 `Status.fail_open`. Unlike in panic mode, they are held back for the requests that no other region
 can serve (see `RegionFailover.is_last_resort`). They don't count as available, so the region is
 still reported as down.
+
+Requests wait while a worker applies a change. So this module loops only over the few servers that
+are out of use, and removes them from a copy of the pool's index.
 """
 
 from __future__ import annotations
@@ -34,50 +37,61 @@ class EligibleServers:
     """The servers of a pool that get requests.
 
     Attributes:
-        servers: The servers among which the algorithm picks.
+        by_id: The servers among which the algorithm picks.
         available: How many servers are healthy and not kept out by a breaker.
         total: How many servers count towards the panic threshold.
         panic: Whether too few are available, so that the pool is in panic mode.
         fails_open: Whether `servers` fail their checks, and are only the last resort.
     """
 
-    servers: tuple[Server, ...]
+    by_id: Mapping[str, Server]
     available: int
     total: int
     panic: bool
     fails_open: bool = False
 
+    @property
+    def servers(self) -> tuple[Server, ...]:
+        return tuple(self.by_id.values())
 
-def is_in_use(
-    server: Server, states: Mapping[str, State], breakers: Mapping[str, BreakerState]
-) -> bool:
-    """Whether a server has a weight, is up or not yet checked, and its breaker is closed.
+
+def without(servers: Mapping[str, Server], ids: Iterable[str]) -> dict[str, Server]:
+    """Return a copy of `servers` without these ids, in the same order."""
+    rest = dict(servers)
+    for server_id in ids:
+        rest.pop(server_id, None)
+    return rest
+
+
+def out_of_use(
+    pool: Pool, states: Mapping[str, State], breakers: Mapping[str, BreakerState]
+) -> set[str]:
+    """Return the ids in `pool.weighted` that are down or draining, or whose breaker isn't closed.
 
     Args:
-        server: The server.
+        pool: The pool.
         states: The states of the servers that are not up, by id.
         breakers: The states of the circuit breakers, by server id.
     """
-    if server.weight <= 0 or states.get(server.id, State.UP) not in _IN_USE:
-        return False
-    breaker = breakers.get(server.id)
-    return breaker is None or breaker.phase is BreakerPhase.CLOSED
+    ids = {name for name, state in states.items() if state not in _IN_USE}
+    ids |= {name for name, breaker in breakers.items() if breaker.phase is not BreakerPhase.CLOSED}
+    return pool.weighted.keys() & ids
 
 
-def in_use(
-    servers: Iterable[Server],
+def unavailable(
+    pool: Pool,
     states: Mapping[str, State],
     breakers: Mapping[str, BreakerState],
     tripped: Collection[str] = (),
-) -> tuple[Server, ...]:
-    """Return the available servers. Unchecked ones are included only if there is no other."""
-    available = tuple(
-        server
-        for server in servers
-        if server.id not in tripped and is_in_use(server, states, breakers)
-    )
-    checked = tuple(server for server in available if states.get(server.id) is not State.UNKNOWN)
-    return checked or available
+) -> set[str]:
+    """Like `out_of_use`, with the tripped servers, and the unchecked ones if another is left."""
+    ids = out_of_use(pool, states, breakers) | (pool.weighted.keys() & tripped)
+    with_unchecked = ids | _in_state(pool, states, State.UNKNOWN)
+    return with_unchecked if len(with_unchecked) < len(pool.weighted) else ids
+
+
+def _in_state(pool: Pool, states: Mapping[str, State], wanted: State) -> set[str]:
+    return {name for name, state in states.items() if state is wanted and name in pool.weighted}
 
 
 def breaker_room(
@@ -86,15 +100,13 @@ def breaker_room(
     breakers: Mapping[str, BreakerState],
     tripped: Collection[str] = (),
 ) -> int:
-    """Return how many more breakers `max_open` allows to open; negative if too many are. O(n)."""
+    """Return how many more breakers `max_open` allows to open; negative if too many are."""
     if pool.breaker is None or pool.breaker.max_open >= 1:
         return len(pool.servers)
-    healthy = 0
-    opened = 0
-    for server in in_use(pool.servers, states, {}):
-        phase = breakers[server.id].phase if server.id in breakers else BreakerPhase.CLOSED
-        healthy += 1
-        opened += phase in OPEN_PHASES or server.id in tripped
+    unhealthy = unavailable(pool, states, {})
+    healthy = len(pool.weighted) - len(unhealthy)
+    open_ids = {name for name, breaker in breakers.items() if breaker.phase in OPEN_PHASES}
+    opened = len((pool.weighted.keys() & open_ids.union(tripped)) - unhealthy)
     return int(pool.breaker.max_open * healthy) - opened
 
 
@@ -105,7 +117,7 @@ def eligible(
     tripped: Collection[str] = (),
     fail_open: Collection[str] = (),
 ) -> EligibleServers:
-    """Return the servers that get requests. O(n).
+    """Return the servers that get requests.
 
     Args:
         pool: The pool.
@@ -114,37 +126,40 @@ def eligible(
         tripped: The ids of the servers that this worker has taken out by itself.
         fail_open: The ids of the servers in `Status.fail_open`.
     """
-    weighted = [server for server in pool.servers if server.weight > 0]
-    available = in_use(weighted, states, breakers, tripped)
+    size = len(pool.weighted)
+    excluded = unavailable(pool, states, breakers, tripped)
+    available = size - len(excluded)
     # Clients can cause breakers to open, so these never leave a pool without servers: not when
     # its other servers go down later, and not through `panic: fail`.
-    healthy = available
+    unhealthy = excluded
     if (breakers or tripped) and (pool.breaker is None or pool.breaker.max_open < 1):
-        healthy = in_use(weighted, states, {})
+        unhealthy = unavailable(pool, states, {})
+
     # While any server is up, new servers wait, and don't count towards the panic threshold.
-    if any(states.get(server.id, State.UP) is State.UP for server in available):
-        weighted = [server for server in weighted if states.get(server.id) is not State.UNKNOWN]
-    counted = healthy if pool.panic == "fail" else available
-    panic = bool(weighted) and len(counted) < pool.panic_threshold * len(weighted)
-    if fail_open and not panic and not in_use(weighted, states, {}):
-        failing = tuple(server for server in weighted if server.id in fail_open)
-        servers = _preferred(failing)
-        return EligibleServers(servers, 0, len(weighted), panic=False, fails_open=bool(servers))
+    unchecked = _in_state(pool, states, State.UNKNOWN)
+    waiting = unchecked if len(excluded | unchecked) < size else set()
+    total = size - len(waiting)
+    counted = size - len(unhealthy) if pool.panic == "fail" else available
+    panic = counted < pool.panic_threshold * total
+
+    if fail_open and not panic and len(unavailable(pool, states, {})) == size:
+        servers = _preferred(pool, pool.weighted.keys() - fail_open)
+        return EligibleServers(servers, 0, total, panic=False, fails_open=bool(servers))
     if not panic:
-        servers = _preferred(available or healthy)
+        servers = _preferred(pool, excluded if available else unhealthy)
     elif pool.panic == "fail":
-        servers = ()
+        servers = {}
     else:
-        servers = tuple(
-            server for server in weighted if states.get(server.id) is not State.DRAINING
-        )
-    return EligibleServers(servers, len(available), len(weighted), panic)
+        servers = without(pool.weighted, waiting | _in_state(pool, states, State.DRAINING))
+    return EligibleServers(servers, available, total, panic)
 
 
-def _preferred(available: tuple[Server, ...]) -> tuple[Server, ...]:
-    """Keep the servers with the lowest priority number."""
-    priority = min((server.priority for server in available), default=0)
-    return tuple(server for server in available if server.priority == priority)
+def _preferred(pool: Pool, excluded: set[str]) -> dict[str, Server]:
+    """Of the servers that aren't excluded, return those with the lowest priority number."""
+    for group in pool.by_priority:
+        if not group.keys() <= excluded:
+            return without(group, excluded)
+    return {}
 
 
 def of_pool(pool: str, keyed: Mapping[str, T]) -> dict[str, T]:

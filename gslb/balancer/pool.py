@@ -16,11 +16,11 @@ If it fails there, the retry goes to c, because a suspect is better than no serv
 from __future__ import annotations
 
 import itertools
-from collections import Counter, OrderedDict
+from collections import Counter
 from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping
 from dataclasses import replace
 
-from gslb.balancer.availability import EligibleServers, breaker_room, eligible, of_pool
+from gslb.balancer.availability import EligibleServers, breaker_room, eligible, of_pool, without
 from gslb.balancer.selection.algorithm import (
     PICK_TRIES_MAX,
     ObservingPicker,
@@ -52,13 +52,6 @@ class _Union:
 
     def __contains__(self, item: object) -> bool:
         return item in self._first or item in self._second
-
-
-def _with_epoch(server: Server, breakers: Mapping[str, BreakerState]) -> Server:
-    """Return the server with the current epoch of its breaker, if it has one."""
-    if server.id in breakers:
-        return replace(server, epoch=breakers[server.id].epoch)
-    return server
 
 
 class PoolState:
@@ -98,6 +91,9 @@ class PoolState:
         self._states: Mapping[str, State] = {}
         self._fail_open: Mapping[str, bool] = {}
         self._overloaded: Mapping[str, bool] = {}
+        self._down: Collection[str] = ()
+        self._configured: dict[str, Server] = {}
+        # The same, but the usable ones have the epoch of their breaker.
         self._servers_by_id: Mapping[str, Server] = {}
         # These servers are kept out of use only by a breaker.
         self._suspended: Collection[str] = ()
@@ -108,7 +104,7 @@ class PoolState:
         self._slow_starts = SlowStarts()
         self._has_slow_start = False  # whether a usable server is in slow start
 
-        self._eligible = EligibleServers((), 0, 0, panic=False)
+        self._eligible = EligibleServers({}, 0, 0, panic=False)
         self._active: dict[str, int] = {}
         self._slotless = Counter[str]()  # see `count_slotless`
 
@@ -117,9 +113,10 @@ class PoolState:
         self._full_servers: dict[str, Server] = {}
         # This maps each suspect to the time of its next test. See `suspect`.
         self._suspects: dict[str, float] = {}
-        self._free_servers: OrderedDict[str, Server] = OrderedDict()
+        self._free_servers: dict[str, Server] = {}
 
         self._picker = pool.algorithm.build(())
+        self._ready: tuple[Server, ...] | None = None  # what the picker got since the last Plan
         self._picker_counts = True  # whether it needs `started` and `ended`
         self._apply(pool, of_pool(pool.name, servers or {}), {})
 
@@ -199,30 +196,43 @@ class PoolState:
     def _apply(
         self, pool: Pool, states: Mapping[str, State], own_breakers: Mapping[str, BreakerState]
     ) -> None:
-        """Recompute the usable servers, and pass them to the picker."""
+        """Recompute the usable servers, and pass them to the picker.
+
+        Requests wait meanwhile. So unless the Plan is new, this only copies the tables of all
+        servers, which is many times faster than a loop over them.
+        """
+        if pool is not self.pool or self._ready is None:
+            self._ready = None
+            self._configured = {server.id: server for server in pool.servers}
+            self.has_slots = any(server.max_connections for server in pool.servers)
+            self.has_queue = self.has_slots and pool.queue is not None
+
         # Control may have opened other breakers since this worker took servers out.
         while self._tripped and breaker_room(pool, states, own_breakers, self._tripped) < 0:
             self._tripped.popitem()
 
         self._eligible = eligible(pool, states, own_breakers, self._tripped, self._fail_open)
         self.holds_back = self._eligible.fails_open
-        usable = self._eligible.servers
-        if own_breakers:
-            usable = tuple(_with_epoch(server, own_breakers) for server in usable)
+        with_epochs = {
+            name: replace(self._configured[name], epoch=breaker.epoch)
+            for name, breaker in own_breakers.items()
+            if name in self._eligible.by_id
+        }
+        usable = {**self._eligible.by_id, **with_epochs}
 
         # The algorithm gets only the servers at full weight. `_pick_starting` picks those that are
         # in slow start.
-        ready = usable
-        if self._slow_starts or self._has_slow_start:
-            ready, usable = self._slow_starts.divide(usable)
+        ready = tuple(self._slow_starts.divide(usable).values())
         self._has_slow_start = len(ready) < len(usable)
 
         is_new_algorithm = pool.algorithm != self.pool.algorithm
         if is_new_algorithm:
             self._picker = pool.algorithm.build(())
         if isinstance(self._picker, KeyedPicker):
-            self._picker.configure(tuple(server for server in pool.servers if server.weight > 0))
-        self._picker.update(ready)
+            self._picker.configure(tuple(pool.weighted.values()))
+        if ready != self._ready:
+            self._picker.update(ready)
+            self._ready = ready
 
         # A new picker has to learn about the requests that are already running.
         if is_new_algorithm:
@@ -232,11 +242,10 @@ class PoolState:
                     self._picker.started(server)
 
         self.pool = pool
-        self.has_slots = any(server.max_connections for server in pool.servers)
-        self.has_queue = self.has_slots and pool.queue is not None
         self._states = states
         self._breakers = own_breakers
-        self._servers_by_id = {server.id: server for server in (*pool.servers, *usable)}
+        self._servers_by_id = self._configured | with_epochs
+        self._down = {name for name, state in states.items() if state is _DOWN}
 
         # Find the servers that only a breaker keeps out. They keep their sessions,
         # but the requests go to other servers for now.
@@ -247,7 +256,7 @@ class PoolState:
             if breaker.phase is not BreakerPhase.CLOSED
         )
         if self._eligible.panic or not self._eligible.available:
-            suspended -= {server.id for server in usable}
+            suspended = {name for name in suspended if name not in usable}
         self._suspended = {name for name in suspended if states.get(name, State.UP) in _IN_USE}
 
         # Find out here what the algorithm needs, so that the hot path only tests an attribute.
@@ -257,18 +266,14 @@ class PoolState:
         self.report = picker.report if isinstance(picker, ReportingPicker) else None
 
         # Forget the suspects that are no longer usable, and sort the servers into full and free.
-        self._suspects = {
-            server.id: self._suspects[server.id] for server in usable if server.id in self._suspects
-        }
+        self._suspects = {name: due for name, due in self._suspects.items() if name in usable}
         self._full_servers = {
-            server.id: server
-            for server in usable
-            if 0 < server.max_connections <= self._own_slots(server.id)
-            or server.id in self._overloaded
+            name: usable[name]
+            for name in (*self._active, *self._overloaded)
+            if name in usable
+            if name in self._overloaded or 0 < usable[name].max_connections <= self._own_slots(name)
         }
-        self._free_servers = OrderedDict(
-            (server.id, server) for server in usable if server.id not in self._full_servers
-        )
+        self._free_servers = without(usable, self._full_servers)
 
     def trip(self, server_id: str, until: float) -> None:
         """Take a server out of use because it has failed too often in this worker.
@@ -340,7 +345,7 @@ class PoolState:
         if server is None:
             for server_id in self._free_servers:
                 if server_id not in tried:
-                    self._free_servers.move_to_end(server_id)
+                    self._free_servers[server_id] = self._free_servers.pop(server_id)
                     return self._free_servers[server_id]
         return server
 
@@ -565,6 +570,11 @@ class PoolState:
             return ()
         return itertools.chain(self._free_servers.values(), self._full_servers.values())
 
+    @property
+    def weight_factors(self) -> Mapping[str, float]:
+        """The share of its weight that each server in slow start has now."""
+        return self._slow_starts.factors
+
     # For metrics and status
 
     def active(self, server_id: str) -> int:
@@ -588,9 +598,9 @@ class PoolState:
         return not self._free_servers and self._full_servers.keys() <= self._overloaded.keys()
 
     @property
-    def usable_servers(self) -> tuple[Server, ...]:
+    def usable_servers(self) -> Collection[Server]:
         """The servers that may get requests, including full ones."""
-        return self._eligible.servers
+        return self._eligible.by_id.values()
 
     def servers_to_close(self, *, is_status_stale: bool) -> Collection[str]:
         """Return the ids of the servers whose active connections must end (`close_on_down`).
@@ -605,4 +615,4 @@ class PoolState:
         # Servers that are down get new requests in this mode, so they keep the old ones, too.
         if self._eligible.panic and self.pool.panic == "all":
             return ()
-        return {server_id for server_id, state in self._states.items() if state is State.DOWN}
+        return self._down

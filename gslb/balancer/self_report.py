@@ -6,7 +6,7 @@ import json
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 
-from gslb.balancer.availability import eligible, is_in_use, of_pool
+from gslb.balancer.availability import eligible, of_pool, out_of_use, without
 from gslb.health.region_reports import HEALTHY, POOLS, for_probes, pool_reports
 from gslb.model import Balancer, BreakerState, Pool, Server, Status
 
@@ -122,9 +122,9 @@ def checked_capacity(balancer: Balancer, status: Status, leaving: Collection[str
 
 def _usable_servers(
     pool: Pool, status: Status, breakers: Mapping[str, BreakerState]
-) -> list[Server]:
+) -> Collection[Server]:
     """Return the available servers of `pool`; none if it panics with `panic: fail`."""
     states = of_pool(pool.name, status.servers)
     if pool.panic == "fail" and eligible(pool, states, breakers).panic:
         return []
-    return [server for server in pool.servers if is_in_use(server, states, breakers)]
+    return without(pool.weighted, out_of_use(pool, states, breakers)).values()

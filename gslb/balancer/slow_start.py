@@ -12,13 +12,14 @@ its share is the same with every algorithm.
 from __future__ import annotations
 
 import heapq
-from dataclasses import replace
+from collections.abc import Mapping
+from operator import attrgetter
 
+from gslb.balancer.availability import without
 from gslb.model import Server, SlowStart
 
 STEPS = 10  # per window
 INITIAL_SHARE = 0.1  # of the full weight
-WEIGHT_SCALE = 100  # weights are integers, so all are multiplied by this during a slow start
 
 
 class SlowStarts:
@@ -29,13 +30,17 @@ class SlowStarts:
     starting server is due.
 
     Times are in seconds, on the caller's monotonic clock.
+
+    Attributes:
+        factors: For each server that `next` returns, the share of its weight that it has now.
     """
 
-    __slots__ = ("_requests", "_schedule", "_starts", "_steps")
+    __slots__ = ("_requests", "_schedule", "_starts", "_steps", "factors")
 
     def __init__(self) -> None:
         self._starts: dict[str, tuple[float, SlowStart]] = {}
         self._steps: dict[str, int] = {}  # the current step, by server id
+        self.factors: dict[str, float] = {}
         self._requests = 0  # requests of the pool since the last `divide`
         # A heap of (number of its next request, position, interval in requests, server).
         self._schedule: list[tuple[float, int, float, Server]] = []
@@ -61,14 +66,14 @@ class SlowStarts:
                 changed = True
         return changed
 
-    def divide(self, servers: tuple[Server, ...]) -> tuple[tuple[Server, ...], tuple[Server, ...]]:
+    def divide(self, servers: Mapping[str, Server]) -> Mapping[str, Server]:
         """Separate the servers in slow start, which `next` then returns, from the others.
 
         If all are in slow start, those that are furthest along count as ready, and the others are
         weighted relative to them.
 
         Returns:
-            The servers for the algorithm, and all servers with their weights in this step.
+            The servers for the algorithm, by id.
         """
         remaining = {
             server.id: (due - self._requests) / interval
@@ -76,29 +81,22 @@ class SlowStarts:
         }
         self._requests = 0
         self._schedule = []
-        factors = [self._weight_factor(server.id) for server in servers]
-        highest = max(factors, default=1.0)
-        if all(factor == highest for factor in factors):
-            return servers, servers
-        weights = [
-            max(1, round(server.weight * WEIGHT_SCALE * factor / highest))
-            for server, factor in zip(servers, factors, strict=True)
-        ]
-        weighted = tuple(
-            replace(server, weight=weight) for server, weight in zip(servers, weights, strict=True)
-        )
-        total = sum(weights)
-        for position, (server, factor) in enumerate(zip(servers, factors, strict=True)):
-            if factor < highest:
-                interval = total / weights[position]
-                # The default spreads servers that joined together.
-                fraction = remaining.get(server.id, (position + 0.5) / len(servers))
-                self._schedule.append((fraction * interval, position, interval, server))
+        starting = {name: self._weight_factor(name) for name in self._starts if name in servers}
+        highest = max(starting.values(), default=1.0) if len(starting) == len(servers) else 1.0
+        self.factors = {name: each / highest for name, each in starting.items() if each < highest}
+        if not self.factors:
+            return servers
+
+        ready = without(servers, self.factors)
+        weights = {name: servers[name].weight * factor for name, factor in self.factors.items()}
+        total = sum(map(attrgetter("weight"), ready.values())) + sum(weights.values())
+        for position, (name, weight) in enumerate(weights.items()):
+            interval = total / weight
+            # The default spreads servers that joined together.
+            fraction = remaining.get(name, (position + 0.5) / len(weights))
+            self._schedule.append((fraction * interval, position, interval, servers[name]))
         heapq.heapify(self._schedule)
-        ready = tuple(
-            server for server, factor in zip(servers, factors, strict=True) if factor == highest
-        )
-        return ready, weighted
+        return ready
 
     def next(self) -> Server | None:
         """Return the server in slow start for the next request, or None if the algorithm picks."""
@@ -111,6 +109,4 @@ class SlowStarts:
 
     def _weight_factor(self, server: str) -> float:
         """Return the share of its full weight that a server has in the current step."""
-        if server not in self._starts:
-            return 1.0
         return max(INITIAL_SHARE, self._steps[server] / STEPS)

@@ -414,6 +414,8 @@ class Pool:
         role: "primary" if its check tells the primary from standbys. It then has `close_on_down`,
             `panic: fail` and `initial: down`.
         stream_slots: Which open streams count towards `max_connections`.
+        weighted: The servers that have a weight, by id.
+        by_priority: The same in groups, the lowest priority number first.
     """
 
     name: str
@@ -442,6 +444,16 @@ class Pool:
     auto_host_rewrite: bool = False
     role: Literal["primary"] | None = None
     stream_slots: StreamSlots = "event_streams"
+    weighted: dict[str, Server] = field(init=False, repr=False, compare=False)
+    by_priority: tuple[dict[str, Server], ...] = field(init=False, repr=False, compare=False)
+
+    def __post_init__(self) -> None:
+        weighted = {server.id: server for server in self.servers if server.weight > 0}
+        groups: dict[int, dict[str, Server]] = {}
+        for server in weighted.values():
+            groups.setdefault(server.priority, {})[server.id] = server
+        object.__setattr__(self, "weighted", weighted)
+        object.__setattr__(self, "by_priority", tuple(groups[key] for key in sorted(groups)))
 
     @property
     def tunnels_hold_slots(self) -> bool:

@@ -63,12 +63,13 @@ class OutcomeTally:
     call, in the form in which it is sent to control.
     """
 
-    __slots__ = ("_counts", "_epochs", "_pool", "_probe_results", "_rule")
+    __slots__ = ("_counts", "_epochs", "_pool", "_probe_results", "_rule", "_unreported")
 
     def __init__(self, pool: str, rule: BreakerRule | None) -> None:
         self._pool = pool
         self._rule = rule
         self._counts: dict[str, _ServerCounts] = {}
+        self._unreported: dict[str, _ServerCounts] = {}  # those used since the last `take`
         self._epochs: dict[str, int] = {}  # by server id; the default is 0
         self._probe_results: list[Outcome] = []
 
@@ -77,29 +78,35 @@ class OutcomeTally:
         if rule != self._rule:
             self._rule = rule
             self._counts.clear()
+            self._unreported.clear()
 
     def update(self, breakers: Mapping[str, BreakerState]) -> None:
         """Apply the breakers of a new Status, by server id. Counts of old epochs are cleared."""
+        old_epochs = self._epochs
         self._epochs = {server: breaker.epoch for server, breaker in breakers.items()}
-        for server, count in list(self._counts.items()):
-            if count.epoch != self._epochs.get(server, 0):
-                del self._counts[server]
+        for server in old_epochs.keys() | self._epochs.keys():
+            if old_epochs.get(server, 0) != self._epochs.get(server, 0):
+                self.forget(server)
 
     def keep_only(self, servers: Container[str]) -> None:
         """Clear the counts of the servers that have left the pool."""
-        self._counts = {server: one for server, one in self._counts.items() if server in servers}
+        for server in [server for server in self._counts if server not in servers]:
+            self.forget(server)
 
     # Results
 
     def _counts_for(self, server: Server) -> _ServerCounts | None:
         """Return the counts for a result, or None if its request began in another epoch."""
-        count = self._counts.get(server.id)
+        count = self._unreported.get(server.id)
         if count is not None:
             return count if count.epoch == server.epoch else None
         if server.epoch != self._epochs.get(server.id, 0):
             return None
-        count = _ServerCounts(server.epoch, FailureWindow(self._rule) if self._rule else None)
-        self._counts[server.id] = count
+        count = self._counts.get(server.id)
+        if count is None:
+            count = _ServerCounts(server.epoch, FailureWindow(self._rule) if self._rule else None)
+            self._counts[server.id] = count
+        self._unreported[server.id] = count
         return count
 
     def succeeded(self, server: Server) -> None:
@@ -144,13 +151,14 @@ class OutcomeTally:
     def forget(self, server_id: str) -> None:
         """Clear the counts of a server that is back in use without a decision by control."""
         self._counts.pop(server_id, None)
+        self._unreported.pop(server_id, None)
 
     # Reports
 
     def take(self) -> list[Outcome]:
         """Return all unreported results, and mark them as reported."""
         outcomes = []
-        for server, count in self._counts.items():
+        for server, count in self._unreported.items():
             if count.successes or count.failures:
                 outcome = Outcome(
                     self._pool,
@@ -165,6 +173,7 @@ class OutcomeTally:
                 count.successes = 0
                 count.failures = 0
                 count.tripped = ""  # `max_open` may have kept the server in use
+        self._unreported.clear()
         outcomes += self._probe_results
         self._probe_results = []
         return outcomes

@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from gslb.balancer.availability import OPEN_PHASES, breaker_room, in_use
+from gslb.balancer.availability import OPEN_PHASES, breaker_room, unavailable, without
 from gslb.balancer.breakers.breaker import Breaker
 from gslb.balancer.breakers.outcomes import Outcome
 from gslb.model import BreakerPhase, BreakerState, Pool, State
@@ -112,8 +112,8 @@ class PoolBreakers:
         if not opened:
             return
         excess = max(0, -breaker_room(self._pool, states, self.states))
-        healthy = in_use(self._pool.servers, states, {})
-        for server in [server.id for server in healthy if server.id in opened][:excess]:
+        healthy = without(self._pool.weighted, unavailable(self._pool, states, {}))
+        for server in [server for server in healthy if server in opened][:excess]:
             self._breakers[server].close("too few other servers are left (max_open)", now)
             self._update_state(server, now)
 

@@ -24,7 +24,7 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Container, Iterator
-from itertools import cycle, islice
+from itertools import count, cycle, islice
 
 from gslb.balancer.selection.algorithm import PICK_TRIES_MAX, SharingPicker
 from gslb.balancer.selection.inflight import ALONE, InflightCounters
@@ -35,7 +35,7 @@ from gslb.model import Server
 OUTDATED_MAX = 1024
 REFRESH_MAX = 16
 
-# A server's load, its deadline, its position in the pool, and the server. Each pick creates
+# A server's load, its deadline, a unique number for ties, and the server. Each pick creates
 # some, so this is a plain tuple.
 _Entry = tuple[float, float, int, Server]
 
@@ -52,6 +52,7 @@ class LeastLoadedPicker(SharingPicker):
         "_inflight",
         "_now",
         "_others",
+        "_positions",
         "_refresh_order",
     )
 
@@ -64,6 +65,7 @@ class LeastLoadedPicker(SharingPicker):
         self._now = 0.0  # the latest deadline that was met
         self._inflight = ALONE
         self._others: dict[str, int] = {}  # the requests of other workers, as in the entries
+        self._positions = count()
         self._refresh_order: Iterator[str] = iter(())
         self.update(servers)
 
@@ -162,20 +164,24 @@ class LeastLoadedPicker(SharingPicker):
 
     def update(self, servers: tuple[Server, ...]) -> None:
         """See Picker. Servers keep their relative deadlines; those of new ones are spread out."""
-        old = self._entries
-        start = self._now
-        self._entries = {}
-        self._now = 0.0
-        self._others = {server.id: self._inflight.others(server.id) for server in servers}
+        entries = self._entries
+        gone = entries.copy()
+        for index, server in enumerate(servers):
+            old = gone.pop(server.id, None)
+            if old is None:
+                self._add(server, (index + 0.5) / len(servers))
+            elif old[3] is not server:
+                wait = max(0.0, self._deadlines[server.id] - self._now) * old[3].weight
+                self._add(server, wait)
+
+        for server_id in gone:
+            del entries[server_id], self._deadlines[server_id], self._others[server_id]
+            self._changed.discard(server_id)
         self._refresh_order = cycle(self._others)
-        for position, server in enumerate(servers):
-            if server.id in old:
-                _, _, _, old_server = old[server.id]
-                wait = max(0.0, (self._deadlines[server.id] - start) * old_server.weight)
-            else:
-                wait = (position + 0.5) / len(servers)
-            load = (self._active.get(server.id, 0) + self._others[server.id]) / server.weight
-            self._entries[server.id] = load, wait / server.weight, position, server
-        self._deadlines = {server_id: entry[1] for server_id, entry in self._entries.items()}
-        self._changed.clear()
-        self._drop_outdated()
+
+    def _add(self, server: Server, wait: float) -> None:
+        """Add or replace a server. Its deadline is after the fraction `wait` of its period."""
+        self._others[server.id] = self._inflight.others(server.id)
+        self._deadlines[server.id] = self._now + wait / server.weight
+        self._entries[server.id] = 0.0, 0.0, next(self._positions), server
+        self._update_load(server.id)

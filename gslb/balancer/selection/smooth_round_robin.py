@@ -21,6 +21,7 @@ import math
 import zlib
 from collections.abc import Container, Iterator
 from dataclasses import dataclass
+from operator import attrgetter
 
 from gslb.balancer.selection.algorithm import PICK_TRIES_MAX
 from gslb.model import Server
@@ -42,6 +43,18 @@ class _WeightGroup:
     members: list[int]  # indexes in the pool
     credit: int = 0
     next: int = 0
+
+
+def _group_by_weight(servers: tuple[Server, ...]) -> list[_WeightGroup]:
+    """Group the servers, and divide their weights by the greatest common divisor."""
+    weights = list(map(attrgetter("weight"), servers))
+    members: dict[int, list[int]] = {weight: [] for weight in dict.fromkeys(weights)}
+    if len(members) == 1:
+        return [_WeightGroup(1, list(range(len(servers))))]
+    for position, weight in enumerate(weights):
+        members[weight].append(position)
+    divisor = math.gcd(*members)
+    return [_WeightGroup(weight // divisor, positions) for weight, positions in members.items()]
 
 
 class _SmoothOrder:
@@ -179,15 +192,11 @@ class SmoothRoundRobinPicker:
             self._picks = iter(())  # `_round` is kept, to resume it when servers return
             return
         old = self._round
-        divisor = math.gcd(*(server.weight for server in servers))
-        groups: dict[int, _WeightGroup] = {}
-        for position, server in enumerate(servers):
-            weight = server.weight // divisor
-            groups.setdefault(weight, _WeightGroup(weight, [])).members.append(position)
-        picks = sum(weight * len(group.members) for weight, group in groups.items())
+        groups = _group_by_weight(servers)
+        picks = sum(group.weight * len(group.members) for group in groups)
         if picks * len(groups) <= SMOOTH_STEPS_MAX:
             phase = old.phase if isinstance(old, _SmoothOrder) else 0.0
-            self._round = _SmoothOrder(servers, list(groups.values()), phase)
+            self._round = _SmoothOrder(servers, groups, phase)
         else:
             self._round = _DeadlineOrder(
                 servers, old.waits if isinstance(old, _DeadlineOrder) else {}

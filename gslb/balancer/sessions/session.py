@@ -158,16 +158,20 @@ def _mac(body: bytes, secret: bytes, pool: str) -> bytes:
     ).digest()
 
 
-def rendezvous(session_id: bytes, servers: Iterable[Server]) -> Server | None:
+def rendezvous(
+    session_id: bytes, servers: Iterable[Server], factors: Mapping[str, float] | None = None
+) -> Server | None:
     """Choose a server for a session by weighted rendezvous hashing.
 
     This is O(n) in the servers, so it is used only for new sessions and those whose server is
-    unavailable.
+    unavailable. `factors` reduces the weights of the servers in slow start.
     """
     best_score = -1.0
     best = None
     for server in servers:
         score = _score(session_id, server.id, server.weight)
+        if factors:
+            score *= factors.get(server.id, 1.0)
         if score > best_score:
             best_score = score
             best = server

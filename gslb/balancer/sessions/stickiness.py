@@ -222,7 +222,7 @@ class CookieStickiness:
             return SPILL
 
         # Move the session. With rendezvous hashing, all workers choose the same new server.
-        server = rendezvous(session.id, state.candidates())
+        server = rendezvous(session.id, state.candidates(), state.weight_factors)
         if server is None:
             return NONE
         new = moved(session, self.region, tag(self.secret, self._pool, server.id), now)
@@ -249,7 +249,11 @@ class CookieStickiness:
         in again there stays logged in.
         """
         session = self.read(request, now)
-        return rendezvous(session.id, state.others(tried)) if session is not None else None
+        return (
+            rendezvous(session.id, state.others(tried), state.weight_factors)
+            if session is not None
+            else None
+        )
 
     def read(self, request: Request, now: int) -> Session | None:
         """Return the session in the request's cookie, if it is valid."""
@@ -437,7 +441,7 @@ class StickTable:
             # a server that this node may not know yet isn't moved.
             if self.learned and (entry is None or self._on_new_server(session, now)):
                 return NONE if entry is None else SPILL
-            server = rendezvous(key, state.candidates())
+            server = rendezvous(key, state.candidates(), state.weight_factors)
             if server is None:
                 return NONE
 
@@ -505,7 +509,7 @@ class StickTable:
         key = self.key.of(request)
         if key is None or len(key) > KEY_BYTES_MAX:
             return None
-        return rendezvous(key, state.others(tried))
+        return rendezvous(key, state.others(tried), state.weight_factors)
 
     def learn(self, value: bytes, server_id: str, now: int) -> None:
         """Record that a server has set its session cookie to `value`."""

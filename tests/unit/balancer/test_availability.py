@@ -5,11 +5,16 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gslb.balancer.algorithms.round_robin import RoundRobin
-from gslb.balancer.availability import eligible, is_in_use, of_pool
+from gslb.balancer.availability import eligible, of_pool, out_of_use, without
 from gslb.model import BreakerPhase, BreakerRule, BreakerState, Pool, Server, State
 
 SERVERS = tuple(Server(name, "127.0.0.1", 9001 + i) for i, name in enumerate("abcd"))
 POOL = Pool("web", SERVERS, RoundRobin())
+
+
+def is_in_use(server, states, breakers):
+    pool = replace(POOL, servers=(server,))
+    return bool(without(pool.weighted, out_of_use(pool, states, breakers)))
 
 
 def ids(eligibility) -> str:

@@ -6,17 +6,18 @@ from hypothesis import strategies as st
 
 from gslb.balancer.pool import PoolState
 from gslb.balancer.selection.algorithm import ALGORITHMS
-from gslb.balancer.slow_start import STEPS, WEIGHT_SCALE, SlowStarts
+from gslb.balancer.slow_start import STEPS, SlowStarts
 from gslb.model import Pool, Server, SlowStart, State
 
 A = Server("a", "127.0.0.1", 1, 4)
 B = Server("b", "127.0.0.1", 2, 2)
+BOTH = {"a": A, "b": B}
 
 
 def test_servers_are_unchanged_when_none_is_in_slow_start():
     ramps = SlowStarts()
     assert not ramps
-    assert ramps.divide((A, B)) == ((A, B), (A, B))
+    assert ramps.divide(BOTH) == BOTH
     assert not ramps.step(1e9)
 
 
@@ -26,14 +27,14 @@ def test_a_server_gets_its_share_by_steps():
     shares = []
     for tenths in range(101):
         ramps.step(100.0 + tenths / 10)
-        a, b = ramps.divide((A, B))[1]
-        shares.append(a.weight / b.weight / 2)
+        ramps.divide(BOTH)
+        shares.append(ramps.factors.get("a", 1.0))
     assert shares[0] == 0.1
     assert shares == sorted(shares)
     assert len(set(shares)) == STEPS  # 0 % and 10 % are one: INITIAL_SHARE
     assert shares[-1] == 1.0
     assert not ramps
-    assert ramps.divide((A, B)) == ((A, B), (A, B))
+    assert ramps.divide(BOTH) == BOTH
 
 
 def test_step_returns_whether_weights_changed():
@@ -56,9 +57,8 @@ def test_the_share_grows_linearly_from_a_tenth(seconds):
     ramps.step(seconds)
     done = int(seconds / 3.0 + 1e-9) / STEPS
     expected = max(0.1, done)
-    a, b = ramps.divide((A, B))[1]
-    assert b.weight == 2 * WEIGHT_SCALE
-    assert a.weight == max(1, round(4 * WEIGHT_SCALE * expected))
+    ramps.divide(BOTH)
+    assert ramps.factors == {"a": expected}
 
 
 def test_a_second_start_begins_anew():
@@ -66,22 +66,23 @@ def test_a_second_start_begins_anew():
     ramps.start("a", SlowStart(10.0), 0.0)
     ramps.step(8.0)
     ramps.start("a", SlowStart(10.0), 8.0)
-    assert ramps.divide((A, B))[1][0].weight == 4 * WEIGHT_SCALE // 10
+    ramps.divide(BOTH)
+    assert ramps.factors == {"a": 0.1}
 
 
 def test_every_nth_request_is_for_a_server_in_slow_start():
     """Weights 4 and 2, one tenth of 4: 0.4 of 2.4, and half of 4 later. A step keeps what was waited for."""
     ramps = SlowStarts()
     ramps.start("a", SlowStart(10.0), 0.0)
-    assert ramps.divide((A, B))[0] == (B,)
+    assert ramps.divide(BOTH) == {"b": B}
     assert [ramps.next() for _ in range(12)].count(A) == 2
     ramps.step(5.0)
-    ramps.divide((A, B))
+    ramps.divide(BOTH)
     assert [ramps.next() for _ in range(12)].count(A) == 6
 
 
 def test_steps_that_are_shorter_than_the_wait_still_give_requests():
-    many = tuple(Server(f"s{n}", "127.0.0.1", n, 1) for n in range(100))
+    many = {f"s{n}": Server(f"s{n}", "127.0.0.1", n, 1) for n in range(100)}
     ramps = SlowStarts()
     ramps.start("s0", SlowStart(1000.0), 0.0)
     picked_count = 0
@@ -108,17 +109,16 @@ def test_if_all_are_in_slow_start_they_are_compared_with_each_other():
     ramps = SlowStarts()
     ramps.start("a", SlowStart(10.0), 0.0)
     ramps.start("b", SlowStart(10.0), 0.0)
-    assert ramps.divide((A, B)) == ((A, B), (A, B))
+    assert ramps.divide(BOTH) == BOTH
     ramps.start("b", SlowStart(10.0), 4.0)
     ramps.step(4.0)
-    ready, weighed = ramps.divide((A, B))
-    assert ready == (A,)
-    assert [server.weight for server in weighed] == [4 * WEIGHT_SCALE, 2 * WEIGHT_SCALE // 4]
+    assert ramps.divide(BOTH) == {"a": A}
+    assert ramps.factors == {"b": 0.25}
 
 
 def test_a_server_that_leaves_during_its_slow_start_gets_nothing():
     ramps = SlowStarts()
     ramps.start("a", SlowStart(10.0), 0.0)
-    ramps.divide((A, B))
-    assert ramps.divide((B,)) == ((B,), (B,))
+    ramps.divide(BOTH)
+    assert ramps.divide({"b": B}) == {"b": B}
     assert not any(ramps.next() for _ in range(100))

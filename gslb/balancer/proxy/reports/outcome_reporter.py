@@ -138,13 +138,16 @@ class OutcomeRecorder:
         self._has_breaker = state.pool.breaker is not None
         self.probes: deque[_HeldLease] = deque()
 
-    def update(self, breakers: Mapping[str, BreakerState]) -> None:
-        """Apply a new Plan or Status. The pool's state must be updated first."""
+    def configure(self) -> None:
+        """Apply a new Plan. The pool's state must be updated first."""
         pool = self._state.pool
         self._has_breaker = pool.breaker is not None
         self.tally.configure(pool.breaker)
         self.tally.keep_only({server.id for server in pool.servers})
-        self.tally.update(of_pool(pool.name, breakers))
+
+    def update(self, breakers: Mapping[str, BreakerState]) -> None:
+        """Apply a new Status."""
+        self.tally.update(of_pool(self._state.pool.name, breakers))
 
     # Outcomes
 
@@ -277,6 +280,8 @@ class OutcomeReporter:
     ) -> None:
         """Register the pools of a new Plan."""
         self._recorders = dict(recorders)
+        for recorder in recorders.values():
+            recorder.configure()
         self.update(breakers)
 
     def update(self, breakers: Mapping[str, BreakerState]) -> None:
