@@ -1,7 +1,7 @@
 """The HTTP reverse proxy: forwards requests to servers.
 
 Each worker has one `Proxy` (`proxy.py`). It builds the components, applies new configurations, and
-checks all deadlines in one periodic sweep.
+checks all deadlines in a periodic sweep, which serves requests between its steps (`http/sweeper.py`).
 
 The life of a request:
 

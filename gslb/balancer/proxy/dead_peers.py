@@ -10,6 +10,7 @@ import asyncio
 import socket
 
 from gslb.http.socket_reader import open_socket, set_socket_option
+from gslb.http.sweeper import Sweep, surviving
 
 # A connection ends if the other host acknowledges nothing for this long. At 400 ms, TCP sends a
 # packet five times in that time.
@@ -34,7 +35,7 @@ class DeadPeerDetector:
         set_socket_option(transport, socket.IPPROTO_TCP, socket.TCP_KEEPCNT, SILENT_S // 2)
         self._retransmitting[transport] = False
 
-    def sweep(self, now: float) -> None:
+    def sweep(self, now: float) -> Sweep:
         """Limit the time of the connections that are repeating a packet.
 
         A permanent TCP_USER_TIMEOUT would also end an upload that the server reads slowly (tcp(7)).
@@ -43,14 +44,18 @@ class DeadPeerDetector:
             return
         self._check_at = now + CHECK_INTERVAL_S
 
-        for transport, was_retransmitting in tuple(self._retransmitting.items()):
-            sock = open_socket(transport)
-            if sock is None:
-                del self._retransmitting[transport]
-                continue
-            tcp_info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _RETRANSMITS_OFFSET + 1)
-            is_retransmitting = tcp_info[_RETRANSMITS_OFFSET] > 0
-            if is_retransmitting != was_retransmitting:
-                self._retransmitting[transport] = is_retransmitting
-                timeout_ms = 1000 * SILENT_S if is_retransmitting else 0
-                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, timeout_ms)
+        for transport in surviving(self._retransmitting):
+            self._check(transport)
+            yield
+
+    def _check(self, transport: asyncio.BaseTransport) -> None:
+        sock = open_socket(transport)
+        if sock is None:
+            del self._retransmitting[transport]
+            return
+        tcp_info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _RETRANSMITS_OFFSET + 1)
+        is_retransmitting = tcp_info[_RETRANSMITS_OFFSET] > 0
+        if is_retransmitting != self._retransmitting[transport]:
+            self._retransmitting[transport] = is_retransmitting
+            timeout_ms = 1000 * SILENT_S if is_retransmitting else 0
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, timeout_ms)

@@ -35,6 +35,7 @@ from gslb.common.logs import is_repeat
 from gslb.common.metrics import CLASSES, CLIENT_CLOSED, LOAD_REPORTS, TIMES, UPSTREAM_ERRORS
 from gslb.common.telemetry import MICROSECONDS, TIME_SUM, Counters
 from gslb.health.load_report import LoadReport, parse_report
+from gslb.http.sweeper import Sweep
 from gslb.model import BuiltinLimit, Plan, Pool, Server, Status
 
 # A server's load report is published for this long. One from a health check also lasts until the
@@ -441,25 +442,24 @@ class ProxyPool:
         if self.report is not None:
             self.report(server_id, load.report, now)
 
-    def publish_loads(self, now: float) -> None:
+    def publish_loads(self, now: float) -> Sweep:
         """Write each server's running requests and recent load report to shared memory."""
         running = self.state.running
-        loads = {
-            server_id: (load.report.cpu, load.report.memory)
-            for server_id, load in self.loads.items()
-            if now < load.expires_at
-        }
 
         # Write the busy servers, and once more those that were busy last time, to clear them.
-        busy = {server_id for server_id, count in running.items() if count}.union(loads)
-        for server_id in busy | self._published_servers:
-            write_load(
-                self.cells,
-                self.servers[server_id],
-                running.get(server_id, 0),
-                loads.get(server_id, NO_LOAD),
-            )
-        self._published_servers = busy
+        for server_id in self._published_servers.union(running, self.loads):
+            count = running.get(server_id, 0)
+            last = self.loads.get(server_id)
+            load = NO_LOAD
+            if last is not None and now < last.expires_at:
+                load = last.report.cpu, last.report.memory
+            write_load(self.cells, self.servers[server_id], count, load)
+
+            if count or load != NO_LOAD:
+                self._published_servers.add(server_id)
+            else:
+                self._published_servers.discard(server_id)
+            yield
 
     # Counters
 

@@ -10,8 +10,8 @@ import asyncio
 import contextlib
 import math
 import time
-from collections import defaultdict
-from collections.abc import Callable, Sequence
+from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import cast
@@ -57,10 +57,12 @@ from gslb.http.listeners.client_socket import DRAIN_IDLE_S
 from gslb.http.listeners.http_server import BUSY, IDLE, TUNNEL
 from gslb.http.scheduler import TurnWatch
 from gslb.http.socket_reader import closed_by_peer
+from gslb.http.sweeper import Sweep, surviving
 from gslb.http.tls.material import TlsSecrets
 from gslb.model import Balancer, Plan, Pool, Status, World
 
-# Deadlines are checked at this interval, so a timeout is late by at most this much.
+# Deadlines are checked at this interval, so a timeout is late by this much at most, plus the time
+# that the sweep takes.
 SWEEP_INTERVAL_S = 0.25
 
 # If the sweep is this late twice in a row, the turns of the event loop are too long: a health probe
@@ -95,7 +97,8 @@ class Proxy:
     `drain`, and then `close` when the grace period is over.
 
     Requests have no timers of their own. Instead, a periodic sweep checks all deadlines, measures
-    the load of the worker, and publishes its metrics.
+    the load of the worker, and publishes its metrics. Whatever visits all connections or servers
+    runs in small steps: see `http/sweeper.py`.
 
     Args:
         plan: The first Plan. It must have a balancer.
@@ -244,7 +247,7 @@ class Proxy:
         self.sticky.session_share = status.session_share
         self.failover.swap(world, self._region_pools, self._counters(world.plan))
         if self.failover.draining:
-            self._close_after_response()
+            self.runtime.sweeper.start(self._close_after_response)
 
         # When a pool serves requests again, its sessions may have moved to other regions in the
         # meantime, so its stick table can't be trusted.
@@ -441,11 +444,11 @@ class Proxy:
         may_leave = may_leave or self.primary_gate.needs_steps
         self._rules.is_shedding = self.guard.restricts_clients or may_leave
 
-    def _routed_connections(self) -> list[Connection]:
+    def _routed(self, connections: Iterable[Connection]) -> list[Connection]:
         """Return the connections with a client's tunnel or request for a pool, oldest first."""
         routed = [
             connection
-            for connection in self.connections
+            for connection in connections
             if connection.phase in (BUSY, TUNNEL)
             and connection.handler.exchange.pool is not None
             and not connection.request.is_check
@@ -454,7 +457,7 @@ class Proxy:
 
     def _leave_standbys(self) -> None:
         """Call back the requests for a region that no longer leads, and end its tunnels."""
-        for connection in self._routed_connections():
+        for connection in self._routed(self.connections):
             with connection.contained():
                 if not self.primary_gate.is_at_standby(connection.handler.exchange):
                     continue
@@ -463,9 +466,9 @@ class Proxy:
                 elif connection.phase == TUNNEL and not connection.tunnel.is_leaving:
                     self._tunnel_drain.begin_close(connection.tunnel, self.runtime.clock())
 
-    def _recall_queued(self) -> None:
+    def _recall_queued(self, connections: Iterable[Connection]) -> None:
         """Hold queued requests, too. Otherwise busy servers would never become quiet for a pause."""
-        for connection in self._routed_connections():
+        for connection in self._routed(connections):
             with connection.contained():
                 if self.primary_gate.recalls(connection.handler.exchange):
                     connection.handler.hold()
@@ -475,14 +478,29 @@ class Proxy:
         for pool in self.pools.values():
             pool.resume_held()
 
+        if self.primary_gate.has_waits or any(pool.awaits_primary for pool in self.pools.values()):
+            self.runtime.sweeper.start(self._account_for_waits)
+
+    def _account_for_waits(self) -> Sweep:
+        paused = self._world.status.paused
+        unanswered = []
+        for connection in surviving(self.connections):
+            if connection.phase == BUSY and connection.request.phase != STREAMING:
+                unanswered.append(connection)
+            yield
+
+        # If a pause has begun meanwhile, the list may lack a request that has just reached a server.
+        # Control would then be told that the servers are quiet.
+        if self._world.status.paused != paused:
+            return
+
         without_primary = {name for name, pool in self.pools.items() if pool.awaits_primary}
-        if without_primary or self.primary_gate.has_waits:
-            is_database_missing = not without_primary.isdisjoint(self.runtime.balancer.tcp_pools)
-            self._recall_queued()
-            exchanges = [each.handler.exchange for each in self._routed_connections()]
-            self.meter.count_waiting(exchanges)
-            self.primary_gate.excuse(exchanges, is_database_missing=is_database_missing)
-            self._pauses.report(exchanges)
+        is_database_missing = not without_primary.isdisjoint(self.runtime.balancer.tcp_pools)
+        self._recall_queued(unanswered)
+        exchanges = [each.handler.exchange for each in self._routed(unanswered)]
+        self.meter.count_waiting(exchanges)
+        self.primary_gate.excuse(exchanges, is_database_missing=is_database_missing)
+        self._pauses.report(exchanges)
 
     def _measure_load(self, late_s: float, now: float) -> None:
         """Decide whether new requests wait in a run queue. `late_s` is how late the sweep is."""
@@ -539,16 +557,17 @@ class Proxy:
         self._choose_inspection()
 
         if runtime.draining or self.failover.draining:
-            self._close_after_response()
-            self._drain_sessions(now)
+            runtime.sweeper.start(self._close_after_response)
+            self.used_sessions.sweep(now)
+            runtime.sweeper.start(self._drain_tunnels, now)
         self._tunnel_drain.close_late(now)
         self._close_on_down(now)
         self._sweep_waits()
 
         # Enforce the deadlines, and then give the slots that became free to waiting requests.
         pools = (*self.pools.values(), *self._region_pools.values())
-        self._expire_overdue(pools, now)
-        self._sweep_server_connections(now)
+        runtime.sweeper.start(self._expire_overdue, now)
+        runtime.sweeper.start(self._sweep_server_connections)
         for pool in pools:
             restored = pool.state.sweep(now)
             if pool.recorder is not None:
@@ -560,8 +579,7 @@ class Proxy:
         if now >= self._loads_due:
             # Sweeps aren't exact, and the one after a second must not come a moment too early.
             self._loads_due = now + LOADS_INTERVAL_S - SWEEP_INTERVAL_S / 2
-            for pool in self.pools.values():
-                pool.publish_loads(now)
+            runtime.sweeper.start(self._publish_loads, now)
             if failures := runtime.failures.take():
                 self.report_failures(failures)
             if samples := self.meter.take():
@@ -570,9 +588,13 @@ class Proxy:
             self._metered_at = now
 
         self.connector.test_suspects(pools, now)
-        self.connector.dead_peers.sweep(now)
+        runtime.sweeper.start(self.connector.dead_peers.sweep, now)
         self.reporter.sweep(now)
         runtime.publish_bytes()
+
+    def _publish_loads(self, now: float) -> Sweep:
+        for pool in self.pools.values():
+            yield from pool.publish_loads(now)
 
     def _close_on_down(self, now: float) -> None:
         """End the requests and tunnels at servers that are down. TCP sessions have their own sweep."""
@@ -581,107 +603,106 @@ class Proxy:
             pool.servers_to_close = pool.state.servers_to_close(is_status_stale=is_stale)
 
         if any(pool.servers_to_close for pool in self.pools.values()):
-            for connection in tuple(self.connections):
-                if connection.phase in (BUSY, TUNNEL):
-                    with connection.contained():
-                        connection.request.close_if_server_down()
+            self.runtime.sweeper.start(self._close_at_down_servers)
 
-    def _sweep_server_connections(self, now: float) -> None:
+    def _close_at_down_servers(self) -> Sweep:
+        for connection in surviving(self.connections):
+            if connection.phase in (BUSY, TUNNEL):
+                with connection.contained():
+                    connection.request.close_if_server_down()
+            yield
+
+    def _sweep_server_connections(self) -> Sweep:
         """Close expired idle connections, or all idle ones if clients need their descriptors."""
         open_count = 0
+        # A new Plan replaces this dict, and doesn't change it.
         for connections in self._server_connections.values():
-            open_count += connections.sweep(now)
+            # The sweep may have waited for others, and must still close before the server does.
+            open_count += yield from connections.sweep(self.runtime.clock())
         if open_count > self.runtime.clients.capacity:
-            self._close_idle()
+            for connections in self._server_connections.values():
+                connections.close_idle()
+                yield
 
-    def _expire_overdue(self, pools: Sequence[ProxyPool], now: float) -> None:
+    def _expire_overdue(self, now: float) -> Sweep:
         """End connections and requests that are past their deadline, and count active ones."""
-        requests = 0
+        requests = Counter[ProxyPool]()
+        downloads = 0  # that their servers have finished
         tunnels = 0
         # Idle connections of another balancer that are about to close don't count as active,
         # because no client waits for their end.
-        closing_idle = 0
-        expirations = defaultdict[Connection, list[Callable[[], None]]](list)
-        paused: list[Connection] = []
-        tunnel_s = self.runtime.timeouts.tunnel_s
+        closing_idle = set()
+        drains = self.runtime.draining or self.failover.draining
 
-        for pool in pools:
-            pool.active = 0
+        for connection in surviving(self.connections):
+            phase = connection.phase
+            if drains and phase == IDLE and connection.writer.closing and connection.peer.trusted:
+                closing_idle.add(connection)
+            try:
+                if phase == BUSY:
+                    request = connection.request
+                    if request.server is not None and request.pool is not None:
+                        requests[request.pool] += 1
+                    elif request.phase == STREAMING:
+                        downloads += 1
+                    self._check_request(connection, now)
+                elif phase == TUNNEL:
+                    tunnels += 1
+                    self._check_tunnel(connection, now)
+                elif connection.deadline < now:
+                    connection.expire()
+            except Exception:
+                with connection.contained():
+                    raise
+            yield
 
-        # Only collect the expirations here, because they may end other connections, too.
-        for connection in tuple(self.connections):
-            deadline = connection.deadline
-            if connection.phase == BUSY:
-                request = connection.request
-                deadline = request.deadline
-                if self._count_if_slow(connection):
-                    expirations[connection].append(connection.handler.hedge)
-                if request.server is not None and request.pool is not None:
-                    request.pool.active += 1
-                if request.server is not None or request.phase == STREAMING:
-                    requests += 1
-                    total_s = request.deadlines.timeouts.total_s
-                    if total_s and request.started - request.collected_s + total_s < now:
-                        expirations[connection].append(request.expire_total)
-                        continue
-                if connection.socket.paused:
-                    paused.append(connection)
-            elif connection.phase == TUNNEL:
-                tunnels += 1
-                # A tunnel always sets its deadline by the balancer's timeout.
-                deadline += connection.request.deadlines.timeouts.tunnel_s - tunnel_s
-            elif connection.phase == IDLE and connection.writer.closing and connection.peer.trusted:
-                closing_idle += 1
-            if deadline < now:
-                expirations[connection].append(connection.expire)
-
-        for connection, steps in expirations.items():
-            with connection.contained():
-                for step in steps:
-                    step()
-
-        counts = self.active - closing_idle, requests, tunnels
+        for pool in (*self.pools.values(), *self._region_pools.values()):
+            pool.active = requests[pool]
+        counts = (
+            self.active - len(closing_idle & self.connections),
+            requests.total() + downloads,
+            tunnels,
+        )
         for index, value in zip(self._active_cells, counts, strict=True):
             self._cells[index] = value
 
-        self._end_abandoned(paused, now)
+    def _check_tunnel(self, connection: Connection, now: float) -> None:
+        # A tunnel always sets its deadline by the balancer's timeout.
+        extra_s = connection.request.deadlines.timeouts.tunnel_s - self.runtime.timeouts.tunnel_s
+        if connection.deadline + extra_s < now:
+            connection.expire()
+
+    def _check_request(self, connection: Connection, now: float) -> None:
+        """Hedge a request that is slow, and end one that is overdue or abandoned."""
+        request = connection.request
+        if self._count_if_slow(connection):
+            connection.handler.hedge()
+
+        is_running = request.server is not None or request.phase == STREAMING
+        total_s = request.deadlines.timeouts.total_s
+        if is_running and total_s and request.started - request.collected_s + total_s < now:
+            request.expire_total()
+        elif request.deadline < now:
+            connection.expire()
+
+        if connection.phase == BUSY and connection.socket.paused:
+            self._end_if_abandoned(connection, now)
 
     def _count_if_slow(self, connection: Connection) -> bool:
-        try:
-            exchange = connection.handler.exchange
-            if exchange.is_delay_excused and exchange.request.phase == QUEUED:
-                exchange.delay_excused()  # the backlog of a wait for a primary is part of that wait
-            if exchange.is_slow:
-                self.meter.count_if_overdue(exchange)
-            return self.meter.count_if_slow(exchange)
-        except Exception:
-            with connection.contained():
-                raise
-        return False
+        exchange = connection.handler.exchange
+        if exchange.is_delay_excused and exchange.request.phase == QUEUED:
+            exchange.delay_excused()  # the backlog of a wait for a primary is part of that wait
+        if exchange.is_slow:
+            self.meter.count_if_overdue(exchange)
+        return self.meter.count_if_slow(exchange)
 
-    def _end_abandoned(self, paused: Sequence[Connection], now: float) -> None:
-        """End the requests of clients that have left.
-
-        Args:
-            paused: The connections that are paused, so that their EOF would go unnoticed.
-            now: Monotonic seconds.
-        """
-        waiting = {
-            connection.transport: connection
-            for connection in paused
-            if connection.phase == BUSY and not connection.socket.is_paused(CLIENT_LEFT)
-        }
-
-        # Abort the connections whose client was already known to have left, once the delay that
-        # `Connection.leave` grants is over.
-        for connection in paused:
-            has_left = connection.phase == BUSY and connection.transport not in waiting
-            if has_left and connection.deadline < now:
+    def _end_if_abandoned(self, connection: Connection, now: float) -> None:
+        """End a request if its client has left. It is paused, so an EOF would go unnoticed."""
+        if connection.socket.is_paused(CLIENT_LEFT):
+            if connection.deadline < now:  # the delay that `Connection.leave` grants is over
                 connection.abort()
-
-        # Ask the kernel which of the other clients have left since.
-        for transport in closed_by_peer(waiting):
-            waiting[transport].leave()
+        elif closed_by_peer((connection.transport,)):
+            connection.leave()
 
     # Draining and closing
 
@@ -701,51 +722,65 @@ class Proxy:
         self._status_stale_at = min(self._status_stale_at, self.runtime.clock() + STATUS_STALE_S)
         self._tunnel_drain.stop(grace_s, self.runtime.clock())
         self._report_region()
-        self._close_after_response()
+        self.runtime.sweeper.start(self._close_after_response)
 
-    def _close_after_response(self) -> None:
-        """Make the next response of each connection its last one.
+    def _close_after_response(self) -> Sweep:
+        for connection in surviving(self.connections):
+            if not (self.runtime.draining or self.failover.draining):
+                return  # the drain was cancelled
+            self._drain_connection(connection)
+            yield
+
+    def _drain_connection(self, connection: Connection) -> None:
+        """Make the next response of a connection its last one.
 
         If only the region drains, connections with a login stay: it would be lost, or never succeed
         (see PrivateConnections). So do those that may have a sticky session, about which their next
         request decides.
         """
-        now = self.runtime.clock()
-        stopping = self.runtime.draining and not self._handover
-        balancer_idle_s = DRAIN_IDLE_S if stopping else BALANCER_IDLE_S
-        sessions_stay = not self.runtime.draining and self.failover.session_share > 0
-
-        for connection in self.connections:
-            request = connection.request
-            if request.private is not None and not self.runtime.draining:
-                continue
+        runtime = self.runtime
+        request = connection.request
+        if not runtime.draining:
+            if request.private is not None:
+                return
 
             # A connection without a method hasn't sent a request yet, so it may have a session.
             is_sticky = request.pool is not None and request.pool.stickiness
-            if sessions_stay and (not request.method or is_sticky):
-                continue
+            if self.failover.session_share > 0 and (not request.method or is_sticky):
+                return
 
-            idle_s = balancer_idle_s if connection.peer.trusted else DRAIN_IDLE_S
-            connection.drain(now + idle_s)
+        stopping = runtime.draining and not self._handover
+        idle_s = BALANCER_IDLE_S if connection.peer.trusted and not stopping else DRAIN_IDLE_S
+        connection.drain(runtime.clock() + idle_s)
 
-    def _drain_sessions(self, now: float) -> None:
-        """Report the sessions that stay, and end the tunnels of those that leave.
+    def _drain_tunnels(self, now: float) -> Sweep:
+        """End the tunnels of the sessions that leave.
 
         Tunnels leave only if another region is up. Before the worker stops, all WebSockets leave.
         """
         failover = self.failover
-        self.used_sessions.sweep(now)
+        drain = self._tunnel_drain
+        sessions_leave = failover.draining and failover.session_share < 1.0 and failover.has_other
 
-        tunnels = [
-            connection.tunnel for connection in self.connections if connection.phase == TUNNEL
-        ]
-        if failover.draining and failover.session_share < 1.0 and failover.has_other:
-            self._tunnel_drain.sweep(tunnels, failover.session_share, now)
-        self._tunnel_drain.sweep_before_stop(tunnels, SWEEP_INTERVAL_S, now)
+        websockets = []
+        for connection in surviving(self.connections):
+            if connection.phase == TUNNEL and not connection.tunnel.is_leaving:
+                if sessions_leave and connection.tunnel.must_leave(failover.session_share):
+                    drain.begin_close(connection.tunnel, now)
+                elif connection.tunnel.is_websocket:
+                    websockets.append(connection)
+            yield
+
+        due_count = drain.due_before_stop(len(websockets), SWEEP_INTERVAL_S, now)
+        for connection in websockets[:due_count]:
+            if connection.phase == TUNNEL and not connection.tunnel.is_leaving:
+                drain.begin_close(connection.tunnel, now)
+            yield
 
     def close(self) -> None:
         """Abort all connections, and stop the periodic work."""
         self._timer.cancel()
+        self.runtime.sweeper.close()
         if self.runtime.access_log is not None:
             self.runtime.access_log.close(wait=True)
         self.reporter.close()

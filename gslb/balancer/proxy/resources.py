@@ -7,17 +7,29 @@ connections.
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
+from typing import NamedTuple
 
 from gslb.balancer.limits.buffers import BufferMemory
 from gslb.balancer.proxy.client_side import ClientSide
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.common.fair_share import Evictable, eviction_order
+from gslb.http.sweeper import Sweep, surviving
 from gslb.model import BuiltinLimit
 
 CHECK_INTERVAL_S = 1.0
 RESTRICTED_S = 10.0  # the largest holders of memory are refused for this long
+
+
+class _Sample(NamedTuple):
+    """The measurement of a request that holds memory, or waits for its client."""
+
+    connection: ClientSide
+    request_number: int
+    client: bytes
+    transit_bytes: int
+    stalls_at: float | None
 
 
 class ResourceGuard:
@@ -52,24 +64,36 @@ class ResourceGuard:
 
     # Running requests
 
-    def sweep(self, connections: Iterable[ClientSide], now: float) -> None:
+    def sweep(self, connections: Collection[ClientSide], now: float) -> None:
         """Measure buffers and progress, and evict stalled requests where a resource is scarce."""
         if now - self._checked_at < CHECK_INTERVAL_S:
             return
         self._checked_at = now
+        self._runtime.sweeper.start(self._check, connections, now)
+
+    def _check(self, connections: Collection[ClientSide], now: float) -> Sweep:
+        samples: list[_Sample] = []
+        for connection in surviving(connections):
+            transit_bytes = connection.transit_bytes()
+            stalls_at = connection.observe_progress(now)
+            if transit_bytes or stalls_at is not None:
+                number = connection.request.number
+                client = connection.client_key()
+                samples.append(_Sample(connection, number, client, transit_bytes, stalls_at))
+            yield
+
         holders: dict[ClientSide, int] = {}
         # The requests that wait for their client. Their `since` may be in the future.
         waiting: list[Evictable[ClientSide]] = []
         self.memory.transit_bytes = 0
-        for connection in connections:
-            transit_bytes = connection.transit_bytes()
-            stalls_at = connection.observe_progress(now)
-            if not transit_bytes and stalls_at is None:
+        for connection, number, client, transit_bytes, stalls_at in samples:
+            # The request may have ended since it was measured, and the next one isn't to blame.
+            if connection not in connections or connection.request.number != number:
                 continue
             self.memory.transit_bytes += transit_bytes
             holders[connection] = transit_bytes + connection.buffered_bytes()
             if stalls_at is not None:
-                waiting.append(Evictable(connection, connection.client_key(), stalls_at))
+                waiting.append(Evictable(connection, client, stalls_at))
         for pool, candidates in _by_limited_pool(waiting).items():
             self._free_slots(pool, candidates, now)
         self._free_memory(waiting, holders, now)

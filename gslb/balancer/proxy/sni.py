@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import re
 from collections import OrderedDict
+from collections.abc import Generator
 from typing import SupportsIndex
 
 from gslb.balancer.proxy.upstream import ConnectionSettings, ServerConnections, Upstream
@@ -96,11 +97,11 @@ class ConnectionsByName(ServerConnections):
         for connections in self._by_name.values():
             connections.retire()
 
-    def sweep(self, now: float) -> int:
+    def sweep(self, now: float) -> Generator[None, None, int]:
         """Also forget the names that have no connection."""
-        open_count = super().sweep(now)
+        open_count = yield from super().sweep(now)
         for name, connections in tuple(self._by_name.items()):
-            open_count += connections.sweep(now)
+            open_count += yield from connections.sweep(now)
             if not connections.open:
                 connections.retired = True
                 del self._by_name[name]

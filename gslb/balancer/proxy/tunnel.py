@@ -13,7 +13,6 @@ from __future__ import annotations
 import asyncio
 import math
 from collections import deque
-from collections.abc import Iterable
 from typing import Protocol
 
 from gslb.balancer.proxy.runtime import Runtime
@@ -86,6 +85,11 @@ class Tunnel:
         """Whether it is a WebSocket, whose client can be asked to reconnect."""
         return isinstance(self.client_end.other, WebSocketEnd)
 
+    def must_leave(self, session_share: float) -> bool:
+        """Whether it has to leave a draining region, in which this share of sessions may stay."""
+        # A tunnel other than a WebSocket stays until the share has dropped to zero.
+        return self.session_unit >= session_share and (self.is_websocket or not session_share)
+
     def leave(self) -> None:
         """Ask the client of a WebSocket to reconnect. Flush and close any other tunnel."""
         self.is_leaving = True
@@ -126,38 +130,15 @@ class TunnelDrain:
         self._last_leaves_at = now + grace_s - min(ANSWER_S, grace_s / 4)
         self._first_leaves_at = self._last_leaves_at - grace_s / 4
 
-    def sweep_before_stop(self, tunnels: Iterable[Tunnel], interval_s: float, now: float) -> None:
-        """End the WebSockets that are due within `interval_s`.
+    def due_before_stop(self, websockets: int, interval_s: float, now: float) -> int:
+        """Return how many of the remaining `websockets` must leave within `interval_s`.
 
         They are spread evenly over the time, because their clients reconnect immediately.
         """
-        if now >= self._first_leaves_at:
-            staying = [
-                tunnel for tunnel in tunnels if tunnel.is_websocket and not tunnel.is_leaving
-            ]
-
-            # Close the share of them that corresponds to this interval's share of the time left.
-            left_s = max(interval_s, self._last_leaves_at - now)
-            due_count = math.ceil(len(staying) * interval_s / left_s)
-            for tunnel in staying[:due_count]:
-                self.begin_close(tunnel, now)
-
-    def sweep(self, tunnels: Iterable[Tunnel], session_share: float, now: float) -> None:
-        """End the tunnels whose session has to leave the draining region.
-
-        Args:
-            tunnels: All tunnels of the worker.
-            session_share: The share of the sessions that may still stay.
-            now: The current time, in monotonic seconds.
-        """
-        for tunnel in tunnels:
-            # A tunnel other than a WebSocket stays until the share has dropped to zero.
-            if (
-                tunnel.session_unit >= session_share
-                and not tunnel.is_leaving
-                and (tunnel.is_websocket or not session_share)
-            ):
-                self.begin_close(tunnel, now)
+        if now < self._first_leaves_at:
+            return 0
+        left_s = max(interval_s, self._last_leaves_at - now)
+        return math.ceil(websockets * interval_s / left_s)
 
     def begin_close(self, tunnel: Tunnel, now: float) -> None:
         """Ask a tunnel to close, and schedule its abort in case it doesn't."""

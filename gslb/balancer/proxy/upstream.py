@@ -13,7 +13,7 @@ import math
 import re
 import ssl
 from collections import OrderedDict, deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Generator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Protocol, cast
@@ -419,12 +419,15 @@ class ServerConnections:
         elif upstream in self.idle:
             self.idle.remove(upstream)
 
-    def sweep(self, now: float) -> int:
+    def sweep(self, now: float) -> Generator[None, None, int]:
         """Close the connections that have been idle for too long, and return how many are open."""
         # Check all of them, because their timeouts may differ.
         for upstream in tuple(self.idle):
-            if upstream.idle_until < now:
+            # A request may have taken it since the sweep began.
+            if upstream.idle_until < now and upstream in self.idle:
                 upstream.abort()
+            yield
+        yield
         return self.open
 
 

@@ -62,14 +62,16 @@ class ConnectionSet(Generic[C]):
         if not connections:
             del self._by_client[connection.client]
 
-    def added_before(self, time: float) -> list[tuple[C, float]]:
-        """Return the connections that were last added before `time`, each with its own time."""
-        connections = []
-        for connection, added_at in self._added_at.items():
+    def added_before(self, time: float) -> Iterator[tuple[C, float]]:
+        """Yield the connections that were last added before `time`, each with its own time.
+
+        The set may change meanwhile. The caller must discard each connection, or add it again.
+        """
+        while self._added_at:
+            connection, added_at = next(iter(self._added_at.items()))
             if added_at >= time:
-                break
-            connections.append((connection, added_at))
-        return connections
+                return
+            yield connection, added_at
 
     def next_to_close(self) -> C:
         """Return the oldest connection of the client with the most. The set must not be empty."""

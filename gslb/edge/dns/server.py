@@ -43,6 +43,7 @@ from gslb.edge.dns.responder import Responder
 from gslb.edge.dns.steered_answers import CacheMissLimitError
 from gslb.edge.dns.wire import is_update
 from gslb.http.client_address import NOBODY, client_of, parse_address
+from gslb.http.sweeper import Sweep, Sweeper
 from gslb.model import BuiltinLimit
 
 # Packets for each wake-up, so that other sockets are served, too. They take about 1 ms, or 4 ms if
@@ -438,6 +439,7 @@ class TcpConnections:
         # This is true while a call to `_take_turns` is pending in the event loop.
         self._is_turn_scheduled = False
         self._sweep_timer: asyncio.TimerHandle | None = None
+        self._sweeper = Sweeper(time.monotonic)
         self._loop: asyncio.AbstractEventLoop
 
     def __len__(self) -> int:
@@ -518,8 +520,9 @@ class TcpConnections:
         else:
             self._sweep_timer = None
 
-        now = self._loop.time()
+        self._sweeper.start(self._expire_idle, self._loop.time())
 
+    def _expire_idle(self, now: float) -> Sweep:
         # A connection isn't idle while it is the client that waits for the server.
         for connection, since in self._active.added_before(now - min(ACTIVE_S, IDLE_TIMEOUT_S)):
             if connection.is_waiting:
@@ -527,12 +530,14 @@ class TcpConnections:
             else:
                 self._active.discard(connection)
                 self._idle.add(connection, since)
+            yield
 
         for connection, _ in self._idle.added_before(now - IDLE_TIMEOUT_S):
             if connection.is_waiting:
                 self.used(connection)
             else:
                 connection.abort()
+            yield
 
 
 class TcpServer:

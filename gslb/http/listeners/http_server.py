@@ -37,6 +37,7 @@ from gslb.http.request_head import (
     parse_request,
 )
 from gslb.http.socket_reader import LONG_READ_BYTES
+from gslb.http.sweeper import Sweeper
 from gslb.model import BuiltinLimit
 
 # A whole request head must arrive within this time.
@@ -98,6 +99,7 @@ class HttpServer:
         self.id_prefix = os.urandom(6).hex().encode() + b"-"
 
         self.connections: set[HttpConnection] = set()  # the connections of this server
+        self.sweeper = Sweeper(clock)
         self.clients = clients if clients is not None else ClientConnections()
         self.limit_log = limit_log or LimitLog(clock=clock)
         self.access_log: RequestLog[AccessLines, AccessRecord] | None = None

@@ -24,6 +24,7 @@ from gslb.http.listeners.http_server import IDLE, HttpConnection, HttpServer
 from gslb.http.own_responses import WELL_KNOWN, error_response
 from gslb.http.request import Request
 from gslb.http.request_head import TARGET_BYTES_MAX, Field, RequestHead, bad_request
+from gslb.http.sweeper import Sweep, surviving
 from gslb.http.variables import RequestVariables
 from gslb.model import Address
 
@@ -77,9 +78,13 @@ class RedirectServer(HttpServer, ABC):
         self._timer = self.loop.call_later(SWEEP_INTERVAL_S, self._sweep)
         self.tick()
         self.head_end = b"\r\nDate: " + self.date + b"\r\n\r\n"
-        for connection in self._connections():
-            if connection.deadline < self.now:
+        self.sweeper.start(self._expire_overdue, self.now)
+
+    def _expire_overdue(self, now: float) -> Sweep:
+        for connection in surviving(self.connections):
+            if connection.deadline < now:
                 connection.expire()
+            yield
 
     def drain(self) -> None:
         """Close connections after their next response, and idle ones after DRAIN_IDLE_S."""
@@ -93,6 +98,7 @@ class RedirectServer(HttpServer, ABC):
 
     def close(self) -> None:
         self._timer.cancel()
+        self.sweeper.close()
         for connection in self._connections():
             connection.abort()
 

@@ -323,8 +323,8 @@ GUARDS = [
     Guard(
         19,
         "gslb/balancer/availability.py",
-        "available or healthy",
-        "available",
+        "excluded if available else unhealthy",
+        "excluded",
         "tests/unit/balancer/test_availability.py",
     ),
     Guard(
@@ -473,6 +473,13 @@ GUARDS = [
         "client = request.client_key()",
         'client = b""',
         "tests/integration/balancer/proxy/test_proxy_queue_order.py -k greedy",
+    ),
+    Guard(
+        30,
+        "gslb/http/sweeper.py",
+        "self._step(function, STEP_ITEMS)",
+        "self._step(function, 10**9)",
+        "tests/integration/balancer/proxy/test_proxy_sweeps.py -k idle_clients",
     ),
 ]
 

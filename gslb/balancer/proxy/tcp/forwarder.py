@@ -39,6 +39,7 @@ from gslb.http.listeners.client_connections import ClientConnections
 from gslb.http.listeners.proxy_protocol_acceptor import ProxyProtocolAcceptor
 from gslb.http.proxy_protocol import ConnectionAddresses, encode
 from gslb.http.request import Request
+from gslb.http.sweeper import Sweep, Sweeper, surviving
 from gslb.model import AccessRule, BuiltinLimit, Listener, Plan, Server, Timeouts
 from gslb.model.server_address import server_address, unix_path
 
@@ -75,6 +76,7 @@ class Forwarder:
         self.clock = time.monotonic
         self.loop = asyncio.get_running_loop()
         self.sessions: set[TcpSession] = set()
+        self._sweeper = Sweeper(self.clock)
         self.clients = clients
         self.limit_log = LimitLog()
         self.listeners: dict[str, TcpListener] = {}
@@ -122,16 +124,21 @@ class Forwarder:
             )
 
     def _sweep(self) -> None:
-        """End idle connections, and count bytes and connections."""
         self._timer = self.loop.call_later(SWEEP_INTERVAL_S, self._sweep)
-        now = self.clock()
+        self._sweeper.start(self._sweep_sessions)
 
+    def _sweep_sessions(self) -> Sweep:
+        """End idle connections, and count bytes and connections."""
         pool_names = self._counted | {listener.pool_name for listener in self.listeners.values()}
         active = dict.fromkeys(pool_names, 0)
-        for session in tuple(self.sessions):
+        for session in surviving(self.sessions):
             active[session.pool_name] = active.get(session.pool_name, 0) + 1
-            with session.contained():
-                session.sweep(now)
+            try:
+                session.sweep(self.clock())
+            except Exception:
+                with session.contained():
+                    raise
+            yield
 
         # Overwrite the gauge instead of adding to it: a worker that died may have left its count.
         if self._counters is not None:
@@ -147,6 +154,7 @@ class Forwarder:
     def close(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
+        self._sweeper.close()
         for session in tuple(self.sessions):
             session.abort()
 

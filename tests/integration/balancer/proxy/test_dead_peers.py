@@ -27,7 +27,7 @@ async def connect(name, address, port):
 
 async def sweep_until_ended(name):
     while name not in ended:
-        detector.sweep(asyncio.get_running_loop().time())
+        list(detector.sweep(asyncio.get_running_loop().time()))
         await asyncio.sleep(0.05)
 
 async def main():
@@ -44,7 +44,7 @@ async def main():
         transport.write(data)
         await sweep_until_ended(name)
         subprocess.run("nft delete table ip t && ip address del 192.0.2.1/32 dev lo", shell=True, check=True)
-    detector.sweep(float("inf"))
+    list(detector.sweep(float("inf")))
     print(*ended, len(detector._retransmitting))
 
 uvloop.run(main())

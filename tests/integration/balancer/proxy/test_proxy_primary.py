@@ -561,6 +561,26 @@ async def test_a_pause_reports_running_waiting_and_failed_requests(regions):
     assert west.paths == ["/waited"]
 
 
+async def test_a_pause_that_begins_during_a_sweep_misses_no_request(regions, monkeypatch):
+    east, _ = await regions(stay_silent)
+    idle = [await asyncio.open_connection("127.0.0.1", east.running.port) for _ in range(200)]
+    monkeypatch.setattr("gslb.http.sweeper.STEP_ITEMS", 1)
+    east.sees("east", paused={APP: Pause("earlier", east.now + 30)})  # starts the sweep
+    east.sees("east")
+    running = east.send()
+    while not east.paths:
+        await asyncio.sleep(0)
+
+    east.progress.clear()
+    east.pause()
+    await until(lambda: east.progress)
+    assert east.progress[0].in_flight == 1
+    east.answer()
+    assert await running == 200
+    for _, writer in idle:
+        writer.close()
+
+
 async def test_a_pause_does_not_wait_for_the_queue_to_empty(regions):
     east, _ = await regions(stay_silent, {"max_connections": 1}, {"queue": {"size": 1}})
     running = east.send("/running")

@@ -19,8 +19,8 @@ from types import FrameType
 from typing import Any
 
 START, STOP = signal.SIGVTALRM, signal.SIGPROF  # gslb uses neither
-# Left out, with all that it calls: it runs by the clock, so a slow machine has more of it for each request.
-PERIODIC = "Proxy._sweep"
+# Left out, with all that they call: they run by the clock, so a slow machine has more of them for each request.
+PERIODIC = "Proxy._sweep", "Sweeper._resume"
 
 
 class Function:
@@ -49,7 +49,7 @@ def main() -> None:
     def trace_call(frame: FrameType, _event: str, _argument: object) -> Any:
         if is_periodic:
             return None
-        if frame.f_code.co_qualname == PERIODIC:
+        if frame.f_code.co_qualname in PERIODIC:
             return trace_periodic
         function = functions[f"{frame.f_globals.get('__name__')}:{frame.f_code.co_qualname}"]
         function.calls += 1

@@ -28,9 +28,12 @@ def test_the_next_to_close_is_the_oldest_of_a_client_with_the_most(steps):
             connections.add(connection, now)
         else:
             connections.discard(connection)
-        assert connections.added_before(now - 2) == [
-            (connection, at) for connection, at in expected.items() if at < now - 2
-        ]
+        overdue = [(connection, at) for connection, at in expected.items() if at < now - 8]
+        for old, at in connections.added_before(now - 8):
+            assert (old, at) == overdue.pop(0)
+            connections.discard(old)
+            del expected[old]
+        assert not overdue
         if expected:
             victim = connections.next_to_close()
             counts = Counter(connection.client for connection in expected)
