@@ -173,11 +173,11 @@ class HttpExchange(Request):
     # The request holds these until `release`.
     concurrency: tuple[ConcurrencyLimiter, ...] = ()
     stream_of: ProxyPool | None = None  # the pool that counts it as a stream
-    needs_release = False  # it has held either
+    needs_release = False  # it has held either, or is `unfinished`
 
     unfinished: UnfinishedRequest | None = None  # for an incomplete body
     mirrored: MirroredRequest | None = None  # the copy for the mirror, until its body is complete
-    server_head: bytes | None = None  # of a response that is forwarded in parts
+    response_head: bytes | None = None  # of a response that is forwarded in parts
     download: Download | None = None  # once the client has fallen behind
 
     # These are for region failover.
@@ -370,6 +370,7 @@ class HttpExchange(Request):
 
     def held_back(self, unfinished: UnfinishedRequest) -> None:
         self.unfinished = unfinished
+        self.needs_release = True
 
     def body_was_streamed(self) -> None:
         """Keep only the head of the `original`, since the request can't be sent again."""
@@ -497,8 +498,8 @@ class HttpExchange(Request):
 
     # The response
 
-    def response_began(self, server_head: bytes) -> None:
-        self.server_head = server_head
+    def response_began(self, response_head: bytes) -> None:
+        self.response_head = response_head
 
     def download_began(self, download: Download) -> None:
         self.download = download

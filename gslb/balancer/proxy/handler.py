@@ -195,7 +195,6 @@ class RequestHandler:
         """Run the response steps on a server's final head, and write it. `body` is all of it."""
         exchange = self.exchange
         self._meter.responded(exchange, head)
-        server_head = head
 
         # If the response comes from another region, that has applied its own rules.
         if exchange.pool is self.request.pool:
@@ -205,7 +204,7 @@ class RequestHandler:
         if body is None:
             self._writer.respond(head)
             self.request.response_started()
-            exchange.response_began(server_head)
+            exchange.response_began(head)
             if self._connection.write_paused:
                 self.client_fell_behind()
         else:
@@ -217,7 +216,7 @@ class RequestHandler:
         if exchange.log_target:
             log_response(exchange, status_line, seconds, server)
 
-        if exchange.needs_release or exchange.unfinished or self.request.retries:
+        if exchange.needs_release or self.request.retries:
             self._release()
 
         self.exchange = NO_EXCHANGE
@@ -235,7 +234,7 @@ class RequestHandler:
         exchange = self.exchange
         if request.upstream is None or exchange.download is not None:
             return
-        if exchange.server_head is not None and may_buffer(request, exchange.server_head):
+        if exchange.response_head is not None and may_buffer(request, exchange.response_head):
             download = Download(self._connection, self._shared.spools)
             exchange.download_began(download)
             self._writer.set_backlog(download)
@@ -243,12 +242,11 @@ class RequestHandler:
         else:
             request.upstream.pause(SLOW_SINK)
 
-    def server_finished(self, status_line: bytes, server: Server | None) -> bool:
+    def server_finished(self, status_line: bytes, server: Server) -> bool:
         """Handle the end of a buffered response. Return whether its client still lacks a part."""
         exchange = self.exchange
         download = exchange.download
         assert download is not None
-        assert server is not None
         if download.is_sent:
             download.release()
             return False

@@ -265,7 +265,7 @@ class RegionRetry:
     def successor(self, tried: Collection[str]) -> None:
         return None
 
-    def server_finished(self, status_line: bytes, server: Server | None) -> bool:
+    def server_finished(self, status_line: bytes, server: Server) -> bool:
         return False
 
     def can_leave_region(self) -> bool:

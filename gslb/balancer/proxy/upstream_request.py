@@ -86,7 +86,7 @@ class RequestOwner(Protocol):
     def response_head(self, data: bytes, head: ResponseHead, length: int) -> bool: ...
     def protocol_switched(self, upstream: Upstream, data: bytes, head: ResponseHead) -> None: ...
     def response_done(self, status_line: bytes, seconds: float, server: Server | None) -> None: ...
-    def server_finished(self, status_line: bytes, server: Server | None) -> bool: ...
+    def server_finished(self, status_line: bytes, server: Server) -> bool: ...
     def call_failed(self) -> None: ...
     def fail(self, reason: str) -> None: ...
     def crashed(self) -> None: ...
@@ -289,22 +289,20 @@ class UpstreamRequest:
         Args:
             status_line: Starts with the status line of the response.
         """
-        pool = self.pool
-        server = self.server
+        pool: ProxyPool = self.pool  # type: ignore[assignment]  # set by `try_server`
+        server: Server = self.server  # type: ignore[assignment]  # the same
         self.server = None  # first, so that it isn't released again after an exception
         seconds = self.runtime.clock() - self.started
 
-        # Both are always set here. The test is for the type checker.
-        if pool is not None and server is not None:
-            pool.ended(server)
-            if not self.is_check:
-                # Byte 9 of the status line is the first digit of the status.
-                pool.answered(status_line[9], seconds, self.host, server.id)
+        pool.ended(server)
+        if not self.is_check:
+            # Byte 9 of the status line is the first digit of the status.
+            pool.answered(status_line[9], seconds, self.host, server.id)
 
-            # Few pools have a recorder. It gets no start time if the client has set the pace,
-            # because the duration then says nothing about the server.
-            if pool.recorder is not None:
-                pool.recorder.answered(server, status_line, 0.0 if self.is_paced else self.tried_at)
+        # Few pools have a recorder. It gets no start time if the client has set the pace,
+        # because the duration then says nothing about the server.
+        if pool.recorder is not None:
+            pool.recorder.answered(server, status_line, 0.0 if self.is_paced else self.tried_at)
 
         if self.retries is not None:
             self.retries.answered()
@@ -316,7 +314,7 @@ class UpstreamRequest:
         self.deadlines = self.runtime
         self._handler.response_done(status_line, seconds, server)
 
-    def download_sent(self, status_line: bytes, server: Server | None) -> None:
+    def download_sent(self, status_line: bytes, server: Server) -> None:
         """End a request whose client has taken longer than its server."""
         self.phase = READY
         self.deadlines = self.runtime

@@ -23,7 +23,7 @@ class CompleteResponse(NamedTuple):
     """What the access log needs to know of a response that its server has finished."""
 
     status_line: bytes
-    server: Server | None
+    server: Server
 
 
 def may_buffer(request: UpstreamRequest, head: bytes) -> bool:
@@ -89,7 +89,7 @@ class Download:
         elif request.upstream is not None:
             request.upstream.resume(SLOW_SINK)
 
-    def server_finished(self, status_line: bytes, server: Server | None) -> None:
+    def server_finished(self, status_line: bytes, server: Server) -> None:
         self.complete = CompleteResponse(status_line, server)
 
     def release(self) -> None:
