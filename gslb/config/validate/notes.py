@@ -422,12 +422,12 @@ def _note_missing_targets(config: Config, plan: Plan) -> Iterator[str]:
     zones = Zones(plan.zones.values(), plan.services.values())
     for region, balancer in config.balancers.items():
         for host in dict.fromkeys(host for route in balancer.routes for host in route.match.hosts):
-            if "*" in host:
+            if "*" in host or _has_records(wire_name(host), zones):
                 continue
 
             # Report the host only if a service has a similar name, which suggests a typo.
             suggestion, has_similar, _ = suggest(host, plan.services).partition("?")
-            if has_similar and not _has_records(wire_name(host), zones):
+            if has_similar:
                 yield (
                     f"{region}: there are no records for {host}, so its route gets no requests: "
                     f"{suggestion}?"
