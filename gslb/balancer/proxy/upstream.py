@@ -800,7 +800,9 @@ class Upstream(SocketReader, asyncio.Protocol):
 
     def _forward_body(self, request: ResponseReceiver, data: bytes) -> None:
         """Forward a part of the body without copying it."""
-        request.body_moved()
+        # Bytes that only go into a buffer must not keep a client alive that reads nothing.
+        if request.writer.backlog is None:
+            request.body_moved()
         rest = b""
         received = len(data)
         if received > LARGE_READ_BYTES:

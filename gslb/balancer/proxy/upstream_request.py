@@ -587,7 +587,7 @@ class UpstreamRequest:
             self.upstream.transport.writelines(pieces)
 
     def part_sent(self) -> None:
-        """Note that the server has got a part of the body after the message."""
+        """Note that the server has got a part of a request that isn't sent all at once."""
         self._body_at = self.runtime.now
         self._restart_timeout()
 
@@ -595,6 +595,8 @@ class UpstreamRequest:
         # The wait for the response's first byte starts when the body is complete.
         if self.has_unsent_body or self.phase == STREAMING:
             self.deadline = self.deadlines.idle_deadline
+        elif self.message:  # another try may follow
+            self.apply_route_timeout()
         else:
             self.deadline = self.deadlines.first_byte_deadline
 

@@ -64,6 +64,7 @@ class Download:
         """Take the next part of the body, as it is framed for the client."""
         if self.is_sent and not self._connection.write_paused:
             self._request.writer.write_body(pieces)
+            self._request.body_moved()
         else:
             self._spool.append(pieces)
             self.send()

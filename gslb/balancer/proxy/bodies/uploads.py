@@ -259,6 +259,7 @@ class SpooledUpload:
 
     def restart(self) -> None:
         self._spool.rewind()
+        self._connection.request.part_sent()
         self.send()
 
     def add(self, pieces: Sequence[bytes | memoryview]) -> None:

@@ -16,7 +16,7 @@ import pytest
 
 from gslb.balancer.proxy.bodies import spool
 from gslb.http.socket_reader import SLOW_SINK
-from gslb.model import Buffers, BuiltinLimit, RequestLogRule, Status, Timeouts, World
+from gslb.model import Buffers, BuiltinLimit, RequestLogRule, Retries, Status, Timeouts, World
 from tests.support.frontdoor_cluster import ORDER, request
 from tests.support.http2_client import Http2Client
 from tests.support.proxy_harness import (
@@ -261,6 +261,17 @@ async def test_only_the_node_next_to_the_server_buffers_a_response(cluster):
     await until(lambda: not region.spools.quota.used_bytes)
 
 
+async def test_an_endless_response_ends_if_its_client_reads_nothing(start, backend, connect):
+    server = await backend(reply=STATUS + framed("close"))
+    running = await start(plan_of(pool_of([server]), timeouts=Timeouts(idle_s=1.0)))
+    await connect(running, GET)
+    await until(lambda: server.heads)
+    [writer] = server.writers
+    await until(lambda: writer.is_closing() or writer.write(b"more"))
+    assert reached(running) == {"idle_timeout"}
+    await all_is_returned(running)
+
+
 async def test_a_download_is_streamed_at_a_limit(limited, backend, connect):
     running, label = await limited(await backend(reply=STATUS + framed()))
     reader, _ = await connect(running, GET)
@@ -397,6 +408,20 @@ async def test_a_large_upload_is_retried_if_that_is_safe(method, status, start, 
     reader, _ = await connect(running, PUT.replace(b"PUT", method) + framed())
     assert (await one_response(reader))[0] == status
     assert len(tries) == (2 if status == 200 else 1)
+    await all_is_returned(running)
+
+
+async def test_each_try_of_a_large_upload_has_its_own_timeout(start, backend, connect):
+    async def ignores_one(backend, reader, writer):
+        backend.bodies.append(await read_body(reader, await read_head(reader)))
+        writer.write(OK if len(backend.bodies) > 1 else b"")
+        await reader.read()
+
+    retries = Retries(2, on=frozenset({"timeout"}), per_try_s=2.0)
+    pool = pool_of([await backend(ignores_one)], retries=retries)
+    running = await start(plan_of(pool, timeouts=Timeouts(first_byte_s=600.0, idle_s=600.0)))
+    reader, _ = await connect(running, PUT + framed(body=BODY[: 2 * MIB]))
+    assert (await one_response(reader))[0] == 200
     await all_is_returned(running)
 
 
