@@ -22,7 +22,7 @@ from gslb.balancer.proxy.upstream_request import UpstreamRequest
 from gslb.model import Server
 
 
-def keep_slot_if_running(request: UpstreamRequest) -> None:
+def keep_slot_if_running(request: UpstreamRequest, *, is_stream: bool) -> None:
     """Take over the connection of a request that is about to be cancelled, if its server is at work."""
     pool, server, upstream = request.pool, request.server, request.upstream
     if pool is None or server is None or upstream is None or not server.max_connections:
@@ -36,7 +36,10 @@ def keep_slot_if_running(request: UpstreamRequest) -> None:
     if total_s := request.deadlines.timeouts.total_s:
         deadline = min(deadline, request.started - request.collected_s + total_s)
     request.upstream_detached()
-    upstream.half_close(_AbandonedRequest(pool, server, upstream, deadline))
+    abandoned = _AbandonedRequest(pool, server, upstream, deadline)
+    if is_stream:
+        pool.streams.add(abandoned)
+    upstream.half_close(abandoned)
 
 
 class _AbandonedRequest(asyncio.Protocol):
@@ -60,4 +63,5 @@ class _AbandonedRequest(asyncio.Protocol):
         del exc
         self._timer.cancel()
         self._upstream.stop_counting()
+        self._pool.stream_ended(self)
         self._pool.ended(self._server)

@@ -467,7 +467,9 @@ class Connection(ClientSide):
         if self.request.server is not None:
             if self.handler.exchange.is_slow:
                 self.request.count_abandoned()
-            keep_slot_if_running(self.request)
+            keep_slot_if_running(
+                self.request, is_stream=self.handler.exchange.stream_of is not None
+            )
         self.request.cancel()
         self.handler.close()
         del self.handler, self.request

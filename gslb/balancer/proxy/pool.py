@@ -407,7 +407,7 @@ class ProxyPool:
         if self.queue is not None:
             self.queue.slot_released(server)
 
-    def stream_ended(self, request: Waiter) -> None:
+    def stream_ended(self, request: object) -> None:
         self.streams.remove(request)
         self._queue.stream_ended()
 

@@ -106,14 +106,15 @@ class UnfinishedRequest:
         request = self._request
         runtime = request.runtime
         settings = self._pool.state.pool
+        is_buffered = self._is_buffered(head)
         # As in nginx, the server isn't contacted before the body is there.
-        if continues and settings.buffer:
+        if continues and (settings.buffer or is_buffered):
             request.edited(without_expect(request.message))
             request.writer.send_continue()
         is_at_edge = not runtime.balancer.region
         self.is_grpc_call = (settings.http2 or is_at_edge) and grpc.is_call(head)
         self._connection.upload_began(self, is_grpc_call=self.is_grpc_call)
-        if not settings.buffer or is_stream_request(head):
+        if not is_buffered:
             self._end_buffering()
             return
 
@@ -127,6 +128,16 @@ class UnfinishedRequest:
         request.edited(forwarded_head)
         self.charge_message()
         self.collect((first_part,))
+
+    def _is_buffered(self, head: bytes) -> bool:
+        """Whether the request waits for its body, instead of going to a server at once."""
+        pool = self._pool
+        if pool.state.pool.buffer and not is_stream_request(head):
+            return True
+        # As a stream, it would wait for others that may stay for hours. Once it is complete, it is
+        # an ordinary request.
+        size_max = math.inf if pool.state.pool.buffer else self._storage.memory.body_bytes_max
+        return 0 < self._request.body_left <= size_max and not pool.admits_stream
 
     def _begin_grpc_stream(self, number: int) -> None:
         """Treat a call that is still incomplete as a stream, whose client may await the server."""

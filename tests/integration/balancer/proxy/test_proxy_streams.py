@@ -26,7 +26,7 @@ SWITCH = b"Connection: Upgrade\r\nUpgrade: websocket\r\n\r\n"
 WEBSOCKET = GET[:-2] + SWITCH
 UNANNOUNCED = GET.replace(b"GET /", b"GET /events")
 EVENTS = UNANNOUNCED[:-2] + b"Accept: text/event-stream\r\n\r\n"
-UPLOAD = b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\nx"
+UPLOAD = b"POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n"
 
 
 async def serve(server, reader, writer):
@@ -177,7 +177,7 @@ async def test_streamed_uploads_wait_and_leave_the_last_quarter(node_with, queue
     await until(lambda: (node.load, node.queued) == ((7, 7), 33))
     assert await node.ask(GET) == [200]
     for _, writer in uploads:
-        writer.write(b"x")
+        writer.write(b"0\r\n\r\n")
     assert [await outcome(reader) for reader, _ in uploads] == [200] * 40
 
 
@@ -187,7 +187,7 @@ async def test_a_complete_upload_is_no_longer_a_stream(node_with):
     await until(lambda: node.load == (1, 1))
     await node.send(UPLOAD)
     await until(lambda: node.queued)
-    writer.write(b"x")
+    writer.write(b"0\r\n\r\n")
     await until(lambda: node.load == (2, 2))
 
 
@@ -200,3 +200,34 @@ async def test_the_wait_of_an_upload_is_limited(node_with):
     runtime = node.workers[1].proxy.runtime
     runtime.clock = lambda: runtime.loop.time() + Queue().timeout_s
     assert await outcome(waiting) == "queue_timeout"
+
+
+async def test_a_small_upload_does_not_wait_for_event_streams(node_with):
+    node = await node_with(2)
+    await node.ask(EVENTS)
+    head = UPLOAD.replace(
+        b"Transfer-Encoding: chunked", b"Content-Length: 1\r\nExpect: 100-continue"
+    )
+    reader, writer = await node.send(head)
+    assert await outcome(reader) == 100
+    writer.write(b"x")
+    assert await outcome(reader) == 200
+
+
+async def test_an_abandoned_stream_counts_while_it_holds_its_slot(node_with):
+    async def works_on(server, reader, writer):
+        server.heads.append(await read_head(reader))
+        await writer.wait_closed()
+
+    node = await node_with(2)
+    [server] = node.servers
+    server.handler = works_on
+    _, writer = await node.send(EVENTS)
+    await until(lambda: server.heads)
+    writer.close()
+    await until(lambda: not node.workers[0].proxy.active)
+    server.handler = serve
+    assert await node.ask(EVENTS) == ["streams_full"]
+    next(iter(server.writers)).close()
+    await until(lambda: node.load == (0, 0))
+    assert await node.ask(EVENTS) == [200]
