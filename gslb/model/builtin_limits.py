@@ -68,7 +68,10 @@ class BuiltinLimit(Enum):
         "",
     )
     BUFFER_DISK = (
-        "the worker or one client has too much in temporary files: further bodies are streamed",
+        (
+            "the worker or one client has too much in temporary files: further bodies are streamed, "
+            "and stalled ones are closed"
+        ),
         "balancer.buffers.disk",
         "",
     )

@@ -62,12 +62,14 @@ class DiskQuota:
     Attributes:
         limit_bytes: The limit for all files together, from the setting `buffers.disk`.
         file_bytes_max: That for one of them, from the setting `buffers.file`.
+        has_run_short: Whether a body has lacked space since `take_wanted_bytes`.
     """
 
     def __init__(self, workers: int) -> None:
         self.limit_bytes = Buffers().disk_bytes
         self.file_bytes_max = Buffers().file_bytes
         self.used_bytes = 0
+        self.has_run_short = False
         self._workers = workers
         self._held_bytes: Counter[bytes] = Counter()
 
@@ -86,6 +88,11 @@ class DiskQuota:
         they take. Each client has the same share of that as of `limit_bytes`.
         """
         return self._workers * (self.used_bytes + self._held_bytes[client] // HELD_PER_FREE)
+
+    def take_wanted_bytes(self) -> int:
+        """Return how much space stalled requests should give up now."""
+        has_run_short, self.has_run_short = self.has_run_short, False
+        return self.used_bytes // 2 if has_run_short else 0
 
     def charge(self, client: bytes, size_bytes: int) -> None:
         """Count space for a client, or return it if the size is negative."""

@@ -5,10 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from dataclasses import replace
-from typing import Protocol
 
 from gslb.balancer.proxy.phases import STREAMING, WAITING
-from gslb.balancer.proxy.response_writer import ResponseWriter
+from gslb.balancer.proxy.response_writer import BufferedBody, ResponseWriter
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.tunnel import Tunnel
 from gslb.balancer.proxy.upstream import WRITE_BUFFER_HIGH_BYTES, Upstream
@@ -39,13 +38,6 @@ WINDOW_BYTES_MIN = 16_384
 
 # This is a reason to pause reading, like SLOW_SERVER and NOT_CONNECTED.
 CLIENT_LEFT = 8
-
-
-class Upload(Protocol):
-    """The buffered body of a request. See `UnfinishedRequest`."""
-
-    @property
-    def memory_bytes(self) -> int: ...
 
 
 class ClientSide(HttpConnection):
@@ -81,7 +73,7 @@ class ClientSide(HttpConnection):
         super().__init__(runtime, scheme, source)
         self.listener_address = listener_address
         self.forwarded_for = b""
-        self.upload: Upload | None = None
+        self.upload: BufferedBody | None = None
         self.is_grpc_stream = False
 
         # This parses the body of the current request, if that is chunked.
@@ -158,7 +150,7 @@ class ClientSide(HttpConnection):
         self._is_invalid = True
         self.writer.close_after_response()
 
-    def upload_began(self, upload: Upload, *, is_grpc_call: bool) -> None:
+    def upload_began(self, upload: BufferedBody, *, is_grpc_call: bool) -> None:
         self.upload = upload
         self.is_grpc_stream = is_grpc_call
 
@@ -274,6 +266,11 @@ class ClientSide(HttpConnection):
         """Return the memory that the buffered bodies of the current request take."""
         bodies = self.upload, self.writer.backlog
         return sum(body.memory_bytes for body in bodies if body is not None)
+
+    def file_bytes(self) -> int:
+        """Return the disk space that they take."""
+        bodies = self.upload, self.writer.backlog
+        return sum(body.file_bytes for body in bodies if body is not None)
 
     def observe_progress(self, now: float) -> float | None:
         """Measure the client's progress.

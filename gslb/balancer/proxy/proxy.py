@@ -154,8 +154,8 @@ class Proxy:
         # These are the cells of the gauges for connections, requests and tunnels.
         self._active_cells: list[int] = []
 
-        self.guard = ResourceGuard(runtime)
-        self.spools = SpoolStorage(runtime, self.guard.memory, spool_directory, len(others) + 1)
+        self.guard = ResourceGuard(runtime, len(others) + 1)
+        self.spools = SpoolStorage(runtime, self.guard.memory, self.guard.disk, spool_directory)
         self.limiter = Limiter(runtime, others, rate_limits or private_table(), control.send_usage)
         self.sessions = SessionSender(
             runtime.loop, self._stick_tables, runtime.wall_clock, control.send_sessions
@@ -291,8 +291,8 @@ class Proxy:
         self.runtime.configure(plan, balancer, counters)
         self.guard.memory.limit_bytes = balancer.buffers.memory_bytes or self._default_buffer_bytes
         self.guard.memory.body_bytes_max = balancer.buffers.body_bytes
-        self.spools.quota.limit_bytes = balancer.buffers.disk_bytes
-        self.spools.quota.file_bytes_max = balancer.buffers.file_bytes
+        self.guard.disk.limit_bytes = balancer.buffers.disk_bytes
+        self.guard.disk.file_bytes_max = balancer.buffers.file_bytes
         self._active_cells = [
             counters.index(name)
             for name in (

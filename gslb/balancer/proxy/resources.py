@@ -1,4 +1,4 @@
-"""Keeps one client from occupying a worker's memory or a pool's slots while they are scarce.
+"""Keeps one client from occupying a worker's memory, its disk or a pool's slots when they are scarce.
 
 `common/fair_share.py` has the rules, and `http/listeners/client_connections.py` applies them to
 connections.
@@ -10,7 +10,7 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
-from gslb.balancer.limits.buffers import BufferMemory
+from gslb.balancer.limits.buffers import BufferMemory, DiskQuota
 from gslb.balancer.proxy.client_side import ClientSide
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.runtime import Runtime
@@ -33,7 +33,7 @@ class _Sample(NamedTuple):
 
 
 class ResourceGuard:
-    """Protects the buffer memory and the server slots of one worker from greedy clients.
+    """Protects the buffers and the server slots of one worker from greedy clients.
 
     The proxy calls `sweep` periodically. While a resource is scarce, the sweep closes stalled
     requests, and restricts the clients that hold too much memory. `refusing_limit` then refuses the
@@ -43,10 +43,12 @@ class ResourceGuard:
 
     Args:
         runtime: The shared state of the worker's proxy.
+        workers: The number of workers of the node, which share its disk.
     """
 
-    def __init__(self, runtime: Runtime) -> None:
+    def __init__(self, runtime: Runtime, workers: int) -> None:
         self.memory = BufferMemory()
+        self.disk = DiskQuota(workers)
         self.restricts_clients = False  # whether each request must pass `refusing_limit`
         self._runtime = runtime
         self._checked_at = 0.0
@@ -96,6 +98,7 @@ class ResourceGuard:
                 waiting.append(Evictable(connection, client, stalls_at))
         for pool, candidates in _by_limited_pool(waiting).items():
             self._free_slots(pool, candidates, now)
+        self._free_disk(waiting, now)
         self._free_memory(waiting, holders, now)
         self.restricts_clients = bool(self._large_holders)
 
@@ -110,6 +113,13 @@ class ResourceGuard:
             wanted = max(1, queued)
             for candidate in eviction_order(stalled)[:wanted]:
                 self._evict(candidate.work, BuiltinLimit.SERVER_SLOTS, pool=pool.name)
+
+    def _free_disk(self, waiting: list[Evictable[ClientSide]], now: float) -> None:
+        """Evict stalled requests with temporary files, if another body has lacked space."""
+        if wanted_bytes := self.disk.take_wanted_bytes():
+            weighted = [one._replace(amount=one.work.file_bytes()) for one in waiting]
+            stalled = [one for one in weighted if one.amount and one.since <= now]
+            self._evict_bytes(stalled, wanted_bytes, BuiltinLimit.BUFFER_DISK)
 
     def _free_memory(
         self,
@@ -128,21 +138,23 @@ class ResourceGuard:
             return
         weighted = [candidate._replace(amount=holders[candidate.work]) for candidate in waiting]
         stalled = [candidate for candidate in weighted if candidate.since <= now]
-        freed_bytes = self._evict_bytes(stalled, memory.excess_bytes)
+        freed_bytes = self._evict_bytes(stalled, memory.excess_bytes, BuiltinLimit.BUFFER_MEMORY)
         # This is the only case in which slow transfers are closed, too. Otherwise the kernel would
         # kill the worker with all of them.
         overdrawn_bytes = memory.used_bytes - memory.limit_bytes - freed_bytes
         progressing = [candidate for candidate in weighted if candidate.since > now]
-        self._evict_bytes(progressing, overdrawn_bytes)
+        self._evict_bytes(progressing, overdrawn_bytes, BuiltinLimit.BUFFER_MEMORY)
 
-    def _evict_bytes(self, candidates: list[Evictable[ClientSide]], wanted_bytes: int) -> int:
+    def _evict_bytes(
+        self, candidates: list[Evictable[ClientSide]], wanted_bytes: int, limit: BuiltinLimit
+    ) -> int:
         """Evict requests until more than `wanted_bytes` are freed. Return the freed bytes."""
         if wanted_bytes < 0:
             return 0
         freed_bytes = 0
         for candidate in eviction_order(candidates):
             freed_bytes += candidate.amount
-            self._evict(candidate.work, BuiltinLimit.BUFFER_MEMORY)
+            self._evict(candidate.work, limit)
             if freed_bytes > wanted_bytes:
                 break
         return freed_bytes

@@ -21,11 +21,18 @@ from gslb.http.response_head import UNTIL_CLOSE, ResponseHead
 from gslb.model.routes import ErrorPage
 
 
-class Backlog(Protocol):
-    """Takes the body of a response whose client has fallen behind. See `Download`."""
+class BufferedBody(Protocol):
+    """What the body of a request or a response occupies."""
 
     @property
     def memory_bytes(self) -> int: ...
+    @property
+    def file_bytes(self) -> int: ...
+
+
+class Backlog(BufferedBody, Protocol):
+    """Takes the body of a response whose client has fallen behind. See `Download`."""
+
     def add(self, pieces: Sequence[bytes | memoryview]) -> None: ...
     def send(self) -> None: ...
 

@@ -52,6 +52,10 @@ class Download:
         self.complete: CompleteResponse | None = None
 
     @property
+    def file_bytes(self) -> int:
+        return self._spool.file_bytes
+
+    @property
     def memory_bytes(self) -> int:
         return self._spool.memory_bytes
 

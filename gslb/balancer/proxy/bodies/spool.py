@@ -44,20 +44,20 @@ class SpoolStorage:
     Args:
         runtime: The shared state of the worker's proxy.
         memory: Its memory for bodies.
+        quota: Its disk space for them.
         directory: The place for temporary files; None for that of the system.
-        workers: The number of workers that use it.
 
     Attributes:
         late_writes: The number of writes that have exceeded SLOW_DISK_S, and are still pending.
     """
 
     def __init__(
-        self, runtime: Runtime, memory: BufferMemory, directory: Path | None, workers: int
+        self, runtime: Runtime, memory: BufferMemory, quota: DiskQuota, directory: Path | None
     ) -> None:
         self.runtime = runtime
         self.memory = memory
         self.directory = directory
-        self.quota = DiskQuota(workers)
+        self.quota = quota
         self.late_writes = 0
         # Reads usually come from the page cache, and must not wait while the kernel throttles writes.
         self.write_thread = SerialExecutor("spool-write")
@@ -85,6 +85,7 @@ class Spool:
     Attributes:
         size_bytes: All that was appended.
         memory_bytes: The memory that it is charged for.
+        file_bytes: The same for the disk; 0 while all of it is in memory.
     """
 
     def __init__(
@@ -104,7 +105,7 @@ class Spool:
         self._tail = bytearray()
 
         self._file = _TemporaryFile(storage.directory)
-        self._file_bytes = 0  # as charged to the quota
+        self.file_bytes = 0
         self._free_offsets: list[int] = []
         self._grows_from = 0.0  # see RETRY_S
         self._writing: dict[int, int] = {}  # like `_in_file`, for the pending write
@@ -127,10 +128,6 @@ class Spool:
     def is_writing(self) -> bool:
         """Whether it expects to have room again soon, even if nothing is read."""
         return bool(self._writing) and not self._is_write_late
-
-    @property
-    def has_file(self) -> bool:
-        return bool(self._file_bytes)
 
     def append(self, pieces: Iterable[bytes | memoryview]) -> None:
         """Add to the end of the body, in memory. This always succeeds. Call `spill` afterwards."""
@@ -189,7 +186,7 @@ class Spool:
         # While a thread uses the descriptor, its number must not go to another file. The end of
         # that job calls this method again.
         if not self._writing and not self._is_loading:
-            self._charge_file(-self._file_bytes)
+            self._charge_file(-self.file_bytes)
             if (file := self._file.detach()) is not None:
                 self._storage.runtime.loop.run_in_executor(self._storage.write_thread, file.close)
 
@@ -202,12 +199,12 @@ class Spool:
             self._report_slow_disk()
             return
 
-        old_file_bytes = self._file_bytes
+        old_file_bytes = self.file_bytes
         offsets = dict(zip(self._in_memory, iter(self._allocate, None), strict=False))
         if not offsets:
             return
         blocks = [(offset, self._in_memory[number]) for number, offset in offsets.items()]
-        grows = self._file_bytes > old_file_bytes
+        grows = self.file_bytes > old_file_bytes
         free_bytes_min = storage.quota.free_bytes_min(client_key(self._client)) if grows else 0
 
         loop = storage.runtime.loop
@@ -222,9 +219,10 @@ class Spool:
             return self._free_offsets.pop()
         if self._storage.runtime.now < self._grows_from:
             return None
-        offset = self._file_bytes
+        offset = self.file_bytes
         limit = self._storage.quota.refusing_limit(client_key(self._client), offset)
         if limit is not None:
+            self._storage.quota.has_run_short |= limit is BuiltinLimit.BUFFER_DISK
             self._report(limit)
             return None
         self._charge_file(BLOCK_BYTES)
@@ -248,8 +246,9 @@ class Spool:
 
         if (error := job.exception()) is not None:
             # The old offsets are given up, too. They may be what has failed, again and again.
-            self._charge_file(old_file_bytes - self._file_bytes)
+            self._charge_file(old_file_bytes - self.file_bytes)
             self._grows_from = self._storage.runtime.now + RETRY_S
+            self._storage.quota.has_run_short = True
             self._report(BuiltinLimit.TEMPORARY_FILE, error=_describe(error))
         else:
             for number, offset in offsets.items():
@@ -294,7 +293,7 @@ class Spool:
 
     def _charge_file(self, size_bytes: int) -> None:
         if size_bytes:
-            self._file_bytes += size_bytes
+            self.file_bytes += size_bytes
             self._storage.quota.charge(client_key(self._client), size_bytes)
 
     def _report_slow_disk(self) -> None:

@@ -93,6 +93,10 @@ class UnfinishedRequest:
         self.is_grpc_call = False
 
     @property
+    def file_bytes(self) -> int:
+        return self._spool.file_bytes
+
+    @property
     def memory_bytes(self) -> int:
         return self.message_bytes + self._spool.memory_bytes
 
@@ -225,7 +229,7 @@ class UnfinishedRequest:
             message = with_content_length(message, spool.size_bytes)
 
         spooled = None
-        if spool.has_file:
+        if spool.file_bytes:
             spooled = SpooledUpload(self._connection, spool)
         else:
             message = b"".join((message, *spool.parts_in_memory()))

@@ -15,6 +15,7 @@ from hashlib import sha256
 import pytest
 
 from gslb.balancer.proxy.bodies import spool
+from gslb.common import fair_share
 from gslb.http.socket_reader import SLOW_SINK
 from gslb.model import Buffers, BuiltinLimit, RequestLogRule, Retries, Status, Timeouts, World
 from tests.support.frontdoor_cluster import ORDER, request
@@ -88,8 +89,10 @@ async def all_is_returned(running) -> None:
 
 
 @pytest.fixture(autouse=True)
-def _patient_with_the_disk(monkeypatch):
+def _patient_with_the_disk_and_clients(monkeypatch):
     monkeypatch.setattr(spool, "SLOW_DISK_S", 300.0)
+    monkeypatch.setattr(fair_share, "GRACE_S", 300.0)
+    monkeypatch.setattr(fair_share, "CREDIT_MAX_S", 300.0)
 
 
 @pytest.fixture
@@ -381,6 +384,27 @@ async def test_an_http2_upload_without_a_length_gets_one(http2, backend):
         assert (await client.reply(stream)).status == 200
     assert fields_of(server.heads[0])["content-length"] == str(len(BODY))
     assert is_intact(server.bodies[0])
+
+
+async def test_a_stalled_upload_is_closed_when_its_space_is_needed(
+    start, backend, connect, monkeypatch
+):
+    server = await backend()
+    running = await start(plan_of(pool_of([server]), buffers=Buffers(disk_bytes=4 * MIB)))
+    message = PUT + framed(body=BODY[: 3 * MIB])
+    with monkeypatch.context() as impatient:
+        impatient.setattr(fair_share, "CREDIT_MAX_S", 0.0)
+        stalled, _ = await connect(running, message[:-1], "127.0.0.2")
+        await until(lambda: running.proxy.spools.quota.used_bytes == 3 * MIB - spool.BLOCK_BYTES)
+        [connection] = running.proxy.connections
+        await until(lambda: connection.waits_since is not None)
+    assert not reached(running)
+
+    reader, _ = await connect(running, message)
+    assert (await one_response(reader))[0] == 200
+    assert await stalled.read() == b""
+    assert reached(running) == {"buffer_disk"}
+    await all_is_returned(running)
 
 
 async def test_an_abandoned_upload_reaches_no_server(start, backend, connect):
