@@ -2,6 +2,7 @@
 
 from dataclasses import asdict, replace
 
+from tests.simulation.helpers import share_cookie_key
 from tests.simulation.load import play_load
 from tests.simulation.outcomes import between, moved_share
 from tests.simulation.recoveries import compare, generate_recovery
@@ -37,5 +38,7 @@ def test_clients_soon_leave_a_read_only_standby(new_cluster):
 
 def test_a_pool_with_max_connections_is_full_once_spillover_overloads_it(new_cluster):
     _, default = generate_recovery(36)  # a surge in dublin
-    cluster = play(new_cluster, shortened(default, 1))
+    cluster = new_cluster(default.seed, **asdict(default.topology))
+    share_cookie_key(cluster)  # without it, all forwarded requests are one client of the queue
+    play_load(shortened(default, 1), cluster)
     assert cluster.logged("virginia-a", "pool web: full")
