@@ -1,4 +1,4 @@
-"""Compares the CPU time and the memory of gslb with those of other servers: `make bench`.
+"""Compares the CPU time, the latency and the memory of gslb with those of other servers: `make bench`.
 
 The measured server runs on core 0, the clients and the backends on core 1. A wrong answer ends the run.
 See docs/concepts/performance.md.
@@ -19,13 +19,14 @@ from tests.lab.bench import dns_answers, floods, footprint, health_checks, publi
 from tests.lab.bench.cluster import GSLB
 from tests.lab.bench.comparison import Options, Row, say
 from tests.lab.bench.machine import LOAD_CORE, NotMeasuredError, Processes, interrupted
-from tests.lab.bench.proxy import instructions, measure
+from tests.lab.bench.proxy import instructions, latency, measure
 from tests.lab.bench.proxy.scenarios import SCENARIOS
 from tests.lab.bench.proxy.servers import PEERS
 from tests.support.private_network import enter_private_network
 
 PROXY_GROUPS = {
     "cpu": measure.cpu_rows,
+    "latency": latency.rows,
     "memory": measure.memory_rows,
     "instructions": instructions.rows,
 }
@@ -56,9 +57,11 @@ def parse_arguments() -> argparse.Namespace:
     )
     asked = parser.parse_args()
     if asked.publish and (
-        asked.only != MAIN or asked.scenarios != SCENARIOS or asked.peers != PEERS
+        asked.only not in (MAIN, ["latency"])
+        or asked.scenarios != SCENARIOS
+        or asked.peers != PEERS
     ):
-        parser.error("--publish needs a whole run: remove --only, --scenarios and --peers")
+        parser.error("--publish needs a whole run, or --only latency")
     return asked
 
 
@@ -97,7 +100,11 @@ def main() -> int:
     except NotMeasuredError as error:
         say(f"not measured: {error}")
         return 1
-    if asked.publish:
+    if asked.publish and asked.only != MAIN:
+        publish.write_latency(
+            footprint.ROOT, results["latency"], publish.describe_machine(["nginx"])
+        )
+    elif asked.publish:
         print(publish.summary(results))
         publish.write(footprint.ROOT, results, publish.describe_machine())
     say(f"took {time.monotonic() - started:.0f} s")

@@ -9,7 +9,7 @@ import statistics
 import subprocess
 import textwrap
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from tests.lab.bench.comparison import Row
@@ -31,10 +31,10 @@ BAR_WIDTH_MAX = 420
 LINE = 20
 
 
-def describe_machine() -> str:
+def describe_machine(programs: Iterable[str] = VERSION_COMMANDS) -> str:
     versions = [f"Python {platform.python_version()}"]
-    for name, command in VERSION_COMMANDS.items():
-        done = subprocess.run(command, capture_output=True, text=True, check=False)
+    for name in programs:
+        done = subprocess.run(VERSION_COMMANDS[name], capture_output=True, text=True, check=False)
         version = re.search(r"\d+\.\d+\.\d+", done.stdout + done.stderr)
         versions.append(f"{name} {version[0]}" if version else name)
     load = os.getloadavg()[1]
@@ -61,6 +61,20 @@ def write(root: Path, results: Mapping[str, Sequence[Row]], machine: str) -> Non
         ),
     )
     _replace_results(root / "README.md", summary(results))
+    write_latency(root, results["latency"], machine)
+
+
+def write_latency(root: Path, rows: Sequence[Row], machine: str) -> None:
+    rounds = len(rows[0].samples["gslb"])
+    _replace_results(
+        root / "docs/concepts/performance.md",
+        _wrap(
+            f"Measured on {time.strftime('%Y-%m-%d')}, on {machine}. "
+            f"Times are medians of {rounds} runs, with their range."
+        ),
+        _table("latency of a request", rows, PROXIES[:2]),
+        start="<!-- latencies written by make bench -->",
+    )
 
 
 def summary(results: Mapping[str, Sequence[Row]]) -> str:
@@ -82,11 +96,12 @@ def _legend(row: Row) -> str:
     return f"Times are medians of {len(row.samples['gslb'])} interleaved runs, with their range."
 
 
-def _replace_results(path: Path, *paragraphs: str) -> None:
-    start = "<!-- written by make bench -->"
+def _replace_results(
+    path: Path, *paragraphs: str, start: str = "<!-- written by make bench -->"
+) -> None:
     end = "<!-- end of results -->"
     before, rest = path.read_text().split(start)
-    _, after = rest.split(end)
+    _, after = rest.split(end, 1)
     path.write_text(before + "\n\n".join([start, *paragraphs, end]) + after)
 
 

@@ -18,6 +18,7 @@ import dns.rdatatype
 import pytest
 
 from gslb.balancer.proxy.proxy import Proxy
+from gslb.http.sweeper import Sweeper
 from tests.lab.bench import dns_load, load, publish
 from tests.lab.bench.__main__ import GROUPS, parse_arguments
 from tests.lab.bench.comparison import Row, by_turns
@@ -142,7 +143,7 @@ def test_the_tracer_counts_only_on_demand_and_leaves_out_the_sweep(tmp_path):
 
     assert counts["calls"] == 3
     assert 3 * 5 < counts["instructions"] < 3 * 15
-    assert Proxy._sweep.__qualname__ == tracer.PERIODIC
+    assert (Proxy._sweep.__qualname__, Sweeper._resume.__qualname__) == tracer.PERIODIC
 
 
 def test_publishing_replaces_the_results_and_keeps_the_rest(tmp_path):
@@ -159,10 +160,12 @@ def test_publishing_replaces_the_results_and_keeps_the_rest(tmp_path):
         "instructions": [row] * 2,
         "footprint": [memory] * 2,
         "dns": [row] * 3,
+        "latency": [Row("a latency", "µs", figures, row.samples)],
     }
 
     publish.write(tmp_path, results, "a machine")
 
+    assert "| a latency | 90 µs (90 to 90) |" in (tmp_path / documents[1]).read_text()
     for name in documents:
         text = (tmp_path / name).read_text()
         assert "| a row | 90 µs (90 to 90) | 60 µs (60 to 60) |" in text

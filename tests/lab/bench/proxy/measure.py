@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import http.client
 import socket
@@ -35,7 +36,7 @@ def cpu_rows(addresses: Addresses, processes: Processes, options: Options) -> It
         loads = {}
         for name in options.scenarios:
             group = groups.enter_context(processes.group(name))
-            loads[SCENARIOS[name]] = _start(SCENARIOS[name], addresses, group, options)
+            loads[SCENARIOS[name]] = start(SCENARIOS[name], addresses, group, options)
 
         runs = {
             scenario.title: {name: load.run for name, load in by_name.items()}
@@ -51,7 +52,7 @@ def cpu_rows(addresses: Addresses, processes: Processes, options: Options) -> It
 
 def memory_rows(addresses: Addresses, processes: Processes, options: Options) -> Iterator[Row]:
     """The memory after one scenario. It runs alone, because instances of a program share pages."""
-    loads = _start(SCENARIOS["full-h2"], addresses, processes, options)
+    loads = start(SCENARIOS["full-h2"], addresses, processes, options)
     for load in loads.values():
         for _ in range(options.rounds):
             load.run()
@@ -59,7 +60,7 @@ def memory_rows(addresses: Addresses, processes: Processes, options: Options) ->
     yield Row("memory after the HTTP/2 load", "MiB", memory)
 
 
-def _start(
+def start(
     scenario: Scenario, addresses: Addresses, processes: Processes, options: Options
 ) -> dict[str, Load]:
     """Starts the backends and all proxies, and returns the users of each."""
@@ -80,7 +81,7 @@ class Load:
         self._scenario = site.scenario
         self._proxy = proxy
         self._addresses = addresses
-        self._scripts: list[list[users.Exchange]] = []
+        self.scripts: list[list[users.Exchange]] = []
         self._requests = 0
         self._tls = ssl.create_default_context(cafile=site.certificate)
         self._tls.set_ecdh_curve("prime256v1")  # a host's default may be a much slower one
@@ -95,7 +96,7 @@ class Load:
             for user in range(self._scenario.users):
                 cookie, ports = self._start_session(user)
                 used.update(ports)
-                self._scripts.append(users.script(self._scenario, user, cookie, ports))
+                self.scripts.append(users.script(self._scenario, user, cookie, ports))
             _require(used == set(self._site.servers), "the sessions aren't spread over the servers")
         self.run()
 
@@ -115,12 +116,12 @@ class Load:
         with self._naming_the_proxy(), contextlib.ExitStack() as sockets:
             clients = []
             for user in range(scenario.users):
-                sock = sockets.enter_context(self._connect(user, http2=scenario.http2))
+                sock = sockets.enter_context(self.connect(user, http2=scenario.http2))
                 clients.append(users.Http2Client(sock) if scenario.http2 else users.Client(sock))
             yield partial(self._play, clients)
 
     def _play(self, clients: list[users.Client]) -> None:
-        users.play(clients, self._scripts, self._scenario.in_flight)
+        users.play(clients, self.scripts, self._scenario.in_flight)
         self._requests += len(clients) * users.REQUESTS
         if self._scenario.full_stack:
             time.sleep(LOG_DELAY_S)
@@ -131,34 +132,34 @@ class Load:
     def verify_features(self) -> None:
         """Checks the log, the routes, HSTS and the rate limit. Every response has shown that sessions are sticky."""
         log = self._proxy.access_log
-        with self._naming_the_proxy(), self._connect(self._scenario.users) as sock:
+        with self._naming_the_proxy(), self.connect(self._scenario.users) as sock:
             wait_for(
                 "a log line for each request",
                 lambda: log.read_bytes().count(b"/small") >= self._requests,
             )
-            response, body = _get(sock, PREFIXES[0], "X-Beta: 1")
+            response, body = get(sock, PREFIXES[0], "X-Beta: 1")
             _require(body.startswith(b"%d " % self._site.beta), "the route by a header is ignored")
             _require(response.getheader("Strict-Transport-Security") == HSTS, "HSTS is missing")
             if self._proxy.has_rate_limit:
-                statuses = (_get(sock, "/")[0].status for _ in range(4 * BURST))
+                statuses = (get(sock, "/")[0].status for _ in range(4 * BURST))
                 _require(HTTPStatus.TOO_MANY_REQUESTS in statuses, "the rate limit is off")
 
     def _is_serving(self) -> bool:
-        with contextlib.suppress(OSError), self._connect(0) as sock:
-            return _get(sock, "/")[0].status == HTTPStatus.OK
+        with contextlib.suppress(OSError), self.connect(0) as sock:
+            return get(sock, "/")[0].status == HTTPStatus.OK
         return False
 
     def _start_session(self, user: int) -> tuple[str, tuple[int, ...]]:
         """The proxy's cookie, if any, and the servers that may answer this user from now on."""
         if not self._scenario.full_stack:
             return "", self._site.servers
-        with self._connect(user) as sock:
-            response, body = _get(sock, "/")
+        with self.connect(user) as sock:
+            response, body = get(sock, "/")
         cookie, _, _ = response.getheader("Set-Cookie", "").partition(";")
         _require(bool(cookie), "there is no session cookie")
         return cookie, (int(body.split()[0]),)
 
-    def _connect(self, user: int, *, http2: bool = False) -> ssl.SSLSocket:
+    def connect(self, user: int, *, http2: bool = False) -> ssl.SSLSocket:
         source = self._addresses.client(user), 0
         tcp = socket.create_connection((self._site.address, self._proxy.port), 30, source)
         tcp.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -166,6 +167,17 @@ class Load:
         sock = self._tls.wrap_socket(tcp, server_hostname=HOST)
         _require(sock.cipher()[0] == servers.CIPHER, f"the cipher is {sock.cipher()[0]}")
         return sock
+
+    async def open_stream(self, user: int) -> asyncio.StreamWriter:
+        """Like `connect`, for many handshakes at once."""
+        _, writer = await asyncio.open_connection(
+            self._site.address,
+            self._proxy.port,
+            ssl=self._tls,
+            server_hostname=HOST,
+            local_addr=(self._addresses.client(user), 0),
+        )
+        return writer
 
     @contextlib.contextmanager
     def _naming_the_proxy(self) -> Iterator[None]:
@@ -177,7 +189,7 @@ class Load:
             raise NotMeasuredError(f"{name}: {error}; its log ends with: {log}") from error
 
 
-def _get(sock: ssl.SSLSocket, target: str, *headers: str) -> tuple[http.client.HTTPResponse, bytes]:
+def get(sock: ssl.SSLSocket, target: str, *headers: str) -> tuple[http.client.HTTPResponse, bytes]:
     sock.sendall(
         "\r\n".join([f"GET {target} HTTP/1.1", f"Host: {HOST}", *headers, "", ""]).encode()
     )

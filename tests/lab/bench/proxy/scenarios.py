@@ -24,6 +24,7 @@ class Scenario:
         frontdoor: gslb is an edge, and all proxies use TLS to their server.
         resource: What users ask for: `small`, `large` or `upload`.
         in_flight: The number of users that wait for a response at a time.
+        connections_max: The limit of nginx, which allocates memory for it in advance.
     """
 
     title: str
@@ -33,6 +34,7 @@ class Scenario:
     resource: str = "small"
     users: int = 200
     in_flight: int = 32
+    connections_max: int = 2000
 
 
 SCENARIOS = {

@@ -138,7 +138,7 @@ def _start_nginx(site: Site, name: str, http: str, core: int) -> int:
     text = f"""
         daemon off;
         pid nginx.pid;
-        events {{ worker_connections 2000; }}
+        events {{ worker_connections {site.scenario.connections_max}; }}
         http {{
             {temporary}
             access_log off;

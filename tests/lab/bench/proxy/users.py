@@ -183,16 +183,16 @@ def play(clients: Sequence[Client], scripts: Sequence[Sequence[Exchange]], in_fl
     for exchanges in zip(*scripts, strict=True):
         for client, exchange in zip(clients, exchanges, strict=True):
             if len(waiting) == in_flight:
-                _check_response(*waiting.popleft())
+                check_response(*waiting.popleft())
             client.sock.sendall(exchange.head)
             if exchange.body:
                 client.sock.sendall(exchange.body)
             waiting.append((client, exchange))
     for client, exchange in waiting:
-        _check_response(client, exchange)
+        check_response(client, exchange)
 
 
-def _check_response(client: Client, exchange: Exchange) -> None:
+def check_response(client: Client, exchange: Exchange) -> None:
     body = client.read_body()
     if body not in exchange.expected:
         raise NotMeasuredError(f"wrong body: {body[:40]!r}, not {exchange.expected[0][:40]!r}")
