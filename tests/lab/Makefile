@@ -74,7 +74,8 @@ combinations: .venv  ## test all pairs of settings with real nodes; COMBINATIONS
 	$(BIN)/python -m tests.lab.combinations $(COMBINATIONS)
 
 differential: .venv  ## send generated legitimate load through nginx and gslb for MINUTES; DIFFERENTIAL=--ci takes a minute, --help lists the options
-	.ci/apt nginx:nginx ip:iproute2
+	.ci/apt nginx:nginx ip:iproute2 \
+		/usr/lib/python3/dist-packages/gunicorn:python3-gunicorn /usr/lib/python3/dist-packages/django:python3-django
 	$(BIN)/python -m tests.lab.interop.differential --minutes $(MINUTES) $(if $(SEED),--seed $(SEED)) $(DIFFERENTIAL)
 
 failover-load: .venv  ## kill a region with 5,000 busy TLS clients, which all reconnect at once; FAILOVER=--help lists the options

@@ -32,7 +32,12 @@ from tests.lab.interop.differential.generator import (
     scenario_named,
 )
 from tests.lab.interop.differential.load import Run, expected_outcomes, play, run_load
-from tests.lab.interop.differential.proxies import checked_pool, running_nginx, running_servers
+from tests.lab.interop.differential.proxies import (
+    checked_pool,
+    running_gunicorn,
+    running_nginx,
+    running_servers,
+)
 from tests.lab.interop.differential.scenario import MB, Route, Scenario
 from tests.support.default_cluster import EDGE, PRIMARY, SECONDARY, DefaultCluster, Site
 from tests.support.private_network import enter_private_network
@@ -48,18 +53,23 @@ HEADING = f"{'scenario':25}{'route':15}{'MB':>6}{'requests':>10}{'nginx':>8}{'gs
 
 
 class Testbed:
-    """The servers, nginx and gslb. They keep running between scenarios, unless one has failed."""
+    """The servers, nginx and gslb. They keep running until a scenario fails, or needs other servers."""
 
     def __init__(self, site: Site) -> None:
         self._site = site
         self._processes = contextlib.ExitStack()
         self._gslb: DefaultCluster | None = None
+        self._has_gunicorn = False
 
     def _start(self) -> None:
         site = self._site
         enter = self._processes.enter_context
-        ports = enter(running_servers(site, 2))
-        self._nginx = enter(running_nginx(site, ports))
+        if self._has_gunicorn:  # one for each proxy, so that neither occupies the other's workers
+            ports = [enter(running_gunicorn(site))]
+            nginx_ports = [enter(running_gunicorn(site))]
+        else:
+            ports = nginx_ports = enter(running_servers(site, 2))
+        self._nginx = enter(running_nginx(site, nginx_ports))
         pools = {PRIMARY: checked_pool(site, ports), SECONDARY: checked_pool(site, [free_port()])}
         self._gslb = enter(DefaultCluster(site, pools, down=[SECONDARY]).running())
 
@@ -69,6 +79,9 @@ class Testbed:
 
     def run(self, scenario: Scenario) -> tuple[Comparison, list[str]]:
         """Returns the comparison, and what gslb has logged."""
+        if scenario.gunicorn != self._has_gunicorn:
+            self.close()
+            self._has_gunicorn = scenario.gunicorn
         if self._gslb is None:
             self._start()
         comparison = compare(expected_outcomes(scenario), *run_load(self._play(scenario)))
@@ -141,22 +154,25 @@ def run_all(scenarios: Iterable[Scenario], *, verbose: bool) -> bool:
 
 
 def run_ci(*, verbose: bool) -> bool:
-    """The scenarios that mostly wait run beside the others, in a second process with its own cluster."""
+    """Scenarios that use gunicorn or mostly wait run beside the others, in two processes with their own clusters."""
     scenarios = [
         *(FIXED[name] for name in FIXED if name not in NOT_IN_CI),
         *map(generate, CI_SEEDS),
     ]
-    waiting = [scenario.name for scenario in scenarios if scenario.mostly_waits]
-    command = [sys.executable, "-m", "tests.lab.interop.differential", "--only", *waiting]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as second:
-        try:
-            passed = run_all(
-                (scenario for scenario in scenarios if not scenario.mostly_waits), verbose=verbose
-            )
-            print(f"\n{second.communicate()[0]}", end="")
-        finally:
-            second.terminate()
-    return passed and second.returncode == 0
+    with_gunicorn = [one.name for one in scenarios if one.gunicorn]
+    waiting = [one.name for one in scenarios if one.mostly_waits and not one.gunicorn]
+    rest = [one for one in scenarios if not one.mostly_waits and not one.gunicorn]
+    command = [sys.executable, "-m", "tests.lab.interop.differential", "--only"]
+    with contextlib.ExitStack() as stack:
+        processes = []
+        for names in (with_gunicorn, waiting):
+            process = subprocess.Popen([*command, *names], stdout=subprocess.PIPE, text=True)
+            processes.append(stack.enter_context(process))
+            stack.callback(process.terminate)
+        passed = run_all(rest, verbose=verbose)
+        for process in processes:
+            print(f"\n{process.communicate()[0]}", end="")
+    return passed and all(process.returncode == 0 for process in processes)
 
 
 def scenarios_for(minutes: float, first_seed: int | None) -> Iterator[Scenario]:

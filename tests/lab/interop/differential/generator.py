@@ -36,6 +36,16 @@ _WEBSOCKETS = Group(
 )
 # longer than `timeouts.idle`
 _SLOW_DOWNLOAD = Group(slow_for_s=66, answer=Answer(size_bytes=20 * MB))
+# Both take 36 s, and gunicorn kills a worker that spends 30 s on a request.
+_PHONE_DOWNLOAD = replace(_SLOW_DOWNLOAD, clients=2, read_bytes_per_s=125 * KB, slow_for_s=36)
+_PHONE_UPLOAD = replace(_UPLOAD, clients=2, upload_bytes=9 * MB, write_bytes_per_s=250 * KB)
+# Django reads it as empty, unless the proxy adds a Content-Length.
+_CHUNKED_POST = replace(_UPLOAD, upload_bytes=2 * MB, framing=Framing.CHUNKED)
+_CHUNKED_POSTS = (
+    _CHUNKED_POST,
+    replace(_CHUNKED_POST, tls=True, write_bytes_per_s=MB),
+    replace(_CHUNKED_POST, tls=True, http2=True),
+)
 
 FIXED = {
     scenario.name: scenario
@@ -82,6 +92,20 @@ FIXED = {
                 replace(_SLOW_DOWNLOAD, read_bytes_per_s=16 * KB, tls=True, http2=True),
                 Group(clients=10, answer=Answer(delay_s=50)),  # long polls
             ),
+        ),
+        Scenario("chunked-post", Route.DIRECT, _CHUNKED_POSTS, gunicorn=True),
+        Scenario("chunked-post-front-door", Route.FRONT_DOOR, _CHUNKED_POSTS, gunicorn=True),
+        Scenario(
+            "slow-clients",
+            Route.DIRECT,
+            (
+                _PHONE_DOWNLOAD,
+                replace(_PHONE_DOWNLOAD, tls=True, http2=True),
+                _PHONE_UPLOAD,
+                replace(_PHONE_UPLOAD, tls=True, http2=True),
+                Group(rounds=60, answer=Answer(delay_s=0.5)),  # another visitor
+            ),
+            gunicorn=True,
         ),
     )
 }

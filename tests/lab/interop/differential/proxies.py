@@ -7,6 +7,7 @@ import resource
 import sys
 from collections.abc import Iterator, Sequence
 
+from tests.lab.interop.apps.application import DEBIAN_PYTHON
 from tests.support.default_cluster import (
     EDGE,
     PRIMARY,
@@ -67,6 +68,17 @@ def running_servers(site: Site, count: int) -> Iterator[list[int]]:
         for port in ports:
             wait_for_port(site.server_host, port)
         yield ports
+
+
+@contextlib.contextmanager
+def running_gunicorn(site: Site) -> Iterator[int]:
+    """Django on two sync workers, with gunicorn's default settings. Yields its port."""
+    port = free_port()
+    command = [DEBIAN_PYTHON, "-B", "-m", "gunicorn", "tests.lab.interop.differential.django_site"]
+    command += ["--preload", "--workers=2", f"--bind={site.server_host}:{port}"]
+    with program(command, site.new_folder("gunicorn") / "log"):
+        wait_for_port(site.server_host, port)
+        yield port
 
 
 @contextlib.contextmanager

@@ -100,6 +100,7 @@ class Scenario:
     name: str  # `--only` takes it
     route: Route
     groups: tuple[Group, ...]
+    gunicorn: bool = False  # the server is django_site.py instead of server.py
 
     @property
     def total_bytes(self) -> int:
