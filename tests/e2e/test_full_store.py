@@ -1,14 +1,12 @@
 """A store that is full of the largest heartbeats: control reads them, and stays small."""
 
-import re
-from pathlib import Path
-
 import pytest
 from redis import Redis
 
 from gslb.store.encoding import INFLATED_MAX_BYTES, NODES_MAX, Heartbeat, encode_heartbeat
 from gslb.store.redis import TTL_MS
 from gslb.store.signatures import Signer
+from tests.support.node_processes import peak_bytes
 from tests.support.redis_server import RedisServer
 from tests.support.sandbox import running, until
 
@@ -24,10 +22,6 @@ def largest(node):
     inline = {"rest": "x" * (INFLATED_MAX_BYTES - 100)}
     heartbeat = Heartbeat(node, 1, 1, inline=inline, challenge=node, challenged=["*"])
     return encode_heartbeat(heartbeat, Signer("example"))
-
-
-def peak_bytes(pid):
-    return int(re.search(r"VmHWM:\s+(\d+) kB", Path(f"/proc/{pid}/status").read_text())[1]) << 10
 
 
 def test_control_stays_small_whatever_is_in_the_store(small):

@@ -1,5 +1,6 @@
 """The processes of a node in a sandbox: which are its workers, and whether one still runs."""
 
+import re
 from pathlib import Path
 
 
@@ -20,3 +21,8 @@ def workers(box, port, serves="DNS"):
         if process["title"].rpartition(" ")[0] in titles
     ]
     return {process["index"]: process["pid"] for process in processes if process["ready"]}
+
+
+def peak_bytes(pid):
+    """The largest resident set that the process has had."""
+    return int(re.search(r"VmHWM:\s+(\d+) kB", Path(f"/proc/{pid}/status").read_text())[1]) << 10
