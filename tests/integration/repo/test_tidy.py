@@ -46,6 +46,7 @@ MAY_CATCH_ALL = {
     "gslb/balancer/proxy/connection.py": 2,
     "gslb/balancer/proxy/connector.py": 2,
     "gslb/balancer/proxy/proxy.py": 1,
+    "gslb/balancer/proxy/tcp/forwarder.py": 1,
     "gslb/balancer/proxy/upstream.py": 1,
     "gslb/edge/frontdoor/frontdoor.py": 1,
     "gslb/http/listeners/http_server.py": 1,
