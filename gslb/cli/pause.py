@@ -22,13 +22,14 @@ from gslb.admin import client
 from gslb.admin.access_file import ACCESS_FILE, AdminUrl
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, show
 from gslb.cli.cluster import edge_urls
-from gslb.cli.options import node_options
-from gslb.common.text import counted
+from gslb.cli.options import duration, node_options
+from gslb.common.text import counted, quoted, some_names
 from gslb.control.overrides.pauses.models import PausedNode, PauseReport, PauseResponse
 from gslb.errors import GslbError, UnknownName
 from gslb.health.overrides import PAUSE_MAX_S
 
 QUIET_MAX_S = 10.0  # for the requests in flight; the rest of the pause is for the command
+RESUME_S = 3.0  # --until-moved gives up this long before the expiry, so that nodes can resume
 REPORT_S = 1.5  # what a worker has counted reaches an edge within this time
 ANSWERS_MAX_S = 10.0  # for the responses to the requests that have waited
 REQUEST_TIMEOUT_S = 2.0  # clients wait meanwhile, so the next edge is tried soon
@@ -51,10 +52,12 @@ class PauseResult:
     failed: int = 0
     unanswered: int = 0
     errors: list[str] = field(default_factory=list)
+    has_primary_moved: bool | None = None
+    unpaused_services: list[str] = field(default_factory=list)
 
 
 @click.command()
-@click.argument("service")
+@click.argument("services", metavar="SERVICE[,SERVICE...]")
 @click.argument("command", nargs=-1, required=True, metavar="-- COMMAND...")
 @click.option(
     "--without",
@@ -62,12 +65,26 @@ class PauseResult:
     metavar="REGION",
     help="Don't wait for this region, or for one node such as eu-west/host-a; repeatable.",
 )
+@click.option(
+    "--until-moved",
+    is_flag=True,
+    help="Stay paused until the primary has moved, for a COMMAND that only starts a switchover.",
+)
+@click.option(
+    "--force-after",
+    "force_after_s",
+    callback=duration,
+    metavar="TIME",
+    help="Run COMMAND after this time even if requests, such as long polls, are still in flight.",
+)
 @node_options
 def pause(
-    service: str,
+    services: str,
     command: Sequence[str],
     *,
     without: Sequence[str],
+    until_moved: bool,
+    force_after_s: float | None,
     directory: Path,
     node: str | None,
     as_json: bool,
@@ -82,7 +99,9 @@ def pause(
     """
     if shutil.which(command[0]) is None:
         raise GslbError(f"{command[0]}: command not found, or not executable")
-    cluster = ClusterPause(edge_urls(directory, node), service, without)
+    if force_after_s is not None and force_after_s >= QUIET_MAX_S:
+        raise GslbError(f"--force-after must be shorter than {QUIET_MAX_S:g} s")
+    cluster = ClusterPause(edge_urls(directory, node), services.split(","), without)
     cluster.check()
 
     result = PauseResult()
@@ -91,15 +110,24 @@ def pause(
         try:
             # The arguments may contain a password.
             cluster.begin(reason=f"running {Path(command[0]).name}")
-            result.errors = cluster.wait_until_quiet(runner)
+            result.errors = cluster.wait_until_quiet(runner, force_after_s)
+            if until_moved and not result.errors and cluster.has_primary_moved is None:
+                result.errors = ["--until-moved needs the policy `leader`, or `role: primary`"]
             if not result.errors:
-                _say(f"no request is in flight: running {command[0]}")
+                _say(f"{counted(cluster.in_flight, 'request')} in flight: running {command[0]}")
                 result.exit_code = runner.run(cluster.expires_at)
         finally:
             if result.exit_code is None:
                 cluster.remove()
         if result.exit_code is not None:
+            must_move = until_moved and result.exit_code == 0
+            if must_move:
+                cluster.wait_until_moved(runner)
             result.errors = cluster.resume()
+            result.has_primary_moved = cluster.has_primary_moved
+            if must_move and not result.has_primary_moved:
+                result.errors.append("the pause ended before the primary moved")
+    result.unpaused_services = cluster.unpaused_services
     cluster.count_requests(result)
     show(result, _print_result, as_json=as_json)
     return result.exit_code or (EXIT_FAILURE if result.errors else EXIT_OK)
@@ -117,6 +145,18 @@ def _print_result(result: PauseResult) -> None:
         _say("gslb: the command was not run")
     elif result.exit_code:
         _say(f"gslb: the command failed with exit code {result.exit_code}")
+    if result.unpaused_services:
+        _say(
+            f"warning: the same pools also serve {some_names(result.unpaused_services)}, whose "
+            "requests were neither paused nor counted: list all services, separated by commas"
+        )
+    if result.has_primary_moved:
+        click.echo("the primary has moved")
+    elif result.has_primary_moved is False and not (result.errors or result.exit_code):
+        click.echo(
+            "the primary has not moved: if the command has only started a switchover, requests "
+            "may still fail, which --until-moved prevents"
+        )
     text = f"{counted(result.waited, 'request')} waited, for up to {result.longest_wait_s:.1f} s"
     text += f"; {result.failed} failed"
     if result.unanswered:
@@ -164,23 +204,40 @@ class OperatorCommand:
 
 
 class ClusterPause:
-    """Takes one pause through its steps, at whichever edge responds."""
+    """Takes the pauses of some services through their steps together, at whichever edge responds."""
 
-    def __init__(self, urls: Sequence[AdminUrl], service: str, without: Collection[str]) -> None:
+    def __init__(
+        self, urls: Sequence[AdminUrl], services: Sequence[str], without: Collection[str]
+    ) -> None:
         self._urls = list(urls)
-        self._service = service
         self._without = without
-        self._id = secrets.token_hex(8)
-        # A node stays here, even if the next edge doesn't know it.
+        self._ids = {service: secrets.token_hex(8) for service in services}
+        # A node stays here, even if the next edge doesn't know it. With several services, it
+        # has an entry for each, such as `eu-west/a (www.example.com)`.
         self._nodes: dict[str, PausedNode] = {}
         self._last_progress: str | None = None
         self.expires_at = 0.0
+
+    @property
+    def in_flight(self) -> int:
+        return sum(report.in_flight for report in self._reports().values())
+
+    @property
+    def has_primary_moved(self) -> bool | None:
+        """Whether any node has seen the primary move; None if none has a check that would tell."""
+        answers = {report.has_primary_moved for report in self._reports().values()} - {None}
+        return any(answers) if answers else None
+
+    @property
+    def unpaused_services(self) -> list[str]:
+        return sorted({name for one in self._reports().values() for name in one.unpaused_services})
 
     # Steps
 
     def check(self) -> None:
         """Raise `GslbError` if the pause can't succeed, before any request has to wait."""
-        regions = self._send("pause", dry_run="yes").regions
+        previews = [self._send(service, "pause", dry_run="yes") for service in self._ids]
+        regions = {name: nodes for each in previews for name, nodes in each.regions.items()}
         known = {*regions, *(name for nodes in regions.values() for name in nodes or ())}
         for name in self._without:
             if name not in known:
@@ -192,11 +249,12 @@ class ClusterPause:
                 raise _cannot_pause(region, "has an external load balancer")
             if not nodes:
                 raise _cannot_pause(region, "has no node that reports")
+            for name, node in nodes.items():
+                if not node.is_reporting and name not in self._without:
+                    raise _cannot_pause(name, "doesn't report")
         if not self._nodes:
             raise GslbError("--without leaves no node to pause")
         for name, node in self._nodes.items():
-            if not node.is_reporting:
-                raise _cannot_pause(name, "doesn't report")
             if node.queue_full_in_s is not None and node.queue_full_in_s < PAUSE_MAX_S:
                 _say(
                     f"warning: at the current rate, a queue of {name} may be full after "
@@ -204,17 +262,24 @@ class ClusterPause:
                 )
 
     def begin(self, reason: str) -> None:
-        _say(f"pausing {self._service}, for at most {PAUSE_MAX_S} s")
+        _say(f"pausing {some_names(self._ids)}, for at most {PAUSE_MAX_S} s")
         self.expires_at = time.monotonic() + PAUSE_MAX_S
-        self._send("pause", reason)
+        for service in self._ids:
+            self._send(service, "pause", reason)
 
-    def wait_until_quiet(self, runner: OperatorCommand) -> list[str]:
+    def wait_until_quiet(self, runner: OperatorCommand, force_after_s: float | None) -> list[str]:
         """Return the reasons not to run the command; none once all nodes have paused."""
         errors = ["no edge responded in time"]
-        for _ in self._poll(self.expires_at - PAUSE_MAX_S + QUIET_MAX_S):
+        began = self.expires_at - PAUSE_MAX_S
+        for _ in self._poll(began + QUIET_MAX_S):
             if runner.is_interrupted:
                 return ["interrupted"]
-            busy = {name: why for name, node in self._nodes.items() if (why := _why_busy(node))}
+            is_forced = force_after_s is not None and time.monotonic() >= began + force_after_s
+            busy = {
+                name: why
+                for name, node in self._nodes.items()
+                if (why := _why_busy(node, is_forced=is_forced))
+            }
             if not busy:
                 return []
             self._show_progress("waiting for the requests in flight at", busy)
@@ -222,6 +287,13 @@ class ClusterPause:
             if any(report.old_workers for report in self._reports().values()):
                 break  # they may stay for an hour, and clients wait meanwhile
         return errors
+
+    def wait_until_moved(self, runner: OperatorCommand) -> None:
+        """Wait until one node has seen the primary move. The others look for it as they resume."""
+        _say("waiting for the primary to move")
+        for _ in self._poll(self.expires_at - RESUME_S):
+            if self.has_primary_moved or runner.is_interrupted:
+                return
 
     def resume(self) -> list[str]:
         """Announce the end of the command, wait for all nodes, and return what went wrong."""
@@ -242,11 +314,12 @@ class ClusterPause:
         ]
 
     def remove(self) -> None:
-        try:
-            self._send("remove")
-        except GslbError as error:
-            if self._reports():
-                _say(f"warning: the pause stays until it expires: {error}")
+        for service in self._ids:
+            try:
+                self._send(service, "remove")
+            except GslbError as error:
+                if self._reports():
+                    _say(f"warning: the pause of {service} stays until it expires: {error}")
 
     def count_requests(self, result: PauseResult) -> None:
         """Wait for the responses to the requests that have waited, and add them to `result`."""
@@ -275,21 +348,22 @@ class ClusterPause:
         """Update the nodes until `deadline`, and yield after each response that came in time."""
         while time.monotonic() < deadline:
             with contextlib.suppress(GslbError):
-                if is_resuming:
-                    # Repeated, because an edge may fail before it has passed the step on.
-                    self._send("resume")
-                else:
-                    self._request(f"/pauses/{quote(self._service, safe='')}/{self._id}")
+                for service, pause_id in self._ids.items():
+                    if is_resuming:
+                        # Repeated, because an edge may fail before it has passed the step on.
+                        self._send(service, "resume")
+                    else:
+                        self._request(service, f"/pauses/{quote(service, safe='')}/{pause_id}")
                 if time.monotonic() < deadline:
                     yield
             time.sleep(POLL_S)
 
-    def _send(self, action: str, reason: str = "", **query: str) -> PauseResponse:
-        body = {"service": self._service, "id": self._id, "action": action, "reason": reason}
+    def _send(self, service: str, action: str, reason: str = "", **query: str) -> PauseResponse:
+        body = {"service": service, "id": self._ids[service], "action": action, "reason": reason}
         body["author"] = client.operator()
-        return self._request("/pauses", method="POST", body=body, **query)
+        return self._request(service, "/pauses", method="POST", body=body, **query)
 
-    def _request(self, path: str, **options: Any) -> PauseResponse:
+    def _request(self, service: str, path: str, **options: Any) -> PauseResponse:
         errors = []
         for url in tuple(self._urls):
             try:
@@ -303,7 +377,8 @@ class ClusterPause:
             for region, nodes in response.regions.items():
                 for name, node in (nodes or {}).items():
                     if region not in self._without and name not in self._without:
-                        self._nodes[name] = node
+                        label = f"{name} ({service})" if len(self._ids) > 1 else name
+                        self._nodes[label] = node
             return response
         remedy = f"run the command at an edge or beside {ACCESS_FILE}, or use --node"
         raise GslbError("; ".join(dict.fromkeys(errors)) or remedy)
@@ -313,7 +388,7 @@ def _cannot_pause(name: str, reason: str) -> GslbError:
     return GslbError(f"{name} {reason}, so it can't be paused: to skip it, add --without {name}")
 
 
-def _why_busy(node: PausedNode) -> str | None:
+def _why_busy(node: PausedNode, *, is_forced: bool) -> str | None:
     """Return why the servers of a node may still get requests, or None if it has paused."""
     report = node.progress
     if report is None:
@@ -322,9 +397,14 @@ def _why_busy(node: PausedNode) -> str | None:
         return None
     if report.old_workers:
         return "workers from before a restart still have connections, and can't be paused"
-    if report.in_flight:
-        return f"{counted(report.in_flight, 'request')} still in flight after {QUIET_MAX_S:g} s"
-    return BAD_ENDINGS.get(report.state, "a worker doesn't respond")
+    if report.state != "pausing" or report.silent_workers:
+        return BAD_ENDINGS.get(report.state, "a worker doesn't respond")
+    if is_forced:
+        return None
+    return (
+        f"{counted(report.in_flight, 'request')} still in flight after {QUIET_MAX_S:g} s, for "
+        f"{some_names(map(quoted, report.paths))}: to go on anyway, add --force-after 2s"
+    )
 
 
 def _why_failed(before: PauseReport | None, after: PauseReport | None) -> str | None:

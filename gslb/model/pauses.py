@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+PATHS_MAX = 3  # that are named of the requests in flight
+PATH_BYTES_MAX = 80
+
 
 @dataclass(frozen=True, slots=True)
 class Pause:
@@ -29,6 +32,7 @@ class PauseCounts:
         unanswered: Those from during the pause that have no response yet, whether or not they wait.
         failed: Those from during the pause that got 429 or 5xx, or whose client has given up.
         longest_wait_s: The longest time that one has waited so far.
+        paths: The most frequent paths of those in flight.
     """
 
     in_flight: int = 0
@@ -36,3 +40,4 @@ class PauseCounts:
     unanswered: int = 0
     failed: int = 0
     longest_wait_s: float = 0.0
+    paths: tuple[str, ...] = ()

@@ -68,12 +68,12 @@ def set_primary(cluster, primary):
         server.status = server.statuses["/health"] = 200 if primary else 500
 
 
-def send_request(region):
+def send_request(region, service=NEAREST, target="/write"):
     """Return a task, whose result is the response and the time of its arrival."""
 
     async def send():
         reader, writer = await asyncio.open_connection(address(f"{region}-a"), HTTP_PORT)
-        writer.write(f"GET /write HTTP/1.0\r\nHost: {NEAREST}\r\n\r\n".encode())
+        writer.write(f"GET {target} HTTP/1.0\r\nHost: {service}\r\n\r\n".encode())
         response = await reader.read()
         writer.close()
         return response.decode(), clock.elapsed_s
@@ -81,9 +81,9 @@ def send_request(region):
     return asyncio.create_task(send())
 
 
-def pause(cluster, *options, during=lambda: None, command=("true",), exit_code=0):
+def pause(cluster, *options, services=NEAREST, during=lambda: None, command=("true",), exit_code=0):
     during_commands(during)
-    result = cluster.gslb("pause", NEAREST, "--json", *options, "--", *command)
+    result = cluster.gslb("pause", services, "--json", *options, "--", *command)
     assert result.exit_code == exit_code, result.output
     return json.loads(result.stdout) if result.stdout else result.output
 
@@ -162,12 +162,77 @@ def test_the_command_runs_only_after_the_requests_in_flight(cluster):
     cluster.wait(0.1)
     pause(cluster, during=request.result)
 
-    cluster.servers["dublin-web-1"].delay_s = 12
-    send_request("dublin")
+    cluster.servers["dublin-web-1"].delay_s = 25
+    poll = send_request("dublin", target="/poll?token=secret")
     cluster.wait(0.1)
     result = pause(cluster, during=pytest.fail, exit_code=1)
-    assert result["errors"] == ["dublin/a: 1 request still in flight after 10 s"]
+    [error] = result["errors"]
+    assert error.startswith("dublin/a: 1 request still in flight after 10 s, for /poll: ")
     assert not is_paused(cluster, "virginia")
+
+    cluster.until(poll.done, within_s=25)
+    send_request("dublin", target="/poll")
+    cluster.wait(0.1)
+    times_s = [clock.elapsed_s]
+    pause(cluster, "--force-after", "2s", during=lambda: times_s.append(clock.elapsed_s))
+    assert times_s[1] - times_s[0] == pytest.approx(2, abs=0.5)
+
+
+def test_force_does_not_skip_a_node_that_has_not_paused(cluster):
+    settle(cluster)
+    with cluster.partition("dublin", "redis"):
+        result = pause(cluster, "--force-after", "1s", during=pytest.fail, exit_code=1)
+    assert result["errors"][0].startswith("dublin/a: no confirmation")
+
+
+@pytest.mark.parametrize("design", ["leader", "tcp", "writes"])
+def test_a_pause_can_wait_for_a_switchover_that_its_command_only_starts(cluster, design):
+    if design == "leader":
+        configure(cluster, steering=["leader"], check=PRIMARY)
+    else:
+        add_primary_pool(cluster, is_tcp=design == "tcp")
+    set_primary(cluster, "dublin")
+    settle(cluster)
+    requests = []
+
+    def start_switchover():
+        call_later = asyncio.get_running_loop().call_later
+        call_later(3, set_primary, cluster, None)
+        call_later(3.1, lambda: requests.append(send_request("dublin")))
+        call_later(8, set_primary, cluster, "virginia")
+
+    result = pause(cluster, "--until-moved", during=start_switchover)
+    assert (result["has_primary_moved"], result["waited"]) == (True, 1)
+    assert requests[0].result()[0].startswith("HTTP/1.1 200")
+
+    result = pause(cluster, "--until-moved", exit_code=1)
+    assert result["errors"] == ["the pause ended before the primary moved"]
+    assert not pause(cluster, "--until-moved", command=["false"], exit_code=1)["errors"]
+    assert "the primary has not moved" in cluster.output("pause", NEAREST, "true")
+
+
+def test_waiting_for_a_switchover_needs_a_check_that_finds_the_primary(cluster):
+    settle(cluster)
+    [error] = pause(cluster, "--until-moved", during=pytest.fail, exit_code=1)["errors"]
+    assert error.startswith("--until-moved needs")
+
+
+def test_services_that_share_a_pool_are_named_and_can_be_paused_together(cluster):
+    other = "api.example.com"
+    cluster.file("gslb.yaml").update("services", **{other: {"regions": list(REGIONS)}})
+    settle(cluster)
+
+    def request_both():
+        send_request("dublin")
+        send_request("dublin", other)
+        cluster.wait(1)
+
+    result = pause(cluster, during=request_both)
+    assert (result["waited"], result["unpaused_services"]) == (1, [other])
+    assert f"also serve {other}" in cluster.output("pause", NEAREST, "true")
+    result = pause(cluster, services=f"{NEAREST},{other}", during=request_both)
+    assert (result["waited"], result["unpaused_services"]) == (2, [])
+    assert not cluster.status().overrides
 
 
 def test_the_service_resumes_however_the_command_ends(cluster, tmp_path):

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 
 from gslb.balancer.proxy.exchange import HttpExchange
 from gslb.balancer.proxy.phases import BEFORE_RESPONSE
 from gslb.balancer.proxy.reports.pause_tally import PauseTally
 from gslb.balancer.proxy.request_meter import RequestMeter
-from gslb.model.pauses import Pause, PauseCounts
+from gslb.model.pauses import PATH_BYTES_MAX, PATHS_MAX, Pause, PauseCounts
 
 
 class Pauses:
@@ -66,16 +67,23 @@ class Pauses:
                 if exchange.wait and exchange.is_waiting and exchange.pause is tally:
                     tally.add_wait(self._clock() - exchange.wait.began)
 
+            in_flight = Counter(_path(each) for each in own if _is_in_flight(each))
             counts = PauseCounts(
-                in_flight=sum(map(_is_in_flight, own)),
+                in_flight=in_flight.total(),
                 waited=tally.waited,
                 unanswered=sum(each.pause is tally and not _is_stream(each) for each in own),
                 failed=tally.failed,
                 longest_wait_s=tally.longest_wait_s,
+                paths=tuple(path for path, _ in in_flight.most_common(PATHS_MAX)),
             )
             self._send(service, tally.id, counts)
             if not is_paused and not counts.unanswered:
                 del self.tallies[service]
+
+
+def _path(exchange: HttpExchange) -> str:
+    """Return the start of a request's target, without the query, which may contain secrets."""
+    return exchange.target[:PATH_BYTES_MAX].partition(b"?")[0].decode("ascii", "replace") or "/"
 
 
 def _is_in_flight(exchange: HttpExchange) -> bool:

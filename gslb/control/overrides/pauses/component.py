@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Mapping
 
+from gslb.balancer.availability import of_pool
 from gslb.balancer.routing.pool_services import PoolServices
 from gslb.common.events import emit
 from gslb.common.json_documents import json_fields
@@ -15,7 +16,7 @@ from gslb.control.overrides.pauses.models import PAUSES
 from gslb.control.overrides.pauses.node_pause import NodePause
 from gslb.health.overrides import OVERRIDES_MAX, Override, Overrides
 from gslb.health.primaries import Primaries
-from gslb.model import Plan, Pool, Status
+from gslb.model import Plan, Pool, State, Status
 from gslb.model.pauses import Pause
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
@@ -94,7 +95,9 @@ class PauseControl(Component):
         for key, override in overrides.items():
             if override.is_active(now_ms) and key not in self._pauses:
                 self._begin(key, override, now)
+        paused = {pause.service for pause in self._running().values()}
         for pause in self._running().values():
+            pause.unpaused_services -= paused
             self._advance(pause, status, now)
         self._pauses = {
             key: pause
@@ -122,10 +125,15 @@ class PauseControl(Component):
         ]
         now_ms = self._context.now_ms()
         expires_at = now + (override.expires_ms - now_ms) / 1000
-        self._pauses[key] = NodePause(override, now_ms, expires_at, pools)
+        by_pool = self._routing().by_pool
+        sharing = {other for pool in self._pools_of(service) for other in by_pool[pool.name]}
+        self._pauses[key] = NodePause(
+            override, now_ms, expires_at, pools, unpaused_services=sharing
+        )
         log.info("new requests for %s wait: %s", service, override.text)
 
     def _advance(self, pause: NodePause, status: Status, now: float) -> None:
+        pause.observe_primaries(self._primaries(pause, status))
         pause.follow(self._overrides.entries.get(pause.override.key), now)
         if pause.outcome is None and self._may_resume(pause, status, now):
             pause.outcome = "resumed"
@@ -134,6 +142,18 @@ class PauseControl(Component):
             level = logging.WARNING if now >= pause.expires_at else logging.INFO
             emit(log, "pause", pause.service, pause.outcome, text, level=level)
             self._members.own_changed.send()
+
+    def _primaries(self, pause: NodePause, status: Status) -> dict[str, set[str]]:
+        """Return the servers in use of each pool with a role, and the leader of the service."""
+        primaries = {}
+        for pool in self._pools_of(pause.service):
+            if pool.name in pause.primary_pools:
+                states = of_pool(pool.name, status.servers)
+                in_use = {one.id for one in pool.servers if states.get(one.id) is not State.DOWN}
+                primaries[pool.name] = in_use
+        if leader := status.leaders.get(pause.service):
+            primaries[pause.override.target] = {leader.region} if leader.region else set()
+        return primaries
 
     def _may_resume(self, pause: NodePause, status: Status, now: float) -> bool:
         """Whether `status` routes to exactly the primaries that checks found after the command.

@@ -12,6 +12,8 @@ from gslb.common.report_fields import (
     NAME_MAX,
     Count,
     Entries,
+    Label,
+    Name,
     Quantity,
     ReportField,
     UnixMilliseconds,
@@ -19,6 +21,9 @@ from gslb.common.report_fields import (
 )
 from gslb.health.overrides import OVERRIDES_MAX, TEXT_MAX, PauseId
 from gslb.model.keys import StrictModel, doc
+from gslb.model.pauses import PATHS_MAX
+
+UNPAUSED_MAX = 100
 
 # node_pause.py has the transitions.
 PauseState = Literal[
@@ -53,6 +58,16 @@ class PauseReport:
     unanswered: Annotated[Count, doc("the requests from during the pause without a response yet")]
     failed: Annotated[Count, doc("those that got 429 or 5xx, or whose client has given up")]
     longest_wait_s: Quantity
+    silent_workers: Annotated[Count, doc("the workers that have yet to confirm the pause")] = 0
+    paths: Annotated[
+        tuple[Label, ...], MaxLen(PATHS_MAX), doc("some paths of the requests in flight")
+    ] = ()
+    unpaused_services: Annotated[
+        tuple[Name, ...], MaxLen(UNPAUSED_MAX), doc("the services that keep using its pools")
+    ] = ()
+    has_primary_moved: Annotated[
+        bool | None, doc("whether the primary has changed in the pause; null if no check tells")
+    ] = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

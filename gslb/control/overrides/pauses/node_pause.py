@@ -11,12 +11,13 @@ ended never begins again, whatever arrives later.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections import Counter
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 
-from gslb.control.overrides.pauses.models import PauseReport, PauseState
+from gslb.control.overrides.pauses.models import UNPAUSED_MAX, PauseReport, PauseState
 from gslb.health.overrides import PAUSE, Override
-from gslb.model.pauses import PauseCounts
+from gslb.model.pauses import PATHS_MAX, PauseCounts
 
 SERVERS_WAIT_S = 10.0  # after the command; a standby that stays down must not hold all requests
 EXPIRY_MARGIN_S = 2.0  # that wait ends this early, so that it never makes a pause expire
@@ -33,6 +34,9 @@ class NodePause:
         counts: The last totals of each worker, by slot.
         command_ended_at: When the node learned that the command has ended.
         outcome: The final state; None while requests wait.
+        unpaused_services: The services that share a pool with this one, and weren't paused with it.
+        first_primaries: What `observe_primaries` got when the pause began.
+        has_primary_moved: None if no check of this node finds a primary.
     """
 
     override: Override
@@ -42,6 +46,9 @@ class NodePause:
     counts: dict[int, PauseCounts] = field(default_factory=dict)
     command_ended_at: float | None = None
     outcome: PauseState | None = None
+    unpaused_services: set[str] = field(default_factory=set)
+    first_primaries: Mapping[str, set[str]] | None = None
+    has_primary_moved: bool | None = None
 
     @property
     def service(self) -> str:
@@ -56,6 +63,20 @@ class NodePause:
         elif current.is_resuming and self.command_ended_at is None:
             self.command_ended_at = now
 
+    def observe_primaries(self, primaries: Mapping[str, set[str]]) -> None:
+        """Compare the servers that lead each pool, and the service's region, with the first ones.
+
+        All must be new, because several application servers may share one primary. If one of them
+        restarts, that is no switchover.
+        """
+        if self.first_primaries is None:
+            self.first_primaries = primaries
+        if self.first_primaries:
+            self.has_primary_moved = any(
+                primaries.get(name) and first.isdisjoint(primaries[name])
+                for name, first in self.first_primaries.items()
+            )
+
     def has_time_for_servers(self, now: float) -> bool:
         """Whether a resuming node may still wait for servers other than the primary."""
         assert self.command_ended_at is not None
@@ -65,6 +86,7 @@ class NodePause:
         """Return the progress of a node with these numbers of workers."""
         counts = self.counts.values()
         in_flight = sum(each.in_flight for each in counts)
+        paths = Counter(path for each in counts for path in each.paths)
         state: PauseState = "pausing"
         if self.command_ended_at is not None:
             state = "resuming"
@@ -79,4 +101,8 @@ class NodePause:
             unanswered=sum(each.unanswered for each in counts),
             failed=sum(each.failed for each in counts),
             longest_wait_s=round(max((each.longest_wait_s for each in counts), default=0.0), 1),
+            silent_workers=max(0, workers - len(counts)),
+            paths=tuple(path for path, _ in paths.most_common(PATHS_MAX)),
+            unpaused_services=tuple(sorted(self.unpaused_services)[:UNPAUSED_MAX]),
+            has_primary_moved=self.has_primary_moved,
         )
