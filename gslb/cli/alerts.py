@@ -14,8 +14,10 @@ from gslb.cli.cluster import node_urls
 from gslb.cli.options import duration, has_subcommand, node_options
 from gslb.cli.terminal import escape
 from gslb.common.text import quoted
-from gslb.control.alerts.api import SilenceResponse
+from gslb.control.alerts.api import AlertTestResponse, SilenceResponse
 from gslb.control.alerts.models import AlertsResponse, ReceiverCounters
+
+TEST_TIMEOUT_S = 15.0  # longer than a node waits for a receiver
 
 
 @click.group(invoke_without_command=True)
@@ -137,3 +139,41 @@ def _print_silence(responses: Responses[SilenceResponse], rule: str, for_s: floa
     render.print_failures(responses.failures)
     result = f"silenced for {for_s:.0f} s" if for_s else "no longer silenced"
     render.print_grouped(dict.fromkeys(responses.received, f"{escape(rule)} is {result}"))
+
+
+@alerts.command("test")
+@click.argument("receiver", required=False)
+@node_options
+def send_test(receiver: str | None, directory: Path, node: str | None, as_json: bool) -> int:
+    """Send a test alert to RECEIVER, or to all receivers.
+
+    It is a page for a receiver with `level: page`, and a ticket for all others. Exits with 0 if all
+    of them accept it, and with 1 otherwise.
+    """
+    responses = request_all(
+        node_urls(directory, node, as_json=as_json),
+        "/alerts/test",
+        AlertTestResponse,
+        strict=True,
+        method="POST",
+        body={"receiver": receiver},
+        timeout_s=TEST_TIMEOUT_S,
+    )
+    responses.show(_print_test, as_json=as_json)
+    results = [bool(one.receivers) and not one.errors for one in responses.received.values()]
+    is_complete = all(failure.is_not_running for failure in responses.failures.values())
+    return EXIT_OK if results and all(results) and is_complete else EXIT_FAILURE
+
+
+def _print_test(responses: Responses[AlertTestResponse]) -> None:
+    render.print_failures(responses.failures)
+    texts = {}
+    for node, response in responses.received.items():
+        results = [
+            f"{name} failed: {quoted(response.errors[name])}"
+            if name in response.errors
+            else f"{name} accepted the test alert"
+            for name in response.receivers
+        ]
+        texts[node] = escape("; ".join(results) or "no receivers: see `alerts.receivers`")
+    render.print_grouped(texts)

@@ -250,6 +250,7 @@ class Recorder:
         update = new_update()
         update.add(CHALLENGE, 60, "TXT", '"a record"')
         exchange_dns(update)
+        self._run("alerts test")
         self._run("alerts silence", "error_rate")
         self._run("alerts unsilence", "error_rate")
         self._run("alerts silence", "latency --for 1d --reason test")

@@ -410,6 +410,9 @@ class RulesSection(Section):
         AlertRule(for_s=30.0),
         description="autoscaling is suspended, because a health check or a driver seems faulty",
     )
+    receiver_failing: AlertRule = Field(
+        AlertRule(for_s=60.0), description="no node could deliver the last alert to a receiver"
+    )
     process_failed: AlertRule = Field(
         AlertRule(for_s=10.0),
         description=(

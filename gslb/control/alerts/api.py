@@ -1,8 +1,8 @@
-"""The request and the response of `POST /silence`. silences.py explains the fields."""
+"""The requests and responses of `POST /silence` (see silences.py) and `POST /alerts/test`."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Annotated
 
@@ -40,3 +40,19 @@ class SilenceResponse:
 
     silenced_until_ms: Annotated[int, doc("Unix time; 0 if the silence has ended")]
     rules: Annotated[Sequence[str], doc("the rules that it matches")]
+
+
+class AlertTestRequest(StrictModel):
+    """A request to send a test alert."""
+
+    receiver: Annotated[
+        Annotated[str, MaxLen(TEXT_MAX)] | None, doc("the name of a receiver; default: all")
+    ] = None
+
+
+@dataclass(frozen=True, slots=True)
+class AlertTestResponse:
+    """The result of a test alert from one node."""
+
+    receivers: Annotated[Sequence[str], doc("the receivers to which it is sent")]
+    errors: Annotated[Mapping[str, str], doc("by receiver, for those that didn't accept it")]

@@ -10,7 +10,7 @@ import asyncio
 import logging
 import math
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from copy import deepcopy
 from dataclasses import replace
 from functools import partial
@@ -23,9 +23,15 @@ from gslb.common.logs import is_repeat
 from gslb.common.patterns import wildcard_matcher
 from gslb.common.report_fields import Entries, ReportType
 from gslb.common.tasks import keep_running
+from gslb.common.text import quoted
 from gslb.config.compile.plan import alert_rules
 from gslb.config.schema.alerts import RulesSection
-from gslb.control.alerts.api import SilenceRequest, SilenceResponse
+from gslb.control.alerts.api import (
+    AlertTestRequest,
+    AlertTestResponse,
+    SilenceRequest,
+    SilenceResponse,
+)
 from gslb.control.alerts.deduplication import AlertDeduplicator
 from gslb.control.alerts.formats import link
 from gslb.control.alerts.models import (
@@ -44,10 +50,11 @@ from gslb.control.cluster.members import Member, Members
 from gslb.control.plans.component import Plans
 from gslb.control.problems.component import ProblemList
 from gslb.control.problems.symptoms import unlink_errors_elsewhere
-from gslb.errors import ChangeRefused
+from gslb.errors import ChangeRefused, UnknownName
 from gslb.model.alerts import AlertRule
+from gslb.model.problems import Problem, Subject
 from gslb.model.units import iso_time
-from gslb.runtime.component import Component
+from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 
 TICK_S = 1.0
@@ -60,6 +67,7 @@ CATCH_UP_MAX_S = 20.0  # while the values of a member are still on their way
 ENDING_S = 3600.0
 SAVE_EVERY_TICKS = 60  # ticks between two saves of the alerts, which keep their ages
 ENDED_MAX = 1000
+TEST_RULE = "test"
 
 _SAVED_EVENTS = ReportType[tuple[AlertEvent, ...]](
     Annotated[tuple[AlertEvent, ...], Entries(ENDED_MAX)], default=()
@@ -268,6 +276,53 @@ class AlertManager(Component):
             log.info("new silences from other nodes: %d are active", len(active))
             self._save()
 
+    # Failing receivers
+
+    def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
+        for name, receiver in self._receivers.items():
+            if receiver.failed_at is None:
+                continue
+            # If another node has got through, the fault was this node's, as in a partition. This
+            # node may never have to send again, so it can't wait for a success of its own.
+            age_s = snapshot.now - receiver.failed_at
+            if self._deduplicator.has_delivered_since(name, self._context.unix_s() - age_s):
+                receiver.failed_at = None
+                continue
+            yield Problem(
+                "receiver_failing",
+                Subject(aspect=f"receiver {name}"),
+                f"Alerts from {{nodes}} don't reach receiver {name}",
+                (quoted(receiver.error), f"after the repair, run `gslb alerts test {name}`"),
+            )
+
+    def _preview_test(self, body: AlertTestRequest) -> AlertTestResponse:
+        if body.receiver is None:
+            return AlertTestResponse(list(self._receivers), {})
+        if body.receiver not in self._receivers:
+            error = UnknownName("receiver", body.receiver, self._receivers)
+            raise ChangeRefused(str(error), 404, "receiver")
+        return AlertTestResponse([body.receiver], {})
+
+    async def _test(self, body: AlertTestRequest) -> AlertTestResponse:
+        names = self._preview_test(body).receivers
+        results = await asyncio.gather(*(self._send_test(self._receivers[name]) for name in names))
+        errors = {name: error for name, error in zip(names, results, strict=True) if error}
+        return AlertTestResponse(names, errors)
+
+    async def _send_test(self, receiver: AlertReceiver) -> str:
+        """Send a test alert. If it were resolved at once, a pager might never ring."""
+        event = AlertEvent(
+            status="firing",
+            rule=TEST_RULE,
+            subject=receiver.name,
+            text="this is only a test, sent with gslb alerts test",
+            level=receiver.settings.level or "ticket",
+            fingerprint=self._alerts.fingerprint(TEST_RULE, receiver.name),
+            duration_s=0.0,
+            started_unix_s=self._context.unix_s(),
+        )
+        return await receiver.deliver(self._notification([event]))
+
     # Silence
 
     def silence(self, body: SilenceRequest) -> SilenceResponse:
@@ -334,6 +389,7 @@ class AlertManager(Component):
     def add_routes(self, api: Operations) -> None:
         api.get("/alerts", "List the alerts, silences and receivers", self._list_alerts)
         api.change("POST", "/silence", "Set or end a silence", self.silence, self._preview_silence)
+        api.change("POST", "/alerts/test", "Send a test alert", self._test, self._preview_test)
 
     def _list_alerts(self) -> AlertsResponse:
         now_ms = self._context.now_ms()

@@ -149,6 +149,13 @@ class AlertDeduplicator:
             self._record(key, _Sent(state, round(at_s, 3), own=True))
             self._tried.pop(f"{key} {state}", None)
 
+    def has_delivered_since(self, receiver: str, unix_s: float) -> bool:
+        """Return whether a receiver has accepted a notification from any node since this time."""
+        prefix = f"{receiver} "
+        return any(
+            sent.at_s >= unix_s and key.startswith(prefix) for key, sent in self._sent.items()
+        )
+
     def has_page(self, receiver: str, event: AlertEvent) -> bool:
         """Return whether a receiver's last notification about an alert was a page."""
         last = self._sent.get(f"{receiver} {event.fingerprint}")

@@ -6,6 +6,7 @@ import asyncio
 import logging
 import re
 import smtplib
+import time
 from base64 import b64encode
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
@@ -55,6 +56,7 @@ class AlertReceiver:
         self.failed = 0
         self.dropped = 0
         self.error = ""
+        self.failed_at: float | None = None  # when the last notification began, if it has failed
         self.is_alertmanager = settings.alertmanager is not None
         self._folder = folder
         # A slow mail server would otherwise occupy the event loop's default threads.
@@ -71,26 +73,33 @@ class AlertReceiver:
     async def run(self) -> None:
         """Send the queued notifications in order, until it is cancelled."""
         while True:
-            notification = await self._queue.get()
-            for index, send in enumerate(self._requests(notification)):
-                if not await self._send_with_retries(send):
-                    self.failed += 1
-                    log.error(
-                        "failed to notify receiver %s: %s",
-                        self.name,
-                        notification.subject,
-                        extra={"reason": self.error},
-                    )
-                    if index:  # PagerDuty has opened these incidents, and must learn of their end
-                        self._on_sent(replace(notification, alerts=notification.alerts[:index]))
-                    break
-            else:
-                self.sent += 1
-                self._on_sent(notification)
+            await self.deliver(await self._queue.get(), PAUSES_S)
 
-    async def _send_with_retries(self, send: Request) -> bool:
-        """Try a request up to three times; return whether it succeeded."""
-        for pause_s in (*PAUSES_S, None):
+    async def deliver(self, notification: Notification, pauses_s: Sequence[float] = ()) -> str:
+        """Send a notification now, with a retry after each pause. Return the new `error`."""
+        began = time.monotonic()
+        for index, send in enumerate(self._requests(notification)):
+            if not await self._send_with_retries(send, pauses_s):
+                self.failed += 1
+                self.failed_at = began
+                log.error(
+                    "failed to notify receiver %s: %s",
+                    self.name,
+                    notification.subject,
+                    extra={"reason": self.error},
+                )
+                if index:  # PagerDuty has opened these incidents, and must learn of their end
+                    self._on_sent(replace(notification, alerts=notification.alerts[:index]))
+                break
+        else:
+            self.sent += 1
+            self.failed_at = None
+            self._on_sent(notification)
+        return self.error
+
+    async def _send_with_retries(self, send: Request, pauses_s: Sequence[float]) -> bool:
+        """Try a request, and again after each pause; return whether it succeeded."""
+        for pause_s in (*pauses_s, None):
             try:
                 self.error = self._without_secrets(await send())
             except Exception as error:  # noqa: BLE001 - only this notification fails
