@@ -47,7 +47,7 @@ def problems(cluster):
     return [rule for rule, _ in cluster.problems()]
 
 
-def test_a_standby_is_no_fault_and_a_dead_one_is_shown(new_cluster):
+def test_a_standby_is_no_fault_and_a_dead_one_is_a_ticket(new_cluster):
     cluster = run(new_cluster)
     assert states(cluster) == ["up", "standby", "standby"]
     assert {cluster.get("dublin").body.decode() for _ in range(4)} == {FIRST}
@@ -61,9 +61,15 @@ def test_a_standby_is_no_fault_and_a_dead_one_is_shown(new_cluster):
     assert "down" not in cluster.output("history", on=NODE)
 
     cluster.kill(THIRD)
-    assert problems(cluster) == []
+    assert problems(cluster) == ["standby_down"]
+    assert cluster.status().problems[0].level == "ticket"
     assert states(cluster) == ["up", "standby", "down"]
     assert "down" in cluster.output("history", on=NODE)
+
+    cluster.output("drain", f"dublin/web/{THIRD}")
+    assert problems(cluster) == []
+    cluster.kill(FIRST)
+    assert problems(cluster) == ["no_leader"]
 
 
 def test_repeated_switchovers_stay_fast_and_are_not_flapping(new_cluster):

@@ -90,6 +90,18 @@ def test_servers_come_and_go_with_their_dns_records(cluster, resolver):
     assert discovery["problem"] == ""
 
 
+def test_a_discovery_that_keeps_failing_is_a_problem(cluster, resolver):
+    def is_reported():
+        return ("discovery_failing", "dublin/web") in cluster.problems("dublin")
+
+    resolver.rcode = dns.rcode.SERVFAIL
+    cluster.wait(20)
+    assert not is_reported()
+    cluster.until(is_reported, within_s=20, poll_s=1)
+    resolver.rcode = dns.rcode.NOERROR
+    cluster.until(lambda: not is_reported(), within_s=2 * RETRY_S, poll_s=1)
+
+
 def test_discovered_servers_stay_while_dns_fails_even_after_a_restart(cluster, resolver):
     for rcode in (dns.rcode.SERVFAIL, dns.rcode.NXDOMAIN):
         resolver.rcode = rcode

@@ -246,6 +246,13 @@ class RulesSection(Section):
             "It pages if too few are left (`capacity_short`)"
         ),
     )
+    standby_down: AlertRule = Field(
+        AlertRule(for_s=300.0),
+        description="a pool with `role: primary` has a primary, but another server doesn't respond",
+    )
+    discovery_failing: AlertRule = Field(
+        AlertRule(for_s=300.0), description="the discovery of a pool's servers keeps failing"
+    )
     load_reports_missing: AlertRule = Field(
         AlertRule(for_s=300.0),
         description="a pool with the algorithm `resource` serves requests, but fewer than two servers report a load",

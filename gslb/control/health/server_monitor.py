@@ -20,7 +20,12 @@ from gslb.common.logs import is_repeat
 from gslb.common.text import counted
 from gslb.control.health.models import SavedServers
 from gslb.control.health.probes import Probes
-from gslb.control.health.problems.checks import region_capacity_short, servers_down, unclear_primary
+from gslb.control.health.problems.checks import (
+    region_capacity_short,
+    servers_down,
+    standby_down,
+    unclear_primary,
+)
 from gslb.control.health.problems.state_changes import StateChanges, flapping_servers
 from gslb.control.health.responses import (
     STANDBY,
@@ -545,6 +550,22 @@ class ServerMonitor(Component):
         yield from flapping_servers(balancer.region, counts)
         yield from self._find_servers_down(threshold)
         yield from self._find_unclear_primaries()
+        yield from self._find_dead_standbys(balancer)
+
+    def _find_dead_standbys(self, balancer: Balancer) -> Iterator[Problem]:
+        errors: dict[str, dict[str, str]] = {}  # by pool and server
+        since: dict[str, float] = {}
+        for key in self._roles.keys() - {*self._overrides, *self._draining_servers}:
+            watched = self._watched[key]
+            liveness = watched.liveness
+            if liveness is not None and liveness.state is watched.displayed_state is State.DOWN:
+                pool, server = ServerKey.parse(key)
+                errors.setdefault(pool, {})[server] = watched.reason
+                since[pool] = min(liveness.since, since.get(pool, liveness.since))
+        for pool in sorted(errors.keys() - self.paused):
+            # Without a primary, `no_leader` lists all servers.
+            if self.primaries(balancer.pools[pool]) is not Primaries.NONE:
+                yield standby_down(balancer.region, pool, errors[pool], since[pool])
 
     def _find_unclear_primaries(self) -> Iterator[Problem]:
         if self._balancer is None:

@@ -20,6 +20,7 @@ _CLAIM_RULES = frozenset({"claims_invalid", "claims_unready"})
 # These commands query the region's own node, so they are suggested only there.
 _REGION_COMMANDS = {
     "servers_down": "servers",
+    "standby_down": "servers",
     "no_leader": "servers",
     "several_leaders": "servers",
     "capacity_short": "servers",

@@ -31,6 +31,7 @@ REGION_DOWN_SYMPTOMS = frozenset(
         "capacity_short",
         "node_unreachable",
         "servers_down",
+        "standby_down",
         "server_slow",
         "server_failing",
         "node_missing",
@@ -76,6 +77,8 @@ DETECTION_S = 5.0  # what has begun longer before a region was found down has an
 def _follows_loss(symptom: ClusterProblem, loss: ClusterProblem, unix_s: float) -> bool:
     """Return whether a problem outside a region belongs to the `region_down` of that region."""
     delay_s = symptom.since_unix_s - loss.since_unix_s
+    if symptom.rule == "standby_down":  # the other regions have lost the site's database
+        return abs(delay_s) <= SIMULTANEOUS_S
     if symptom.rule in _AT_SITE:
         return symptom.subject.region is None and abs(delay_s) <= SIMULTANEOUS_S
     if symptom.rule not in _DURING_FAILOVER or not -DETECTION_S <= delay_s <= FAILOVER_MAX_S:

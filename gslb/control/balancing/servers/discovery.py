@@ -1,14 +1,15 @@
 """Discovers servers: resolves a DNS name whenever its TTL expires, or watches a Kubernetes Service.
 
-If a lookup fails or a name has no records, the pool keeps its servers, and `/status` and a metric
-report the problem. The servers are saved on disk, so a node can start while their source is down.
+If a lookup fails or a name has no records, the pool keeps its servers, and the node soon
+reports a problem. The servers are saved on disk, so a node can start while their source is down.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+import time
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
 
@@ -16,7 +17,7 @@ from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject, from_json, json_fields, to_json
 from gslb.common.resolver.client import NoReply, lookup, search, search_names, system_resolvers
 from gslb.common.tasks import keep_running
-from gslb.common.text import counted
+from gslb.common.text import counted, quoted
 from gslb.control.balancing.servers.dns_records import servers_at_addresses, servers_at_targets
 from gslb.control.balancing.servers.endpoint_slices import PODS_MAX, servers_at_pods
 from gslb.control.balancing.servers.responses import DiscoveryStatus, PoolDiscovery
@@ -26,13 +27,15 @@ from gslb.kubernetes.client import KubernetesClient
 from gslb.kubernetes.objects import ENDPOINT_SLICES, SERVICE_LABEL, EndpointSlice
 from gslb.kubernetes.reflector import Reflector
 from gslb.model import Discovery, Plan, Server
-from gslb.runtime.component import Component
+from gslb.model.problems import Problem, Subject
+from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 
 # The next lookup follows after the records' TTL, within these limits.
 INTERVAL_MIN_S = 1.0
 INTERVAL_MAX_S = 300.0
 RETRY_S = 5.0  # the delay after a failed lookup
+FAILING_MIN_S = 30.0  # shorter failures are no problem, as while a Docker service is replaced
 TARGETS_MAX = 100  # targets of one SRV name
 PLAN_INTERVAL_S = 0.25  # changes of pods within this time lead to one Plan
 
@@ -51,6 +54,7 @@ class DiscoveredPool:
         ttl_s: The TTL of that result.
         was_resolved: Whether any lookup has succeeded.
         problem: Why the last lookup has failed; "" if it has succeeded.
+        failing_since: When the current series of failures began.
         task: The task that repeats the lookup.
     """
 
@@ -59,6 +63,7 @@ class DiscoveredPool:
     ttl_s: float = 0.0
     was_resolved: bool = False
     problem: str = "not resolved yet"
+    failing_since: float | None = None
     task: asyncio.Task[None] | None = None
 
 
@@ -209,6 +214,10 @@ class ServerDiscovery(Component):
             )
         discovered.servers = servers
         discovered.problem = problem
+        if not problem:
+            discovered.failing_since = None
+        elif discovered.failing_since is None:
+            discovered.failing_since = time.monotonic()
         if self.servers_by_pool != self._plans.discovered_servers:
             self._save()
             self._plans.set_discovered_servers(self.servers_by_pool)
@@ -236,6 +245,18 @@ class ServerDiscovery(Component):
         for name, rows in from_json(dict[str, list[SavedServer]], document).items():
             servers = tuple(Server(**json_fields(row)) for row in rows[:PODS_MAX])
             self.pools[name] = DiscoveredPool(servers=servers)
+
+    def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
+        for name, pool in self.pools.items():
+            since = pool.failing_since
+            if since is not None and snapshot.now - since >= FAILING_MIN_S:
+                yield Problem(
+                    "discovery_failing",
+                    Subject(region=self._context.region, pool=name),
+                    f"The discovery of pool {name} fails at {{nodes}}",
+                    (quoted(pool.problem), f"it keeps {counted(len(pool.servers), 'server')}"),
+                    since=since,
+                )
 
     def describe(self) -> DiscoveryStatus:
         pools = {

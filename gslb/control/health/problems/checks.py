@@ -58,6 +58,13 @@ def unclear_primary(
         yield Problem("several_leaders", subject, headline, details)
 
 
+def standby_down(region: str, pool: str, errors: Mapping[str, str], since: float) -> Problem:
+    """Report the servers of a pool with a role that don't respond, with the errors of their checks."""
+    headline = f"Pool {pool} in {region} can't fail over to {some_names(errors)}"
+    subject = Subject(region=region, pool=pool)
+    return Problem("standby_down", subject, headline, _by_reason(errors), since=since)
+
+
 def _by_reason(results: Mapping[str, str]) -> tuple[str, ...]:
     """List the most frequent results of checks, each with its servers."""
     servers_by_reason: dict[str, list[str]] = {}
