@@ -414,6 +414,7 @@ class Pool:
         role: "primary" if its check tells the primary from standbys. It then has `close_on_down`,
             `panic: fail` and `initial: down`.
         stream_slots: Which open streams count towards `max_connections`.
+        client_scheme: The X-Forwarded-Proto of its usual requests; None if it gets no requests.
         weighted: The servers that have a weight, by id.
         by_priority: The same in groups, the lowest priority number first.
     """
@@ -444,6 +445,7 @@ class Pool:
     auto_host_rewrite: bool = False
     role: Literal["primary"] | None = None
     stream_slots: StreamSlots = "event_streams"
+    client_scheme: str | None = None
     weighted: dict[str, Server] = field(init=False, repr=False, compare=False)
     by_priority: tuple[dict[str, Server], ...] = field(init=False, repr=False, compare=False)
 

@@ -171,6 +171,7 @@ class Server(Program):
         statuses: The status of its responses by path, such as `/health`.
         status: The status for all other paths.
         delay_s: How long each response takes.
+        forces_https: Whether it redirects all requests without `X-Forwarded-Proto: https`.
         requests: The heads of the requests that it has received, including health checks.
         on_request: Called with each of these, and the address that it came from.
     """
@@ -182,6 +183,7 @@ class Server(Program):
         self.statuses = {"/health": 200}
         self.status = 200
         self.delay_s = 0.0
+        self.forces_https = False
         self.requests: list[str] = []
         self.on_request: Callable[[str, str], None] | None = None
 
@@ -192,7 +194,11 @@ class Server(Program):
         self.requests.append(head)
         if self.on_request is not None:
             self.on_request(head, transport.get_extra_info("peername")[0])
-        self._respond(transport, self.statuses.get(head.split()[1], self.status), self.delay_s)
+        path = head.split()[1]
+        if self.forces_https and "x-forwarded-proto: https" not in head.lower():
+            self._respond(transport, 301, fields=f"Location: https://{self.host.name}{path}\r\n")
+        else:
+            self._respond(transport, self.statuses.get(path, self.status), self.delay_s)
 
     def _respond(
         self, transport: asyncio.Transport, status: int, after_s: float = 0.0, fields: str = ""

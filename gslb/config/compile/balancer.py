@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -47,7 +47,11 @@ def compile_balancer(
         route for section in balancer.routes for route in compile_routes(section, region, services)
     )
     routes = routes or (_default_route(balancer),)
-    pools = {name: _compile_pool(name, pool) for name, pool in balancer.pools.items()}
+    schemes = _client_schemes(balancer, region, routes)
+    pools = {
+        name: replace(_compile_pool(name, pool), client_scheme=schemes.get(name))
+        for name, pool in balancer.pools.items()
+    }
     forwards = any(pool.sticky is not None and pool.sticky.forward for pool in pools.values())
     return Balancer(
         region=region.name,
@@ -77,6 +81,22 @@ def compile_balancer(
         error_pages={int(status): page for status, page in balancer.error_pages.items()},
         tcp_pools=tuple(listener.pool for listener in balancer.listen if listener.pool),
     )
+
+
+def _client_schemes(
+    balancer: BalancerSection, region: Region, routes: Sequence[Route]
+) -> dict[str, str]:
+    """Return the scheme of the clients of each HTTP pool: https, if any of them can use it."""
+    tls_names = {listener.name for listener in balancer.listen if listener.tls}
+    tcp_pools = {listener.pool for listener in balancer.listen}
+    # Without a listener for it, a proxy in front of the node terminates TLS.
+    has_tls = bool(tls_names) or region.url.startswith("https:")
+    schemes: dict[str, str] = {}
+    for route in routes:
+        uses_tls = route.listener in tls_names if route.listener and tls_names else has_tls
+        for pool in set(route.pools) - tcp_pools:
+            schemes[pool] = "https" if uses_tls else schemes.get(pool, "http")
+    return schemes
 
 
 def _default_route(balancer: BalancerSection) -> Route:

@@ -246,6 +246,10 @@ class RulesSection(Section):
             "It pages if too few are left (`capacity_short`)"
         ),
     )
+    check_redirected: AlertRule = Field(
+        AlertRule(for_s=300.0),
+        description="a pool's health check has no `expect`, and is redirected to its URL over HTTPS",
+    )
     standby_down: AlertRule = Field(
         AlertRule(for_s=300.0),
         description="a pool with `role: primary` has a primary, but another server doesn't respond",

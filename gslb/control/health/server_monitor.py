@@ -21,6 +21,7 @@ from gslb.common.text import counted
 from gslb.control.health.models import SavedServers
 from gslb.control.health.probes import Probes
 from gslb.control.health.problems.checks import (
+    check_redirected,
     region_capacity_short,
     servers_down,
     standby_down,
@@ -35,7 +36,7 @@ from gslb.control.health.responses import (
 )
 from gslb.health.busy_pool import BusyPool
 from gslb.health.check import ProbeResult
-from gslb.health.checks.http import HttpCheck
+from gslb.health.checks.http import HTTPS_REDIRECT, HttpCheck
 from gslb.health.load_report import LoadReport
 from gslb.health.load_shedding import LoadShedder
 from gslb.health.primaries import Primaries, count_primaries
@@ -81,6 +82,7 @@ class WatchedServer:
         reason: The result of the last check, as text.
         at: The time of the last check on the monotonic clock.
         passed_at: When the last check began; None unless it has passed, or has shown a standby.
+        is_redirected: Whether its last check has passed only with a redirect to HTTPS.
         was_refused: Whether it was too busy for the last check. The next one follows soon, because
             only a check that gets into its queue shows that it isn't failing them on purpose.
         shedder: Decides whether it is overloaded.
@@ -101,6 +103,7 @@ class WatchedServer:
     reason: str = "not checked yet"
     at: float | None = None
     passed_at: float | None = None
+    is_redirected: bool = False
     was_refused: bool = False
     shedder: LoadShedder = field(default_factory=LoadShedder)
     is_timing_out: bool = False
@@ -276,6 +279,7 @@ class ServerMonitor(Component):
         if probe.load is not None and probe.load.has_utilisation:
             self._on_load(ServerKey.parse(str(key)), probe.load)
         watched.has_passed |= probe.ok
+        watched.is_redirected = probe.excerpt == HTTPS_REDIRECT
         watched.passed_at = now - probe.took_s if probe.ok else None
         has_connected = probe.round_trip_s is not None
         watched.accepts = has_connected or not watched.is_checked_directly
@@ -551,6 +555,9 @@ class ServerMonitor(Component):
         yield from self._find_servers_down(threshold)
         yield from self._find_unclear_primaries()
         yield from self._find_dead_standbys(balancer)
+        redirected = (key for key, watched in self._watched.items() if watched.is_redirected)
+        for pool in sorted({ServerKey.parse(key).pool for key in redirected}):
+            yield check_redirected(balancer.region, pool)
 
     def _find_dead_standbys(self, balancer: Balancer) -> Iterator[Problem]:
         errors: dict[str, dict[str, str]] = {}  # by pool and server
@@ -705,7 +712,16 @@ def _probe_target(pool: Pool, server: Server, health: HealthCheck) -> ProbeTarge
 
     url = _url(pool, server, health)
     addresses = (server.host,) if unix_path(server.host) else ()
-    return ProbeTarget(check, url, *times, tls, name, pool.proxy_protocol, addresses=addresses)
+    return ProbeTarget(
+        check,
+        url,
+        *times,
+        tls,
+        name,
+        pool.proxy_protocol,
+        addresses=addresses,
+        client_scheme=pool.client_scheme,
+    )
 
 
 def _url(pool: Pool, server: Server, health: HealthCheck) -> str:

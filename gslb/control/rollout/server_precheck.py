@@ -325,7 +325,8 @@ def _pools(plan: Plan) -> Collection[Pool]:
 
 def _check_inputs(pool: Pool) -> Hashable:
     """Return all that decides whether the servers of a pool pass their checks."""
-    return pool.name, frozenset(_usable_servers(pool)), pool.health, pool.tls, pool.proxy_protocol
+    servers = frozenset(_usable_servers(pool))
+    return pool.name, servers, pool.health, pool.tls, pool.proxy_protocol, pool.client_scheme
 
 
 def _usable_servers(pool: Pool) -> Iterable[Server]:

@@ -19,13 +19,17 @@ from gslb.health.check import (
     ProbeRequest,
     Result,
 )
+from gslb.http.request import host_name
 
+EXPECT_DEFAULT = "200-399"
+HTTPS_REDIRECT = b"https-redirect"  # the excerpt of a reply that passes, but proves nothing
 TEXT_MAX = 1024
 HEADERS_MAX = 32
 LOCATION_MAX = 80  # characters of a redirect's target in a reason
 _RANGES = re.compile(r"\s*\d{3}(-\d{3})?\s*(,\s*\d{3}(-\d{3})?\s*)*").fullmatch
 _PATH = re.compile(r"/[\x21\x22\x24-\x7e]*").fullmatch
 _HOST = re.compile(r"[A-Za-z0-9._~:\[\]-]*").fullmatch
+_HTTPS_URL = re.compile(r"https://([^/?#]++)(.*)", re.IGNORECASE).fullmatch
 _FIELD = re.compile(r"[A-Za-z0-9!#$%&'*+.^_`|~-]+:[\t\x20-\x7e]*").fullmatch
 _RESERVED_FIELDS = frozenset(
     {"host", "connection", "content-length", "transfer-encoding", "upgrade", "te"}
@@ -41,8 +45,8 @@ class HttpCheck:
     Attributes:
         path: the target, which may have a query.
         method: GET, HEAD or OPTIONS.
-        expect: the accepted statuses: `200`, `200-299` or several of these with commas; in the
-            `check` of a region or a service the default is `200-299,429`.
+        expect: the accepted statuses: `200`, `200-299` or several of these with commas; the default
+            is `200-399`, and in the `check` of a region or a service `200-299,429`.
         host: the Host field; "" is the server's own address.
         body: text that the first 64 KiB of the body must contain; "" accepts any body.
         headers: fields to send, as `Name: value`.
@@ -50,7 +54,7 @@ class HttpCheck:
 
     path: str = "/"
     method: str = "GET"
-    expect: str | int = "200-399"
+    expect: str | int | None = None
     host: str = ""
     body: str = ""
     headers: tuple[str, ...] = ()
@@ -65,7 +69,7 @@ class HttpCheck:
             )
         if self.method not in _METHODS:
             raise ValueError(f"method {self.method!r} is not one of {', '.join(_METHODS)}")
-        if not _RANGES(str(self.expect)):
+        if not _RANGES(self._statuses):
             raise ValueError(
                 f"expect {self.expect!r} is not a list of statuses: write it as 200-299 or 200,204"
             )
@@ -89,9 +93,13 @@ class HttpCheck:
         if self.body and self.method == "HEAD":
             raise ValueError("body needs another method than HEAD, whose responses have no body")
 
+    @property
+    def _statuses(self) -> str:
+        return EXPECT_DEFAULT if self.expect is None else str(self.expect)
+
     def ranges(self) -> tuple[tuple[int, int], ...]:
         """Return `expect` as pairs of the first and the last status."""
-        parts = (part.strip().partition("-") for part in str(self.expect).split(","))
+        parts = (part.strip().partition("-") for part in self._statuses.split(","))
         return tuple((int(low), int(high or low)) for low, _, high in parts)
 
     def has_host(self) -> bool:
@@ -115,12 +123,25 @@ class HttpCheck:
                 return Result(
                     False, f"the check got a redirect ({reply.status}) to {location}: {remedy}"
                 )
-            return Result(False, f"status {reply.status}, expected {self.expect}")
+            return Result(False, f"status {reply.status}, expected {self._statuses}")
         if self.body and self.body.encode() not in reply.body[:BODY_MAX_BYTES]:
             return Result(False, f"status {reply.status}, but the body lacks {self.body[:40]!r}")
+        result = Result(True, f"status {reply.status}")
+        if self.expect is None and self._is_https_redirect(reply):
+            result = Result(True, f"status {reply.status}, a redirect to HTTPS", HTTPS_REDIRECT)
         if reply.certificate is None:
-            return Result(True, f"status {reply.status}")
+            return result
         days = reply.certificate.expires_in_s / DAY_S
         if days < 0:
             return Result(False, "its certificate has expired")
-        return Result(True, f"status {reply.status}, its certificate is valid for {int(days)} days")
+        return replace(
+            result, reason=f"{result.reason}, its certificate is valid for {int(days)} days"
+        )
+
+    def _is_https_redirect(self, reply: ProbeReply) -> bool:
+        """Whether it redirects to this check's URL with HTTPS. Without `host`, any host counts."""
+        url = _HTTPS_URL(reply.headers.get("location", ""))
+        if url is None or not 300 <= reply.status <= 399:
+            return False
+        is_own_host = not self.host or host_name(url[1].lower()) == host_name(self.host.lower())
+        return is_own_host and (url[2] or "/") == self.path

@@ -88,6 +88,7 @@ class ProbeTarget:
         token: Identifies the probe to one of our own regions (see http/probe_token.py).
         signature: Follows the token in an HTTP request, so that it passes access rules.
         round_trip_s: What earlier probes of this target have measured, if anything.
+        client_scheme: If set, an HTTP request has the forwarding fields of a client that uses it.
         notes: Filled in while the probe runs.
     """
 
@@ -106,6 +107,7 @@ class ProbeTarget:
     token: str = field(default="", repr=False)
     signature: str | None = field(default=None, repr=False)
     round_trip_s: float | None = None
+    client_scheme: str | None = None
     notes: ProbeNotes = field(default_factory=ProbeNotes, compare=False, repr=False)
 
     @property
@@ -132,6 +134,8 @@ async def send_request(
             **request.headers,
             "Connection": "close",
         }
+        if target.client_scheme:
+            fields |= _forwarding_fields(fields, target.client_scheme)
         if target.token:
             fields[probe_token.FIELD] = target.token + (target.signature or "")
 
@@ -145,6 +149,25 @@ async def send_request(
         # Inspect the socket before closing it. This also runs when the probe has timed out.
         target.notes.has_gap = _has_gap(writer.transport)
         writer.transport.abort()
+
+
+def _forwarding_fields(fields: dict[str, str], scheme: str) -> dict[str, str]:
+    """Return the forwarding fields that the proxy would add, except those among `fields`.
+
+    An application that insists on HTTPS redirects a request without them before any of its own code
+    has run, and so would pass the check in any state. They name no client, as in the PROXY header:
+    applications often allow their health path only for the address of the balancer.
+    """
+    given = {name.lower(): value for name, value in fields.items()}
+    scheme = given.get("x-forwarded-proto", scheme)
+    host = given.get("x-forwarded-host", given["host"])
+    quoted_host = f'"{host}"' if ":" in host else host
+    forwarding = {
+        "X-Forwarded-Proto": scheme,
+        "X-Forwarded-Host": host,
+        "Forwarded": f"host={quoted_host};proto={scheme}",
+    }
+    return {name: value for name, value in forwarding.items() if name.lower() not in given}
 
 
 async def _open_connection(

@@ -8,7 +8,7 @@ from gslb.config.reference import MARKER, describe_key, reference
 from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.plugins import adapter_of
 from gslb.config.schema.region import Check, RegionFile
-from gslb.health.checks.http import HttpCheck
+from gslb.health.checks.http import EXPECT_DEFAULT
 from gslb.model.keys import Section, bare, fields_of
 
 PAGE = Path(__file__).resolve().parents[3] / "docs/reference/configuration.md"
@@ -60,7 +60,7 @@ def test_the_statuses_that_a_check_accepts_differ_by_its_place():
         for line in (PAGE.parent / "../reference/health.md").read_text().splitlines()
         if "expected statuses" in line
     )
-    assert f"| `{HttpCheck().expect}` |" in row
+    assert f"| `{EXPECT_DEFAULT}` |" in row
     assert f"For regions and services the default is `{rule.check.expect}`" in row
 
 

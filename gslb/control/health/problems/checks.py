@@ -58,6 +58,19 @@ def unclear_primary(
         yield Problem("several_leaders", subject, headline, details)
 
 
+def check_redirected(region: str, pool: str) -> Problem:
+    """Report a pool whose check passes with a redirect to its own URL over HTTPS."""
+    return Problem(
+        "check_redirected",
+        Subject(region=region, pool=pool),
+        f"The health check of {pool} in {region} gets only a redirect to HTTPS",
+        (
+            "it would also pass if the application were broken",
+            "exempt its path from the redirect, or accept the status in `expect`",
+        ),
+    )
+
+
 def standby_down(region: str, pool: str, errors: Mapping[str, str], since: float) -> Problem:
     """Report the servers of a pool with a role that don't respond, with the errors of their checks."""
     headline = f"Pool {pool} in {region} can't fail over to {some_names(errors)}"

@@ -8,7 +8,7 @@ from gslb.health.check import DAY_S, PeerCertificate, ProbeReply, Result
 from gslb.health.checks.dns import DnsCheck
 from gslb.health.checks.exec import ExecCheck
 from gslb.health.checks.grpc import FRAMES_MAX, GrpcCheck
-from gslb.health.checks.http import HEADERS_MAX, HttpCheck
+from gslb.health.checks.http import HEADERS_MAX, HTTPS_REDIRECT, HttpCheck
 from gslb.health.checks.tcp import TcpCheck
 from gslb.health.checks.tls import TlsCheck
 
@@ -261,3 +261,20 @@ def test_a_redirect_that_is_no_success_names_its_target():
         False,
         'the check got a redirect (301) to "https://www.example.com/healthz": set its `path` or `expect`',
     )
+
+
+@pytest.mark.parametrize(
+    ("options", "location", "is_noted"),
+    [
+        ({}, "https://10.0.0.1", True),
+        ({"path": "/up?a", "host": "app.example:80"}, "https://APP.example:443/up?a", True),
+        ({"expect": "200-399"}, "https://10.0.0.1/", False),
+        ({}, "https://10.0.0.1/login", False),
+        ({}, "http://10.0.0.1/", False),
+        ({"host": "app.example"}, "https://login.example/", False),
+    ],
+)
+def test_a_redirect_to_the_checks_own_url_over_https_is_noted(options, location, is_noted):
+    result = HttpCheck(**options).evaluate(ProbeReply(301, {"location": location}))
+    assert result.ok
+    assert (result.excerpt == HTTPS_REDIRECT) is is_noted
