@@ -494,7 +494,10 @@ def _describe_remote_drain(target: str, drains: Sequence[ActiveOverride]) -> str
     text = f"{target}: cached DNS answers have expired"
     if all(each.busy_nodes is None for each in drains):
         return f"{text}. No gslb node reports from there: check its balancer for running requests"
-    return f"{text}, and its nodes have no clients left"
+    text += ", and its nodes have no clients left"
+    if internal := max(each.internal_connections for each in drains):
+        text += f"; {render.describe_internal_connections(internal)}"
+    return text
 
 
 def _active_drains(urls: Mapping[str, AdminUrl], target: str) -> list[ActiveOverride]:

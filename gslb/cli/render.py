@@ -245,6 +245,11 @@ def print_grouped(texts: Mapping[str, str]) -> None:
         console.print(f"[bold]{escape(', '.join(nodes))}[/]: {text}")
 
 
+def describe_internal_connections(count: int) -> str:
+    """Describe the connections for which a drain does not wait."""
+    return f"TCP connections of the application, which stay open: {count}"
+
+
 def describe_drain(drain: DrainReport) -> str:
     """Describe the progress of a drain on one line."""
     clients = f"{drain.clients_left} clients left"
@@ -266,6 +271,8 @@ def describe_drain(drain: DrainReport) -> str:
         parts.append(f"{proxied} requests proxied to other regions, {redirected} redirected")
     if served_here := drain.region_failover.get("no_region", 0):
         parts.append(f"{served_here} served here, as no other region is up")
+    if drain.internal_connections:
+        parts.append(describe_internal_connections(drain.internal_connections))
     if drain.busy_nodes:
         parts.append(f"clients or sessions are also left at {', '.join(drain.busy_nodes)}")
     return "; ".join(parts)

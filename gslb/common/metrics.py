@@ -656,6 +656,13 @@ _ALL = (
         each=_per_tcp_pool,
     ),
     Metric(
+        "gslb_tcp_internal_connections",
+        "gauge",
+        "The open TCP connections that belong to the application, which a drain leaves open.",
+        ("pool",),
+        each=_per_tcp_pool,
+    ),
+    Metric(
         "gslb_tcp_received_bytes_total",
         "counter",
         "Bytes from TCP clients.",

@@ -154,6 +154,9 @@ class ActiveOverride:
         tuple[str, ...] | None,
         doc("the other nodes of a drained region that have clients; null if none of them reports"),
     ] = None
+    internal_connections: Annotated[
+        int, doc("the application's TCP connections at the other nodes of a drained region")
+    ] = 0
     broke_glass: Annotated[bool, doc("whether it violated a safety rule when it was set")] = False
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import json
 import socket
 import subprocess
@@ -119,6 +121,21 @@ def run_json(cluster: Cluster, *arguments: str, on: str = "edge-1") -> Any:
     result = cluster.gslb(*arguments, "--json", on=on)
     assert result.exit_code == 0, result.output
     return json.loads(result.stdout)
+
+
+def hold_connection(cluster: Cluster, program: str, host: str, port: int) -> asyncio.Event:
+    """Let a program connect to a host. The result is set when the other side has closed."""
+    closed = asyncio.Event()
+
+    async def hold() -> None:
+        reader, writer = await asyncio.open_connection(address(host), port)
+        with contextlib.closing(writer), contextlib.suppress(ConnectionResetError):
+            await reader.read()
+        closed.set()
+
+    cluster.programs[program].process.start(hold())
+    cluster.wait(1)
+    return closed
 
 
 def during_commands(work: Callable[[], object]) -> None:

@@ -41,7 +41,12 @@ from tests.simulation.certificate_authority import use_automatic_certificates
 from tests.simulation.cluster import Cluster, address, admin_url
 from tests.simulation.crowds import Crowd, locate_crowds, start_crowds
 from tests.simulation.dynamic_updates import CHALLENGE, ZONE, allow_updates, new_update
-from tests.simulation.helpers import during_commands, exchange_dns, use_other_balancer
+from tests.simulation.helpers import (
+    during_commands,
+    exchange_dns,
+    hold_connection,
+    use_other_balancer,
+)
 from tests.simulation.http_clients import request
 from tests.simulation.processes import UNIX_TIME_AT_START_S
 from tests.simulation.programs import HTTP_PORT
@@ -56,6 +61,7 @@ SIZE = {"edge_count": 2, "region_count": 3, "round_trip_s": 0.02}
 RECORDED_NODES = "edge-1", "dublin-a"  # their state directories
 PRIVATE_KEY = "(the private key)"  # stands for the result of `use_fake_key`
 DATABASE = "db.example.net"
+CACHE_PORT = 11211
 ROWS_MAX = 3  # of each table in SQLite
 
 
@@ -114,6 +120,12 @@ def prepare(cluster: Cluster) -> None:
     file.update("balancer/pools/web", sticky={"by": "header:User"}, scaling=scaling)
     file.add("balancer/pools/pods", {"discover": discover})
     file.add("balancer/limits", {"users": limit})
+
+    file = cluster.file("virginia.yaml")
+    server = {"host": address("virginia-web-1"), "port": HTTP_PORT}
+    file.add("balancer/pools/cache", {"servers": [server]})
+    listener = {"address": f"0.0.0.0:{CACHE_PORT}", "tcp": "cache"}
+    file.update("balancer", listen=[*file.get("balancer/listen"), listener])
 
 
 class Recorder:
@@ -256,6 +268,7 @@ class Recorder:
         self._run("alerts silence", "latency --for 1d --reason test")
         self._run("override force", "up virginia")
         self._run("drain --dry-run", "virginia")
+        hold_connection(cluster, "virginia-web-2", "virginia-a", CACHE_PORT)
         self._run("drain", "virginia --break-glass")
         cluster.api("/server-wait", id="0" * 16, target="dublin/web", until="idle")
         cluster.wait(3)

@@ -107,6 +107,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
         "summary": {"version": "0.3.0", "configuration": "0a1b2c"},
         "stopped_by": "ada",
         "drained": False,
+        "internal_connections": 2,
         "pauses": {
             "0123456789abcdef": {
                 "state": "resuming",

@@ -361,6 +361,20 @@ class RegionFailover:
 
     # Manual failback
 
+    def must_all_clients_leave(self) -> bool:
+        """Whether the region drains and keeps no sessions, while another one can take its clients.
+
+        Unlike `draining` and `has_other`, this also holds with `region_failover: refuse`.
+        """
+        assert self._world is not None
+        status = self._world.status
+        if not status.draining or status.session_share:
+            return False
+        here = self._runtime.balancer.region
+        up = {name for name, region in status.regions.items() if region.state is State.UP} - {here}
+        shared = (service.region_names for service in self._world.plan.services.values())
+        return any(here in names and not up.isdisjoint(names) for names in shared)
+
     def is_held_as_a_whole(self) -> bool:
         """Whether the whole region is held, and has not served last for any service."""
         if not self.is_held or self.session_share:

@@ -23,11 +23,25 @@ from gslb.control.overrides.effects import (
     weight_factors,
 )
 from gslb.control.overrides.failback import failback_drains
-from gslb.control.overrides.models import DRAINED, OVERRIDES, OverrideRequest, OverridesStatus
+from gslb.control.overrides.models import (
+    DRAINED,
+    INTERNAL_CONNECTIONS,
+    OVERRIDES,
+    OverrideRequest,
+    OverridesStatus,
+)
 from gslb.control.overrides.problems import forced_up, forgotten_overrides
 from gslb.control.plans.component import Plans
 from gslb.errors import ChangeRefused
-from gslb.health.overrides import FAILBACK, PAUSE_REMOVED, STATES, Override, Overrides, matches
+from gslb.health.overrides import (
+    FAILBACK,
+    PAUSE_REMOVED,
+    STATES,
+    ActiveOverride,
+    Override,
+    Overrides,
+    matches,
+)
 from gslb.model import Factor, OverrideTarget, RegionStatus, ServerKey, State
 from gslb.model.problems import Problem
 from gslb.model.steering import Claims
@@ -443,21 +457,23 @@ class OverrideControl(Component):
         ttls = self._plans.plan.ttls_by_region()
         active = self.overrides.active(now_ms)
         return OverridesStatus(
-            [
-                replace(override.describe(now_ms, ttls), busy_nodes=self._busy_nodes(override))
-                for override in active
-            ]
+            [self._with_progress(override.describe(now_ms, ttls)) for override in active]
         )
 
-    def _busy_nodes(self, override: Override) -> tuple[str, ...] | None:
-        target = override.parsed_target
+    def _with_progress(self, override: ActiveOverride) -> ActiveOverride:
+        """Add to the drain of a region what its nodes report."""
+        target = OverrideTarget.parse(override.target)
         if override.action != "drain" or target.pool or target.service:
-            return None
+            return override
         members = self._members.alive(time.monotonic())
         nodes = [each for each in members if each.region and matches(override.target, each.region)]
         if not nodes:
-            return None
-        return tuple(sorted(each.node for each in nodes if not each.get(DRAINED)))
+            return override
+        return replace(
+            override,
+            busy_nodes=tuple(sorted(each.node for each in nodes if not each.get(DRAINED))),
+            internal_connections=sum(each.get(INTERNAL_CONNECTIONS) for each in nodes),
+        )
 
     def gauge(self, put: Callable[..., None]) -> None:
         now_ms = self._context.now_ms()

@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from gslb.common.telemetry import total
 from gslb.control.cluster.members import Members
-from gslb.control.overrides.models import DRAINED, DrainReport, DrainStatus
+from gslb.control.overrides.models import DRAINED, INTERNAL_CONNECTIONS, DrainReport, DrainStatus
 from gslb.control.plans.component import Plans
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
@@ -94,7 +94,12 @@ class DrainProgress(Component):
 
     def report(self) -> Mapping[str, object]:
         progress = self._progress(time.monotonic())
-        return {} if progress is None else {DRAINED.name: _is_node_drained(progress)}
+        if progress is None:
+            return {}
+        values: dict[str, object] = {DRAINED.name: _is_node_drained(progress)}
+        if progress.internal_connections:
+            values[INTERNAL_CONNECTIONS.name] = progress.internal_connections
+        return values
 
     def describe(self) -> DrainStatus:
         return DrainStatus(self._progress(time.monotonic()))
@@ -113,6 +118,9 @@ class DrainProgress(Component):
         # Connections of old workers after a restart in place: each has a request, or is a tunnel.
         old_connections = self._scoreboard.old_workers.connections
         clients = self._counter_total("gslb_http_active_connections") + old_connections
+        internal = self._tcp_total("gslb_tcp_internal_connections")
+        # A worker may update both gauges between the two reads.
+        clients += max(0, self._tcp_total("gslb_tcp_active_connections") - internal)
         requests = (
             self._counter_total("gslb_http_active_requests")
             + self._counter_total("gslb_http_tunnels")
@@ -124,6 +132,7 @@ class DrainProgress(Component):
             reason=self._reason,
             clients_left=clients,
             requests_left=requests,
+            internal_connections=internal,
             sessions_left=self._sessions_left(now),
             sessions_known_in_s=round(sessions_known_in_s, 1),
             sessions_end_in_s=self._sessions_end_in_s,
@@ -143,6 +152,11 @@ class DrainProgress(Component):
             name: self._counter_total("gslb_region_failover_total", result=name)
             for name in FAILOVER_RESULTS
         }
+
+    def _tcp_total(self, name: str) -> int:
+        balancer = self._plans.plan.balancer
+        pools = set(balancer.tcp_pools) if balancer is not None else ()
+        return sum(self._counter_total(name, pool=pool) for pool in pools)
 
     def _counter_total(self, name: str, **labels: str) -> int:
         return total(self._scoreboard.counters, self._plans.plan.counters, name, **labels)

@@ -11,7 +11,7 @@ from pydantic import Strict, StringConstraints
 
 from gslb.admin.request_schema import QueryModel
 from gslb.common.lww_map import TOMBSTONES_PER_ENTRY
-from gslb.common.report_fields import Entries, ReportField, UnixMilliseconds, declare_field
+from gslb.common.report_fields import Count, Entries, ReportField, UnixMilliseconds, declare_field
 from gslb.control.overrides.server_wait import Condition, WaitProgress
 from gslb.health.overrides import (
     OVERRIDES_MAX,
@@ -131,6 +131,7 @@ class DrainReport:
     reason: str
     clients_left: Annotated[int, doc("the open client connections")]
     requests_left: Annotated[int, doc("the active requests and tunnels")]
+    internal_connections: Annotated[int, doc("the application's TCP connections, which stay")] = 0
     sessions_left: Annotated[int, doc("the sessions that were used in the last 2 minutes")]
     sessions_known_in_s: Annotated[
         float, doc("the time until `sessions_left` covers the full 2 minutes")
@@ -206,6 +207,10 @@ OVERRIDES: ReportField[tuple[Override, ...]] = declare_field(
 # Whether a draining region node has no clients left; None if it doesn't drain.
 DRAINED: ReportField[bool | None] = declare_field(
     "drained", Annotated[bool, Strict()], default=None, from_any_region=True
+)
+# `DrainReport.internal_connections` of a draining region node.
+INTERNAL_CONNECTIONS: ReportField[int] = declare_field(
+    "internal_connections", Count, default=0, from_any_region=True
 )
 # When a node started, or last saw a region of a service with a manual failback lost or return. An
 # edge omits it while it has a drain that it doesn't share yet, so that a starting edge waits for that.

@@ -88,6 +88,7 @@ class RegionPlane(DataPlane):
                 self._listeners.clients,
                 proxy.meter,
                 proxy.failover.is_held_as_a_whole,
+                proxy.failover.must_all_clients_leave,
             )
             # Its access rules must apply to the first connection.
             forwarder.swap(world.plan, Counters(self._row.cells, world.plan.counters))

@@ -3,7 +3,7 @@
 The pools are those of the HTTP proxy (`ProxyPool`), with their algorithms, breakers and counters. A
 connection counts as one request. If a server can't be reached, another one is tried, up to the
 pool's `attempts`. Open connections continue when their server drains or leaves the Plan. Each
-worker has one `Forwarder`.
+worker has one `Forwarder`. drain.py decides what happens when the whole region drains.
 
 While a pool with `role: primary` has none, new connections wait (see balancer/primary_wait.py).
 """
@@ -14,6 +14,7 @@ import asyncio
 import select
 import socket
 import time
+from collections import Counter
 from collections.abc import Callable, Mapping
 from functools import partial
 
@@ -25,6 +26,7 @@ from gslb.balancer.proxy.connector import refuse_admin
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.request_meter import RequestMeter
 from gslb.balancer.proxy.request_queue import Held
+from gslb.balancer.proxy.tcp.drain import TcpDrain
 from gslb.balancer.proxy.tcp.relay import Relay
 from gslb.balancer.server_stats import TOOK_US
 from gslb.common.distance import NEXT_ADDRESS_S
@@ -61,6 +63,7 @@ class Forwarder:
         clients: The connections of all listeners of the worker.
         meter: Counts the outcomes of the connections.
         is_closed: Returns whether new connections must not reach the region's servers.
+        must_clients_leave: Returns whether a drain of the region has reached its last session.
     """
 
     def __init__(
@@ -69,8 +72,11 @@ class Forwarder:
         clients: ClientConnections,
         meter: RequestMeter,
         is_closed: Callable[[], bool] = lambda: False,
+        must_clients_leave: Callable[[], bool] = lambda: False,
     ) -> None:
         self.is_closed = is_closed
+        self._must_clients_leave = must_clients_leave
+        self.drain = TcpDrain()
         self.meter = meter
         self.pools = pools
         self.clock = time.monotonic
@@ -92,6 +98,7 @@ class Forwarder:
         """Use a Plan for new connections from now on."""
         self._counters = counters
         self.limit_log.configure(counters, at_edge=False)
+        self.drain.configure(plan)
         if plan.balancer is not None:
             self.timeouts = {
                 name: plan.balancer.timeouts.overridden_by(pool.timeouts)
@@ -125,14 +132,19 @@ class Forwarder:
 
     def _sweep(self) -> None:
         self._timer = self.loop.call_later(SWEEP_INTERVAL_S, self._sweep)
+        self.drain.update(
+            self.clock(), must_clients_leave=self._must_clients_leave() or self.is_closed()
+        )
         self._sweeper.start(self._sweep_sessions)
 
     def _sweep_sessions(self) -> Sweep:
         """End idle connections, and count bytes and connections."""
         pool_names = self._counted | {listener.pool_name for listener in self.listeners.values()}
         active = dict.fromkeys(pool_names, 0)
+        internal = Counter[str]()
         for session in surviving(self.sessions):
             active[session.pool_name] = active.get(session.pool_name, 0) + 1
+            internal[session.pool_name] += session.is_internal
             try:
                 session.sweep(self.clock())
             except Exception:
@@ -145,6 +157,8 @@ class Forwarder:
             for name, count in active.items():
                 cell = self._counters.index("gslb_tcp_active_connections", pool=name)
                 self._counters.cells[cell] = count
+                cell = self._counters.index("gslb_tcp_internal_connections", pool=name)
+                self._counters.cells[cell] = internal[name]
         self._counted = {name for name, count in active.items() if count}
 
     @property
@@ -235,6 +249,7 @@ class TcpSession:
         "_task",
         "_timeouts",
         "attempt",
+        "is_internal",
         "pool_name",
     )
 
@@ -246,6 +261,9 @@ class TcpSession:
         self._client = client
         self._source = source
         self.pool_name = pool.state.pool.name
+        self.is_internal = forwarder.drain.is_internal(
+            self.pool_name, parse_address(source) or NOBODY
+        )
         self._started_at = forwarder.clock()
         self._timeouts = forwarder.timeouts[self.pool_name]
         self._deadline = self._started_at + self._timeouts.tunnel_s
@@ -451,7 +469,7 @@ class TcpSession:
     # Sweeping and closing
 
     def sweep(self, now: float) -> None:
-        """Count the bytes; end the connection if it was idle for too long, or by `close_on_down`."""
+        """Count the bytes; end the connection if it is idle, by `close_on_down`, or in a drain."""
         relay = self._relay
         is_down = self._server is not None and self._server.id in self._pool.servers_to_close
         if relay is None:
@@ -463,6 +481,8 @@ class TcpSession:
         self._count_bytes(relay)
         if self._server is not None and is_down:
             self._pool.log_closing(self._server)
+            relay.abort()
+        elif not self.is_internal and self._forwarder.drain.must_close(self._started_at, now):
             relay.abort()
         elif relay.active:
             relay.active = False
