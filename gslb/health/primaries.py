@@ -1,4 +1,4 @@
-"""Tells how many primaries a pool with `role: primary` has.
+"""Tells how many primaries a pool with `role: primary` has, and which of them have been replaced.
 
 The check of such a pool passes only at a primary. For example, two of four servers pass. If they
 are databases, there are two primaries. If they are HTTP servers, they are taken to share one.
@@ -6,7 +6,13 @@ are databases, there are two primaries. If they are HTTP servers, they are taken
 
 from __future__ import annotations
 
+from collections.abc import Collection
+from dataclasses import dataclass
 from enum import Enum, auto
+
+from gslb.health.check import ProbeResult
+from gslb.health.tracker import Tracker
+from gslb.model import State
 
 
 class Primaries(Enum):
@@ -28,3 +34,72 @@ def count_primaries(passing: int, total: int, *, is_tcp: bool) -> Primaries:
     if passing > 1 and (is_tcp or passing == total):
         return Primaries.SEVERAL
     return Primaries.ONE
+
+
+@dataclass(slots=True)
+class Role:
+    """What is known about the role of one server.
+
+    Attributes:
+        checks: Whether it passes its checks. UNKNOWN means that it did before a restart or reload.
+        liveness: Whether it responds to them at all.
+        is_replaced: Whether it gets no clients even if it passes: see `mark_replaced`.
+        forced: The state that an override sets.
+        is_standby: Whether it is down, and gave a wrong response to its last check.
+        failed_at: When its last check began; None unless that has failed.
+    """
+
+    checks: Tracker
+    liveness: Tracker
+    is_replaced: bool = False
+    forced: State | None = None
+    is_standby: bool = False
+    failed_at: float | None = None
+
+    def observe(self, probe: ProbeResult, now: float) -> None:
+        """Record a result that `checks` has already counted."""
+        # A primary that has yet to reach `rise` must not appear as a standby meanwhile.
+        if not self.checks.recovering:
+            self.liveness.observe(probe.has_replied, now)
+        self.is_standby = not self.passes and not probe.ok and probe.has_replied
+        self.failed_at = None if probe.ok else now - probe.took_s
+
+    @property
+    def passes(self) -> bool:
+        return self.checks.state is not State.DOWN
+
+    @property
+    def leads(self) -> bool:
+        """Whether it counts as a primary. A drain doesn't change that."""
+        if self.forced in {State.UP, State.DOWN}:
+            return self.forced is State.UP
+        return self.passes and not self.is_replaced
+
+    def is_ruled_out(self, since: float) -> bool:
+        """Return whether it is known not to lead. Checks that began before `since` don't count."""
+        if self.is_replaced or self.forced is State.DOWN:
+            return True
+        return not self.leads and self.failed_at is not None and self.failed_at >= since
+
+
+def mark_replaced(databases: Collection[Role]) -> None:
+    """Update `is_replaced` for the servers of a TCP pool.
+
+    A primary that has crashed may restart as a primary, and discard its new writes when it learns
+    of its successor. So a server that is dead while another leads counts as replaced, until it
+    responds as a standby, an operator forces it up, or no other server leads.
+
+    That no other leads must be shown by checks from after its return. When this node starts, or
+    its network recovers, all servers are down, and the replaced one may be the first to pass.
+    """
+    for server in databases:
+        if server.is_standby or server.forced is State.UP:
+            server.is_replaced = False
+        elif server.is_replaced and server.passes:
+            since = server.checks.since
+            server.is_replaced = not all(other.is_ruled_out(since) for other in databases)
+
+    if any(server.leads for server in databases):
+        for server in databases:
+            if server.liveness.state is State.DOWN and not server.leads:
+                server.is_replaced = True

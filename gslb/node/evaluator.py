@@ -54,6 +54,7 @@ class StatusEvaluator:
         self._control_row = context.scoreboard.rows[0]
         self._saved_at = time.monotonic()
         self._saved_states: object = None  # the content of `last-good`, without its times
+        self._saved_replaced: set[str] = set()
         self._supervisor_stall = StallTimer(time.monotonic())
 
     async def run(self) -> None:
@@ -116,6 +117,8 @@ class StatusEvaluator:
         """Make a Status from all evidence, and publish it if it has changed, or with `force`."""
         old = self._publisher.status
         new, drain_reason = self._build_status(time.monotonic())
+        if self._components.servers.replaced() != self._saved_replaced:
+            self.save_servers()  # such a server is down already, so the Status may be the same
         if new == old and not force:
             return
         self._log_changes(old, new)
@@ -306,6 +309,7 @@ class StatusEvaluator:
     def save_servers(self) -> None:
         """Save the states of a region's servers for the next control process."""
         if self._context.role == "region":
+            self._saved_replaced = self._components.servers.replaced()
             saved = self._components.servers.saved_state()
             self._context.directory.save("server-states", to_json(saved))
 

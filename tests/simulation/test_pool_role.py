@@ -18,6 +18,7 @@ SERVERS = FIRST, SECOND, THIRD = "dublin-web-1", "dublin-web-2", "dublin-web-3"
 CHECK = {"type": "http", "path": "/primary", "interval": "1s"}
 CHANGE_S = 2.0  # a change of the role is noticed within this time
 REPORT_S = 5.0
+TCP = {"address": "0.0.0.0:5432", "tcp": "web"}
 
 
 def run(new_cluster, *listeners):
@@ -83,7 +84,7 @@ def test_repeated_switchovers_stay_fast_and_are_not_flapping(new_cluster):
 
 @pytest.mark.parametrize("is_tcp", [False, True])
 def test_no_primary_or_several_are_reported_while_the_region_stays_up(new_cluster, is_tcp):
-    listeners = [{"address": "0.0.0.0:5432", "tcp": "web"}] if is_tcp else []
+    listeners = [TCP] if is_tcp else []
     cluster = run(new_cluster, *listeners)
     for primaries, expected in [
         ((), ["no_leader"]),
@@ -93,3 +94,95 @@ def test_no_primary_or_several_are_reported_while_the_region_stays_up(new_cluste
         set_primaries(cluster, *primaries)
         assert problems(cluster) == expected
         assert region_states(cluster)["dublin"] == "up"
+
+
+def serving(cluster):
+    cluster.wait(REPORT_S)
+    return {cluster.get("dublin").body.decode() for _ in range(4)}
+
+
+def replace_primary(cluster):
+    """FIRST crashes, SECOND is promoted, and FIRST restarts as a primary."""
+    cluster.kill(FIRST)
+    set_primaries(cluster, FIRST, SECOND)
+    cluster.wait(REPORT_S)
+    cluster.start(FIRST)
+    return cluster
+
+
+@pytest.mark.rule(31)
+def test_a_replaced_primary_stays_down_until_it_has_been_a_standby(new_cluster):
+    cluster = replace_primary(run(new_cluster, TCP))
+    assert serving(cluster) == {SECOND}
+    assert states(cluster) == ["down", "up", "standby"]
+    assert problems(cluster) == ["several_leaders"]
+    assert cluster.logged(NODE, "stays down")
+
+    cluster.file("dublin.yaml").update(POOL, health=CHECK | {"expect": 200})
+    reload(cluster, on=NODE)
+    assert serving(cluster) == {SECOND}
+
+    set_primaries(cluster, SECOND)
+    assert problems(cluster) == []
+    assert states(cluster) == ["standby", "up", "standby"]
+    set_primaries(cluster, FIRST)
+    assert serving(cluster) == {FIRST}
+
+
+@pytest.mark.rule(31)
+def test_a_node_that_crashes_remembers_which_server_was_dead(new_cluster):
+    cluster = run(new_cluster, TCP)
+    cluster.wait(60)  # from now on, nothing else makes the node save its state
+    cluster.kill(THIRD)
+    cluster.wait(REPORT_S)
+    cluster.kill(NODE)
+    set_primaries(cluster, FIRST, THIRD)
+    cluster.servers[FIRST].delay_s = 0.8
+    cluster.start(THIRD, NODE)
+    cluster.wait(REPORT_S)
+    assert serving(cluster) == {FIRST}
+
+
+def test_a_replaced_primary_stays_down_if_it_is_the_first_to_pass_after_an_outage(new_cluster):
+    cluster = replace_primary(run(new_cluster, TCP))
+    cluster.file("dublin.yaml").update(POOL, health=CHECK | {"timeout": "5s"})
+    reload(cluster, on=NODE)
+    for name in (FIRST, SECOND):
+        cluster.kill(name)
+        cluster.wait(REPORT_S)
+    cluster.servers[SECOND].delay_s = 3.0
+    cluster.start(FIRST, SECOND)
+    cluster.wait(20)
+    assert states(cluster) == ["down", "up", "standby"]
+
+
+def test_a_replaced_primary_takes_over_if_its_successor_dies(new_cluster):
+    cluster = replace_primary(run(new_cluster, TCP))
+    cluster.kill(SECOND)
+    assert serving(cluster) == {FIRST}
+    cluster.start(SECOND)
+    assert serving(cluster) == {FIRST}
+
+
+@pytest.mark.parametrize(
+    ("state", "server", "expected"), [("down", 1, {FIRST}), ("up", 0, {FIRST, SECOND})]
+)
+def test_an_operator_can_choose_a_replaced_primary(new_cluster, state, server, expected):
+    cluster = replace_primary(run(new_cluster, TCP))
+    assert serving(cluster) == {SECOND}
+    key = list(node_status(cluster, NODE)["servers"])[server]
+    cluster.output("override", "force", state, f"dublin/{key}")
+    assert serving(cluster) == expected
+
+
+def test_a_primary_that_restarts_without_a_failover_returns(new_cluster):
+    cluster = run(new_cluster, TCP)
+    cluster.kill(FIRST)
+    cluster.wait(REPORT_S)
+    cluster.start(FIRST)
+    assert serving(cluster) == {FIRST}
+
+
+def test_an_application_server_returns_while_another_one_passes(new_cluster):
+    cluster = replace_primary(run(new_cluster))
+    assert serving(cluster) == {FIRST, SECOND}

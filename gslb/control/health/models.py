@@ -54,6 +54,7 @@ class SavedServers:
 
     checks: Mapping[str, State] = field(default_factory=dict)  # by `pool/id host:port`
     passed: Sequence[str] = ()  # the keys in `checks` that have ever passed a check
+    replaced: Sequence[str] = ()  # those that were dead while another server was the primary
 
 
 @dataclass(frozen=True, slots=True)

@@ -39,7 +39,7 @@ from gslb.health.check import ProbeResult
 from gslb.health.checks.http import HTTPS_REDIRECT, HttpCheck
 from gslb.health.load_report import LoadReport
 from gslb.health.load_shedding import LoadShedder
-from gslb.health.primaries import Primaries, count_primaries
+from gslb.health.primaries import Primaries, Role, count_primaries, mark_replaced
 from gslb.health.probing.prober import uses_tcp
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.probing.runner import SendProbe
@@ -60,6 +60,7 @@ FAST_INTERVAL_DIVISOR = 5  # a server's fast interval is its interval divided by
 FAST_MIN_S = 0.3  # the shortest fast interval
 TIMEOUT_SHARE = 0.95  # a check that fails after this share of its timeout has timed out
 OVERLOAD_REASON = "its checks time out, and its clients give up"
+REPLACED_REASON = "it passes its check, but another server was the primary while it was down"
 
 log = logging.getLogger("gslb.control")
 
@@ -78,7 +79,7 @@ class WatchedServer:
         is_strict: Whether its failed checks are never ignored.
         has_passed: Whether it has ever passed a check at this address.
         accepts: False unless it may accept connections, as far as its last check can tell.
-        liveness: In a pool with a role, whether it responds to its checks at all.
+        role: None unless its pool has a role.
         reason: The result of the last check, as text.
         at: The time of the last check on the monotonic clock.
         passed_at: When the last check began; None unless it has passed, or has shown a standby.
@@ -99,7 +100,7 @@ class WatchedServer:
     is_strict: bool
     has_passed: bool
     accepts: bool
-    liveness: Tracker | None
+    role: Role | None
     reason: str = "not checked yet"
     at: float | None = None
     passed_at: float | None = None
@@ -110,8 +111,23 @@ class WatchedServer:
     has_timed_out: bool = False
 
     @property
+    def liveness(self) -> Tracker | None:
+        return self.role.liveness if self.role else None
+
+    @property
+    def is_replaced(self) -> bool:
+        return self.role is not None and self.role.is_replaced
+
+    @property
+    def is_stale_primary(self) -> bool:
+        """Whether it responds as a primary although it has been replaced."""
+        return self.is_replaced and self.tracker.state is State.UP
+
+    @property
     def state(self) -> State:
         """The state according to its checks; UNKNOWN only for a new server."""
+        if self.is_replaced:
+            return State.DOWN
         if self.tracker.state is State.UNKNOWN and not self.new:
             return State.UP
         return self.tracker.state
@@ -119,6 +135,8 @@ class WatchedServer:
     @property
     def displayed_state(self) -> DisplayedState:
         """The state for operators, which distinguishes a standby from a server that is down."""
+        if self.is_replaced:
+            return State.DOWN
         if self.liveness is None or self.tracker.state is not State.DOWN:
             return self.tracker.state
         return STANDBY if self.liveness.state is State.UP else self.liveness.state
@@ -149,6 +167,7 @@ class ServerMonitor(Component):
         self._publisher = publisher
         self._restored: Mapping[str, State] = {}
         self._restored_passed: Collection[str] = ()
+        self._restored_replaced: Collection[str] = ()
         self._busy_pools: dict[str, BusyPool] = {}
         self.probes = Probes(self._record_result, self._is_changing, probe=probe)
         # The servers that have a health check. All servers are identified by `pool/server id`.
@@ -176,13 +195,15 @@ class ServerMonitor(Component):
             key: state for key, state in saved.checks.items() if is_recent or state is State.DOWN
         }
         self._restored_passed = set(saved.passed)
+        self._restored_replaced = set(saved.replaced)
 
     def saved_state(self) -> SavedServers:
         """Return the states that must survive a restart."""
         servers = {f"{key} {watched.address}": watched for key, watched in self._watched.items()}
         checks = {key: watched.state for key, watched in servers.items()}
         passed = [key for key, watched in servers.items() if watched.has_passed]
-        return SavedServers(checks, passed)
+        replaced = [key for key, watched in servers.items() if watched.is_replaced]
+        return SavedServers(checks, passed, replaced)
 
     def configure(self, plan: Plan) -> None:
         """Start to check the servers of a Plan. Servers without a health check count as up."""
@@ -197,6 +218,7 @@ class ServerMonitor(Component):
         for pool in plan.balancer.pools.values():
             # Only HTTP has responses that show a server to be busy, and a way to fail open.
             is_strict = pool.panic == "fail" or pool.name in plan.balancer.tcp_pools
+            is_database = bool(pool.role) and pool.name in plan.balancer.tcp_pools
             for server in pool.servers:
                 key = str(ServerKey(pool.name, server.id))
                 health = server.health or pool.health
@@ -214,6 +236,7 @@ class ServerMonitor(Component):
                     _url(pool, server, health),
                     pool.tls_to(server),
                     pool.role,
+                    is_database,
                 )
                 if (
                     old is not None
@@ -229,17 +252,23 @@ class ServerMonitor(Component):
                     restored = self._restored.get(f"{key} {address}")
                     is_new = restored is State.UNKNOWN
                     has_passed = f"{key} {address}" in self._restored_passed
+                    is_replaced = f"{key} {address}" in self._restored_replaced
                     if restored is not None:
                         # A server that was up gets requests, and is shown as not checked yet.
                         initial = State.DOWN if restored is State.DOWN else State.UNKNOWN
                 else:
                     is_new = old is None or old.address != address or old.state is not State.UP
                     has_passed = old is not None and old.address == address and old.has_passed
+                    is_replaced = old is not None and old.address == address and old.is_replaced
                     if not is_new:
                         initial = State.UNKNOWN
                 # Switchovers aren't flapping, and all clients wait while a new primary rises.
                 rise_max = health.rise if pool.role else None
                 tracker = Tracker(health.rise, health.fall, initial=initial, rise_max=rise_max)
+                role = None
+                if pool.role:
+                    liveness = Tracker(1, health.fall, rise_max=1)
+                    role = Role(tracker, liveness, is_replaced=is_replaced and is_database)
                 self._watched[key] = WatchedServer(
                     tracker,
                     check_settings,
@@ -250,12 +279,12 @@ class ServerMonitor(Component):
                     is_strict=is_strict,
                     has_passed=has_passed,
                     accepts=has_passed,
-                    liveness=Tracker(1, health.fall, rise_max=1) if pool.role else None,
+                    role=role,
                 )
         self._roles = {
             key: self._roles.get(key, State.UNKNOWN)
             for key, watched in self._watched.items()
-            if watched.liveness is not None
+            if watched.role is not None
         }
         self._configure_busy_pools(plan, plan.balancer.pools.values())
         self.probes.set_targets(server_targets(plan.balancer.pools.values()))
@@ -299,11 +328,12 @@ class ServerMonitor(Component):
         if new_state is State.UP and was_unknown:
             self._first_passes += 1
         watched.reason = probe.reason
-        # A primary that has yet to reach `rise` must not appear as a standby meanwhile.
-        if watched.liveness is not None and not watched.tracker.recovering:
-            watched.liveness.observe(probe.has_replied, now)
-            if probe.has_replied and watched.displayed_state == STANDBY:
+        if watched.role is not None:
+            watched.role.observe(probe, now)
+            if watched.role.is_standby:
                 watched.passed_at = now - probe.took_s
+        if new_state is State.UP and watched.is_replaced:
+            log.warning("server %s stays down: %s", key, REPLACED_REASON)
 
     def _record_duration(self, key: str, probe: ProbeResult, now: float) -> None:
         """Tell a server's LoadShedder whether a check has timed out."""
@@ -400,6 +430,7 @@ class ServerMonitor(Component):
         if self._first_passes:
             log.info("%s passed the first check", counted(self._first_passes, "server"))
             self._first_passes = 0
+        self._update_roles()
         self._log_roles()
         draining = set(self._draining_servers)
         states = {}
@@ -409,6 +440,23 @@ class ServerMonitor(Component):
             if state is not State.UP:
                 states[key] = state
         return states
+
+    def _update_roles(self) -> None:
+        pools: dict[str, dict[str, Role]] = {}
+        for key in self._roles:
+            role = self._watched[key].role
+            assert role is not None
+            role.forced = self._overrides[key][0] if key in self._overrides else None
+            pools.setdefault(ServerKey.parse(key).pool, {})[key] = role
+
+        for pool, roles in pools.items():
+            assert self._balancer is not None
+            if pool in self._balancer.tcp_pools:
+                mark_replaced(roles.values())
+
+    def replaced(self) -> set[str]:
+        """Return the servers that stay down even if they pass: see health/primaries.py."""
+        return {key for key in self._roles if self._watched[key].is_replaced}
 
     def _state_of(self, key: str, *, maintenance: bool = False) -> State:
         watched = self._watched.get(key)
@@ -440,8 +488,11 @@ class ServerMonitor(Component):
     def primaries(self, pool: Pool) -> Primaries:
         """Return how many primaries a pool with a role has, by its checks and the overrides."""
         assert self._balancer is not None
-        keys = (str(ServerKey(pool.name, server.id)) for server in pool.servers)
+        keys = [str(ServerKey(pool.name, server.id)) for server in pool.servers]
         passing = sum(self._state_of(key) is not State.DOWN for key in keys)
+        # A replaced primary counts, because other nodes and direct clients may write to it.
+        replaced = self.replaced().intersection(keys) - self._overrides.keys()
+        passing += sum(self._watched[key].is_stale_primary for key in replaced)
         is_tcp = pool.name in self._balancer.tcp_pools
         return count_primaries(passing, len(pool.servers), is_tcp=is_tcp)
 
@@ -452,7 +503,7 @@ class ServerMonitor(Component):
         up = {key for key in keys if self._state_of(key) is not State.DOWN}
         forced_down = {key for key, (state, _) in self._overrides.items() if state is State.DOWN}
         passing = self.probes.passing_since(keys - forced_down, since)
-        return passing == up and self.primaries(pool) is Primaries.ONE
+        return passing == up and bool(up) and self.primaries(pool) is Primaries.ONE
 
     def recheck_servers(self, pool: Pool, since: float) -> bool:
         """Probe a pool now. Return whether its servers in use pass checks begun after `since`."""
@@ -641,7 +692,7 @@ class ServerMonitor(Component):
             age_s = round(now - watched.at, 3) if watched.at is not None else None
             since = max(watched.tracker.since, watched.liveness.since if watched.liveness else 0.0)
             since_s = round(now - since, 1) if since else None
-            reason = watched.reason
+            reason = REPLACED_REASON if watched.is_stale_primary else watched.reason
             is_overloaded = key in overloaded and watched.state is State.UP
             if is_overloaded:
                 reason = f"overloaded, so it gets no new requests: {OVERLOAD_REASON}"

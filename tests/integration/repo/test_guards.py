@@ -481,6 +481,20 @@ GUARDS = [
         "self._step(function, 10**9)",
         "tests/integration/balancer/proxy/test_proxy_sweeps.py -k idle_clients",
     ),
+    Guard(
+        31,
+        "gslb/health/primaries.py",
+        "server.is_replaced = True",
+        "pass",
+        "tests/simulation/test_pool_role.py -k until_it_has_been",
+    ),
+    Guard(
+        31,
+        "gslb/health/primaries.py",
+        " and self.failed_at >= since",
+        "",
+        "tests/simulation/test_pool_role.py -k first_to_pass",
+    ),
 ]
 
 
