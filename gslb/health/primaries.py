@@ -6,7 +6,7 @@ are databases, there are two primaries. If they are HTTP servers, they are taken
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from enum import Enum, auto
 
@@ -47,6 +47,9 @@ class Role:
         forced: The state that an override sets.
         is_standby: Whether it is down, and gave a wrong response to its last check.
         failed_at: When its last check began; None unless that has failed.
+        primary_since: When it began to respond as a primary. Timeouts don't end that. It is 0 if
+            that was before these checks began, and None for a standby or a new server.
+        last_passed_at: When it last passed a check.
     """
 
     checks: Tracker
@@ -55,6 +58,8 @@ class Role:
     forced: State | None = None
     is_standby: bool = False
     failed_at: float | None = None
+    primary_since: float | None = None
+    last_passed_at: float = 0.0
 
     def observe(self, probe: ProbeResult, now: float) -> None:
         """Record a result that `checks` has already counted."""
@@ -63,6 +68,12 @@ class Role:
             self.liveness.observe(probe.has_replied, now)
         self.is_standby = not self.passes and not probe.ok and probe.has_replied
         self.failed_at = None if probe.ok else now - probe.took_s
+        if self.is_standby:
+            self.primary_since = None
+        elif probe.ok:
+            self.last_passed_at = now
+            if self.primary_since is None:
+                self.primary_since = now
 
     @property
     def passes(self) -> bool:
@@ -103,3 +114,22 @@ def mark_replaced(databases: Collection[Role]) -> None:
         for server in databases:
             if server.liveness.state is State.DOWN and not server.leads:
                 server.is_replaced = True
+
+
+def silent_primaries(servers: Mapping[str, Role]) -> list[str]:
+    """Return the servers of an HTTP pool that are down, but may well still use the primary.
+
+    The check of a busy application server times out, while it goes on executing its requests.
+    Aborting them would report committed writes as failed. So they continue until it responds as a
+    standby, or another server takes over. One that was a primary beside it hasn't taken over.
+    """
+    promotions = (server.primary_since or 0.0 for server in servers.values() if server.leads)
+    promoted_at = max(promotions, default=0.0)
+    return [
+        key
+        for key, server in servers.items()
+        if not server.passes
+        and server.forced is not State.DOWN
+        and server.primary_since is not None
+        and server.last_passed_at >= promoted_at
+    ]

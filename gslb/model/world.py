@@ -223,6 +223,7 @@ class Status:
         timing_out: The servers that have requests, and whose last check has timed out. Workers
             report whether their clients give up. It has the form of `fail_open`.
         overloaded: The servers that count as full (health/load_shedding.py), in the same form.
+        keep_open: The servers that are down, but exempt from `close_on_down`, in the same form.
     """
 
     generation: int = 0
@@ -250,6 +251,7 @@ class Status:
     paused: Mapping[str, Pause] = field(default_factory=dict)
     timing_out: Mapping[str, bool] = field(default_factory=dict)
     overloaded: Mapping[str, bool] = field(default_factory=dict)
+    keep_open: Mapping[str, bool] = field(default_factory=dict)
 
     def claims_for(self, name: str, service: str) -> Claims:
         """Return the claims for a name of a service, or else those for the service's own name."""

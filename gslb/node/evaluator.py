@@ -152,6 +152,7 @@ class StatusEvaluator:
             regions=regions,
             servers=components.servers.evaluate(overrides.servers()),
             fail_open={} if drain_reason else components.servers.fail_open(),
+            keep_open=components.servers.keep_open,
             timing_out=components.servers.timing_out(),
             overloaded=components.servers.overloaded(),
             services=services,

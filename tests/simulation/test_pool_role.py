@@ -1,7 +1,11 @@
 """A pool with `role: primary`, as its clients and its operator see it."""
 
+import contextlib
+import http.client
+
 import pytest
 
+from tests.simulation.cluster import address
 from tests.simulation.helpers import (
     configure,
     node_report,
@@ -11,6 +15,7 @@ from tests.simulation.helpers import (
     start,
 )
 from tests.simulation.programs import HTTP_PORT
+from tests.simulation.trace import NEAREST
 
 NODE = "dublin-a"
 POOL = "balancer/pools/web"
@@ -186,3 +191,39 @@ def test_a_primary_that_restarts_without_a_failover_returns(new_cluster):
 def test_an_application_server_returns_while_another_one_passes(new_cluster):
     cluster = replace_primary(run(new_cluster))
     assert serving(cluster) == {FIRST, SECOND}
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "check_delay_s", "status"),
+    [
+        pytest.param([FIRST], [FIRST], 20, 200, id="busy"),
+        pytest.param([FIRST, SECOND], [FIRST, SECOND], 20, 200, id="busy beside another"),
+        pytest.param([FIRST], [SECOND], 20, 502, id="another takes over"),
+        pytest.param([FIRST], [], 0, 502, id="standby"),
+    ],
+)
+def test_a_write_is_aborted_only_if_its_server_has_lost_the_role(
+    new_cluster, before, after, check_delay_s, status
+):
+    cluster = run(new_cluster)
+    set_primaries(cluster, *before)
+    cluster.wait(REPORT_S)
+    server = cluster.servers[FIRST]
+    writes = []
+
+    def slow_down(head, _source):
+        if head.startswith("POST"):
+            writes.append(head)
+            server.delay_s = 20
+            set_primaries(cluster, *after)
+        elif writes:
+            server.delay_s = check_delay_s
+
+    server.on_request = slow_down
+    with contextlib.closing(http.client.HTTPConnection(address(NODE), timeout=30)) as client:
+        while not writes:  # until it is the turn of FIRST
+            client.request("POST", "/", headers={"Host": NEAREST})
+            reply = client.getresponse()
+            reply.read()
+    assert reply.status == status
+    assert states(cluster)[0] != "up"

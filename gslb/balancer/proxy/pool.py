@@ -88,6 +88,7 @@ class ProxyPool:
         active: The requests that have a server. The proxy's sweep counts them.
         try_deadline: The deadline of a try that starts now. The proxy's sweep sets it.
         servers_to_close: See `PoolState.servers_to_close`. The proxy keeps it up to date.
+        keep_open: The ids of its servers in `Status.keep_open`.
         timing_out: The ids of its servers in `Status.timing_out`.
     """
 
@@ -108,6 +109,7 @@ class ProxyPool:
         "errors",
         "inflight",
         "is_taken",
+        "keep_open",
         "key",
         "loads",
         "name",
@@ -154,6 +156,7 @@ class ProxyPool:
         self.active = 0
         self.try_deadline = 0.0
         self.servers_to_close: Collection[str] = ()
+        self.keep_open: Collection[str] = ()
         self.timing_out: Collection[str] = ()
 
         # The cells of these servers may hold a load, which `publish_loads` has to overwrite.
@@ -236,6 +239,7 @@ class ProxyPool:
         self.state.update(
             pool, status.servers, status.breakers, now, status.fail_open, status.overloaded
         )
+        self.keep_open = of_pool(pool.name, status.keep_open)
         self.timing_out = of_pool(pool.name, status.timing_out)
         lacks_primary = pool.role == "primary" and not self.state.usable
         self._primary_timer.observe(now, is_missing=lacks_primary)

@@ -913,6 +913,8 @@ class UpstreamRequest:
         server = self.server
         if pool is None or server is None or server.id not in pool.servers_to_close:
             return
+        if server.id in pool.keep_open and self.phase != CONNECTING:
+            return
 
         pool.log_closing(server)
         if self.phase == STREAMING:

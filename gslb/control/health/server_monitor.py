@@ -39,7 +39,7 @@ from gslb.health.check import ProbeResult
 from gslb.health.checks.http import HTTPS_REDIRECT, HttpCheck
 from gslb.health.load_report import LoadReport
 from gslb.health.load_shedding import LoadShedder
-from gslb.health.primaries import Primaries, Role, count_primaries, mark_replaced
+from gslb.health.primaries import Primaries, Role, count_primaries, mark_replaced, silent_primaries
 from gslb.health.probing.prober import uses_tcp
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.probing.runner import SendProbe
@@ -174,6 +174,7 @@ class ServerMonitor(Component):
         self._watched: dict[str, WatchedServer] = {}
         # The servers of pools with a role, with the state that was last logged.
         self._roles: dict[str, DisplayedState] = {}
+        self.keep_open: dict[str, bool] = {}  # `Status.keep_open`, as of the last `evaluate`
         self._first_passes = 0  # servers with their first success since the last evaluation
         self._unchecked_servers: list[str] = []
         self._draining_servers: list[str] = []
@@ -269,6 +270,7 @@ class ServerMonitor(Component):
                 if pool.role:
                     liveness = Tracker(1, health.fall, rise_max=1)
                     role = Role(tracker, liveness, is_replaced=is_replaced and is_database)
+                    role.primary_since = 0.0 if has_passed else None
                 self._watched[key] = WatchedServer(
                     tracker,
                     check_settings,
@@ -449,10 +451,13 @@ class ServerMonitor(Component):
             role.forced = self._overrides[key][0] if key in self._overrides else None
             pools.setdefault(ServerKey.parse(key).pool, {})[key] = role
 
+        self.keep_open = {}
         for pool, roles in pools.items():
             assert self._balancer is not None
             if pool in self._balancer.tcp_pools:
                 mark_replaced(roles.values())
+            else:
+                self.keep_open |= dict.fromkeys(silent_primaries(roles), True)
 
     def replaced(self) -> set[str]:
         """Return the servers that stay down even if they pass: see health/primaries.py."""
