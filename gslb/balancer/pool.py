@@ -602,16 +602,10 @@ class PoolState:
         """The servers that may get requests, including full ones."""
         return self._eligible.by_id.values()
 
-    def servers_to_close(self, *, is_status_stale: bool) -> Collection[str]:
-        """Return the ids of the servers whose active connections must end (`close_on_down`).
-
-        Args:
-            is_status_stale: The worker no longer learns of changes, so any server may be down.
-        """
+    def servers_to_close(self) -> Collection[str]:
+        """Return the ids of the servers whose active connections must end (`close_on_down`)."""
         if not self.pool.close_on_down:
             return ()
-        if is_status_stale:
-            return self._servers_by_id.keys()
         # Servers that are down get new requests in this mode, so they keep the old ones, too.
         if self._eligible.panic and self.pool.panic == "all":
             return ()

@@ -26,6 +26,7 @@ from gslb.control.certificates.acme.issuer import CertificateIssuer
 from gslb.control.certificates.component import CertificateWatcher
 from gslb.control.cluster.nodes.component import NodeMonitor
 from gslb.control.cluster.nodes.host_resources import HostMonitor
+from gslb.control.cluster.nodes.old_worker_feed import OldWorkerFeed
 from gslb.control.cluster.nodes.presence import NodePresence
 from gslb.control.cluster.nodes.worker_monitor import WorkerMonitor
 from gslb.control.cluster.sync.component import ReportSync
@@ -220,6 +221,7 @@ class Components:
             self._first_checks(),
             self.breakers,
             # State that workers and nodes share
+            self._old_workers,
             SharedLimits(context, plans, publisher, self.members),
             SessionSync(context, plans, publisher),
             self.store,
@@ -336,8 +338,15 @@ class Components:
         self._server_waits = ServerWaits(
             context, plans, publisher, members, self.servers, self._server_stats
         )
+        self._old_workers = OldWorkerFeed(context, publisher)
         self.pauses = PauseControl(
-            context, publisher, members, self.overrides.overrides, self.servers, self.services
+            context,
+            publisher,
+            members,
+            self.overrides.overrides,
+            self.servers,
+            self.services,
+            self._old_workers,
         )
         self._precheck = ServerPreCheck(context, plans, publisher, self.prober)
         self.signing = ZoneSigning(

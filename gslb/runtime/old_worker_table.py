@@ -20,6 +20,7 @@ ROWS = 1024
 PID, ENDS_MS, CONNECTIONS, BEATS = range(4)
 _CELLS = 4
 _CELL_BYTES = 8
+TABLE_BYTES = ROWS * _CELLS * _CELL_BYTES  # old_worker_channel.py uses the rest of the file
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,12 +44,11 @@ class OldWorkerTable:
         Raises:
             OSError, ValueError: `descriptor` is not a table.
         """
-        size = ROWS * _CELLS * _CELL_BYTES
         if descriptor is None:
             descriptor = linux.memfd_create("gslb-old-workers")
-            os.truncate(descriptor, size)
+            os.truncate(descriptor, TABLE_BYTES)
         self.descriptor = descriptor
-        cells = memoryview(mmap.mmap(descriptor, size)).cast("q")
+        cells = memoryview(mmap.mmap(descriptor, TABLE_BYTES)).cast("q")
         self._rows = [cells[start : start + _CELLS] for start in range(0, len(cells), _CELLS)]
 
     def row(self, pid: int) -> memoryview | None:
@@ -58,6 +58,10 @@ class OldWorkerTable:
     def rows(self) -> list[memoryview]:
         """Return the rows that are in use."""
         return [row for row in self._rows if row[PID]]
+
+    def indexes(self) -> dict[int, int]:
+        """Return the index of each worker's row, by its pid."""
+        return {pid: index for index, row in enumerate(self._rows) if (pid := row[PID])}
 
     def add(self, pid: int, ends_at: float) -> bool:
         """Add a worker that may serve until `ends_at` (monotonic seconds); False if it is full."""

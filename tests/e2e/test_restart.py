@@ -10,15 +10,19 @@ import socket
 import subprocess
 from collections import Counter
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
+from redis import Redis
 
 from gslb.tools.demo.clients import get
 from tests.support.background_load import Load
 from tests.support.certificates import Authority
 from tests.support.node_processes import alive, workers
+from tests.support.redis_server import RedisServer
 from tests.support.request_totals import assert_totals_begin_at_zero
-from tests.support.sandbox import running, until
+from tests.support.sandbox import free_port, running, until
+from tests.support.small_sandbox import wait_for_nodes
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
@@ -320,3 +324,40 @@ def test_a_node_that_listens_on_one_address_can_listen_on_all_and_back(small):
                 check=True,
             ).stdout
             assert {line.split()[4].rpartition(":")[0] for line in bound.splitlines()} == {new}
+
+
+@pytest.mark.needs("redis-server")
+def test_a_database_connection_outlives_a_restart_and_a_pause_but_not_its_primary(small):
+    # Only news from the new control process can then close the connection.
+    small.constants["node.worker.status_follower.STATUS_STALE_S"] = 3600
+    with contextlib.ExitStack() as stack:
+        store, database = (stack.enter_context(RedisServer()) for _ in range(2))
+        port = free_port()
+        check = {"type": "tcp", "send": r"INFO replication\r\nQUIT\r\n", "expect": "role:master"}
+        pool = {
+            "role": "primary",
+            "servers": [{"id": "a", "host": "127.0.0.1", "port": urlsplit(database.url).port}],
+            "health": check | {"interval": "1s", "timeout": "5s"},
+        }
+        west = small.file("eu-west.yaml")
+        west.add("balancer/pools/database", pool)
+        west.append("balancer/listen", {"address": f"127.0.0.1:{port}", "tcp": "database"})
+        stack.enter_context(running(small.cluster(store.url)))
+        small.wait_ready()
+        until(lambda: workers(small, "9471"), 20, "the worker")
+        client = stack.enter_context(socket.create_connection(("127.0.0.1", port), timeout=30))
+        client.sendall(b"MULTI\r\n")
+        assert client.recv(100) == b"+OK\r\n"
+
+        assert restarted(small).exit_code == 0
+        until(lambda: small.status("9471")["old_workers"], 20, "the old worker")
+        wait_for_nodes(3, small.admin)
+        paused = small.gslb("pause", "www.example.com", "true")
+        assert paused.returncode == 0, paused.stdout + paused.stderr
+        client.sendall(b"EXEC\r\n")
+        assert client.recv(100) == b"*0\r\n"
+
+        with Redis.from_url(database.url) as direct:
+            direct.replicaof("127.0.0.1", free_port())
+        with contextlib.suppress(ConnectionResetError):
+            assert client.recv(100) == b""

@@ -530,9 +530,6 @@ class RequestHandler:
             self.fail("queue_full")
 
     def _resume(self) -> None:
-        if self._shared.primary_gate.is_stale:
-            self.shed("no_healthy_server")
-            return
         self._shared.primary_gate.wait_ended(self.exchange)
         route = self._rules.find(self.exchange)
         steps = route.resumed_steps if self.exchange.has_passed_limits else route.shedding_steps

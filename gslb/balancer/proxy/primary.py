@@ -35,7 +35,6 @@ class PrimaryGate:
 
     Attributes:
         leaders: The leading region of each service that has, or has had, one.
-        is_stale: The worker has been replaced, and will never learn of a new primary.
     """
 
     def __init__(self, runtime: Runtime, failover: RegionFailover, pauses: Pauses) -> None:
@@ -44,7 +43,6 @@ class PrimaryGate:
         self._pauses = pauses
         self._timers: dict[str, PrimaryTimer] = {}  # by service
         self.leaders: Mapping[str, str] = {}
-        self.is_stale = False
 
     def update(self, leaders: Mapping[str, Leadership]) -> None:
         """Apply `Status.leaders`."""
@@ -167,8 +165,6 @@ class PrimaryGate:
 
     def may_resume(self, exchange: HttpExchange) -> bool:
         assert exchange.wait is not None
-        if self.is_stale:
-            return True
         return self._runtime.clock() >= exchange.wait.retry_at and not self._must_wait(exchange)
 
     def wait_ended(self, exchange: HttpExchange) -> None:

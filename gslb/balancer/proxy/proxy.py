@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import math
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
@@ -45,7 +44,7 @@ from gslb.balancer.proxy.service_cells import ServiceCells
 from gslb.balancer.proxy.sni import ConnectionsByName
 from gslb.balancer.proxy.spillover import SpilloverForwarder
 from gslb.balancer.proxy.sticky import StickySessions
-from gslb.balancer.proxy.tunnel import WEBSOCKETS_LEAVE_S, TunnelDrain
+from gslb.balancer.proxy.tunnel import TunnelDrain
 from gslb.balancer.proxy.upstream import ConnectionSettings, ServerConnections
 from gslb.balancer.selection.inflight import InflightCounters
 from gslb.balancer.self_report import self_report
@@ -79,11 +78,6 @@ CONGESTED_S = 1.0
 # This replaces DRAIN_IDLE_S for the connections of another balancer, unless the node stops. If that
 # balancer is just sending a request when its connection closes, it counts this node as failed.
 BALANCER_IDLE_S = 10.0
-
-# After a restart in place, an old worker gets no new Status, and would keep clients on a server that
-# has gone down since. So it closes all connections of pools with `close_on_down` after this time,
-# when its WebSockets have left, and ordinary requests have ended.
-STATUS_STALE_S = WEBSOCKETS_LEAVE_S
 
 # The running requests, the loads of servers and the outcomes of requests are published for control at this interval.
 LOADS_INTERVAL_S = 1.0
@@ -144,7 +138,6 @@ class Proxy:
         self._server_connections: dict[ConnectionSettings, ServerConnections] = {}
 
         self._handover = False
-        self._status_stale_at = math.inf
         self._sweep_due = 0.0
         self._loads_due = 0.0
         # This records whether the previous sweep was late. See `_measure_load`.
@@ -263,7 +256,7 @@ class Proxy:
         self._report_region()
         if self.primary_gate.leaders != old_leaders:
             self._leave_standbys()
-        self._close_on_down(self.runtime.clock())
+        self._close_on_down()
         for name in old_pools.keys() - self.pools.keys():
             old_pools[name].resume_held(all_of_them=True)
         self._sweep_waits()
@@ -561,7 +554,7 @@ class Proxy:
             self.used_sessions.sweep(now)
             runtime.sweeper.start(self._drain_tunnels, now)
         self._tunnel_drain.close_late(now)
-        self._close_on_down(now)
+        self._close_on_down()
         self._sweep_waits()
 
         # Enforce the deadlines, and then give the slots that became free to waiting requests.
@@ -596,11 +589,10 @@ class Proxy:
         for pool in self.pools.values():
             yield from pool.publish_loads(now)
 
-    def _close_on_down(self, now: float) -> None:
+    def _close_on_down(self) -> None:
         """End the requests and tunnels at servers that are down. TCP sessions have their own sweep."""
-        is_stale = now >= self._status_stale_at
         for pool in self.pools.values():
-            pool.servers_to_close = pool.state.servers_to_close(is_status_stale=is_stale)
+            pool.servers_to_close = pool.state.servers_to_close()
 
         if any(pool.servers_to_close for pool in self.pools.values()):
             self.runtime.sweeper.start(self._close_at_down_servers)
@@ -718,8 +710,6 @@ class Proxy:
         """
         self.runtime.draining = True
         self._handover = handover
-        self.primary_gate.is_stale = handover
-        self._status_stale_at = min(self._status_stale_at, self.runtime.clock() + STATUS_STALE_S)
         self._tunnel_drain.stop(grace_s, self.runtime.clock())
         self._report_region()
         self.runtime.sweeper.start(self._close_after_response)

@@ -27,6 +27,7 @@ from gslb.model import Plan, Status, World
 from gslb.model.dnssec import StaticSignatures
 from gslb.node.worker.client_limits import raise_descriptor_limit
 from gslb.node.worker.data_plane import DataPlane, Send
+from gslb.node.worker.status_follower import StatusFollower
 from gslb.runtime.context import NodeContext
 from gslb.runtime.link import Link, report_failures, request_link, unpack, watch_channel
 from gslb.runtime.messages import (
@@ -36,10 +37,11 @@ from gslb.runtime.messages import (
     Message,
     NewPlan,
     NewSignatures,
+    PauseProgress,
     StatusChange,
     apply,
 )
-from gslb.runtime.old_worker_table import BEATS, CONNECTIONS, ENDS_MS
+from gslb.runtime.old_worker_table import BEATS, CONNECTIONS, ENDS_MS, OldWorkerTable
 from gslb.runtime.process_usage import watch_descriptors
 from gslb.runtime.sealed_memory import SealedMemory
 from gslb.runtime.shared_memory import (
@@ -53,6 +55,7 @@ from gslb.runtime.shared_memory import (
 
 BEAT_INTERVAL_S = 0.25
 DRAIN_GRACE_S = 10.0
+FOLLOW_INTERVAL_S = 0.05  # how often an old worker looks for a new Status
 # The time to drain for a worker that gets SIGUSR2, but has no row in the OldWorkerTable, which
 # would hold its deadline.
 HANDOVER_GRACE_S = 60.0
@@ -113,6 +116,7 @@ class Worker:
         self._stop_at = math.inf
         # This worker's row in the table of old workers, after a restart in place.
         self._old_worker_row: memoryview | None = None
+        self._follower: StatusFollower | None = None
         self._tasks: list[asyncio.Task[None]] = []
 
         self.plane = _create_plane(context, index, row, self.send)
@@ -165,14 +169,27 @@ class Worker:
             self._is_draining = True
             run_once("the drain", self._drain(handover))
 
-    def hand_over(self, row: memoryview | None) -> None:
+    def hand_over(self, table: OldWorkerTable) -> None:
         """Drain after a restart in place, because the new program has taken over.
 
         Args:
-            row: This worker's row in the OldWorkerTable, which holds its deadline.
+            table: Has this worker's deadline, and its Status from now on.
         """
-        self._old_worker_row = row
+        row = self._old_worker_row = table.row(os.getpid())
         self.stop(HANDOVER_GRACE_S if row is None else math.inf, handover=True)
+
+        plan, status = self._state.plan, self._state.status
+        if row is None or plan is None or plan.balancer is None or status is None:
+            return
+        pools = plan.balancer.pools.values()
+        self._follower = StatusFollower(table, os.getpid(), pools, status, time.monotonic())
+        self._tasks.append(keep_running("the Status after a restart", self._follow_status))
+
+    async def _follow_status(self) -> None:
+        while self._follower is not None:
+            if status := self._follower.poll(time.monotonic()):
+                self._receive(FullStatus(self._state.number, status))
+            await asyncio.sleep(FOLLOW_INTERVAL_S)
 
     # Messages
 
@@ -182,6 +199,9 @@ class Worker:
         Returns:
             False if the link is down or full, which senders tolerate.
         """
+        if self._follower is not None and isinstance(message, PauseProgress):
+            self._follower.record(message)
+            return True
         return self._link is not None and self._link.send(message)
 
     def _link_lost(self) -> None:
@@ -333,8 +353,7 @@ async def _main(context: NodeContext, index: int, channel: socket.socket) -> int
     loop = asyncio.get_running_loop()
     watch(loop)
     loop.add_signal_handler(signal.SIGTERM, worker.stop)
-    old_workers = context.scoreboard.old_workers
-    loop.add_signal_handler(signal.SIGUSR2, lambda: worker.hand_over(old_workers.row(os.getpid())))
+    loop.add_signal_handler(signal.SIGUSR2, worker.hand_over, context.scoreboard.old_workers)
 
     await worker.stopped()
     return 0

@@ -286,7 +286,7 @@ def test_frequent_restarts_leave_a_limited_number_of_old_workers(elder):
 
 
 def test_old_worker_is_killed_when_the_table_is_full(elder, monkeypatch):
-    monkeypatch.setattr(old_worker_table, "ROWS", 1)
+    monkeypatch.setattr(old_worker_table, "TABLE_BYTES", 32)  # one row
     table = OldWorkerTable()
     pids = [elder(STAYS), elder(STAYS)]
     old_workers = OldWorkers(pids, table, workers=1, serve_s=3600.0)

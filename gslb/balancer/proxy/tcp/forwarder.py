@@ -351,14 +351,14 @@ class TcpSession:
                 return False
 
         def may_resume() -> bool:
-            return self._is_wait_futile() or (clock() >= wait.retry_at and not pool.awaits_primary)
+            return self._has_client_left() or (clock() >= wait.retry_at and not pool.awaits_primary)
 
         self._is_resumed = is_resumed = self._forwarder.loop.create_future()
         held = Held(self, may_resume, partial(is_resumed.set_result, True))
         if not (pool.hold(held) and await is_resumed):
             self._forwarder.limit_log.reached(BuiltinLimit.QUEUE_SIZE, pool=self.pool_name)
             return False
-        return not self._is_wait_futile()
+        return not self._has_client_left()
 
     def client_key(self) -> bytes:
         return client_key(self._source.encode())
@@ -368,10 +368,7 @@ class TcpSession:
         self.attempt += 1
         self._is_resumed.set_result(False)
 
-    def _is_wait_futile(self) -> bool:
-        """Whether the client has left, or this worker is ending and may never see the next primary."""
-        if self._pool.runtime.draining:
-            return True
+    def _has_client_left(self) -> bool:
         poll = select.poll()
         poll.register(self._client.fileno(), select.POLLRDHUP)
         return bool(poll.poll(0))

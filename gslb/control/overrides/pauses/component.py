@@ -10,6 +10,7 @@ from gslb.balancer.routing.pool_services import PoolServices
 from gslb.common.events import emit
 from gslb.common.json_documents import json_fields
 from gslb.control.cluster.members import Members
+from gslb.control.cluster.nodes.old_worker_feed import OldWorkerFeed
 from gslb.control.health.server_monitor import ServerMonitor
 from gslb.control.health.service_monitor import ServiceMonitor
 from gslb.control.overrides.pauses.models import PAUSES
@@ -42,12 +43,14 @@ class PauseControl(Component):
         overrides: Overrides,
         servers: ServerMonitor,
         services: ServiceMonitor,
+        old_workers: OldWorkerFeed,
     ) -> None:
         self._context = context
         self._members = members
         self._overrides = overrides
         self._servers = servers
         self._services = services
+        self._old_workers = old_workers
         self._plan: Plan
         self._pool_services: PoolServices | None = None  # built when a pause needs it
         self._pauses: dict[str, NodePause] = {}  # by id, the oldest first
@@ -200,7 +203,11 @@ class PauseControl(Component):
         if not self._pauses:
             return {}
         workers = len(self._context.scoreboard.workers)
-        old_workers = len(self._context.scoreboard.old_workers.rows())
+        old_reports = self._old_workers.reports()
+        following = {pid: report.pauses for pid, report in old_reports.items() if report}
+        for key, pause in self._pauses.items():
+            pause.record_old_workers({pid: pauses.get(key) for pid, pauses in following.items()})
+        old_workers = len(old_reports) - len(following)
         reports = {
             key: json_fields(pause.report(workers, old_workers))
             for key, pause in self._pauses.items()

@@ -53,7 +53,7 @@ class PauseReport:
         UnixMilliseconds, doc("when it began; changes if a process of the node is replaced")
     ]
     in_flight: Annotated[Count, doc("the requests that servers have yet to answer")]
-    old_workers: Annotated[Count, doc("the workers from before a restart, which can't pause")]
+    old_workers: Annotated[Count, doc("the workers from before a restart that can't pause")]
     waited: Annotated[Count, doc("the requests that have had to wait")]
     unanswered: Annotated[Count, doc("the requests from during the pause without a response yet")]
     failed: Annotated[Count, doc("those that got 429 or 5xx, or whose client has given up")]

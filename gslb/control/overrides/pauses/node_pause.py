@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from gslb.control.overrides.pauses.models import UNPAUSED_MAX, PauseReport, PauseState
 from gslb.health.overrides import PAUSE, Override
@@ -32,6 +32,7 @@ class NodePause:
         since_ms: Since when the same processes have applied it.
         primary_pools: The pools that must have a primary before the node resumes.
         counts: The last totals of each worker, by slot.
+        old_counts: Those of the workers from before a restart, by pid; None until one has paused.
         command_ended_at: When the node learned that the command has ended.
         outcome: The final state; None while requests wait.
         unpaused_services: The services that share a pool with this one, and weren't paused with it.
@@ -44,6 +45,7 @@ class NodePause:
     expires_at: float
     primary_pools: Collection[str]
     counts: dict[int, PauseCounts] = field(default_factory=dict)
+    old_counts: dict[int, PauseCounts | None] = field(default_factory=dict)
     command_ended_at: float | None = None
     outcome: PauseState | None = None
     unpaused_services: set[str] = field(default_factory=set)
@@ -82,9 +84,19 @@ class NodePause:
         assert self.command_ended_at is not None
         return now < min(self.command_ended_at + SERVERS_WAIT_S, self.expires_at - EXPIRY_MARGIN_S)
 
+    def record_old_workers(self, running: Mapping[int, PauseCounts | None]) -> None:
+        """Update `old_counts`. Of a worker that has exited, only the totals remain."""
+        self.old_counts = {
+            pid: replace(counts, in_flight=0, unanswered=0)
+            for pid, counts in self.old_counts.items()
+            if counts is not None
+        }
+        self.old_counts.update(running)
+
     def report(self, workers: int, old_workers: int) -> PauseReport:
-        """Return the progress of a node with these numbers of workers."""
-        counts = self.counts.values()
+        """Return the progress of a node with so many new workers, and old ones that can't pause."""
+        workers += len(self.old_counts)
+        counts = [*self.counts.values(), *filter(None, self.old_counts.values())]
         in_flight = sum(each.in_flight for each in counts)
         paths = Counter(path for each in counts for path in each.paths)
         state: PauseState = "pausing"

@@ -5,7 +5,6 @@ from dataclasses import replace
 
 import pytest
 
-from gslb.balancer.proxy.proxy import STATUS_STALE_S
 from gslb.model import State, Status, World
 from tests.support.http2_client import Http2Client
 from tests.support.http2_server import serving
@@ -97,21 +96,6 @@ async def test_a_response_of_another_server_goes_on(begin):
     [writer] = server.writers
     writer.write(b"more")
     await asyncio.wait_for(reader.readuntil(b"more"), 60)
-
-
-@pytest.mark.parametrize(
-    ("close_on_down", "after_s", "active"),
-    [(True, STATUS_STALE_S - 1, 1), (True, STATUS_STALE_S, 0), (False, STATUS_STALE_S, 1)],
-)
-async def test_an_old_worker_closes_what_it_cannot_watch(begin, close_on_down, after_s, active):
-    running, *_ = await begin(UPGRADE, SWITCH, close_on_down=close_on_down)
-    runtime = running.proxy.runtime
-    now = runtime.clock()
-    runtime.clock = lambda: now
-    running.proxy.drain(3600, handover=True)
-    now += after_s
-    await until(lambda: runtime.now == now)
-    assert running.proxy.pools["web"].state.active("web-1") == active
 
 
 async def test_streams_of_http2_move_to_another_server(http2, backend):

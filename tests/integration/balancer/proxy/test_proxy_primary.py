@@ -439,12 +439,15 @@ async def test_requests_that_are_handed_back_do_not_evade_the_limits(regions):
     assert await asyncio.gather(*requests) == [200, "rate_limited"]
 
 
-async def test_a_replaced_worker_refuses_its_waiting_requests(regions):
-    east, _ = await regions()
+async def test_the_requests_of_an_old_worker_keep_waiting(regions):
+    east, west = await regions()
     east.sees()
     request = await east.queue()
     east.running.proxy.drain(3600, handover=True)
-    assert await request == "no_healthy_server"
+    await east.advance(1)
+    east.sees("west")
+    west.sees("west")
+    assert await request == 200
 
 
 async def test_a_wait_in_the_other_region_is_no_timeout(regions):

@@ -729,11 +729,12 @@ async def test_a_full_queue_closes_a_connection_of_the_client_with_the_most(star
         writer.close()
 
 
-async def test_a_replaced_worker_closes_its_waiting_connections(start, free_port):
-    running = await start(replace(pool_of([free_port]), role="primary"))
+async def test_the_connections_of_an_old_worker_keep_waiting(start, server):
+    running = await start(replace(pool_of([(await server()).port]), role="primary"))
     primary_is(running, None)
     reader, writer = await connect(running)
     await until(lambda: running.count("gslb_http_queue_waiting"))
     running.proxy.drain(3600, handover=True)
-    assert await asyncio.wait_for(reader.read(), 30) == b""
+    primary_is(running, "web-1")
+    assert await whole(reader, writer, b"hello") == b"hello"
     writer.close()

@@ -22,6 +22,18 @@ def test_a_node_is_paused_only_if_all_workers_are(in_flight, old_workers, state)
     assert pause.report(workers=2, old_workers=old_workers).state == state
 
 
+def test_a_pause_waits_for_old_workers_and_keeps_their_totals():
+    pause = NodePause(PAUSE, since_ms=0, expires_at=30, primary_pools=(), counts={1: PauseCounts()})
+    for running, state, waited in [
+        ({7: None, 8: PauseCounts()}, "pausing", 0),
+        ({7: PauseCounts(in_flight=1, waited=3), 8: PauseCounts()}, "pausing", 3),
+        ({8: PauseCounts()}, "paused", 3),
+    ]:
+        pause.record_old_workers(running)
+        report = pause.report(workers=1, old_workers=0)
+        assert (report.state, report.waited) == (state, waited)
+
+
 def test_a_delayed_step_does_not_extend_a_pause():
     overrides = Overrides("dublin/a")
     overrides.merge_entries([PAUSE], now_ms=0)
