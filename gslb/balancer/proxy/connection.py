@@ -377,8 +377,9 @@ class Connection(ClientSide):
             self._process_buffered()
 
     def _next_request(self) -> None:
-        self._has_pipelined = self._uses_pipelining()
-        super()._next_request()
+        if self.phase == FLUSHING:  # or the connection was lost since this call was scheduled
+            self._has_pipelined = self._uses_pipelining()
+            super()._next_request()
 
     def _uses_pipelining(self) -> bool:
         """Whether the client has ever sent a request before it had the previous response."""

@@ -255,3 +255,14 @@ async def test_the_pipeline_of_a_client_that_has_left_ends_after_one_response(
     await writer.wait_closed()
     has_left.set()
     await until(lambda: running.proxy.active == 0)
+
+
+async def test_a_client_may_leave_just_before_its_next_pipelined_request(start, backend, connect):
+    running = await start(plan_of(pool_of([await backend()])))
+    _, writer = await connect(running)
+    await until(lambda: running.proxy.connections)
+    [connection] = running.proxy.connections
+    leave(writer)
+    await until(lambda: not running.proxy.connections)
+    connection._next_request()  # as scheduled by the end of the previous response
+    assert not running.proxy.active
