@@ -30,7 +30,7 @@ class _ClosedPaths:
 
     Such a route has no `allow`, so its exceptions are earlier routes with the same path: `/admin`
     goes to a pool at the office's listener, and gets 403 at the others. A request that would be
-    served with the usual spelling may use the other spellings, too.
+    sent to the same pool with the usual spelling may use the others, too.
     """
 
     __slots__ = ("_routers",)
@@ -46,11 +46,16 @@ class _ClosedPaths:
             for path, group in by_path.items()
         }
 
-    def closes(self, route: Route, request: Request) -> bool:
-        """Return whether a route would refuse the request if that had the route's path."""
+    def closes(self, route: Route, own: Route, request: Request) -> bool:
+        """Return whether a route closes its path for a request whose route is `own`."""
         if not route.refuses_all:
             return False
-        return next(self._routers[route.path_label].matching(request, "/"), None) is route
+        for earlier in self._routers[route.path_label].matching(request, "/"):
+            if earlier is route:
+                return True
+            if route.takes_any or not set(earlier.pools).isdisjoint(own.pools):
+                break
+        return False
 
 
 class AccessControl:
@@ -87,7 +92,7 @@ class AccessControl:
             # Only a server can misread a path, so redirects and fixed responses stay as they are.
             if routes and route.pools:
                 for one in routes:
-                    if self._closed.closes(one, request):
+                    if self._closed.closes(one, route, request):
                         return AccessDenial("forbidden", one)
             routes.insert(0, route)
 

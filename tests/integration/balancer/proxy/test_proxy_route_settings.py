@@ -170,6 +170,14 @@ async def test_an_exception_from_a_refusal_covers_other_spellings(region):
         assert await region.status(path) == 403, path
 
 
+async def test_an_exception_that_leads_elsewhere_opens_no_spelling(region):
+    staff = {"x-staff": "1"}
+    exception = {"match": {"path": ADMIN, "headers": staff}, "respond": {"body": "moved"}}
+    await region.run(exception, refusing(path=ADMIN), route("/*"))
+    for path in ADMIN_SPELLINGS:
+        assert await region.status(path, staff) == 403, path
+
+
 async def test_a_refusal_of_other_clients_or_hosts_closes_no_path(region):
     site = {"match": {"host": WWW}, "pool": "web"}
     await region.run(refusing(headers={"user-agent": "bot"}), site, refusing(404))
