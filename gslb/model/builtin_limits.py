@@ -91,7 +91,7 @@ class BuiltinLimit(Enum):
         "",
     )
     STREAM_SLOTS = (
-        "streams hold three quarters of a pool's slots: further ones are refused",
+        "streams hold their share of a pool's slots: further ones are refused",
         "balancer.pools.NAME.stream_slots",
         "",
     )

@@ -34,11 +34,21 @@ class StreamShare:
         self._publish()
 
     @property
-    def has_room(self) -> bool:
-        """Whether another stream may hold a slot. Even a pool with a single slot allows one."""
+    def size(self) -> int:
+        """How many slots streams may hold. Even a pool with a single slot allows one.
+
+        We advise a limit of a quarter more than a server has workers, rounded up. With two workers,
+        three quarters of that would be both. So small limits get a smaller share, down to half.
+        """
         slots = self._slots()
+        below_workers = 4 * (slots - len(self._state.usable_servers)) // 5
+        return max(1, slots // 2, min(int(STREAM_SHARE * slots), below_workers))
+
+    @property
+    def has_room(self) -> bool:
+        """Whether another stream may hold a slot."""
         others = 0 if self._cell is None else self._state.inflight.sum_others(self._cell)
-        return not slots or len(self._with_slot) + others < max(1, int(STREAM_SHARE * slots))
+        return not self._slots() or len(self._with_slot) + others < self.size
 
     def has_released_slot(self, request: object) -> bool:
         return request in self._without_slot

@@ -463,8 +463,8 @@ GUARDS = [
     Guard(
         29,
         "gslb/balancer/proxy/stream_share.py",
-        "STREAM_SHARE * slots",
-        "slots",
+        " + others",
+        "",
         "tests/integration/balancer/proxy/test_proxy_streams.py -k last_quarter",
     ),
     Guard(

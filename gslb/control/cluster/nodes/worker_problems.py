@@ -60,7 +60,7 @@ class WorkerProblems:
     def streams_refused(self, count: int, now: float) -> Iterator[Problem]:
         """Report if the `count` of refusals has risen recently. This never pages either."""
         if self._counters.changed_within("streams", count, FAILURE_WINDOW_S, now):
-            headline = f"{self._node} refuses streams, which hold three quarters of a pool's slots"
+            headline = f"{self._node} refuses streams, which hold their share of a pool's slots"
             remedy = "set the pool's `stream_slots` to none if a stream needs no thread of a server"
             yield Problem(
                 "streams_refused", Subject(node=self._node), headline, (remedy,), "ticket"

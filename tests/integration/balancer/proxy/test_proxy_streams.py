@@ -8,6 +8,7 @@ import pytest
 from gslb.balancer.selection.algorithm import ALGORITHMS
 from gslb.balancer.server_stats import stats_of
 from gslb.model import Queue, Status, World
+from gslb.tools.init.layout import limit_for_concurrency
 from tests.support.proxy_harness import (
     OK,
     fields_of,
@@ -144,6 +145,14 @@ async def test_streams_leave_the_last_quarter(node_with, setting, stream, status
     assert await node.ask(stream, 7) == [status] * 7
 
 
+@pytest.mark.parametrize("workers", [2, 3, 5, 8])
+@pytest.mark.parametrize("servers", [1, 2])
+async def test_streams_leave_a_worker_free_with_the_advised_limit(node_with, workers, servers):
+    node = await node_with(limit_for_concurrency(str(workers)), servers)
+    outcomes = await node.ask(EVENTS, workers * servers)
+    assert workers * servers // 2 <= outcomes.count(200) < workers * servers
+
+
 async def test_a_stream_that_its_server_ends_makes_room(node_with):
     node = await node_with(1)
     assert await node.ask(EVENTS) == [200]
@@ -153,11 +162,11 @@ async def test_a_stream_that_its_server_ends_makes_room(node_with):
 
 
 async def test_an_unannounced_event_stream_is_closed_unless_it_answers_a_write(node_with):
-    node = await node_with(4)
-    assert await node.ask(UNANNOUNCED, 3) == [200] * 3
+    node = await node_with(2)
+    assert await node.ask(UNANNOUNCED) == [200]
     surplus, _ = await node.send(UNANNOUNCED)
     await surplus.read()
-    assert node.load == (3, 3)
+    assert node.load == (1, 1)
     assert await node.ask(UNANNOUNCED.replace(b"GET", b"POST")) == [200]
     assert await node.ask(GET) == ["servers_full"]
 
