@@ -344,6 +344,8 @@ class RequestHandler:
         request.send_body(pieces)
         if exchange.stream_of is not None and not request.body_left:
             upload_ended(exchange)
+        if self._connection.write_paused and not request.body_left:
+            self.client_fell_behind()  # an early response can be buffered from now on
 
         # The request can't be sent again any more, so its buffered body is not needed.
         if unfinished is not None and unfinished.message_bytes:

@@ -43,7 +43,7 @@ class ResourceGuard:
 
     Args:
         runtime: The shared state of the worker's proxy.
-        workers: The number of workers of the node, which share its disk.
+        workers: The number of workers of the node, which share its disk and each pool's slots.
     """
 
     def __init__(self, runtime: Runtime, workers: int) -> None:
@@ -51,6 +51,7 @@ class ResourceGuard:
         self.disk = DiskQuota(workers)
         self.restricts_clients = False  # whether each request must pass `refusing_limit`
         self._runtime = runtime
+        self._workers = workers
         self._checked_at = 0.0
         # The clients that held at least the average amount of memory when it was last exhausted.
         self._large_holders: set[bytes] = set()
@@ -109,10 +110,27 @@ class ResourceGuard:
         stalled = [candidate for candidate in waiting if candidate.since <= now]
         # Sticky sessions may be queued for one server while others have free slots.
         queued = len(pool.queue) if pool.queue is not None else 0
-        if stalled and (queued or not pool.free_slots):
-            wanted = max(1, queued)
-            for candidate in eviction_order(stalled)[:wanted]:
+        if queued or not pool.free_slots:
+            evicted = eviction_order(stalled)[: max(1, queued)] or self._excess_downloads(
+                pool, waiting
+            )
+            for candidate in evicted:
                 self._evict(candidate.work, BuiltinLimit.SERVER_SLOTS, pool=pool.name)
+
+    def _excess_downloads(
+        self, pool: ProxyPool, waiting: list[Evictable[ClientSide]]
+    ) -> list[Evictable[ClientSide]]:
+        """Return the downloads with which one client exceeds this worker's share of stream slots.
+
+        A client could otherwise use up its disk space, and then hold all slots by reading slowly.
+        """
+        by_client = defaultdict[bytes, list[Evictable[ClientSide]]](list)
+        for candidate in sorted(waiting, key=lambda one: one.work.request.number):
+            backlog = candidate.work.writer.backlog
+            if backlog is not None and backlog.is_at_limit:
+                by_client[candidate.client].append(candidate)
+        share = max(1, pool.streams.size // self._workers)
+        return [newer for own in by_client.values() for newer in own[share:]]
 
     def _free_disk(self, waiting: list[Evictable[ClientSide]], now: float) -> None:
         """Evict stalled requests with temporary files, if another body has lacked space."""

@@ -125,6 +125,11 @@ class Spool:
         return bool(self._in_memory) and size_bytes > self._storage.memory.spool_bytes_max
 
     @property
+    def is_at_limit(self) -> bool:
+        """Whether it is full because its file can't grow."""
+        return self._has_reported and self.is_full
+
+    @property
     def is_writing(self) -> bool:
         """Whether it expects to have room again soon, even if nothing is read."""
         return bool(self._writing) and not self._is_write_late

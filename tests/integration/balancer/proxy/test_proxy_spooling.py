@@ -297,6 +297,33 @@ async def test_a_server_need_not_wait_until_a_full_file_is_empty(http2, backend)
     await all_is_returned(running)
 
 
+async def test_a_client_without_disk_space_does_not_keep_a_pool_full(start, backend, connect):
+    server = await backend(reply=STATUS + framed())
+    pool = pool_of([server], max_connections=2)
+    running = await start(plan_of(pool, buffers=Buffers(disk_bytes=MIB)))
+    first, _ = await connect(running, GET)
+    await until(lambda: reached(running))
+    await connect(running, GET)
+    await until(lambda: "server_slots" in reached(running) and running.proxy.active == 1)
+    assert running.proxy.pools["web"].free_slots == 1
+    assert is_intact((await one_response(first))[2])
+    await all_is_returned(running)
+
+
+async def test_an_early_response_is_buffered_once_its_request_is_complete(start, backend, connect):
+    async def answers_early(backend, reader, writer):
+        await answer_once(backend, reader, writer)
+        await reader.read()
+
+    running = await start(plan_of(pool_of([await backend(answers_early, STATUS + framed())])))
+    reader, writer = await connect(running, PUT + b"Upload-Offset: 0\r\nContent-Length: 1\r\n\r\n")
+    await until(lambda: is_server_paused(running.proxy))
+    writer.write(b"x")
+    await until(lambda: answered(running))
+    assert is_intact((await one_response(reader))[2])
+    await all_is_returned(running)
+
+
 async def test_a_greedy_client_leaves_disk_space_for_others(http2, backend):
     server = await backend(reply=STATUS + framed(body=BODY[: 3 * MIB]))
     buffers = Buffers(disk_bytes=36 * MIB)
