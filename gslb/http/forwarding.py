@@ -49,9 +49,8 @@ _FORM_LINE = re.compile(
     re.IGNORECASE,
 ).search
 _UNBUFFERED = rb"x-accel-buffering:[ \t]*+no\b"
-_STREAM_REQUEST_LINE = re.compile(
-    rb"\n(?:upload-offset:|content-range:|" + _UNBUFFERED + rb")", re.IGNORECASE
-).search
+_UNBUFFERED_LINE = re.compile(rb"\n" + _UNBUFFERED, re.IGNORECASE).search
+_RESUMABLE_LINE = re.compile(rb"\n(?:upload-offset|content-range):", re.IGNORECASE).search
 _STREAM_RESPONSE_LINE = re.compile(
     rb"\n(?:content-type:[ \t]*+(?:text/event-stream|application/grpc|multipart/x-mixed-replace)|"
     + _UNBUFFERED
@@ -384,13 +383,15 @@ def is_form(head: bytes) -> bool:
 def is_stream_request(head: bytes) -> bool:
     """Return whether the body must not be buffered.
 
-    An upload that is interrupted can be resumed only after the part that its server has got.
+    An upload that is interrupted can be resumed only after the part that its server has got. But
+    one without a length is buffered, because a server that needs one would lose all of it.
     """
-    return _STREAM_REQUEST_LINE(head) is not None
+    search = _UNBUFFERED_LINE if is_chunked(head) else _RESUMABLE_LINE
+    return search(head) is not None
 
 
 def marked_as_stream(head: bytes) -> bytes:
-    """Return a request head for which `is_stream_request` holds."""
+    """Return a chunked request's head for which `is_stream_request` holds."""
     return head[:-2] + b"X-Accel-Buffering: no\r\n\r\n"
 
 

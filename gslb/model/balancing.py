@@ -405,7 +405,8 @@ class Pool:
             disables this.
         panic: Whether "all" servers then get requests, or requests "fail".
         limits: The names of the limits that its requests must pass.
-        buffer: Whether bodies are buffered, so that slow clients don't occupy its servers.
+        buffer: Whether bodies are buffered, so that slow clients don't occupy its servers. With
+            "always", that includes requests that look like streams.
         http2: Whether to use HTTP/2 to the servers.
         http2_for_grpc: Without ``http2``: whether gRPC calls use it, if the server supports it.
         body_bytes_max: The largest request body, or 0 for the limit of the balancer.
@@ -436,7 +437,7 @@ class Pool:
     connections: Connections = Connections()
     scaling: ScalingRule | None = None
     discovery: Discovery | None = None
-    buffer: bool = True
+    buffer: bool | Literal["always"] = True
     http2: bool = False
     http2_for_grpc: bool = False
     timeouts: RouteTimeouts = field(default_factory=RouteTimeouts)

@@ -80,6 +80,11 @@ class BuiltinLimit(Enum):
         "state.directory",
         "",
     )
+    UNREAD_BODY = (
+        "a server has reported success before the end of a chunked request: it may need a length",
+        "balancer.pools.NAME.buffer",
+        "",
+    )
     BODY_SIZE = (
         "the body of a request is too large",
         "balancer.max_body_size",

@@ -217,6 +217,8 @@ class RequestHandler:
             log_response(exchange, status_line, seconds, server)
 
         if exchange.needs_release or self.request.retries:
+            if exchange.unfinished is not None:
+                exchange.unfinished.response_done(status_line)
             self._release()
 
         self.exchange = NO_EXCHANGE

@@ -311,6 +311,10 @@ class RulesSection(Section):
         AlertRule(for_s=0.0),
         description="a server redirects to the name from which the front door redirects to it",
     )
+    body_unread: AlertRule = Field(
+        AlertRule(for_s=0.0),
+        description="a server reports success for a chunked request without reading its body",
+    )
     streams_refused: AlertRule = Field(
         AlertRule(for_s=0.0),
         description="event streams or WebSockets are refused, because they hold too many slots",

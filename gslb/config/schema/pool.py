@@ -297,7 +297,7 @@ class PoolSection(Section):
             "begin each connection to a server with this PROXY protocol header: see docs/reference/tls.md"
         ),
     )
-    buffer: bool = Field(
+    buffer: Annotated[Literal[True, False, "always"], Hint("boolean, or `always`")] = Field(
         True,
         description=(
             "whether the bodies of requests and responses are buffered: see docs/reference/proxy.md"

@@ -124,7 +124,7 @@ class UnfinishedRequest:
 
         if self.is_grpc_call:  # the sweep would be too late
             runtime.loop.call_later(CALL_S, self._begin_grpc_stream, request.number)
-        elif request.body_left == CHUNKED and not is_form(head):
+        elif request.body_left == CHUNKED and not is_form(head) and settings.buffer != "always":
             self._streams_at = runtime.clock() + STREAM_S
         if request.body_left == CHUNKED and not self.is_grpc_call:
             self._decoder = ChunkDecoder()
@@ -136,11 +136,12 @@ class UnfinishedRequest:
     def _is_buffered(self, head: bytes) -> bool:
         """Whether the request waits for its body, instead of going to a server at once."""
         pool = self._pool
-        if pool.state.pool.buffer and not is_stream_request(head):
+        setting = pool.state.pool.buffer
+        if setting == "always" or (setting and not is_stream_request(head)):
             return True
         # As a stream, it would wait for others that may stay for hours. Once it is complete, it is
         # an ordinary request.
-        size_max = math.inf if pool.state.pool.buffer else self._storage.memory.body_bytes_max
+        size_max = math.inf if setting else self._storage.memory.body_bytes_max
         return 0 < self._request.body_left <= size_max and not pool.admits_stream
 
     def _begin_grpc_stream(self, number: int) -> None:
@@ -184,7 +185,10 @@ class UnfinishedRequest:
         # An edge leaves large bodies to the region, which may refuse them before they are sent.
         has_disk = bool(runtime.balancer.region) and not self.is_grpc_call
 
-        if memory.is_exhausted or (memory.is_scarce and not has_disk):
+        # Other clients must not be able to take the Content-Length from a small form.
+        is_small_chunked = request.body_left == CHUNKED and spool.size_bytes <= STREAM_BYTES_MAX
+        lacks_memory = memory.is_exhausted if has_disk else memory.is_scarce
+        if lacks_memory and not is_small_chunked:
             runtime.limit_log.reached(BuiltinLimit.BUFFER_MEMORY)
             return False
 
@@ -238,6 +242,17 @@ class UnfinishedRequest:
         self.charge_message()
         self._connection.socket.resume(SLOW_DISK)
         self._dispatch()
+
+    def response_done(self, status_line: bytes) -> None:
+        """Report a success for a body whose server can't have read it, as Django gives."""
+        request = self._request
+        is_unread = request.body_left == CHUNKED and not self.is_grpc_call
+        is_local = bool(request.runtime.balancer.region) and request.pool is self._pool
+        if is_unread and is_local and status_line[9:10] == b"2":
+            client = self._connection.client_address().decode()
+            request.runtime.limit_log.reached(
+                BuiltinLimit.UNREAD_BODY, pool=self._pool.name, client=client
+            )
 
     def charge_message(self) -> None:
         """Account for the current size of the request's message."""

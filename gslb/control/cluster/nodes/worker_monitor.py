@@ -139,6 +139,8 @@ class WorkerMonitor(Component):
             yield from self._problems.redirect_loops(loops, now)
             refusals = self._times_reached(BuiltinLimit.STREAM_SLOTS, plan)
             yield from self._problems.streams_refused(refusals, now)
+            unread = self._times_reached(BuiltinLimit.UNREAD_BODY, plan)
+            yield from self._problems.bodies_unread(unread, now)
             for limit in DISK_REMEDIES:
                 yield from self._problems.unbuffered(limit, self._times_reached(limit, plan), now)
 

@@ -66,6 +66,13 @@ class WorkerProblems:
                 "streams_refused", Subject(node=self._node), headline, (remedy,), "ticket"
             )
 
+    def bodies_unread(self, count: int, now: float) -> Iterator[Problem]:
+        """Report if the `count` of unread bodies has risen recently. Any client can cause this."""
+        if self._counters.changed_within("unread", count, FAILURE_WINDOW_S, now):
+            headline = f"A server behind {self._node} may be losing uploads that have no length"
+            remedy = "set the pool's `buffer` to always, unless it serves two-way streams"
+            yield Problem("body_unread", Subject(node=self._node), headline, (remedy,), "ticket")
+
     def unbuffered(self, limit: BuiltinLimit, count: int, now: float) -> Iterator[Problem]:
         """Report if the `count` of bodies that met one of DISK_REMEDIES has risen recently."""
         if self._counters.changed_within(limit.label, count, FAILURE_WINDOW_S, now):

@@ -531,14 +531,36 @@ async def test_an_upload_with_a_lost_part_does_not_look_complete(start, backend,
     await all_is_returned(running)
 
 
-@pytest.mark.parametrize(
-    "field", [b"Upload-Offset: 0", b"content-range: bytes 0-8/9", b"X-Accel-Buffering: no"]
-)
+@pytest.mark.parametrize("field", [b"Upload-Offset: 0", b"content-range: bytes 0-8/9"])
 async def test_a_resumable_upload_is_not_buffered(field, start, backend, connect):
     server = await backend()
     running = await start(plan_of(pool_of([server])))
     await connect(running, PUT + field + b"\r\nContent-Length: 9\r\n\r\n123")
     await until(lambda: server.heads, 20)
+
+
+@pytest.mark.quick_clock
+@pytest.mark.parametrize("field", [b"Content-Type: application/json", b"X-Accel-Buffering: no"])
+async def test_a_pool_can_buffer_what_looks_like_a_stream(field, start, backend, connect):
+    server = await backend()
+    running = await start(plan_of(replace(pool_of([server]), buffer="always")))
+    message = PUT + field + b"\r\n" + framed("chunked", b"{}")
+    reader, writer = await connect(running, message[:-1])
+    later = running.proxy.runtime.now + 3
+    await until(lambda: running.proxy.runtime.now > later)
+    writer.write(message[-1:])
+    assert (await one_response(reader))[0] == 200
+    assert fields_of(server.heads[0])["content-length"] == "2"
+
+
+@pytest.mark.quick_clock
+@pytest.mark.parametrize(("status", "limits"), [(200, {"unread_body"}), (403, set())])
+async def test_a_success_for_an_unread_body_is_reported(status, limits, start, backend, connect):
+    server = await backend(answer_once, OK.replace(b"200", b"%d" % status))
+    running = await start(plan_of(pool_of([server])))
+    reader, _ = await connect(running, PUT + framed("chunked", b"{}")[:-5])
+    assert (await one_response(reader))[0] == status
+    assert reached(running) == limits
 
 
 # Streams in both directions
