@@ -178,6 +178,7 @@ class LeastLoadedPicker(SharingPicker):
             del entries[server_id], self._deadlines[server_id], self._others[server_id]
             self._changed.discard(server_id)
         self._refresh_order = cycle(self._others)
+        self._drop_outdated()
 
     def _add(self, server: Server, wait: float) -> None:
         """Add or replace a server. Its deadline is after the fraction `wait` of its period."""
