@@ -339,10 +339,11 @@ def test_a_database_connection_outlives_a_restart_and_a_pause_but_not_its_primar
             "servers": [{"id": "a", "host": "127.0.0.1", "port": urlsplit(database.url).port}],
             "health": check | {"interval": "1s", "timeout": "5s"},
         }
+        cluster = small.cluster(store.url)  # first, or it would start a sample server for that pool
         west = small.file("eu-west.yaml")
         west.add("balancer/pools/database", pool)
         west.append("balancer/listen", {"address": f"127.0.0.1:{port}", "tcp": "database"})
-        stack.enter_context(running(small.cluster(store.url)))
+        stack.enter_context(running(cluster))
         small.wait_ready()
         until(lambda: workers(small, "9471"), 20, "the worker")
         client = stack.enter_context(socket.create_connection(("127.0.0.1", port), timeout=30))
