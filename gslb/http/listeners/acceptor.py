@@ -12,7 +12,7 @@ RETRY_S = 0.1  # the pause after an accept that failed because no file descripto
 LONG_TURN_S = 0.002  # after a turn of this length, more connections may be waiting
 # For PACED_S, a burst is accepted in steps of this size. See ProtocolServer.
 PACED_ACCEPTS = 4
-PACED_S = 0.1
+PACED_S = 0.02  # another new client may wait this long behind the burst
 
 OnSocket = Callable[[socket.socket, str], None]
 
