@@ -63,11 +63,12 @@ def test_a_typo_is_reported_with_the_known_names(name):
 
 
 def test_documented_with_its_options(name):
-    """`none` in the documents is the empty text, or list."""
+    """`none` in the documents is None, or the empty text or list."""
     section = PAGE.read_text().split(f"### `{name}`\n")[1].split("\n#")[0]
     rows = re.findall(r"^\| `(\w+)` \| (\S+) \| .+ \|$", section, re.MULTILINE)
     documented = {option: default.strip("`") for option, default in rows}
     defaults = {field.name: field.default for field in fields(CHECKS.get(name))}
     assert documented == {
-        option: "none" if value in ("", ()) else str(value) for option, value in defaults.items()
+        option: "none" if value in (None, "", ()) else str(value)
+        for option, value in defaults.items()
     }

@@ -39,7 +39,8 @@ def exists(file: type, key: str) -> bool:
 def test_builtin_limit_names_existing_config_keys(limit):
     assert limit.region_key or limit.edge_key
     assert limit.region_key in ("", NO_KEY, OPEN_FILES, LOCAL_PORT_RANGE, LISTEN_BACKLOG) or exists(
-        ClusterFile if limit.region_key.startswith("services.") else RegionFile, limit.region_key
+        ClusterFile if limit.region_key.startswith(("services.", "state.")) else RegionFile,
+        limit.region_key,
     )
     assert limit.edge_key in (
         "",

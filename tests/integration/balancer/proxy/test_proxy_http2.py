@@ -322,7 +322,7 @@ async def test_a_connection_carries_a_thousand_long_streams(http2, backend):
 async def test_uploads_that_wait_take_no_window_from_the_one_that_runs(http2, backend):
     server = await backend()
     pool = replace(pool_of([server], max_connections=1), buffer=False, queue=Queue(timeout_s=600))
-    running = await http2(pool, timeouts=PATIENT)
+    running = await http2(pool, timeouts=PATIENT, buffers=Buffers(body_bytes=1024))
     # the first upload pauses for the test, and would count as stalled
     running.proxy.guard.sweep = lambda *_: None
     length = [("content-length", str(STREAM_WINDOW_BYTES + 1))]

@@ -166,18 +166,18 @@ async def test_requests_with_a_window_of_0_do_not_keep_a_pool_full(http2, backen
 
 async def test_stalled_uploads_are_closed_only_if_the_pool_is_full(start, backend, send):
     running = await start(
-        plan_of(replace(pool_of([await backend(serve)], max_connections=3), buffer=False))
+        plan_of(replace(pool_of([await backend(serve)], max_connections=4), buffer=False))
     )
     pool = running.proxy.pools["web"]
-    oldest, _ = await send(running.port, HEAVY, POST % 2)
+    oldest, _ = await send(running.port, HEAVY, POST % 2_000_000)
     await asyncio.sleep(3.0)
-    await send(running.port, OTHER, POST % 2)
+    await send(running.port, OTHER, POST % 2_000_000)
     await asyncio.sleep(3.0)
-    assert pool.free_slots == 1
-    await send(running.port, "127.0.0.4", POST % 2)
+    assert pool.free_slots == 2
+    await send(running.port, "127.0.0.4", POST % 2_000_000)
     with contextlib.suppress(ConnectionResetError):
         assert await oldest.read() == b""
-    await until(lambda: pool.free_slots == 1)
+    await until(lambda: pool.free_slots == 2)
 
 
 async def test_a_stalled_upload_makes_room_for_a_session_that_waits(
