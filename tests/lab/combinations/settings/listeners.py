@@ -155,7 +155,7 @@ def the_url_serves_clients(trial: Trial, value: str) -> Claims:
 
 @setting()
 def small_buffer(draft: Draft, value: str) -> None:
-    draft.front["buffers"] = {"body": "1KiB"}
+    draft.front["buffers"] = {"body": "1KiB", "file": "1KiB"}
 
 
 @small_buffer.promise
