@@ -100,6 +100,11 @@ class BuiltinLimit(Enum):
         "balancer.pools.NAME.stream_slots",
         "",
     )
+    BLOCKING_STREAMS = (
+        "the checks of a server time out while it has streams, which may occupy all its workers",
+        "balancer.pools.NAME.stream_slots",
+        "",
+    )
     SERVER_BACKLOG = (
         (
             "the listen backlog of a server's Unix socket is full, so connections wait: raise it in "

@@ -324,3 +324,19 @@ def test_the_systemd_unit_allows_temporary_files(region):
         files = f"ls -l /proc/{region.pids[0]}/fd | grep -c ' /var/lib/.*gslb-region-eu-west/.*(deleted)'"
         until(lambda: hosts.ssh("host", files).stdout == "2\n", 30, "two temporary files")
         finish(transfers)
+
+
+def test_the_status_names_streams_that_occupy_the_only_worker_of_a_server(region, monkeypatch):
+    monkeypatch.setattr(Server, "process_request", Server.process_request_thread)  # no threads
+    region.file.update("balancer/pools/web", health={"type": "http", "path": "/0/0"})
+    region.box.file("gslb.yaml").update("alerts/rules", streams_blocking={"for": "0s"})
+    region.start(workers=1)
+
+    def is_reported():
+        return any(one["rule"] == "streams_blocking" for one in region.box.status("9471")["alerts"])
+
+    _, upload = region.connect("127.0.0.1")
+    upload.request("POST", "/", b"a", {"Content-Length": 2, "Upload-Offset": 0})
+    until(is_reported, 60, "the status names the streams")
+    upload.send(b"b")
+    assert upload.getresponse().status == 200

@@ -44,6 +44,7 @@ from gslb.balancer.proxy.service_cells import ServiceCells
 from gslb.balancer.proxy.sni import ConnectionsByName
 from gslb.balancer.proxy.spillover import SpilloverForwarder
 from gslb.balancer.proxy.sticky import StickySessions
+from gslb.balancer.proxy.streams import report_blocking_streams
 from gslb.balancer.proxy.tunnel import TunnelDrain
 from gslb.balancer.proxy.upstream import ConnectionSettings, ServerConnections
 from gslb.balancer.selection.inflight import InflightCounters
@@ -573,6 +574,8 @@ class Proxy:
             # Sweeps aren't exact, and the one after a second must not come a moment too early.
             self._loads_due = now + LOADS_INTERVAL_S - SWEEP_INTERVAL_S / 2
             runtime.sweeper.start(self._publish_loads, now)
+            if any(pool.timing_out for pool in self.pools.values()):
+                runtime.sweeper.start(report_blocking_streams, self.connections)
             if failures := runtime.failures.take():
                 self.report_failures(failures)
             if samples := self.meter.take():

@@ -9,14 +9,20 @@ Streams that hold slots have a limited share of them (stream_share.py). Beyond i
 refused at once, because the others may stay for hours. An upload is buffered after all if it can be
 (bodies/uploads.py), and otherwise waits in the queue.
 
-Only routes to a pool with `max_connections` have these steps.
+Only routes to a pool with `max_connections` have these steps. Without that limit, or with WebSockets
+that do need a thread, streams can still occupy all workers of a server. To us, that looks like any
+other hang, so we close nothing, and `report_blocking_streams` names the suspicion.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Collection
 
+from gslb.balancer.proxy.client_side import ClientSide
 from gslb.balancer.proxy.exchange import HttpExchange, Refusal, WaitForStreams
+from gslb.balancer.proxy.phases import STREAMING
+from gslb.http.sweeper import Sweep, surviving
 from gslb.model import BuiltinLimit
 
 _is_event_stream = re.compile(rb"\n(?i:content-type:[ \t]*+text/event-stream)").search
@@ -70,6 +76,22 @@ def notice_event_stream(exchange: HttpExchange, head: bytes) -> bytes:
             # The response is just being forwarded, and may turn out to be complete.
             pool.runtime.loop.call_soon(_close, exchange, exchange.request.number)
     return head
+
+
+def report_blocking_streams(connections: Collection[ClientSide]) -> Sweep:
+    """Report one unfinished transfer or tunnel at a server whose check times out, if there is any."""
+    for connection in surviving(connections):
+        yield
+        request = connection.request
+        pool = request.pool
+        if pool is None or request.server is None or request.server.id not in pool.timing_out:
+            continue
+        is_stream = request.phase == STREAMING or request.body_left
+        if is_stream and pool.state.pool.stream_slots != "none":
+            client = connection.client_address().decode()
+            limit = BuiltinLimit.BLOCKING_STREAMS
+            pool.runtime.limit_log.reached(limit, pool=pool.name, client=client)
+            return
 
 
 def _close(exchange: HttpExchange, number: int) -> None:

@@ -315,6 +315,10 @@ class RulesSection(Section):
         AlertRule(for_s=0.0),
         description="a server reports success for a chunked request without reading its body",
     )
+    streams_blocking: AlertRule = Field(
+        AlertRule(for_s=15.0),
+        description="the checks of a server time out while streams may occupy its workers",
+    )
     streams_refused: AlertRule = Field(
         AlertRule(for_s=0.0),
         description="event streams or WebSockets are refused, because they hold too many slots",

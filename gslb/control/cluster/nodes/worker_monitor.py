@@ -139,6 +139,8 @@ class WorkerMonitor(Component):
             yield from self._problems.redirect_loops(loops, now)
             refusals = self._times_reached(BuiltinLimit.STREAM_SLOTS, plan)
             yield from self._problems.streams_refused(refusals, now)
+            blocking = self._times_reached(BuiltinLimit.BLOCKING_STREAMS, plan)
+            yield from self._problems.streams_blocking(blocking, now)
             unread = self._times_reached(BuiltinLimit.UNREAD_BODY, plan)
             yield from self._problems.bodies_unread(unread, now)
             for limit in DISK_REMEDIES:

@@ -12,6 +12,7 @@ from gslb.model.problems import Aspect, Problem, Subject
 
 FAILURE_WINDOW_S = 600.0  # a replaced process, a failed task or a loop is reported for this time
 OVERLOAD_WINDOW_S = 60.0  # a request over the front door's limit is reported for this time
+BLOCKING_WINDOW_S = 5.0  # workers report blocking streams each second, for as long as they block
 TASKS_MAX = 10  # failed tasks that get an alert of their own
 # What happens to the requests, by the label `result` of gslb_frontdoor_over_limit_total.
 OVERLOAD_EFFECTS = {
@@ -65,6 +66,16 @@ class WorkerProblems:
             yield Problem(
                 "streams_refused", Subject(node=self._node), headline, (remedy,), "ticket"
             )
+
+    def streams_blocking(self, count: int, now: float) -> Iterator[Problem]:
+        """Report while the `count` of reports rises. The outage itself pages, so this doesn't."""
+        if self._counters.changed_within("blocking", count, BLOCKING_WINDOW_S, now):
+            headline = f"Streams may occupy all workers of a server behind {self._node}"
+            details = (
+                "its checks time out while it has WebSockets, event streams or unbuffered transfers",
+                "set its `max_connections`, and the pool's `stream_slots` to all",
+            )
+            yield Problem("streams_blocking", Subject(node=self._node), headline, details, "ticket")
 
     def bodies_unread(self, count: int, now: float) -> Iterator[Problem]:
         """Report if the `count` of unread bodies has risen recently. Any client can cause this."""

@@ -5,9 +5,11 @@ from dataclasses import replace
 
 import pytest
 
+from gslb.balancer.proxy.streams import report_blocking_streams
 from gslb.balancer.selection.algorithm import ALGORITHMS
 from gslb.balancer.server_stats import stats_of
-from gslb.model import Queue, Status, World
+from gslb.control.cluster.nodes.worker_monitor import LIMIT_REACHED
+from gslb.model import BuiltinLimit, Queue, Status, World
 from gslb.tools.init.layout import limit_for_concurrency
 from tests.support.proxy_harness import (
     OK,
@@ -240,3 +242,29 @@ async def test_an_abandoned_stream_counts_while_it_holds_its_slot(node_with):
     next(iter(server.writers)).close()
     await until(lambda: node.load == (0, 0))
     assert await node.ask(EVENTS) == [200]
+
+
+@pytest.mark.parametrize(
+    ("setting", "sent", "timing_out", "reports"),
+    [
+        ("event_streams", WEBSOCKET, "web-1", 1),
+        ("event_streams", EVENTS, "web-1", 1),
+        ("event_streams", UPLOAD, "web-1", 1),
+        ("event_streams", GET.replace(b"GET /", b"GET /silent"), "web-1", 0),
+        ("event_streams", WEBSOCKET, "web-2", 0),
+        ("none", WEBSOCKET, "web-1", 0),
+    ],
+)
+async def test_streams_are_reported_if_the_check_of_their_server_times_out(
+    setting, sent, timing_out, reports, node_with
+):
+    node = await node_with(0, stream_slots=setting)
+    reader, _ = await node.send(sent)
+    await until(lambda: node.servers[0].heads)
+    if sent in (WEBSOCKET, EVENTS):
+        await read_head(reader)
+    worker = node.workers[0]
+    worker.proxy.swap(World(worker.plan, Status(timing_out={f"web/{timing_out}": True})))
+    list(report_blocking_streams(worker.proxy.connections))
+    limit = BuiltinLimit.BLOCKING_STREAMS
+    assert worker.count(LIMIT_REACHED, limit=limit.label, key=limit.region_key) == reports
