@@ -14,6 +14,9 @@ from gslb.health.check import ProbeResult
 from gslb.health.tracker import Tracker
 from gslb.model import State
 
+# A primary gives a wrong response now and then, too: while it starts, or with too many connections.
+STANDBY_CHECKS_MIN = 3
+
 
 class Primaries(Enum):
     """The number of primaries behind a pool."""
@@ -45,8 +48,8 @@ class Role:
         liveness: Whether it responds to them at all.
         is_replaced: Whether it gets no clients even if it passes: see `mark_replaced`.
         forced: The state that an override sets.
-        is_standby: Whether it is down, and gave a wrong response to its last check.
-        failed_at: When its last check began; None unless that has failed.
+        standby_checks: How many checks in a row it has answered wrongly while it was down.
+        failed_at: When its last check began; None if that has passed, or it may only be busy.
         primary_since: When it began to respond as a primary. Timeouts don't end that. It is 0 if
             that was before these checks began, and None for a standby or a new server.
         last_passed_at: When it last passed a check.
@@ -56,7 +59,7 @@ class Role:
     liveness: Tracker
     is_replaced: bool = False
     forced: State | None = None
-    is_standby: bool = False
+    standby_checks: int = 0
     failed_at: float | None = None
     primary_since: float | None = None
     last_passed_at: float = 0.0
@@ -66,14 +69,20 @@ class Role:
         # A primary that has yet to reach `rise` must not appear as a standby meanwhile.
         if not self.checks.recovering:
             self.liveness.observe(probe.has_replied, now)
-        self.is_standby = not self.passes and not probe.ok and probe.has_replied
-        self.failed_at = None if probe.ok else now - probe.took_s
+        is_standby = not self.passes and not probe.ok and probe.has_replied
+        self.standby_checks = self.standby_checks + 1 if is_standby else 0
+        may_be_busy = probe.may_be_overload and not probe.has_replied
+        self.failed_at = None if probe.ok or may_be_busy else now - probe.took_s
         if self.is_standby:
             self.primary_since = None
         elif probe.ok:
             self.last_passed_at = now
             if self.primary_since is None:
                 self.primary_since = now
+
+    @property
+    def is_standby(self) -> bool:
+        return self.standby_checks > 0
 
     @property
     def passes(self) -> bool:
@@ -101,10 +110,15 @@ def mark_replaced(databases: Collection[Role]) -> None:
     responds as a standby, an operator forces it up, or no other server leads.
 
     That no other leads must be shown by checks from after its return. When this node starts, or
-    its network recovers, all servers are down, and the replaced one may be the first to pass.
+    its network recovers, all servers are down, and the replaced one may be the first to pass. A
+    successor that accepts connections and then times out may still lead.
     """
+    if any(one.is_replaced and one.passes and one.forced is State.UP for one in databases):
+        for server in databases:  # the operator has chosen between two primaries
+            server.is_replaced |= server.leads
+
     for server in databases:
-        if server.is_standby or server.forced is State.UP:
+        if server.standby_checks >= STANDBY_CHECKS_MIN or server.forced is State.UP:
             server.is_replaced = False
         elif server.is_replaced and server.passes:
             since = server.checks.since

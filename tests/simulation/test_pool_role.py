@@ -169,15 +169,29 @@ def test_a_replaced_primary_takes_over_if_its_successor_dies(new_cluster):
     assert serving(cluster) == {FIRST}
 
 
-@pytest.mark.parametrize(
-    ("state", "server", "expected"), [("down", 1, {FIRST}), ("up", 0, {FIRST, SECOND})]
-)
-def test_an_operator_can_choose_a_replaced_primary(new_cluster, state, server, expected):
+def test_a_replaced_primary_does_not_take_over_while_its_successor_stalls(new_cluster):
+    cluster = replace_primary(run(new_cluster, TCP))
+    cluster.servers[SECOND].delay_s = 10.0
+    cluster.wait(20)
+    cluster.servers[SECOND].delay_s = 0.0
+    assert serving(cluster) == {SECOND}
+
+
+def test_one_error_of_a_replaced_primary_does_not_make_it_a_standby(new_cluster):
+    cluster = replace_primary(run(new_cluster, TCP))
+    set_primaries(cluster, SECOND)
+    cluster.wait(1.5)
+    set_primaries(cluster, FIRST, SECOND)
+    assert serving(cluster) == {SECOND}
+
+
+@pytest.mark.parametrize(("state", "server"), [("down", 1), ("up", 0)])
+def test_an_operator_can_choose_a_replaced_primary(new_cluster, state, server):
     cluster = replace_primary(run(new_cluster, TCP))
     assert serving(cluster) == {SECOND}
     key = list(node_status(cluster, NODE)["servers"])[server]
     cluster.output("override", "force", state, f"dublin/{key}")
-    assert serving(cluster) == expected
+    assert serving(cluster) == {FIRST}
 
 
 def test_a_primary_that_restarts_without_a_failover_returns(new_cluster):
