@@ -334,11 +334,11 @@ class Components:
         self.failback = FailbackMonitor(
             context, plans, members, self.overrides, self.regions.health
         )
-        self.drain = DrainProgress(context, plans, publisher, members)
-        self._server_waits = ServerWaits(
-            context, plans, publisher, members, self.servers, self._server_stats
-        )
         self._old_workers = OldWorkerFeed(context, publisher)
+        self.drain = DrainProgress(context, plans, publisher, members, self._old_workers)
+        self._server_waits = ServerWaits(
+            context, plans, publisher, members, self.servers, self._server_stats, self._old_workers
+        )
         self.pauses = PauseControl(
             context,
             publisher,
@@ -388,7 +388,7 @@ class Components:
             views = PoolViews(
                 plans, publisher, self._registry, self._traffic, self.overrides.servers
             )
-            self._scaler = Autoscaler(context, self._registry, views, members)
+            self._scaler = Autoscaler(context, self._registry, views, members, self._old_workers)
 
     def _zone_updates(self) -> Mapping[str, ZoneUpdates]:
         return self.updates.zones()

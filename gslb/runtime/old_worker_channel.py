@@ -18,7 +18,7 @@ import os
 import struct
 import zlib
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Generic, TypeVar
 
 from gslb.common.json_documents import adapter_of, dumps
@@ -46,14 +46,25 @@ class OldWorkerStatus:
     keep_open: Mapping[str, bool]
     leaders: Mapping[str, Leadership]
     paused: Mapping[str, Pause]
+    # These decide when TCP clients must leave the region.
+    regions: Mapping[str, State] = field(default_factory=dict)
+    held: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    draining: bool = False
+    session_share: float = 1.0
 
 
 @dataclass(frozen=True, slots=True)
 class OldWorkerReport:
-    """Shows that an old worker can read the status. `pauses` has its counts by the id of a pause."""
+    """Shows that an old worker can read the status.
+
+    Attributes:
+        pauses: Its counts, by the id of a pause.
+        internal_connections: Those of the application itself (tcp/drain.py), by pool.
+    """
 
     pid: int
     pauses: Mapping[str, PauseCounts]
+    internal_connections: Mapping[str, int] = field(default_factory=dict)
 
 
 class Mailbox(Generic[T]):

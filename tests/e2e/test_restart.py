@@ -327,7 +327,7 @@ def test_a_node_that_listens_on_one_address_can_listen_on_all_and_back(small):
 
 
 @pytest.mark.needs("redis-server")
-def test_a_database_connection_outlives_a_restart_and_a_pause_but_not_its_primary(small):
+def test_a_database_connection_outlives_a_restart_a_pause_and_drains_but_not_its_primary(small):
     # Only news from the new control process can then close the connection.
     small.constants["node.worker.status_follower.STATUS_STALE_S"] = 3600
     with contextlib.ExitStack() as stack:
@@ -355,6 +355,12 @@ def test_a_database_connection_outlives_a_restart_and_a_pause_but_not_its_primar
         wait_for_nodes(3, small.admin)
         paused = small.gslb("pause", "www.example.com", "true")
         assert paused.returncode == 0, paused.stdout + paused.stderr
+        drained = small.gslb("drain", "eu-west/web/web-1", "--wait", "20s")
+        assert drained.returncode == 0, drained.stdout + drained.stderr
+        assert small.gslb("drain", "eu-west").returncode == 0
+        until(lambda: small.status("9471")["drain"], 20, "the drain")
+        until(lambda: small.status("9471")["drain"]["clients_left"] == 0, 20, "no clients")
+        assert small.status("9471")["drain"]["internal_connections"] == 1
         client.sendall(b"EXEC\r\n")
         assert client.recv(100) == b"*0\r\n"
 

@@ -12,6 +12,7 @@ from dataclasses import replace
 
 from gslb.common.telemetry import total
 from gslb.control.cluster.members import Members
+from gslb.control.cluster.nodes.old_worker_feed import OldWorkerFeed
 from gslb.control.overrides.models import DRAINED, INTERNAL_CONNECTIONS, DrainReport, DrainStatus
 from gslb.control.plans.component import Plans
 from gslb.runtime.component import Component
@@ -36,12 +37,18 @@ class DrainProgress(Component):
     """
 
     def __init__(
-        self, context: NodeContext, plans: Plans, publisher: Publisher, members: Members
+        self,
+        context: NodeContext,
+        plans: Plans,
+        publisher: Publisher,
+        members: Members,
+        old_workers: OldWorkerFeed,
     ) -> None:
         self._context = context
         self._scoreboard = context.scoreboard
         self._plans = plans
         self._members = members
+        self._old_workers = old_workers
         # Maps the id of a session to the time when a worker last reported its use.
         self._session_used_at: dict[bytes, float] = {}
         self._sessions_end_in_s: float | None = None
@@ -115,8 +122,7 @@ class DrainProgress(Component):
         sessions_known_in_s = 0.0
         if any(pool.sticky for pool in pools) and self._sessions_end_in_s != 0:
             sessions_known_in_s = max(0.0, SESSION_IDLE_S - elapsed_s)
-        # Connections of old workers after a restart in place: each has a request, or is a tunnel.
-        old_connections = self._scoreboard.old_workers.connections
+        old_connections = self._old_workers.client_connections()
         clients = self._counter_total("gslb_http_active_connections") + old_connections
         internal = self._tcp_total("gslb_tcp_internal_connections")
         # A worker may update both gauges between the two reads.
@@ -132,7 +138,7 @@ class DrainProgress(Component):
             reason=self._reason,
             clients_left=clients,
             requests_left=requests,
-            internal_connections=internal,
+            internal_connections=internal + self._old_workers.internal_connections().total(),
             sessions_left=self._sessions_left(now),
             sessions_known_in_s=round(sessions_known_in_s, 1),
             sessions_end_in_s=self._sessions_end_in_s,

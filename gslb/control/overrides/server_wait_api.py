@@ -19,6 +19,7 @@ from gslb.balancer.server_stats import ServerStats
 from gslb.common.json_documents import json_fields
 from gslb.common.text import some_names
 from gslb.control.cluster.members import Members
+from gslb.control.cluster.nodes.old_worker_feed import OldWorkerFeed
 from gslb.control.health.server_monitor import ServerMonitor
 from gslb.control.overrides.drain_progress import SESSION_IDLE_S
 from gslb.control.overrides.effects import server_keys
@@ -59,11 +60,13 @@ class ServerWaits(Component):
         members: Members,
         monitor: ServerMonitor,
         stats_of: Callable[[ServerKey], ServerStats],
+        old_workers: OldWorkerFeed,
     ) -> None:
         self._context = context
         self._plans = plans
         self._publisher = publisher
         self._members = members
+        self._old_workers = old_workers
         self._monitor = monitor
         self._stats_of = stats_of
         # The commands that poll this node, by id, each with the time of its last request.
@@ -148,9 +151,9 @@ class ServerWaits(Component):
             progress = {}
             for request, wait in waits.items():
                 now = time.monotonic()
-                progress[request.id] = wait.observe(
-                    self._servers(request), now, are_workers_current=self._are_workers_current()
-                )
+                servers = self._servers(request)
+                are_current = self._are_workers_current({key.pool for key in servers})
+                progress[request.id] = wait.observe(servers, now, are_workers_current=are_current)
                 await asyncio.sleep(PAUSE_FACTOR * (time.monotonic() - now))
             # The polled node doesn't know those that fell silent before it started.
             if silent := self._silent_nodes(self._context.region, time.monotonic()):
@@ -172,10 +175,12 @@ class ServerWaits(Component):
         ]
         return ours[:WAITS_MAX]
 
-    def _are_workers_current(self) -> bool:
+    def _are_workers_current(self, pools: set[str]) -> bool:
         scoreboard = self._context.scoreboard
         numbers = {row.header[STATUS_NUMBER] for row in scoreboard.workers}
-        return numbers == {self._publisher.number} and not scoreboard.old_workers.rows()
+        return numbers == {self._publisher.number} and not any(
+            map(self._old_workers.may_use, pools)
+        )
 
     def _servers(self, request: WaitRequest) -> dict[ServerKey, ServerEvidence]:
         target = OverrideTarget.parse(request.target)

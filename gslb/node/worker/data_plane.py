@@ -7,7 +7,7 @@ worker without a Plan and a Status must not answer.
 from __future__ import annotations
 
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 from gslb.model import World
 from gslb.runtime.messages import Message
@@ -47,6 +47,11 @@ class DataPlane:
     def active(self) -> int:
         """The number of open connections that a drain waits for."""
         return 0
+
+    @property
+    def internal_connections(self) -> Mapping[str, int]:
+        """Those of `active` that belong to the application and not to clients, by pool."""
+        return {}
 
     def close(self) -> None:
         """Close all open connections."""

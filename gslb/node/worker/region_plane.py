@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import os
 import time
+from collections.abc import Mapping
 from functools import partial
 
 from gslb.balancer.proxy.proxy import Proxy
@@ -162,6 +163,10 @@ class RegionPlane(DataPlane):
     @property
     def active(self) -> int:
         return self._listeners.active
+
+    @property
+    def internal_connections(self) -> Mapping[str, int]:
+        return self._forwarder.internal_connections if self._forwarder is not None else {}
 
     def close(self) -> None:
         asyncio.get_running_loop().remove_reader(self._row.event)

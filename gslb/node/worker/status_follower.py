@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from dataclasses import replace
 
 from gslb.common.text import some_names
-from gslb.model import Pool, State, Status
+from gslb.model import Pool, RegionStatus, State, Status
 from gslb.runtime.messages import PauseProgress
 from gslb.runtime.old_worker_channel import (
     OldWorkerReport,
@@ -42,6 +42,7 @@ class StatusFollower:
         self._status = status
         self._message: OldWorkerStatus | None = None
         self._progress: dict[str, PauseProgress] = {}  # by service
+        self.internal_connections: Mapping[str, int] = {}  # for the next report
 
         self._heard_at = now
         self._unlisted: set[str] = set()  # those of `_closing` that the new Plan lacks
@@ -65,7 +66,7 @@ class StatusFollower:
                 self._all_listed_at = self._heard_at
         if self._message is not None:
             pauses = {progress.id: progress.counts for progress in self._progress.values()}
-            self._outbox.write(OldWorkerReport(self._pid, pauses), now)
+            self._outbox.write(OldWorkerReport(self._pid, pauses, self.internal_connections), now)
 
         expired = self._without_news(now)
         if self._status is previous and expired == self._expired:
@@ -93,6 +94,10 @@ class StatusFollower:
             keep_open=message.keep_open,
             leaders=message.leaders,
             paused=message.paused,
+            regions={name: RegionStatus(state) for name, state in message.regions.items()},
+            held=message.held,
+            draining=message.draining,
+            session_share=message.session_share,
         )
 
     def _without_news(self, now: float) -> set[str]:

@@ -187,6 +187,7 @@ class Worker:
 
     async def _follow_status(self) -> None:
         while self._follower is not None:
+            self._follower.internal_connections = self.plane.internal_connections
             if status := self._follower.poll(time.monotonic()):
                 self._receive(FullStatus(self._state.number, status))
             await asyncio.sleep(FOLLOW_INTERVAL_S)

@@ -82,6 +82,7 @@ class Forwarder:
         self.clock = time.monotonic
         self.loop = asyncio.get_running_loop()
         self.sessions: set[TcpSession] = set()
+        self.internal_connections: Mapping[str, int] = {}  # by pool, at the last sweep
         self._sweeper = Sweeper(self.clock)
         self.clients = clients
         self.limit_log = LimitLog()
@@ -152,6 +153,7 @@ class Forwarder:
                     raise
             yield
 
+        self.internal_connections = dict(internal)
         # Overwrite the gauge instead of adding to it: a worker that died may have left its count.
         if self._counters is not None:
             for name, count in active.items():

@@ -34,6 +34,7 @@ from gslb.control.balancing.autoscaling.responses import DriverCall, ScalingEven
 from gslb.control.balancing.servers.component import ServerRegistry
 from gslb.control.balancing.servers.models import NewServer
 from gslb.control.cluster.members import Members, ranked
+from gslb.control.cluster.nodes.old_worker_feed import OldWorkerFeed
 from gslb.control.hooks import HookFailed, call
 from gslb.errors import ChangeRefused, GslbError
 from gslb.model import MAINTENANCE, Balancer, Plan, ServerKey
@@ -56,6 +57,7 @@ class Autoscaler(Component):
         registry: The registry to which new servers are added.
         views: Measures the pools.
         members: The other nodes.
+        old_workers: The workers from before a restart.
     """
 
     def __init__(
@@ -64,11 +66,13 @@ class Autoscaler(Component):
         registry: ServerRegistry,
         views: PoolViews,
         members: Members,
+        old_workers: OldWorkerFeed,
     ) -> None:
         self._context = context
         self._registry = registry
         self._views = views
         self._members = members
+        self._old_workers = old_workers
         self._peers: tuple[str, ...] = ()  # see SavedScaling
         self._partition = ""
         self._reconcilers: dict[str, Reconciler] = {}
@@ -118,7 +122,7 @@ class Autoscaler(Component):
 
     def _scale(self, pool: str, view: PoolView, now: float) -> None:
         reconciler = self._reconcilers[pool]
-        view = replace(view, has_old_workers=bool(self._context.scoreboard.old_workers.rows()))
+        view = replace(view, has_old_workers=self._old_workers.may_use(pool))
         if decision := reconciler.decide(view, now):
             text = f"from {decision.servers} to {decision.desired} servers: {decision.reason}"
             self._record_event(pool, decision.action, text, decision.trace)

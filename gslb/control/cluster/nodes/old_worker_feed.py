@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections import Counter
 
 from gslb.model import Plan
 from gslb.runtime.component import Component
@@ -51,7 +52,28 @@ class OldWorkerFeed(Component):
             keep_open=status.keep_open,
             leaders=status.leaders,
             paused=status.paused,
+            regions={name: region.state for name, region in status.regions.items()},
+            held=status.held,
+            draining=status.draining,
+            session_share=status.session_share,
         )
+
+    def internal_connections(self) -> Counter[str]:
+        """Return the application's own TCP connections in all old workers, by pool."""
+        reports = filter(None, self.reports().values())
+        return sum((Counter(report.internal_connections) for report in reports), Counter())
+
+    def client_connections(self) -> int:
+        """Return the number of their other connections. Each has a request, or is a tunnel."""
+        return max(0, self._table.connections - self.internal_connections().total())
+
+    def may_use(self, pool: str) -> bool:
+        """Return whether old workers may have work at a pool's servers, which nobody counts."""
+        if None in self.reports().values():
+            return True
+        # Both numbers change when an internal connection closes, but not at the same moment.
+        internal = self.internal_connections()
+        return self._table.connections != internal.total() or internal[pool] > 0
 
     def reports(self) -> dict[int, OldWorkerReport | None]:
         """Return the report of each old worker by its pid; None if it hasn't read a status."""

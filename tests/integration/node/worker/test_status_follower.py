@@ -100,3 +100,11 @@ def test_it_reports_its_part_in_a_pause(table, follower):
     follower.record(PauseProgress("www", "1", counts))
     follower.poll(101)
     assert report_mailbox(table, 0).read() == OldWorkerReport(PID, {"1": counts})
+
+
+def test_it_learns_that_clients_must_leave_its_region(table, follower):
+    drain = {"regions": {"west": "up"}, "draining": True, "session_share": 0}
+    status_mailbox(table).write(MESSAGE | drain | {"held": {"www": ["east"]}}, 101)
+    status = follower.poll(101)
+    assert (status.draining, status.session_share, status.held) == (True, 0, {"www": ("east",)})
+    assert status.regions["west"].state is State.UP

@@ -13,6 +13,7 @@ from gslb.balancer.proxy.reports.sessions import REPORT_S, UsedSessionSender
 from gslb.cli import render
 from gslb.common.telemetry import SeriesTable
 from gslb.control.cluster.members import ALIVE_S
+from gslb.control.cluster.nodes.old_worker_feed import OldWorkerFeed
 from gslb.control.overrides import drain_progress as module
 from gslb.control.overrides.drain_progress import SESSION_IDLE_S, DrainProgress
 from gslb.model import Sticky
@@ -31,7 +32,10 @@ class Drain:
         node.plans.plan = replace(plan, counters=SeriesTable().assign(plan))
         self.scoreboard, self.members = node.context.scoreboard, node.members
         self._publisher = node.publisher
-        self.progress = DrainProgress(node.context, node.plans, node.publisher, node.members)
+        old_workers = OldWorkerFeed(node.context, node.publisher)
+        self.progress = DrainProgress(
+            node.context, node.plans, node.publisher, node.members, old_workers
+        )
         self.progress.update("disks", time.monotonic() - for_s, end_in_s)
 
     def report(self, slot, *ids):
