@@ -113,6 +113,11 @@ def pause(
             result.errors = cluster.wait_until_quiet(runner, force_after_s)
             if until_moved and not result.errors and cluster.has_primary_moved is None:
                 result.errors = ["--until-moved needs the policy `leader`, or `role: primary`"]
+            if unpaused := cluster.unpaused_services:
+                _say(
+                    f"warning: the same pools also serve {some_names(unpaused)}, whose requests are "
+                    "neither paused nor counted: list all services, separated by commas"
+                )
             if not result.errors:
                 _say(f"{counted(cluster.in_flight, 'request')} in flight: running {command[0]}")
                 result.exit_code = runner.run(cluster.expires_at)
@@ -145,11 +150,6 @@ def _print_result(result: PauseResult) -> None:
         _say("gslb: the command was not run")
     elif result.exit_code:
         _say(f"gslb: the command failed with exit code {result.exit_code}")
-    if result.unpaused_services:
-        _say(
-            f"warning: the same pools also serve {some_names(result.unpaused_services)}, whose "
-            "requests were neither paused nor counted: list all services, separated by commas"
-        )
     if result.has_primary_moved:
         click.echo("the primary has moved")
     elif result.has_primary_moved is False and not (result.errors or result.exit_code):
