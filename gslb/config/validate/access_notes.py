@@ -53,6 +53,11 @@ def access_notes(config: Config, plan: Plan) -> Iterator[str]:
             "key (see docs/concepts/state.md#signatures), or write `require_signatures: false` in "
             "`state`"
         )
+    if config.secrets.cluster and not config.state.require_signatures:
+        yield (
+            "despite secrets.cluster, nodes accept unsigned reports. Remove `require_signatures: "
+            "false` from `state` once all nodes have the key"
+        )
 
 
 class _RouteTable:
@@ -84,7 +89,7 @@ class _RouteTable:
         ]
 
     def open_routes(self, rule: Route, host: str, path: str) -> Iterator[Route]:
-        """Yield the routes that pass requests for a path to servers, without any restriction.
+        """Yield the routes that pass requests for a path to servers, without such a restriction.
 
         Only requests with the rule's methods and conditions count. A route for another listener is
         an intended exception.
@@ -100,10 +105,27 @@ class _RouteTable:
                 continue
             if route.methods and rule.methods and set(route.methods).isdisjoint(rule.methods):
                 continue
-            if route.pools and not route.is_restricted:
+            if route.pools and not _restricts_like(route, rule):
                 yield route
             if _covers(route, rule):
                 return
+
+
+def _restricts_like(route: Route, rule: Route) -> bool:
+    """Return whether a route has a restriction that may be meant to replace that of a rule."""
+    if route is rule or route.requires_certificate:
+        return True
+    if route.access is not None and route.access.allow is not None:
+        return True
+    if not rule.is_restricted:
+        return bool(route.limits)
+    # A list of abusers still lets everyone else in.
+    return route.access is not None and _only_denies(rule)
+
+
+def _only_denies(rule: Route) -> bool:
+    is_deny_list = rule.access is not None and rule.access.allow is None
+    return is_deny_list and not (rule.requires_certificate or rule.refuses_all)
 
 
 def _covers(route: Route, rule: Route) -> bool:
@@ -148,7 +170,8 @@ def _note_earlier_routes(table: _RouteTable, host: str) -> Iterator[str]:
     # A route such as `/**.php` also matches below `/admin/`.
     endings = sorted({_example(one) for one in table.of_host(host) if _glob(one).startswith("/*")})
     bypassed: dict[str, set[str]] = {}
-    for rule in table.rules(host):
+    limited = [one for one in table.of_host(host) if one.limits and not one.takes_any]
+    for rule in (*table.rules(host), *limited):
         if any(condition.source != "listener" for condition in rule.conditions):
             continue  # it depends on what clients send anyway
         paths = [_example(rule)]
@@ -195,6 +218,7 @@ def _note_unprotected_regions(tables: dict[str, _RouteTable], host: str) -> Iter
         if _is_enforced(table, rule, host)
     }
     has_lists = any(table.access for table in tables.values())
+    has_allow = any(table.access and table.access.allow is not None for table in tables.values())
     regions_by_gap: dict[str, list[str]] = {}
     for region, table in tables.items():
         if table.access and table.access.allow is not None:
@@ -205,6 +229,8 @@ def _note_unprotected_regions(tables: dict[str, _RouteTable], host: str) -> Iter
         is_open = any(route.pools and not route.is_restricted for route in table.of_host(host))
         if has_lists and is_open and not table.access:
             regions_by_gap.setdefault("the balancer has no `allow` or `deny`", []).append(region)
+        elif has_allow and is_open:
+            regions_by_gap.setdefault("the balancer has no `allow`", []).append(region)
     for gap, regions in regions_by_gap.items():
         yield f"{gap} in {some_names(regions)}, {remedy}"
 

@@ -141,6 +141,32 @@ def test_a_service_in_one_region_needs_no_rule_in_the_others(check):
     assert check(routes(private(host="api.example.com", path=ADMIN)), routes()) == []
 
 
+def test_a_list_of_abusers_hides_no_gap(check):
+    abusers = {"deny": ["192.0.2.9"]}
+    rest = public() | abusers
+    assert "/admin is open" in check({"routes": [private(path="/admin/*"), rest]})[0]
+    assert "bypass" in check(routes(public(headers=ORIGIN) | abusers, private(path=ADMIN)))[0]
+    assert "nothing restricts" in check(routes(private(path=ADMIN)), {"routes": [rest]})[0]
+    assert "no `allow` in west" in check(OFFICE, abusers)[0]
+    assert check({"routes": [public(headers=ORIGIN) | abusers, rest]}) == []
+
+
+def test_an_earlier_route_that_bypasses_a_rate_limit(check):
+    limits = {"limits": {"login": {"rate": "1/s"}}}
+    limited = {"limits": ["login"]}
+    login = public(path="/login") | limited
+    [note] = check(routes(public(headers=ORIGIN), login) | limits)
+    assert "bypass the restriction of /login" in note
+    assert check(routes(login, public(headers=ORIGIN)) | limits) == []
+    assert check(routes(public(headers=ORIGIN) | limited, login) | limits) == []
+
+
+def test_a_cluster_key_that_is_not_required(check):
+    cluster = SIGNED.replace("{cookie:", "{cluster:")
+    [note] = check({}, cluster=cluster.replace("directory: state", "require_signatures: false"))
+    assert "accept unsigned reports" in note
+
+
 def test_redis_without_a_cluster_key(check):
     cluster = SIGNED.replace("redis: []", 'redis: ["redis://10.0.0.1"]')
     [note] = check({}, cluster=cluster)
