@@ -115,6 +115,8 @@ REQUEST_SPECIAL = (
     )
     + rb"|x[-_.]forwarded[-_.][a-z0-9_.-]*|"
     + CLIENT_CERT
+    # gunicorn believes these from a proxy: with `SCRIPT_NAME: /x`, it serves /x/admin as /admin.
+    + rb"|script_name|path_info"
 )
 
 # NTLM and Kerberos (Negotiate, Nego2) authenticate the connection to the server, and not the
@@ -126,9 +128,10 @@ _METHOD_OVERRIDE = re.compile(
     rb"\nx-(?:http-method-override|http-method|method-override):([^\r]*)", re.IGNORECASE
 )
 
-# Together, these match a field line whose name isn't special. The second needs a look-ahead.
+# Together, these match a field line whose name isn't special. The second needs a look-ahead, which
+# would slow down the many `Sec-` fields if "s" were among its letters.
 _ORDINARY, _ORDINARY_CAREFUL = ordinary_field(
-    REQUEST_SPECIAL, b"cefhkptux", rb"(?!(?i:" + _CONNECTION_LOGIN + rb"))"
+    REQUEST_SPECIAL, b"cefhkptux", rb"(?!(?i:cript_name:|" + _CONNECTION_LOGIN + rb"))"
 )
 _HOST_VALUE = rb"[A-Za-z0-9._~-]{1,255}+(?::[0-9]{0,5}+)?"
 

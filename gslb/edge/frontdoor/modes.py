@@ -47,7 +47,8 @@ PLAIN_NAVIGATION = re.compile(
         rb"GET|HEAD",
         UNSIGNED_QUERY + rb"(?<![?&]%b)" % PROXY_MARK,
         rb"[Aa](?!(?i:uthorization:|%b))" % _NO_PAGE + _REST_OF_FIELD,
-        rb"[Ss](?!(?i:ec-fetch-mode:(?! navigate\r)|%b))" % _SAME_ORIGIN + _REST_OF_FIELD,
+        rb"[Ss](?!(?i:cript_name:|ec-fetch-mode:(?! navigate\r)|%b))" % _SAME_ORIGIN
+        + _REST_OF_FIELD,
         rb"[Uu](?!(?i:pgrade:|ser-agent:[ \t]*+git/))" + _REST_OF_FIELD,
         _FIELD_WITH_OTHER_INITIAL,
         rb"[Oo](?!(?i:rigin:))" + _REST_OF_FIELD,

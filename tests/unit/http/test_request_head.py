@@ -65,6 +65,8 @@ SPECIAL = (
     b"X-Forwarded-For: a",
     b"x-forwarded-anything: a",
     b"X-Real-IP: a",
+    b"SCRIPT_NAME: /a",
+    b"path_info: /a",
     b"X-Request-Id: a",
     b"X_Forwarded_For: a",
     b"Content_Length: 1",

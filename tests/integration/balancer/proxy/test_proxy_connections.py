@@ -434,3 +434,16 @@ async def test_drain_finishes_requests_and_closes(start, backend):
     for writer in (idle_writer, busy_writer, new_writer):
         writer.close()
     await until(lambda: running.proxy.active == 0)
+
+
+async def test_a_client_cannot_choose_the_path_that_gunicorn_serves(start, backend):
+    server = await backend()
+    running = await start(plan_of(pool_of([server])))
+    for name in (b"SCRIPT_NAME", b"Path_Info"):
+        request = b"GET /x/admin HTTP/1.1\r\nHost: a\r\nApi_Key: 1\r\n%b: /x\r\n\r\n" % name
+        reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
+        writer.write(request)
+        await read_head(reader)
+        writer.close()
+        assert name not in server.heads[-1]
+        assert b"Api_Key" in server.heads[-1]
