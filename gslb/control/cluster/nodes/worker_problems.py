@@ -74,6 +74,7 @@ class WorkerProblems:
             details = (
                 "its checks time out while it has WebSockets, event streams or unbuffered transfers",
                 "set its `max_connections`, and the pool's `stream_slots` to all",
+                "for uploads, set the pool's `buffer` to always",
             )
             yield Problem("streams_blocking", Subject(node=self._node), headline, details, "ticket")
 
