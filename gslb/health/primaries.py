@@ -47,6 +47,7 @@ class Role:
         checks: Whether it passes its checks. UNKNOWN means that it did before a restart or reload.
         liveness: Whether it responds to them at all.
         is_replaced: Whether it gets no clients even if it passes: see `mark_replaced`.
+        is_contested: The same, because it isn't the only primary: see `mark_contested`.
         forced: The state that an override sets.
         standby_checks: How many checks in a row it has answered wrongly while it was down.
         failed_at: When its last check began; None if that has passed, or it may only be busy.
@@ -58,6 +59,7 @@ class Role:
     checks: Tracker
     liveness: Tracker
     is_replaced: bool = False
+    is_contested: bool = False
     forced: State | None = None
     standby_checks: int = 0
     failed_at: float | None = None
@@ -128,6 +130,18 @@ def mark_replaced(databases: Collection[Role]) -> None:
         for server in databases:
             if server.liveness.state is State.DOWN and not server.leads:
                 server.is_replaced = True
+
+
+def mark_contested(databases: Collection[Role]) -> None:
+    """Update `is_contested` for the servers of a TCP pool, after `mark_replaced`.
+
+    Two may lead although neither was seen dead: this node was down during the failover, or Sentinel
+    has promoted a replica, and demotes the old primary ten seconds later. One of them will discard
+    its writes, and we can't tell which. So connections wait, as they do without any primary.
+    """
+    leaders = sum(server.leads and server.forced is not State.DRAINING for server in databases)
+    for server in databases:
+        server.is_contested = leaders > 1 and server.leads
 
 
 def silent_primaries(servers: Mapping[str, Role]) -> list[str]:

@@ -194,6 +194,31 @@ def test_an_operator_can_choose_a_replaced_primary(new_cluster, state, server):
     assert serving(cluster) == {FIRST}
 
 
+def test_a_node_that_has_missed_a_failover_uses_neither_primary(new_cluster):
+    cluster = run(new_cluster, TCP)
+    cluster.kill(NODE)
+    set_primaries(cluster, FIRST, SECOND)
+    cluster.start(NODE)
+    assert "several_leaders" in problems(cluster)
+    assert states(cluster) == ["down", "down", "standby"]
+    assert "so does another primary" in node_report(cluster, NODE)
+    set_primaries(cluster, SECOND)
+    assert serving(cluster) == {SECOND}
+
+
+@pytest.mark.parametrize(
+    ("command", "server"), [("override force up", 0), ("override force down", 1), ("drain", 1)]
+)
+def test_an_operator_can_choose_between_two_primaries(new_cluster, command, server):
+    cluster = run(new_cluster, TCP)
+    set_primaries(cluster, FIRST, SECOND)
+    cluster.wait(CHANGE_S)
+    assert states(cluster) == ["down", "down", "standby"]
+    key = list(node_status(cluster, NODE)["servers"])[server]
+    cluster.output(*command.split(), f"dublin/{key}")
+    assert serving(cluster) == {FIRST}
+
+
 def test_a_primary_that_restarts_without_a_failover_returns(new_cluster):
     cluster = run(new_cluster, TCP)
     cluster.kill(FIRST)

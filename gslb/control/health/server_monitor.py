@@ -39,7 +39,14 @@ from gslb.health.check import ProbeResult
 from gslb.health.checks.http import HTTPS_REDIRECT, HttpCheck
 from gslb.health.load_report import LoadReport
 from gslb.health.load_shedding import LoadShedder
-from gslb.health.primaries import Primaries, Role, count_primaries, mark_replaced, silent_primaries
+from gslb.health.primaries import (
+    Primaries,
+    Role,
+    count_primaries,
+    mark_contested,
+    mark_replaced,
+    silent_primaries,
+)
 from gslb.health.probing.prober import uses_tcp
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.probing.runner import SendProbe
@@ -61,6 +68,7 @@ FAST_MIN_S = 0.3  # the shortest fast interval
 TIMEOUT_SHARE = 0.95  # a check that fails after this share of its timeout has timed out
 OVERLOAD_REASON = "its checks time out, and its clients give up"
 REPLACED_REASON = "it passes its check, but another server was the primary while it was down"
+CONTESTED_REASON = "it passes its check, but so does another primary"
 
 log = logging.getLogger("gslb.control")
 
@@ -119,23 +127,33 @@ class WatchedServer:
         return self.role is not None and self.role.is_replaced
 
     @property
-    def is_stale_primary(self) -> bool:
-        """Whether it responds as a primary although it has been replaced."""
-        return self.is_replaced and self.tracker.state is State.UP
+    def is_withheld(self) -> bool:
+        """Whether it gets no clients even if it responds as a primary."""
+        return self.role is not None and (self.role.is_replaced or self.role.is_contested)
+
+    @property
+    def is_withheld_primary(self) -> bool:
+        return self.is_withheld and self.tracker.state is State.UP
 
     @property
     def state(self) -> State:
         """The state according to its checks; UNKNOWN only for a new server."""
-        if self.is_replaced:
+        if self.is_withheld:
             return State.DOWN
         if self.tracker.state is State.UNKNOWN and not self.new:
             return State.UP
         return self.tracker.state
 
     @property
+    def displayed_reason(self) -> str:
+        if not self.is_withheld_primary:
+            return self.reason
+        return REPLACED_REASON if self.is_replaced else CONTESTED_REASON
+
+    @property
     def displayed_state(self) -> DisplayedState:
         """The state for operators, which distinguishes a standby from a server that is down."""
-        if self.is_replaced:
+        if self.is_withheld:
             return State.DOWN
         if self.liveness is None or self.tracker.state is not State.DOWN:
             return self.tracker.state
@@ -448,7 +466,8 @@ class ServerMonitor(Component):
         for key in self._roles:
             role = self._watched[key].role
             assert role is not None
-            role.forced = self._overrides[key][0] if key in self._overrides else None
+            configured = State.DRAINING if key in self._draining_servers else None
+            role.forced = self._overrides[key][0] if key in self._overrides else configured
             pools.setdefault(ServerKey.parse(key).pool, {})[key] = role
 
         self.keep_open = {}
@@ -456,6 +475,7 @@ class ServerMonitor(Component):
             assert self._balancer is not None
             if pool in self._balancer.tcp_pools:
                 mark_replaced(roles.values())
+                mark_contested(roles.values())
             else:
                 self.keep_open |= dict.fromkeys(silent_primaries(roles), True)
 
@@ -495,9 +515,9 @@ class ServerMonitor(Component):
         assert self._balancer is not None
         keys = [str(ServerKey(pool.name, server.id)) for server in pool.servers]
         passing = sum(self._state_of(key) is not State.DOWN for key in keys)
-        # A replaced primary counts, because other nodes and direct clients may write to it.
-        replaced = self.replaced().intersection(keys) - self._overrides.keys()
-        passing += sum(self._watched[key].is_stale_primary for key in replaced)
+        # A withheld primary counts, because other nodes and direct clients may write to it.
+        checked = (self._watched.keys() & keys) - self._overrides.keys()
+        passing += sum(self._watched[key].is_withheld_primary for key in checked)
         is_tcp = pool.name in self._balancer.tcp_pools
         return count_primaries(passing, len(pool.servers), is_tcp=is_tcp)
 
@@ -585,7 +605,7 @@ class ServerMonitor(Component):
             if state not in {logged, State.UNKNOWN}:
                 self._roles[key] = state
                 level = logging.WARNING if state is State.DOWN else logging.INFO
-                emit(log, "server", key, str(state), level=level, reason=watched.reason)
+                emit(log, "server", key, str(state), level=level, reason=watched.displayed_reason)
 
     # Problems
 
@@ -595,7 +615,7 @@ class ServerMonitor(Component):
         for key, (state, _) in self._overrides.items():
             watched = self._watched.get(key)
             if state is State.UP and watched is not None and watched.state is State.DOWN:
-                errors[key] = watched.reason
+                errors[key] = watched.displayed_reason
         return errors
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
@@ -697,7 +717,7 @@ class ServerMonitor(Component):
             age_s = round(now - watched.at, 3) if watched.at is not None else None
             since = max(watched.tracker.since, watched.liveness.since if watched.liveness else 0.0)
             since_s = round(now - since, 1) if since else None
-            reason = REPLACED_REASON if watched.is_stale_primary else watched.reason
+            reason = watched.displayed_reason
             is_overloaded = key in overloaded and watched.state is State.UP
             if is_overloaded:
                 reason = f"overloaded, so it gets no new requests: {OVERLOAD_REASON}"
