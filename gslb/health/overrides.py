@@ -63,6 +63,9 @@ PAUSE_REMOVED = "pause:auto"
 PAUSE_MAX_S = 30
 PauseId = Annotated[str, StringConstraints(strict=True, max_length=16, pattern=r"^[0-9a-f]{16}$")]
 
+# Identifies an override that a command keeps renewing. See control/overrides/leases.py.
+LeaseId = PauseId
+
 # The sessions of a draining region leave in this many groups. See `Override.session_share`.
 SESSION_STEPS = 20
 
@@ -178,6 +181,7 @@ class Override:
         pause_id: Set for PAUSE and its tombstone PAUSE_REMOVED. Each pause is an entry of its own,
             so that one operator's steps never replace those of another.
         is_resuming: The command of a pause has ended.
+        lease_id: Set for a lease and its tombstone.
     """
 
     target: Target
@@ -193,6 +197,7 @@ class Override:
     is_unconfirmed: Annotated[bool, Strict()] = False
     pause_id: PauseId | None = None
     is_resuming: Annotated[bool, Strict()] = False
+    lease_id: LeaseId | None = None
 
     def __post_init__(self) -> None:
         # With `node_keys`, a region may set only overrides whose target names it
@@ -355,6 +360,11 @@ class Overrides(LwwMap[Override]):
         )
         self.add(override, now_ms)
         return override
+
+    def tick(self, now_ms: int) -> Stamp:
+        """Return a stamp that no renewal of a known lease can overtake, even on a slow clock."""
+        leases_ms = [entry.stamp[0] for entry in self.entries.values() if entry.lease_id]
+        return super().tick(max(now_ms, max(leases_ms, default=-1) + 1))
 
     def add(self, override: Override, now_ms: int) -> None:
         """Store an override of this node. Raises ValueError if there are too many."""

@@ -71,6 +71,13 @@ class OverrideApi(Component):
             ChangeRefused: The change is invalid, or breaks a safety rule without `break_glass`.
         """
         target, violation = self.check(body)
+        if body.lease:
+            # Renewals are checked, too, so a lease ends when the other regions no longer suffice.
+            if violation:
+                raise ChangeRefused(violation, 409, "target")
+            self._control.apply_lease(body, target)
+            return self._list_overrides()
+
         if violation and not body.break_glass:
             message = f"{violation}; --break-glass ignores this rule, and is recorded"
             raise ChangeRefused(message, 409, "target")

@@ -6,6 +6,7 @@ means, api.py checks the requests of operators, and effects.py applies overrides
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
@@ -23,6 +24,7 @@ from gslb.control.overrides.effects import (
     weight_factors,
 )
 from gslb.control.overrides.failback import failback_drains
+from gslb.control.overrides.leases import is_renewal, leased
 from gslb.control.overrides.models import (
     DRAINED,
     INTERNAL_CONNECTIONS,
@@ -37,6 +39,7 @@ from gslb.health.overrides import (
     FAILBACK,
     PAUSE_REMOVED,
     STATES,
+    TEXT_MAX,
     ActiveOverride,
     Override,
     Overrides,
@@ -51,6 +54,7 @@ from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
 
 RECENT_CHANGES = 20  # see `_shared`
+LEASE_CHECK_S = 1.0
 
 
 log = logging.getLogger("gslb.overrides")
@@ -103,6 +107,11 @@ class OverrideControl(Component):
             for key, override in self.overrides.entries.items():
                 if override.pause_id:
                     self.overrides.entries[key] = replace(override, expires_ms=1)
+
+    async def run(self) -> None:
+        while True:
+            await asyncio.sleep(LEASE_CHECK_S)
+            self._record_expired_leases()
 
     # Changes
 
@@ -165,6 +174,42 @@ class OverrideControl(Component):
         self._save()
         self._evaluate()
 
+    def apply_lease(self, change: OverrideRequest, target: OverrideTarget) -> None:
+        """Like `apply`, for a request with a `lease`. A renewal is no event."""
+        now_ms = self._context.now_ms()
+        wanted = Override(
+            target=str(target),
+            action=change.full_action,
+            reason=change.reason,
+            author=change.author[:TEXT_MAX] or "anonymous",
+            stamp=self.overrides.tick(now_ms),
+            expires_ms=now_ms + int(change.duration * 1000) if change.duration else 0,
+            since_ms=now_ms,
+            lease_id=change.lease,
+        )
+        current = self.overrides.entries.get(wanted.key)
+        override = leased(wanted, change.sequence, current, now_ms)
+        try:
+            self.overrides.add(override, now_ms)
+        except ValueError as error:
+            raise ChangeRefused(str(error), 409, "target") from None
+        if not is_renewal(override, current):
+            self._emit_change(override, None)
+        self._save()
+        self._evaluate()
+
+    def _record_expired_leases(self) -> None:
+        """Tell the history of the end of a lease, which wasn't known at its start."""
+        now_ms = self._context.now_ms()
+        for key, override in self.overrides.entries.items():
+            if override.lease_id and override.action != "auto" and not override.is_active(now_ms):
+                # It keeps its stamp, so a renewal that this node has missed still wins.
+                self.overrides.entries[key] = replace(override, action="auto")
+                self._save()
+                if self._context.role == "edge":
+                    text = f"override expired, because it wasn't renewed: {override.target}"
+                    emit(log, "override", override.target, "auto", text)
+
     def _release_holds_in(self, region: str, author: str) -> None:
         """End the holds of single services. A service's check often fails before its region does."""
         now_ms = self._context.now_ms()
@@ -184,7 +229,7 @@ class OverrideControl(Component):
             text = f"override: {override.action} {override.target}"
             details["reason"] = override.reason or "no reason given"
             details["until"] = "it is removed"
-            if override.expires_ms:
+            if override.expires_ms and not override.lease_id:
                 details["until"] = self._format_time(override.expires_ms)
             if override.sessions_until_ms:
                 details["sessions_until"] = self._format_time(override.sessions_until_ms)
@@ -279,9 +324,12 @@ class OverrideControl(Component):
 
     def _merge(self, member: Member) -> None:
         """Merge the overrides of another node, and apply any that are new."""
+        before = dict(self.overrides.entries)
         if self._merge_from(member):
-            active = self.overrides.active(self._context.now_ms())
-            log.info("new overrides from other nodes: %d are active", len(active))
+            changes = ((new, before.get(key)) for key, new in self.overrides.entries.items())
+            if any(new is not old and not is_renewal(new, old) for new, old in changes):
+                active = self.overrides.active(self._context.now_ms())
+                log.info("new overrides from other nodes: %d are active", len(active))
             self._save()
             self._evaluate()
 

@@ -18,6 +18,7 @@ from gslb.health.overrides import (
     PERCENT_MAX,
     TEXT_MAX,
     ActiveOverride,
+    LeaseId,
     Override,
     Target,
     weight_action,
@@ -61,6 +62,16 @@ class OverrideRequest(StrictModel):
         doc("for the drain of a region: the time by which its sessions must have moved"),
     ] = None
     break_glass: Annotated[bool, doc("ignore the safety rules; this is recorded")] = False
+    lease: Annotated[
+        LeaseId | None,
+        doc(
+            "16 random hexadecimal digits, with which a command renews, changes and removes its own "
+            "override. The status is 409 if the target has another one, or this one has ended"
+        ),
+    ] = None
+    sequence: Annotated[
+        int, Ge(0), Le(1_000_000), doc("with `lease`: the number of the request, starting at 0")
+    ] = 0
 
     @property
     def full_action(self) -> str:

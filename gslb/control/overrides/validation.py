@@ -55,7 +55,8 @@ class OverrideValidator:
             # 404, because the commands try all nodes on a host, and an edge may accept it.
             raise ChangeRefused(message, 404, "target")
 
-        if change.full_action.endswith("auto"):
+        _check_lease(change)
+        if change.full_action.endswith("auto") and not change.lease:
             self._check_removal(target)
         else:
             self._check_exists(target)
@@ -131,6 +132,16 @@ class OverrideValidator:
             message = f"there is no override of {text!r}, but {others}: use the exact target"
             raise ChangeRefused(message, 404, "target")
         self._check_exists(target)
+
+
+def _check_lease(change: OverrideRequest) -> None:
+    if not change.lease:
+        return
+    if change.action != "auto" and not change.duration:
+        raise ChangeRefused("a lease must expire", 400, "for")
+    if change.action == "weight" or change.break_glass or change.sessions_until is not None:
+        message = "a lease can't have a weight, `break_glass` or `sessions_until`"
+        raise ChangeRefused(message, 400, "lease")
 
 
 def _check_weight(target: OverrideTarget, action: str) -> None:
