@@ -118,7 +118,7 @@ def _print(response: HistoryResponse, limit: int) -> None:
 
 
 def _summary(response: HistoryResponse, width: int) -> Iterator[str]:
-    """Yield the lines about client impact, problems and overrides."""
+    """Yield the lines about client impact, problems, overrides and drills."""
     impact = (_wrapped(line, width) for line in _client_impact(response))
     problems = _section("Problems:", response.problems, _describe_problem, width)
     if response.traffic.failures:
@@ -128,6 +128,12 @@ def _summary(response: HistoryResponse, width: int) -> Iterator[str]:
         yield from problems
         yield from impact
     yield from _section("Overrides:", response.overrides, _describe_override, width)
+    if response.drills:
+        yield "Last drills:"
+    for drill in response.drills:
+        at = datetime.fromtimestamp(drill.at_unix_s).astimezone()
+        text = f"{drill.verdict}: {drill.region} by {drill.author}: {drill.reason}"
+        yield _wrapped(f"  {at:%Y-%m-%d %H:%M}  {text}", width, indent=INTERVAL_WIDTH)
     yield ""
 
 

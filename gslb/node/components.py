@@ -77,6 +77,7 @@ from gslb.control.status.dashboard_feed import DashboardFeed
 from gslb.control.status.history.api import HistoryApi
 from gslb.control.status.history.client_move_events import ClientMoves
 from gslb.control.status.history.component import History
+from gslb.control.status.history.drill_verdicts import DrillVerdictApi
 from gslb.control.status.history.problem_events import ProblemEvents
 from gslb.control.status.query_rate import QueryRate
 from gslb.control.status.server_history_api import ServerHistoryApi
@@ -186,6 +187,7 @@ class Components:
             HistoryApi(
                 context, plans, self._history, self._problem_events, self.overrides.overrides
             ),
+            DrillVerdictApi(context, plans, self._history),
             self.presence,
             self._cluster,
             self._client_map,

@@ -16,6 +16,7 @@ import pytest_asyncio
 
 from gslb import __version__
 from gslb.tools.demo.clients import get
+from gslb.tools.drill.admin import DrilledEdge
 from tests.support.axe import axe_core
 from tests.support.browser import Browser
 from tests.support.constants import constants_environment
@@ -370,6 +371,13 @@ async def test_a_view_that_takes_time_says_that_it_is_loading(demo, browser):
         await page.browser.look("release()")
         await page.shows("Observers")
         assert "Loading" not in await page.browser.look(sign)
+
+
+async def test_a_region_shows_the_verdict_of_its_last_drill(demo, browser):
+    DrilledEdge(demo[0].admin).record_verdict("us-east", "inconclusive", "too few requests")
+    async with opened(browser, demo[1]) as page:
+        await page.browser.look("location.hash = '#region/us-east'")
+        await page.shows(r"Last drill, .*: inconclusive \(too few requests\)", 45)
 
 
 async def test_the_header_keeps_one_row_when_nodes_are_missing(demo, browser):

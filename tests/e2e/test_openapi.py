@@ -50,6 +50,7 @@ CHANGES = {
     "POST /v1/restart": None,
     "POST /v1/alerts/test": None,  # see tests/simulation/test_alert_receivers.py
     "POST /v1/pauses": None,  # only at an edge: see tests/simulation/test_pause.py
+    "POST /v1/drill-verdicts": None,  # likewise: see tests/simulation/test_drill_verdicts.py
     "POST /v1/rollout/probes": None,  # it changes no state
     "POST /v1/bundle": None,  # tests/simulation/test_apply.py has its dry run
 }
@@ -167,7 +168,8 @@ def test_a_dry_run_of_every_change_says_what_it_would_do_and_does_nothing(box, u
         path, body = change or (name.split()[1], None)
         method, mark, before = name.split()[0], "&" if "?" in path else "?", state(url)
         status, said = order(method, f"{path}{mark}dry_run=yes", body)
-        assert status == 200 or name in {"POST /v1/bundle", "POST /v1/pauses"}, (name, said)
+        needs_body = name in {"POST /v1/bundle", "POST /v1/pauses", "POST /v1/drill-verdicts"}
+        assert status == 200 or needs_body, (name, said)
         assert state(url) == before, name
         if change is not None:  # the same without it does have an effect, so that it would be seen
             status, said = order(method, path, body)

@@ -29,6 +29,7 @@ import {
   section,
   serverTarget,
   table,
+  timestamp,
 } from "/page/components.js";
 import { historyHeader, poolPlots, serverHistory } from "/page/history.js";
 
@@ -36,6 +37,8 @@ const STALE_S = 5;
 // A server is slow if its mean response time exceeds the median of its pool by this factor.
 const SLOW_FACTOR = 2;
 const SERVER_ROWS = 12;
+const DRILL_ICONS = { passed: "ok", failed: "ticket" };
+const DRILLS_REFRESH_MS = 30_000;
 
 function age(seconds) {
   if (seconds === null || seconds === undefined) return "–";
@@ -170,6 +173,25 @@ function unlistedNotice(details) {
   return unlisted > 0 && notice("unknown", `${counted(unlisted, "server")} not listed: ${reason}.`);
 }
 
+const lastDrills = { drills: [], requested_ms: -Infinity };
+
+// The node searches its whole history for the verdicts, so the view asks seldom, and doesn't wait.
+function refreshDrills() {
+  if (performance.now() - lastDrills.requested_ms < DRILLS_REFRESH_MS) return;
+  lastDrills.requested_ms = performance.now();
+  get("/drill-verdicts").then(
+    ({ drills }) => Object.assign(lastDrills, { drills }),
+    () => Object.assign(lastDrills, { requested_ms: -Infinity }),
+  );
+}
+
+function drillNotice(region) {
+  const drill = lastDrills.drills.find((each) => each.region === region.name);
+  if (!drill) return null;
+  const title = `Last drill, ${timestamp(drill.at_unix_s)} by ${drill.author}`;
+  return notice(DRILL_ICONS[drill.verdict], `${title}: ${drill.verdict} (${drill.reason})`);
+}
+
 function heading(region, allRegions) {
   const names = allRegions.map(({ name }) => name);
   const menu = dropdown("Region", names, region.name, (name) => navigate(`region/${name}`));
@@ -194,12 +216,14 @@ async function render(requestedName, span_s, pool) {
     allRegions.find(({ name }) => name === requestedName) ||
     allRegions.find(({ problem }) => problem) ||
     allRegions[0];
+  refreshDrills();
   const details = await get(`/regions/${encodeURIComponent(region.name)}`);
   const history = details.servers.length > 0 && serverHistory(region.name, span_s, pool);
   const problems = state.cluster.problems.filter((problem) => isInRegion(problem, region.name));
   return [
     heading(region, allRegions),
     problems.slice(0, 4).map(problemNotice),
+    drillNotice(region),
     h("div.columns.even", {}, observerSection(details.evidence), trafficSection(region)),
     unlistedNotice(details),
     history && historyHeader(history),

@@ -11,7 +11,7 @@ from gslb.admin.explanation import Explanation
 from gslb.control.alerts.models import AlertsResponse, AlertSummary
 from gslb.control.health.responses import MonitoredRegion, ResolvedTarget
 from gslb.control.status.cluster_responses import ClusterResponse
-from gslb.health.overrides import ActiveOverride
+from gslb.health.overrides import TEXT_MAX, ActiveOverride
 
 ALL_RULES = "*"
 
@@ -44,6 +44,16 @@ class DrilledEdge:
     def unix_s(self) -> float:
         """Return the Unix time by the edge's clock, which also timestamps its events."""
         return client.request(self.url, "/cluster", ClusterResponse).at
+
+    def record_verdict(self, region: str, verdict: str, reason: str) -> None:
+        """Add `passed`, `failed` or `inconclusive` to the history of all nodes."""
+        body = {
+            "region": region,
+            "verdict": verdict,
+            "reason": reason[:TEXT_MAX],
+            "author": client.operator(),
+        }
+        client.request_json(self.url, "/drill-verdicts", method="POST", body=body)
 
     def is_fenced_in(self, service: str, address: str, region: str) -> bool:
         """Return whether a fence leaves the client at `address` no other region than `region`."""

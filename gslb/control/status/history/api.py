@@ -8,6 +8,7 @@ from gslb.admin.handlers import Operations
 from gslb.common.json_documents import json_fields
 from gslb.control.plans.component import Plans
 from gslb.control.status.history.component import History
+from gslb.control.status.history.drill_verdicts import last_drills
 from gslb.control.status.history.entries import EventFilter, grouped
 from gslb.control.status.history.models import (
     READ_MAX,
@@ -87,16 +88,14 @@ class HistoryApi(Component):
         moments = await self._history.moments(from_s, to_s, MOMENT_S)
         # Failures aren't recorded by pool, server or node, so any of them may concern these.
         has_own_traffic = subject in plan.regions or subject in plan.services
+        regions = [region for region in plan.regions if subject in {region, None}]
         return HistoryResponse(
             **json_fields(await self._get_events(query)),
             traffic=period_traffic(moments, subject if has_own_traffic else None),
             problems=past_problems(problems, from_s, to_s, self._problems.unfinished()),
             overrides=past_overrides(overrides, from_s, to_s, active),
-            external_regions=[
-                region
-                for region in plan.regions
-                if region not in self._plans.config.balancers and subject in {region, None}
-            ],
+            external_regions=[name for name in regions if name not in self._plans.config.balancers],
+            drills=await last_drills(self._history, regions, to_s),
         )
 
     async def _events_around(self, at_s: float, wanted: EventFilter) -> list[EventResponse]:

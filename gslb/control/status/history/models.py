@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Annotated
+from typing import Annotated, Literal
 
-from annotated_types import Ge, Le
+from annotated_types import Ge, Le, MaxLen
 
 from gslb.admin.request_schema import QueryModel, YesNo
+from gslb.health.overrides import TEXT_MAX
 from gslb.model.alerts import AlertLevel
-from gslb.model.keys import doc
+from gslb.model.keys import StrictModel, doc
 
 EVENTS_DEFAULT = 1_000  # events in a response if the request has no `limit`
 READ_MAX = 5_000  # the highest `limit`
@@ -69,6 +70,36 @@ class EventsResponse:
     node: Annotated[str, doc("the node that responds")]
     is_shared: Annotated[bool, doc("whether the history includes other nodes, which needs Redis")]
     storage_error: Annotated[str | None, doc("why this node can't store its history, if it can't")]
+
+
+# GET and POST /drill-verdicts
+
+
+class DrillVerdictRequest(StrictModel):
+    """The result of a live drill."""
+
+    region: Annotated[str, MaxLen(TEXT_MAX), doc("the drilled region")]
+    verdict: Annotated[Literal["passed", "failed", "inconclusive"], doc("the result")]
+    reason: Annotated[str, MaxLen(TEXT_MAX), doc("shown with the verdict")] = ""
+    author: Annotated[str, MaxLen(TEXT_MAX), doc("the author, if the token doesn't name one")] = ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PastDrill:
+    """A live drill that has ended."""
+
+    region: str
+    verdict: Annotated[str, doc("`passed`, `failed` or `inconclusive`")]
+    reason: str
+    author: str
+    at_unix_s: float
+
+
+@dataclass(frozen=True, slots=True)
+class DrillVerdictsResponse:
+    """The last drill of each region that has one in this node's history."""
+
+    drills: Annotated[Sequence[PastDrill], doc("newest first")]
 
 
 # GET /history
@@ -130,6 +161,9 @@ class HistoryResponse(EventsResponse):
     external_regions: Annotated[
         Sequence[str], doc("the regions with an external load balancer: their traffic is unknown")
     ]
+    drills: Annotated[
+        Sequence[PastDrill], doc("the last drill of each region, in or before the range")
+    ] = ()
 
 
 # GET /timeline
