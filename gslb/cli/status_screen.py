@@ -98,6 +98,7 @@ class StatusScreen:
             self._problems(),
             self._regions(),
             self._overrides(),
+            self._silences(),
             self._events(),
         ]
         if not show_all:
@@ -209,6 +210,17 @@ class StatusScreen:
             rows.append(self._row(text))
         return _Section("Active overrides", rows, weight=2)
 
+    def _silences(self) -> _Section:
+        rows = []
+        for silence in self._cluster.silences:
+            rule = "all rules" if silence.rule == "*" else quoted(silence.rule)
+            text = f"{rule} by {quoted(silence.author)}"
+            if silence.reason:
+                text += f": {quoted(silence.reason)}"
+            text += f", for another {rough_duration(silence.until_unix_s - self._cluster.at)}"
+            rows.append(self._row(text))
+        return _Section("Silenced alerts", rows, weight=2)
+
     def _events(self) -> _Section:
         if self._cluster.events is None:
             return _Section("", [], "Recent events are unknown: this node can't read its history.")
@@ -303,6 +315,7 @@ def change_key(cluster: ClusterResponse) -> Hashable:
         tuple(sorted(row.service for row in cluster.failing)),
         tuple((problem.key, problem.level) for problem in cluster.problems),
         tuple((row.target, row.action, row.author) for row in cluster.overrides),
+        tuple(row.rule for row in cluster.silences),
         tuple((event.at, event.text) for event in cluster.events or ()),
         tuple(row.node for row in cluster.missing),
     )

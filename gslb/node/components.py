@@ -430,6 +430,7 @@ class Components:
             self.overrides.overrides,
             self._problems,
             self._history,
+            self._alerts.active_silences,
         )
         self._alerts.known_impact = self._cluster.known_impact
         self._client_map = ClientMap(context, plans, publisher, members, self.leaders.known)

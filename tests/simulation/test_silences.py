@@ -74,5 +74,7 @@ def test_a_silence_reaches_an_edge_that_starts_later_and_that_edge_can_end_it(ne
     cluster.output("alerts", "silence", "latency", "--for", "1m", on="edge-2")
     cluster.start("edge-1")
     cluster.until(lambda: silenced_rules("edge-1") == ["latency"], within_s=2)
+    assert "Silenced alerts\n  latency by " in cluster.gslb("status").stdout
     cluster.output("alerts", "unsilence", "latency", on="edge-1")
+    assert "Silenced alerts" not in cluster.gslb("status").stdout
     cluster.until(lambda: silenced_rules("edge-2") == [], within_s=2)

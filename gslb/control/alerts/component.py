@@ -45,7 +45,7 @@ from gslb.control.alerts.models import (
 )
 from gslb.control.alerts.notifications import AlertReceiver
 from gslb.control.alerts.rules import Alerts, headline
-from gslb.control.alerts.silences import Silences
+from gslb.control.alerts.silences import Silence, Silences
 from gslb.control.cluster.members import Member, Members
 from gslb.control.plans.component import Plans
 from gslb.control.problems.component import ProblemList
@@ -335,6 +335,9 @@ class AlertManager(Component):
         self._members.own_changed.send()
         self._save()
         return response
+
+    def active_silences(self) -> list[Silence]:
+        return self._silences.active(self._context.now_ms())
 
     def _preview_silence(self, body: SilenceRequest) -> SilenceResponse:
         """Return what `silence` would return, without changing anything."""

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from gslb.control.problems.merge import ClusterProblem
 from gslb.control.rollout.models import ConfigurationState
-from gslb.control.status.cluster_responses import ClusterNodeState, ClusterOverride
+from gslb.control.status.cluster_responses import ClusterNodeState, ClusterOverride, ClusterSilence
 from gslb.control.status.history.models import EventResponse
 from gslb.control.traffic.models import TrafficReport
 from gslb.model import Region, Service, State, Status
@@ -72,6 +72,7 @@ class ClusterFacts:
         status: The health of regions and services, as steering uses it.
         problems: The problems of all nodes, worst first. See ProblemList.
         overrides: The active overrides.
+        silences: The active silences.
         events: Rows of the history, or None if it can't be read.
     """
 
@@ -85,6 +86,7 @@ class ClusterFacts:
     status: Status
     problems: Sequence[ClusterProblem]
     overrides: Sequence[ClusterOverride]
+    silences: Sequence[ClusterSilence] = ()
     events: Sequence[EventResponse] | None
 
     def traffic_reports(self) -> Iterator[tuple[str, str, TrafficReport]]:

@@ -190,6 +190,16 @@ class ClusterOverride:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterSilence:
+    """An active silence."""
+
+    rule: Annotated[str, doc("the name of a rule; may contain `*` and `?`")]
+    author: str
+    reason: str
+    until_unix_s: float
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterResponse:
     """The state of the whole cluster, as one node sees it."""
 
@@ -201,6 +211,7 @@ class ClusterResponse:
     failing: Annotated[Sequence[ClusterServiceErrors], doc("worst first")]
     problems: Annotated[Sequence[ClusterProblem], doc("without their symptoms; worst first")]
     overrides: Sequence[ClusterOverride]
+    silences: Sequence[ClusterSilence] = ()
     regions: Sequence[ClusterRegion]
     forwarded: Sequence[ForwardedTraffic] = ()
     totals: ClusterTotals

@@ -69,6 +69,7 @@ def cluster_view(facts: ClusterFacts) -> ClusterResponse:
         failing=failing_services(facts),
         problems=facts.problems,
         overrides=facts.overrides,
+        silences=facts.silences,
         regions=[
             _region_row(facts, name, region, fractions.get(name))
             for name, region in facts.regions.items()

@@ -14,6 +14,7 @@ from typing import Any
 from gslb.admin.handlers import Operations
 from gslb.common.report_fields import ReportField
 from gslb.common.text import quoted
+from gslb.control.alerts.silences import Silence
 from gslb.control.cluster.members import ALIVE_S, Member, Members
 from gslb.control.cluster.nodes.models import SUMMARY
 from gslb.control.health.region_monitor import RegionMonitor
@@ -28,6 +29,7 @@ from gslb.control.status.cluster_responses import (
     ClusterNodeState,
     ClusterOverride,
     ClusterResponse,
+    ClusterSilence,
 )
 from gslb.control.status.cluster_view import cluster_view, moment_of, node_table
 from gslb.control.status.history.component import History
@@ -68,6 +70,7 @@ class ClusterMonitor(Component):
         overrides: Overrides,
         problems: ProblemList,
         history: History,
+        silences: Callable[[], Sequence[Silence]] = tuple,
     ) -> None:
         self._context = context
         self._plans = plans
@@ -78,6 +81,7 @@ class ClusterMonitor(Component):
         self._overrides = overrides
         self._problems = problems
         self._history = history
+        self._silences = silences
         self.last_moment: Moment | None = None
 
     async def run(self) -> None:
@@ -130,6 +134,7 @@ class ClusterMonitor(Component):
             status=with_own_region(plan, self._publisher.status),
             events=events,
             overrides=[self._describe_override(override, now_ms) for override in active],
+            silences=[self._describe_silence(silence) for silence in self._silences()],
             problems=self._problems.problems,
         )
 
@@ -143,6 +148,14 @@ class ClusterMonitor(Component):
             since_unix_s=unix_s(min(override.since_ms, now_ms)),
             until_unix_s=unix_s(override.expires_ms) if override.expires_ms else None,
             health=self._describe_health(override.target) or "",
+        )
+
+    def _describe_silence(self, silence: Silence) -> ClusterSilence:
+        return ClusterSilence(
+            rule=silence.rule,
+            author=silence.author,
+            reason=silence.reason,
+            until_unix_s=self._context.unix_s(silence.until_ms),
         )
 
     def _isolation_reason(self) -> str | None:
