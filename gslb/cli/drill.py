@@ -98,6 +98,9 @@ def drill(region: str, node: str | None, directory: Path, as_json: bool, **optio
         click.echo(f"the drill can't start now: {error}", err=True)
         return EXIT_FAILURE
     show(report, _print_report, as_json=as_json)
+    if not live and not as_json:
+        click.echo("This was a rehearsal on this host: it has contacted none of your servers.")
+        click.echo(f"To check the running cluster, run: gslb drill {region} --live --dry-run")
     return EXIT_OK if report.ok else EXIT_FAILURE
 
 
