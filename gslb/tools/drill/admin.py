@@ -8,12 +8,10 @@ from dataclasses import dataclass, field
 from gslb.admin import client
 from gslb.admin.access_file import AdminUrl
 from gslb.admin.explanation import Explanation
-from gslb.control.alerts.models import AlertsResponse, AlertSummary
+from gslb.control.alerts.models import AlertSummary
 from gslb.control.health.responses import MonitoredRegion, ResolvedTarget
 from gslb.control.status.cluster_responses import ClusterResponse
 from gslb.health.overrides import TEXT_MAX, ActiveOverride
-
-ALL_RULES = "*"
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,19 +63,3 @@ class DrilledEdge:
             for other in explanation.regions
             if other.name != region
         )
-
-    def are_all_alerts_silenced(self) -> bool:
-        silences = client.request(self.url, "/alerts", AlertsResponse).silences
-        return any(silence.rule == ALL_RULES for silence in silences)
-
-    def silence_all_alerts(self, duration_s: float, reason: str) -> None:
-        """Silence all alerts. A duration of 0 ends the silence."""
-        body = {"rule": ALL_RULES, "for_s": duration_s, "reason": reason, "author": "gslb drill"}
-        client.request_json(self.url, "/silence", method="POST", body=body)
-
-    def set_override(self, target: str, action: str, reason: str, duration_s: int = 0) -> None:
-        """Set an override that expires after `duration_s`, or remove one with the action `auto`."""
-        body = {"target": target, "action": action, "author": client.operator(), "reason": reason}
-        if duration_s:
-            body["for"] = f"{duration_s}s"
-        client.request_json(self.url, "/overrides", method="POST", body=body)

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import contextlib
-import secrets
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
-from http import HTTPStatus
 from urllib.parse import urlsplit
 
 from gslb.admin import client
@@ -15,7 +13,7 @@ from gslb.admin.access_file import AdminUrl
 from gslb.common.distance import travel_allowance_s
 from gslb.config.compile.plan import compile_plan
 from gslb.config.schema.config import Config
-from gslb.errors import GslbError, NodeError
+from gslb.errors import GslbError
 from gslb.model import UNIX
 from gslb.tools.demo.clients import NoAnswer
 from gslb.tools.demo.server_faults import SERVER_FAULTS
@@ -24,6 +22,7 @@ from gslb.tools.drill.admin import DrilledEdge, DrilledEdgeStatus
 from gslb.tools.drill.clients import ClientSimulator
 from gslb.tools.drill.cluster import LocalTarget, running
 from gslb.tools.drill.environment import make_environment
+from gslb.tools.drill.lease import DrillInterrupted, DrillLease
 from gslb.tools.drill.report import (
     ROUND_S,
     SERVER_FAULT_MIN_S,
@@ -55,11 +54,6 @@ RETURN_MAX_S = 300.0
 # and the minimum keeps a few lucky answers from ending the drill.
 RECOVERY_ANSWERS_MIN = 6
 RECOVERY_ANSWERS_MAX = 10
-
-# A drill's override and silence expire this long after its planned end, in case it is killed.
-EXPIRY_MARGIN_S = 60
-# Each edge is asked this often to remove the override.
-HEAL_TRIES = 2
 
 # Below this success rate, no drill starts, and a live drill is aborted.
 ABORT_BELOW = 0.9
@@ -99,11 +93,8 @@ class LiveTarget:
         self, config: Config, edge_name: str, urls: Sequence[AdminUrl], spec: DrillSpec
     ) -> None:
         self.plan = compile_plan(config)
-        self._urls = urls
         self._spec = spec
-        # The random reason identifies the override of this drill.
-        self._reason = f"drill {secrets.token_hex(4)}"
-        self.edge = DrilledEdge(urls[0])
+        self._lease = DrillLease(urls, spec.region)
         host = urlsplit(str(urls[0])).hostname or "127.0.0.1"
         self.environment = make_environment(
             config, self.plan, spec, edge_name=edge_name, admin_host=host
@@ -121,60 +112,24 @@ class LiveTarget:
                 for address in targets[name].addresses
             }
 
+    @property
+    def edge(self) -> DrilledEdge:
+        return self._lease.edge
+
     def inject(self) -> str:
-        """Set the override, and return its description.
-
-        Raises:
-            PreCheckFailed: If another override is active, or this one violates a safety rule.
-        """
-        # Seconds have passed since the pre-checks, and a new override replaces an existing one.
-        if active := _active_overrides(self.edge.status()):
-            raise PreCheckFailed("; ".join(active))
-
-        action = "drain" if self._spec.kind == "drain" else "down"
+        """Set the override, and return its description. Raises PreCheckFailed if it is refused."""
         try:
-            self.edge.set_override(
-                self._spec.region,
-                action,
-                self._reason,
-                int(self._spec.duration_s) + EXPIRY_MARGIN_S,
-            )
-        except client.NodeRefused as error:
-            if error.status != HTTPStatus.CONFLICT:
-                raise
-
-            message = f"the edge refuses the override: {error}. A drill has no --break-glass"
-            raise PreCheckFailed(message) from error
-
+            self._lease.hold(self._spec.kind)
+        except DrillInterrupted as error:
+            raise PreCheckFailed(str(error)) from error
         state = "draining" if self._spec.kind == "drain" else "down"
         return f"an override: {self._spec.region} is {state}"
 
     def keep_injecting(self, since_s: float) -> None:
-        """Do nothing: an override stays active by itself."""
+        self._lease.renew_if_due()
 
     def heal(self) -> None:
-        """Remove the override of this drill, unless it was refused or has been replaced.
-
-        Raises:
-            NodeError: If the edge fails, and no other one can remove it.
-        """
-        failure = None
-        for url in [*self._urls] * HEAL_TRIES:
-            edge = DrilledEdge(url)
-            try:
-                if any(override.reason == self._reason for override in edge.status().overrides):
-                    edge.set_override(self._spec.region, "auto", self._reason)
-                elif url != self._urls[0]:
-                    continue  # the override may not have reached this edge
-            except GslbError as error:
-                failure = error
-            else:
-                self.edge = edge  # it also has to end the silence
-                return
-        raise NodeError(
-            f"{self._spec.region} may still be out of service: {failure}. The override expires "
-            f"{EXPIRY_MARGIN_S} s after the drill's planned end; `gslb undrain` removes it now"
-        )
+        self._lease.release()
 
 
 DrillTarget = LocalTarget | LiveTarget
@@ -259,28 +214,6 @@ def _wait_until_ready(target: DrillTarget, spec: DrillSpec) -> None:
         time.sleep(0.2)
 
 
-@contextlib.contextmanager
-def _silenced(target: DrillTarget, spec: DrillSpec) -> Iterator[None]:
-    """Silence all alerts during a drill. An existing silence for all alerts is left unchanged."""
-
-    def silence(for_s: float) -> None:
-        with contextlib.suppress(client.NodeUnreachable, client.NodeRefused):
-            target.edge.silence_all_alerts(for_s, f"a drill of {spec.region}")
-
-    # The silence expires by itself, in case the drill is killed before it can remove it.
-    was_silenced = False
-    with contextlib.suppress(client.NodeUnreachable, client.NodeRefused):
-        was_silenced = target.edge.are_all_alerts_silenced()
-    if not was_silenced:
-        silence(spec.duration_s + RECOVER_MAX_S + EXPIRY_MARGIN_S)
-
-    try:
-        yield
-    finally:
-        if not was_silenced:
-            silence(0.0)
-
-
 # One drill
 
 
@@ -308,7 +241,7 @@ def run_drill(target: DrillTarget, spec: DrillSpec, progress: Progress) -> Drill
 
     abort_reason = ""
     description = ""
-    with _silenced(target, spec), contextlib.ExitStack() as stack:
+    with contextlib.ExitStack() as stack:
         # Stop the clients even if the fault is refused.
         stack.callback(clients.stop)
         clients.start(state)
@@ -333,6 +266,8 @@ def run_drill(target: DrillTarget, spec: DrillSpec, progress: Progress) -> Drill
                     progress(abort_reason)
                     break
                 time.sleep(POLL_INTERVAL_S)
+        except DrillInterrupted as error:
+            abort_reason = f"aborted: {error}"
         finally:
             ended = time.monotonic()
             target.heal()
