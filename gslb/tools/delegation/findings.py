@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from gslb.common.resolver.referral import ReferralMismatch, referral_mismatches
 from gslb.model import Record
 from gslb.model.units import format_duration
 from gslb.tools.delegation.chain import ServedKeys
@@ -211,17 +212,11 @@ def _parent_problems(expected: Delegation, answers: Answers) -> Iterator[Finding
         yield Finding("not_delegated", f"the parent zone has no NS records for {zone}", remedy)
         return
 
-    for host in sorted(expected.nameservers.keys() - answers.nameservers):
-        remedy = f"add to {expected.managed_at}: {expected.line(zone, 'NS', host + '.')}"
-        yield Finding("ns_missing", f"the parent zone doesn't list {host}", remedy)
-    for host in sorted(answers.nameservers - expected.nameservers.keys()):
-        remedy = f"remove it from {expected.managed_at}, or add {host} to the zone's `nameservers`"
-        yield Finding("ns_unknown", f"the parent zone lists {host}, which isn't configured", remedy)
-
     # An authoritative answer means that the server also serves our zone. It then answers from that
     # zone, and its reply says nothing about the glue.
-    if not answers.authoritative:
-        yield from _glue_problems(expected, answers)
+    glue = None if answers.authoritative else answers.glue
+    for mismatch in referral_mismatches(expected.nameservers, answers.nameservers, glue):
+        yield _with_remedy(expected, answers, mismatch)
 
     # The TTLs of a registry can't be changed, so they aren't worth reporting.
     if parent_zone(zone):
@@ -241,29 +236,19 @@ def _parent_problems(expected: Delegation, answers: Answers) -> Iterator[Finding
         )
 
 
-def _glue_problems(expected: Delegation, answers: Answers) -> Iterator[Finding]:
-    """Report the glue records that are missing from a referral, or aren't configured."""
-    for host, addresses in expected.nameservers.items():
-        if host not in answers.nameservers:
-            continue
-        glue = answers.glue.get(host, frozenset())
-        for address in addresses:
-            if address not in glue:
-                kind = "glue_missing" if not glue else "glue_wrong"
-                record = expected.line(host, address_type(address), address)
-                remedy = f"add to {expected.managed_at}: {record}"
-                yield Finding(kind, f"the parent zone has no glue {address} for {host}", remedy)
-
-        # A name server without configured addresses is outside the zone, and needs no glue.
-        if not addresses:
-            continue
-        for address in sorted(glue.difference(addresses)):
-            message = f"the parent zone's glue for {host} has {address}, which isn't configured"
-            remedy = (
-                f"remove it from {expected.managed_at}, "
-                f"or add it to {host} in the zone's `nameservers`"
-            )
-            yield Finding("glue_wrong", message, remedy)
+def _with_remedy(expected: Delegation, answers: Answers, mismatch: ReferralMismatch) -> Finding:
+    host = mismatch.host
+    if mismatch.address is None:
+        kind = f"ns_{mismatch.kind}"
+        record = expected.line(expected.zone, "NS", f"{host}.")
+        addition = f"add {host} to the zone's `nameservers`"
+    else:
+        kind = "glue_wrong" if answers.glue.get(host) else "glue_missing"
+        record = expected.line(host, address_type(mismatch.address), mismatch.address)
+        addition = f"add it to {host} in the zone's `nameservers`"
+    if mismatch.kind == "missing":
+        return Finding(kind, str(mismatch), f"add to {expected.managed_at}: {record}")
+    return Finding(kind, str(mismatch), f"remove it from {expected.managed_at}, or {addition}")
 
 
 # Our servers
