@@ -62,11 +62,15 @@ UNLIMITED = OPEN_PATHS | {METRICS, STREAM}
 # The handler of this route reads the body itself, with `read_large_body`.
 BUNDLE_PATH = "/bundle"
 PROBES_PATH = "/rollout/probes"
+PREFLIGHT_PATH = "/preflight"
+PREFLIGHT_PROBES_PATH = "/preflight/probes"
 # `gslb apply` uses these. Only a signature changes anything there, so they stay open at an outdated
 # edge, which an apply must be able to repair.
 APPLY_PATHS = frozenset({"/rollout", PROBES_PATH, BUNDLE_PATH})
 # Like dry runs, these routes may take a second, so each identity runs one at a time.
-EXPENSIVE = frozenset({"/drain-cost", "/clients", CONFIG, PROBES_PATH})
+EXPENSIVE = frozenset(
+    {"/drain-cost", "/clients", CONFIG, PROBES_PATH, PREFLIGHT_PATH, PREFLIGHT_PROBES_PATH}
+)
 
 BODY_MAX_BYTES = 4096
 BODY_MAX_S = 15.0

@@ -58,6 +58,7 @@ from gslb.control.overrides.previews import OverridePreviews
 from gslb.control.overrides.server_wait_api import ServerWaits
 from gslb.control.plans.component import Plans
 from gslb.control.plans.prefix_tables import PrefixTables
+from gslb.control.preflight.api import PreflightApi
 from gslb.control.problems.component import ProblemList
 from gslb.control.rollout.api import RolloutApi
 from gslb.control.rollout.bundles.component import BundleSync
@@ -169,6 +170,7 @@ class Components:
                 self._precheck,
                 overrides=self.overrides.overrides,
             ),
+            PreflightApi(context, plans, self.services, self._precheck),
             HostFiles(context, self.reloads),
             GeoUpdates(plans),
             # This node, problems and alerts

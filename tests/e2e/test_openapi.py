@@ -52,6 +52,8 @@ CHANGES = {
     "POST /v1/pauses": None,  # only at an edge: see tests/simulation/test_pause.py
     "POST /v1/drill-verdicts": None,  # likewise: see tests/simulation/test_drill_verdicts.py
     "POST /v1/rollout/probes": None,  # it changes no state
+    "POST /v1/preflight": None,  # nor do these two
+    "POST /v1/preflight/probes": None,
     "POST /v1/bundle": None,  # tests/simulation/test_apply.py has its dry run
 }
 

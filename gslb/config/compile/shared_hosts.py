@@ -38,6 +38,23 @@ def shared_hosts(config: Config) -> dict[str, frozenset[str]]:
     return shared
 
 
+def regions_by_address(config: Config) -> dict[str, set[str]]:
+    """Return the regions on whose hosts each address of an edge or a region is, as far as known."""
+    regions_of: dict[str, set[str]] = defaultdict(set)  # by edge
+    for region, names in shared_hosts(config).items():
+        for name in names:
+            regions_of[name].add(region)
+    owners: dict[str, set[str]] = defaultdict(set)
+    for name, address in _host_addresses(config):
+        owners[address].add(name)
+    # An address that edges in several regions have is anycast, and depends on none of them.
+    return {
+        address: names & config.regions.keys()
+        or set.intersection(*(regions_of[name] for name in names))
+        for address, names in owners.items()
+    }
+
+
 def own_host(config: Config, node: str | None, listeners: Iterable[Listener]) -> OwnHost:
     """Describe the host of an edge or a region. Of several addresses, any may be another host's."""
     addresses = {

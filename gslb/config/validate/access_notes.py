@@ -7,7 +7,7 @@ mistakes, but doesn't prove that there are no others.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
 from gslb.balancer.own_address import is_loopback
@@ -20,7 +20,7 @@ from gslb.config.schema.config import Config
 from gslb.config.schema.region import BalancerSection
 from gslb.config.schema.routes import access_rule
 from gslb.http.request import Request
-from gslb.model import UNIX, Plan, Region, Route
+from gslb.model import UNIX, Plan, Region, Route, Service
 from gslb.model.listeners import ALL_NETWORKS
 from gslb.model.regions import is_private
 from gslb.model.units import split_host_port
@@ -31,7 +31,7 @@ _ANY_PATH = "/*"
 def access_notes(config: Config, plan: Plan) -> Iterator[str]:
     """Yield all notes about access. Regions with the same mistake share one."""
     tables = {
-        name: _RouteTable(balancer, plan.regions[name])
+        name: RouteTable(balancer, plan.regions[name], {})
         for name, balancer in config.balancers.items()
     }
     affected: dict[str, set[str]] = {}
@@ -60,16 +60,20 @@ def access_notes(config: Config, plan: Plan) -> Iterator[str]:
         )
 
 
-class _RouteTable:
-    """The routes of a region.
+class RouteTable:
+    """The routes of a region. Those for one of `services` also match its aliases.
 
     Attributes:
         access: The balancer's own `allow` and `deny`.
         hosts: The hosts that the routes name, and "" for any other.
     """
 
-    def __init__(self, balancer: BalancerSection, region: Region) -> None:
-        routes = [one for section in balancer.routes for one in compile_routes(section, region, {})]
+    def __init__(
+        self, balancer: BalancerSection, region: Region, services: Mapping[str, Service]
+    ) -> None:
+        routes = [
+            one for section in balancer.routes for one in compile_routes(section, region, services)
+        ]
         self._routes = routes or [Route(pool) for pool in balancer.pools]
         self.access = access_rule(balancer.allow, balancer.deny)
         self.hosts = sorted({"", *(host for route in routes for host in route.hosts)})
@@ -94,6 +98,18 @@ class _RouteTable:
         Only requests with the rule's methods and conditions count. A route for another listener is
         an intended exception.
         """
+        for route in self._matching(rule, host, path):
+            if route.pools and not _restricts_like(route, rule):
+                yield route
+            if _covers(route, rule):
+                return
+
+    def route_for(self, sample: Route, host: str) -> Route | None:
+        """Return the route that gets the ordinary requests of a route, which may be of any region."""
+        routes = self._matching(sample, host, _example(sample))
+        return next((route for route in routes if _covers(route, sample)), None)
+
+    def _matching(self, rule: Route, host: str, path: str) -> Iterator[Route]:
         request = Request(b"GET", host, path.encode(), b"", b"")
         indexes = set(self._router.matching(request, path))
         if rule.pattern:  # the example of a regular expression may not match it
@@ -105,10 +121,7 @@ class _RouteTable:
                 continue
             if route.methods and rule.methods and set(route.methods).isdisjoint(rule.methods):
                 continue
-            if route.pools and not _restricts_like(route, rule):
-                yield route
-            if _covers(route, rule):
-                return
+            yield route
 
 
 def _restricts_like(route: Route, rule: Route) -> bool:
@@ -149,7 +162,7 @@ def _may_share_servers(route: Route, rule: Route) -> bool:
     return not rule.pools or not set(route.pools).isdisjoint(rule.pools)
 
 
-def _note_bare_paths(table: _RouteTable, host: str) -> Iterator[str]:
+def _note_bare_paths(table: RouteTable, host: str) -> Iterator[str]:
     """Note a restricted `/admin/*` beside an open `/admin`."""
     rules = table.rules(host)
     restricted = {rule.path for rule in rules}
@@ -165,7 +178,7 @@ def _note_bare_paths(table: _RouteTable, host: str) -> Iterator[str]:
                 )
 
 
-def _note_earlier_routes(table: _RouteTable, host: str) -> Iterator[str]:
+def _note_earlier_routes(table: RouteTable, host: str) -> Iterator[str]:
     """Note open routes that take the requests of a later rule, if a client wants them to."""
     # A route such as `/**.php` also matches below `/admin/`.
     endings = sorted({_example(one) for one in table.of_host(host) if _glob(one).startswith("/*")})
@@ -181,7 +194,7 @@ def _note_earlier_routes(table: _RouteTable, host: str) -> Iterator[str]:
             # A route with conditions often leads to a copy of the application, such as a canary.
             is_same_application = route.conditional or _may_share_servers(route, rule)
             if is_same_application and not _is_exception(route, rule):
-                bypassed.setdefault(_describe(route), set()).add(rule.path_label)
+                bypassed.setdefault(describe_route(route), set()).add(rule.path_label)
     for earlier, restricted in bypassed.items():
         yield (
             f"any client can bypass the restriction of {some_names(restricted)}, because the route "
@@ -198,14 +211,14 @@ def _is_exception(route: Route, rule: Route) -> bool:
     return route.path_label != _ANY_PATH and _glob(route).startswith(start)
 
 
-def _describe(route: Route) -> str:
+def describe_route(route: Route) -> str:
     """Return what a route matches, such as "GET /api/* with the header origin"."""
     parts = ",".join(route.methods), ",".join(route.hosts), route.path_label
     conditions = (f"with the {one.source} {one.name}" for one in route.conditions)
     return " ".join(filter(None, (*parts, *conditions)))
 
 
-def _note_unprotected_regions(tables: dict[str, _RouteTable], host: str) -> Iterator[str]:
+def _note_unprotected_regions(tables: dict[str, RouteTable], host: str) -> Iterator[str]:
     """Note rules that only some regions of a service have. Clients can choose their region."""
     remedy = (
         "so clients that other regions refuse are served there. Add the same restriction, or "
@@ -235,7 +248,7 @@ def _note_unprotected_regions(tables: dict[str, _RouteTable], host: str) -> Iter
         yield f"{gap} in {some_names(regions)}, {remedy}"
 
 
-def _is_enforced(table: _RouteTable, rule: Route, host: str) -> bool:
+def _is_enforced(table: RouteTable, rule: Route, host: str) -> bool:
     """Return whether a region restricts the ordinary requests of a rule, or doesn't serve them."""
     routes = table.open_routes(rule, host, _example(rule))
     return not any(_covers(route, rule) for route in routes)

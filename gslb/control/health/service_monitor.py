@@ -137,7 +137,7 @@ class ServiceMonitor(Component):
             target = replace(
                 service_target(self._plans.config, plan, region, probe),
                 interval_s=max(probe.options.interval_s, interval_min_s),
-                addresses=self._destinations(replace(plan.regions[region], url=probe.url)),
+                addresses=self.destinations(replace(plan.regions[region], url=probe.url)),
             )
             if probe.addresses is None:
                 targets[pair] = target
@@ -148,7 +148,7 @@ class ServiceMonitor(Component):
         self._target_keys = tuple(targets)
         self.probes.set_targets(targets)
 
-    def _destinations(self, region: Region) -> tuple[str, ...]:
+    def destinations(self, region: Region) -> tuple[str, ...]:
         """Return where a check connects. `region` has the URL of the check."""
         plan = self._plans.plan
         section = self._plans.config.regions[region.name]

@@ -123,6 +123,7 @@ class TargetResult:
     )
     ok: bool
     reason: str = ""
+    has_replied: Annotated[bool, doc("whether a response has arrived, even a wrong one")] = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -55,7 +55,7 @@ def readiness_targets(
         published = (*region.ipv4, *region.ipv6) if is_by_address else ()
         internal = (*region.internal.ipv4, *region.internal.ipv6) if region.internal else ()
         target = region_target(config, plan, name, config.probe)
-        for probe in _at_each(target, (*published, *internal) if published else ()):
+        for probe in at_each(target, (*published, *internal) if published else ()):
             text = f"{name} at {probe.host} ({probe.url})"
             yield ReadinessTarget(text, (name, probe.host), probe, name)
             if probe.tls is not None:
@@ -67,7 +67,7 @@ def readiness_targets(
             # A check that begins to find the leader counts as new: it should fail at a standby.
             purpose = ["leader"] if follows_leader(plan.services[service].chain) else []
             addresses = check.addresses.all if check.addresses else published
-            for probe in _at_each(service_target(config, plan, name, check), addresses):
+            for probe in at_each(service_target(config, plan, name, check), addresses):
                 text = f"{service} in {name} at {probe.host}"
                 subject = name, probe.host, service, *purpose
                 yield ReadinessTarget(text, subject, probe, name, service)
@@ -98,7 +98,8 @@ def own_dns_target(config: Config, edge: str, listen: Sequence[str]) -> Iterator
         yield ReadinessTarget(f"port 53 of {edge}", ("dns", edge), probe, scope=edge)
 
 
-def _at_each(target: ProbeTarget, addresses: Collection[str]) -> list[ProbeTarget]:
+def at_each(target: ProbeTarget, addresses: Collection[str]) -> list[ProbeTarget]:
+    """Return a probe for each address, or the target itself if there is none."""
     return [replace(target, addresses=(address,)) for address in addresses] or [target]
 
 
@@ -136,4 +137,5 @@ def _described(target: ReadinessTarget, result: ProbeResult) -> TargetResult:
         scope=target.scope,
         ok=result.ok,
         reason=result.reason,
+        has_replied=result.has_replied,
     )

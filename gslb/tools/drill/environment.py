@@ -17,8 +17,8 @@ from gslb.config.compile.plan import NodeSettings, edge_settings
 from gslb.config.compile.region_names import direct_addresses
 from gslb.config.files.zone_names import zone_of
 from gslb.config.schema.config import Config
-from gslb.config.schema.services import ServiceSection
 from gslb.control.plans.comparison.answers import even_sample
+from gslb.control.preflight.takeover import requested_hosts
 from gslb.control.status.client_map import network_text
 from gslb.errors import NodeError, UnknownName
 from gslb.health.checks.http import HttpCheck
@@ -264,7 +264,7 @@ def make_environment(
         dns=_reachable_address(config, edge.dns_listen[0], admin_host),
         front_door_url=_front_door_url(config, edge, admin_host),
         service=name,
-        host=_checked_host(config.services[name]) or plan.services[name].public_name,
+        host=requested_hosts(plan.services[name], config.services[name])[0],
         region_urls=region_urls,
         addresses={
             address: member.name for member in regions for address in (*member.ipv4, *member.ipv6)
@@ -320,14 +320,6 @@ def _without_failover(services: Sequence[Service], region: str) -> Iterator[str]
             f"{clients} stay with its leader until the service itself switches over; "
             "they are not measured"
         )
-
-
-def _checked_host(service: ServiceSection) -> str:
-    """Return the host in the service's check, or "". For a wildcard, this host really exists."""
-    rule = service.check
-    if rule is None:
-        return ""
-    return getattr(rule.check, "host", "") or urlsplit(rule.url or "").hostname or ""
 
 
 def _direct_url(plan: Plan, service: Service, region: Region) -> str:

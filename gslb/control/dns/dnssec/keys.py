@@ -11,7 +11,6 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Protocol
 
-from gslb.balancer.own_address import is_loopback
 from gslb.common.events import emit
 from gslb.common.json_documents import to_json
 from gslb.common.resolver.client import NoReply, system_resolvers
@@ -23,7 +22,7 @@ from gslb.control.cluster.members import Members
 from gslb.control.dns.dnssec import rings
 from gslb.control.dns.dnssec.models import KEY_RINGS, KeysStatus, SavedZone, ZoneKeyStatus
 from gslb.control.dns.dnssec.progress import ZoneProgress, finish_hold_s
-from gslb.control.dns.dnssec.queries import DNS_PORT, KeyQueries
+from gslb.control.dns.dnssec.queries import DNS_PORT, KeyQueries, is_local_edge
 from gslb.control.plans.component import Plans
 from gslb.errors import ConfigError, ConfigProblem
 from gslb.model import Plan
@@ -201,8 +200,7 @@ class DnssecKeys(Component):
         zones = self._plans.config.zones
         for zone in self._progress.keys() - zones.keys():
             del self._progress[zone]
-        # A demo or a test on loopback must not query the real parent of a zone like example.com.
-        is_local = all(is_loopback(split_host_port(one)[0]) for one in self._context.dns_listen)
+        is_local = is_local_edge(self._context.dns_listen)
         self._query_at = {
             zone: self._query_at.get(zone, now if section.dnssec else now + IDLE_QUERY_INTERVAL_S)
             for zone, section in zones.items()

@@ -55,11 +55,22 @@ class ServerView:
 
 @dataclass(frozen=True, slots=True)
 class ParentView:
-    """The DS and NS records that a server of the parent zone has for the zone."""
+    """The DS and NS records that a server of the parent zone has for the zone.
+
+    Attributes:
+        glue: None if the server also serves the zone, and so sends no referral. It isn't compared,
+            because a change must not restart the waits of a key rollover.
+    """
 
     ds: frozenset[bytes]
     nameservers: frozenset[str]
     ds_ttl_s: int
+    glue: Mapping[str, Sequence[str]] | None = field(default=None, compare=False)
+
+    def addresses(self, configured: Mapping[str, Sequence[str]]) -> dict[str, Sequence[str]]:
+        """Return the addresses that resolvers get for each name server; () if they look them up."""
+        glue = configured if self.glue is None else self.glue
+        return {host: glue.get(host, ()) for host in sorted(self.nameservers)}
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,11 +8,12 @@ import socket
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import TypeVar
 
+from gslb.balancer.own_address import is_loopback
 from gslb.common.resolver.client import NoReply, lookup
 from gslb.config.files.zone_names import nameservers
 from gslb.config.schema.cluster import ZoneSection
 from gslb.control.dns.dnssec.models import ParentView, ServerView
-from gslb.model.units import host_port
+from gslb.model.units import host_port, split_host_port
 
 DNS_PORT = 53
 HOSTS_MAX = 32  # name servers of a parent zone
@@ -70,6 +71,29 @@ class KeyQueries:
                 return await self._query_hosts(hosts, self._parent_view)
         raise NoReply(f"{self._zone} has no parent zone")
 
+    async def answering(self, hosts: Mapping[str, Sequence[str]]) -> dict[str, bool | None]:
+        """Return whether each address of these name servers answers for the zone.
+
+        The result is None for an address without a route, and for a name that can't be resolved.
+        """
+        answers: dict[str, bool | None] = {}
+        addresses: list[str] = []
+        for host, glue in list(hosts.items())[:HOSTS_MAX]:
+            if not glue and f".{host}".endswith(f".{self._zone}"):
+                continue  # only another name server of the zone could tell its address
+            try:
+                addresses += glue[: 2 * ADDRESSES_MAX] or await self._addresses(host)
+            except NoReply:
+                answers[host] = None
+
+        async def query(address: str) -> bool | None:
+            if not _has_route(address):
+                return None
+            return await self._server_view([(address, DNS_PORT)]) is not None
+
+        results = await asyncio.gather(*map(query, addresses))
+        return answers | dict(zip(addresses, results, strict=True))
+
     async def _query_hosts(
         self, hosts: Mapping[str, Sequence[str]], query: Callable[[str], Awaitable[T | None]]
     ) -> dict[str, T | None]:
@@ -102,8 +126,15 @@ class KeyQueries:
             referral = await lookup([(address, DNS_PORT)], self._zone, "NS")
             # The empty answer of a lame server doesn't mean that there is no DS record.
             if ds.is_authoritative:
-                return ParentView(ds.records, referral.nameservers, ds.ttl_s if ds.records else 0)
+                glue = None if referral.is_authoritative else referral.glue
+                ttl_s = ds.ttl_s if ds.records else 0
+                return ParentView(ds.records, referral.nameservers, ttl_s, glue)
         return None
+
+
+def is_local_edge(dns_listen: Iterable[str]) -> bool:
+    """Return whether this is a demo or a test, which must not query the parent of example.com."""
+    return all(is_loopback(split_host_port(listen)[0]) for listen in dns_listen)
 
 
 def _has_route(address: str) -> bool:

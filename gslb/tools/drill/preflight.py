@@ -1,0 +1,118 @@
+"""Runs the checks before a live drill. They change nothing, and are all that `--dry-run` does.
+
+This module asks an edge for the facts, and preflight_checks.py judges them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, replace
+from http import HTTPStatus
+
+from gslb.admin import client
+from gslb.admin.access_file import AdminUrl
+from gslb.config.compile.plan import compile_plan
+from gslb.config.schema.config import Config
+from gslb.control.overrides.previews import OverridePreview
+from gslb.control.preflight.models import PROBES_MAX, ServiceTakeover, TakeoverFacts
+from gslb.control.rollout.models import ProbeRound, TargetResult
+from gslb.control.status.cluster_responses import ClusterResponse
+from gslb.errors import NodeError, UnknownName
+from gslb.model.findings import is_accepted
+from gslb.tools.drill.admin import DrilledEdge
+from gslb.tools.drill.preflight_checks import Checked, PreflightChecks, PreflightFinding, Unchecked
+from gslb.tools.drill.report import DrillSpec
+
+TIMEOUT_S = 40.0  # the edge waits for name servers and regions
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Preflight:
+    """The result of the checks.
+
+    Attributes:
+        ok: Whether the drill may start, because all findings are accepted.
+        services: All services of the region, with the regions that would get their clients.
+        checked: What was found to be in order.
+        unchecked: What there is no evidence for, with the reason. It doesn't prevent a drill.
+        findings: What is wrong, including what the operator has accepted.
+    """
+
+    ok: bool
+    region: str
+    services: Sequence[ServiceTakeover]
+    checked: Sequence[str]
+    unchecked: Sequence[str]
+    findings: Sequence[PreflightFinding]
+
+
+def run_preflight(
+    config: Config, url: AdminUrl, spec: DrillSpec, accepted: Collection[str] = ()
+) -> Preflight:
+    """Check whether the other regions could take over all services of `spec.region`.
+
+    Args:
+        config: The active configuration.
+        url: The admin URL of an edge.
+        spec: The drill that is to follow.
+        accepted: The names of findings, or their first parts, as in model/findings.py.
+
+    Raises:
+        GslbError: If the region doesn't exist, or a request to the edge fails.
+    """
+    if spec.region not in config.regions:
+        raise UnknownName("region", spec.region, config.regions)
+    facts = _facts(url, spec.region)
+    preview = _preview(url, spec)
+    checks = PreflightChecks(config, compile_plan(config), spec.region, facts)
+    outcomes = [
+        *checks.cluster(DrilledEdge(url).status()),
+        *checks.failover(preview),
+        *checks.responses(_probe(url, checks.probe_targets())),
+        *checks.routes(),
+        *checks.remaining_capacity(spec.min_capacity),
+        *checks.load(preview, client.request(url, "/cluster", ClusterResponse)),
+        *checks.name_servers(),
+        *checks.redis(),
+    ]
+    findings = [
+        replace(one, is_accepted=one.can_accept and is_accepted(one.name, accepted))
+        for one in outcomes
+        if isinstance(one, PreflightFinding)
+    ]
+    return Preflight(
+        ok=all(finding.is_accepted for finding in findings),
+        region=spec.region,
+        services=facts.services,
+        checked=[one.text for one in outcomes if isinstance(one, Checked)],
+        unchecked=[one.text for one in outcomes if isinstance(one, Unchecked)],
+        findings=findings,
+    )
+
+
+def _facts(url: AdminUrl, region: str) -> TakeoverFacts:
+    try:
+        return client.request(
+            url, "/preflight", TakeoverFacts, method="POST", timeout_s=TIMEOUT_S, region=region
+        )
+    except client.NodeRefused as error:
+        if error.status != HTTPStatus.NOT_FOUND:
+            raise
+        raise NodeError(f"{url} can't run the checks before a drill: upgrade it first") from error
+
+
+def _preview(url: AdminUrl, spec: DrillSpec) -> OverridePreview:
+    body = {"target": spec.region, "action": spec.kind, "reason": "drill"}
+    options = {"method": "POST", "body": body, "timeout_s": TIMEOUT_S}
+    return client.request(url, "/overrides", OverridePreview, dry_run="yes", **options)
+
+
+def _probe(url: AdminUrl, targets: Sequence[str]) -> list[TargetResult]:
+    """Probe a few targets at a time, so that the regular health checks aren't delayed."""
+    results: list[TargetResult] = []
+    for start in range(0, len(targets), PROBES_MAX):
+        batch = ",".join(targets[start : start + PROBES_MAX])
+        results += client.request(
+            url, "/preflight/probes", ProbeRound, method="POST", timeout_s=TIMEOUT_S, targets=batch
+        ).results
+    return results
