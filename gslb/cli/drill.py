@@ -19,8 +19,11 @@ from gslb.cli.options import (
     json_option,
     node_option,
 )
+from gslb.cli.preflight import print_preflight
 from gslb.cli.terminal import escape, new_console
 from gslb.common.linux import require_linux
+from gslb.model.findings import parse_names
+from gslb.tools.drill.preflight import run_preflight
 from gslb.tools.drill.report import (
     LIVE_KINDS,
     LOCAL_KINDS,
@@ -66,6 +69,13 @@ DURATION_MAX_S = 3600.0
     metavar="PERCENT",
     help="Refuse the drill if less capacity would be left.",
 )
+@click.option("--dry-run", is_flag=True, help="Only run the checks that precede a live drill.")
+@click.option(
+    "--accept",
+    multiple=True,
+    metavar="NAME",
+    help="Start a live drill despite this finding; repeatable.",
+)
 @config_option
 @node_option
 @json_option
@@ -84,7 +94,7 @@ def drill(region: str, node: str | None, directory: Path, as_json: bool, **optio
         raise click.UsageError(
             f"--for {duration_s:g}s: a drill lasts from {DURATION_MIN_S:g} s to an hour"
         )
-    live = options["live"]
+    live = options["live"] or options["dry_run"]
     if node and not live:
         raise click.UsageError("--node selects the edge for a live drill: add --live")
     if not live:
@@ -93,10 +103,18 @@ def drill(region: str, node: str | None, directory: Path, as_json: bool, **optio
     min_capacity = options["min_capacity"] / 100
     spec = DrillSpec(region, kind, duration_s, min_capacity, options["service"])
     try:
-        report = _run_live(directory, spec, node) if live else _run_local(directory, spec)
+        if live:
+            accepted = parse_names(",".join(options["accept"]))
+            return _run_live(
+                directory, spec, node, accepted, dry_run=options["dry_run"], as_json=as_json
+            )
+        return _show_report(_run_local(directory, spec), as_json=as_json)
     except PreCheckFailed as error:
         click.echo(f"the drill can't start now: {error}", err=True)
         return EXIT_FAILURE
+
+
+def _show_report(report: DrillReport, *, as_json: bool) -> int:
     show(report, _print_report, as_json=as_json)
     if not live and not as_json:
         click.echo("This was a rehearsal on this host: it has contacted none of your servers.")
@@ -111,14 +129,28 @@ def _run_local(directory: Path, spec: DrillSpec) -> DrillReport:
         return local_drill(StandIn(config, texts), spec, progress)
 
 
-def _run_live(directory: Path, spec: DrillSpec, node: str | None) -> DrillReport:
+def _run_live(
+    directory: Path,
+    spec: DrillSpec,
+    node: str | None,
+    accepted: frozenset[str],
+    *,
+    dry_run: bool,
+    as_json: bool,
+) -> int:
     urls = edge_urls(directory, node)
     responding, active = active_config(urls)
     urls.sort(key=lambda url: url != responding)
     config = load_settings(texts_of(active, directory))
+    preflight = run_preflight(config, responding, spec, accepted)
+    if dry_run or not preflight.ok:
+        show(preflight, print_preflight, as_json=as_json)
+        return EXIT_OK if preflight.ok else EXIT_FAILURE
+    print_preflight(preflight, err=True)
     target = LiveTarget(config, active.node, urls, spec)
     with _progress() as progress:
-        return run_drill(target, spec, progress)
+        report = run_drill(target, spec, progress)
+    return _show_report(report, as_json=as_json)
 
 
 @contextmanager

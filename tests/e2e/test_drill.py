@@ -200,7 +200,6 @@ def test_a_real_cluster_is_drilled_with_an_override_that_is_removed_afterwards(
 ):
     serve_only_a_login_page_over_https(box)
     box.file("gslb.yaml").update("services/www.example.com", spillover="off")
-    box.file("eu-west.yaml").add("failback", "manual")  # a drill is no outage
     with running(box.cluster()) as members:
         box.wait_ready()
         with monkeypatch.context() as impatient:
@@ -256,7 +255,7 @@ def test_a_real_cluster_is_drilled_with_an_override_that_is_removed_afterwards(
         )
         refused = drill(box, "--live")
         assert refused.exit_code == 1
-        assert "the drill can't start now: region us-east is down" in refused.stderr
+        assert "region us-east is down" in refused.stdout
         assert box.status()["overrides"] == []
 
 

@@ -18,11 +18,12 @@ from gslb.model import UNIX
 from gslb.tools.demo.clients import NoAnswer
 from gslb.tools.demo.server_faults import SERVER_FAULTS
 from gslb.tools.demo.store import is_store_installed
-from gslb.tools.drill.admin import DrilledEdge, DrilledEdgeStatus
+from gslb.tools.drill.admin import DrilledEdge
 from gslb.tools.drill.clients import ClientSimulator
 from gslb.tools.drill.cluster import LocalTarget, running
 from gslb.tools.drill.environment import make_environment
 from gslb.tools.drill.lease import DrillInterrupted, DrillLease
+from gslb.tools.drill.preflight_checks import state_findings
 from gslb.tools.drill.report import (
     ROUND_S,
     SERVER_FAULT_MIN_S,
@@ -138,52 +139,10 @@ DrillTarget = LocalTarget | LiveTarget
 # Pre-checks
 
 
-def _unmet_preconditions(
-    status: DrilledEdgeStatus, target: DrillTarget, spec: DrillSpec
-) -> list[str]:
-    """Return the reasons why a drill must not start, given a node's status.
-
-    Alerts and the remaining capacity count only on a real cluster.
-    """
-    reasons = [
-        f"region {name} is {region.state}: {region.reason}"
-        for name, region in status.regions.items()
-        if region.state != "up"
-    ]
-    if status.stale:
-        reasons.append("the node is stale")
-    if status.isolated:
-        reasons.append("the node is isolated")
-    reasons += _active_overrides(status)
-
-    if not target.live:
-        return reasons
-    reasons += [f"an alert is active: {alert.rule} {alert.subject}" for alert in status.alerts]
-
-    # Unless every region has a capacity, they all count equally.
-    regions = target.plan.regions
-    lacks_capacity = any(not region.capacity for region in regions.values())
-    weights = {name: 1.0 if lacks_capacity else region.capacity for name, region in regions.items()}
-    remaining = 1 - weights.get(spec.region, 0.0) / (sum(weights.values()) or 1.0)
-    if remaining < spec.min_capacity:
-        reasons.append(
-            f"{remaining:.0%} of the capacity would be left, "
-            f"at least {spec.min_capacity:.0%} is required"
-        )
-    return reasons
-
-
-def _active_overrides(status: DrilledEdgeStatus) -> list[str]:
-    return [
-        f"an override is active: {override.action} {override.target} by {override.author}"
-        for override in status.overrides
-    ]
-
-
 def _wait_until_ready(target: DrillTarget, spec: DrillSpec) -> None:
     """Wait until nothing prevents the drill, and then choose the locations of the clients.
 
-    A real cluster is checked only once, without waiting.
+    A real cluster has passed the checks of preflight.py, and isn't waited for.
 
     Raises:
         PreCheckFailed: If the cluster isn't ready in time.
@@ -194,7 +153,8 @@ def _wait_until_ready(target: DrillTarget, spec: DrillSpec) -> None:
         if isinstance(target, LocalTarget):
             target.cluster.check_running()
         try:
-            reasons = _unmet_preconditions(target.edge.status(), target, spec)
+            findings = () if target.live else state_findings(target.edge.status())
+            reasons = [finding.text for finding in findings]
         except (client.NodeUnreachable, client.NodeRefused) as error:
             reasons = [str(error)]
 
