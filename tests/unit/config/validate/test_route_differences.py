@@ -1,5 +1,7 @@
 """Routes of two regions differ only if clients would notice it."""
 
+import json
+
 import pytest
 
 from gslb.config.schema.region import BalancerSection
@@ -24,7 +26,7 @@ def table(routes, **settings):
     pools = {one["pool"]: pool for one in routes if "pool" in one}
     section = {"listen": ["0.0.0.0:80"], "routes": routes, "pools": pools} | settings
     region = Region("west", Location(0, 0), (), (), "http://west")
-    return RouteTable(BalancerSection.model_validate(section), region, {})
+    return RouteTable(BalancerSection.model_validate_json(json.dumps(section)), region, {})
 
 
 @pytest.mark.parametrize(
