@@ -16,7 +16,7 @@ from gslb.control.status.cluster_responses import ClusterRegion, ClusterResponse
 from gslb.control.status.history.entries import SHARED_KINDS
 from gslb.control.status.history.models import EventResponse
 from gslb.control.status.impact import percent
-from gslb.health.overrides import WEIGHT
+from gslb.health.overrides import FORWARD, WEIGHT
 from gslb.model.units import rough_duration
 
 LINES_MAX = 40
@@ -192,8 +192,9 @@ class StatusScreen:
             action = override.action
             if action in {"up", "down"}:
                 text = f"force {action} {override.target}"
-            elif action.startswith(WEIGHT):
-                text = f"weight {override.target} {action.removeprefix(WEIGHT)}%"
+            elif action.startswith((WEIGHT, FORWARD)):
+                verb, _, percent = action.partition(":")
+                text = f"{verb} {override.target} {percent}%"
             else:
                 text = f"{action} {override.target}"
             text += f" by {quoted(override.author)}"

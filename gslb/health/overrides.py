@@ -36,6 +36,7 @@ from gslb.common.patterns import wildcard_matcher
 from gslb.common.report_fields import EntryStamp, ReportType, UnixMilliseconds
 from gslb.common.text import quoted
 from gslb.model import OverrideTarget, State, service_key
+from gslb.model.drills import DrillStep
 from gslb.model.keys import NullIs, doc
 from gslb.model.regions import REGIONS_MAX
 from gslb.model.types import Name, PositiveShare
@@ -56,6 +57,11 @@ STATES = {"drain": State.DRAINING, "up": State.UP, "down": State.DOWN}
 # An action that sets a weight has this prefix, followed by a percentage or "auto".
 WEIGHT = "weight:"
 PERCENT_MAX = 1000
+
+# With this prefix and a percentage, a region forwards so many of its clients for a drill. It takes
+# the place of the region's state, so that a drain or an undrain ends it.
+FORWARD = "forward:"
+_FORWARDED_PERCENT = {f"{FORWARD}{percent}": percent for percent in range(101)}
 
 # The actions of `gslb pause`, whose target is `service@*`. See control/overrides/pauses/.
 PAUSE = "pause"
@@ -130,7 +136,7 @@ def _weight_of(action: str) -> float | None:
 
 def _is_action(action: str) -> bool:
     fixed = {*STATES, "auto", f"{WEIGHT}auto", PAUSE, PAUSE_REMOVED}
-    return action in fixed or _weight_of(action) is not None
+    return action in fixed or action in _FORWARDED_PERCENT or _weight_of(action) is not None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -139,7 +145,7 @@ class ActiveOverride:
 
     target: str
     action: Annotated[
-        str, doc("`drain`, `up`, `down`, `pause`, or a weight in percent such as `weight:50`")
+        str, doc("`drain`, `up`, `down`, `pause`, or with a percentage `weight:50` or `forward:10`")
     ]
     reason: str = ""
     author: str = ""
@@ -182,6 +188,7 @@ class Override:
             so that one operator's steps never replace those of another.
         is_resuming: The command of a pause has ended.
         lease_id: Set for a lease and its tombstone.
+        forwards_sessions: See DrillStep.
     """
 
     target: Target
@@ -198,6 +205,7 @@ class Override:
     pause_id: PauseId | None = None
     is_resuming: Annotated[bool, Strict()] = False
     lease_id: LeaseId | None = None
+    forwards_sessions: Annotated[bool, Strict()] = False
 
     def __post_init__(self) -> None:
         # With `node_keys`, a region may set only overrides whose target names it
@@ -209,7 +217,7 @@ class Override:
             raise ValueError("a pause needs an id, an expiry and the target service@*")
 
     def is_active(self, now_ms: int) -> bool:
-        is_tombstone = self.action not in STATES and self.action != PAUSE and self.weight is None
+        is_tombstone = self.action.endswith("auto")
         has_expired = 0 < self.expires_ms <= now_ms
         return not is_tombstone and not has_expired
 
@@ -395,6 +403,14 @@ class Overrides(LwwMap[Override]):
             for override in self.entries.values()
             if override.pause_id and 0 < override.expires_ms - now_ms <= PAUSE_MAX_S * 1000
         }
+
+    def drill(self, now_ms: int) -> DrillStep | None:
+        """Return the step of the running drill. A leased drain is its last one."""
+        for one in self.active(now_ms):
+            percent = 100 if one.action == "drain" else _FORWARDED_PERCENT.get(one.action)
+            if one.lease_id and percent is not None:
+                return DrillStep(one.lease_id, one.target, percent, one.forwards_sessions)
+        return None
 
     def states(self, now_ms: int) -> list[Override]:
         """Return the active overrides that drain a target, or force it up or down."""

@@ -9,6 +9,7 @@ from operator import itemgetter
 from gslb.model.balancing import Balancer, SessionCookie
 from gslb.model.breakers import BreakerState
 from gslb.model.dnssec import DynamicSignatures, StaticSignatures
+from gslb.model.drills import DrillStep
 from gslb.model.forwarding import Forwarding
 from gslb.model.listeners import Listener
 from gslb.model.pauses import Pause
@@ -224,6 +225,7 @@ class Status:
             report whether their clients give up. It has the form of `fail_open`.
         overloaded: The servers that count as full (health/load_shedding.py), in the same form.
         keep_open: The servers that are down, but exempt from `close_on_down`, in the same form.
+        drill: The step of a live drill of any region; always None at an edge.
     """
 
     generation: int = 0
@@ -252,6 +254,7 @@ class Status:
     timing_out: Mapping[str, bool] = field(default_factory=dict)
     overloaded: Mapping[str, bool] = field(default_factory=dict)
     keep_open: Mapping[str, bool] = field(default_factory=dict)
+    drill: DrillStep | None = None
 
     def claims_for(self, name: str, service: str) -> Claims:
         """Return the claims for a name of a service, or else those for the service's own name."""

@@ -51,6 +51,7 @@ from gslb.control.overrides.api import OverrideApi
 from gslb.control.overrides.component import OverrideControl
 from gslb.control.overrides.drain_cost_api import DrainCosts
 from gslb.control.overrides.drain_progress import DrainProgress
+from gslb.control.overrides.drills.component import DrillControl
 from gslb.control.overrides.failback_monitor import FailbackMonitor
 from gslb.control.overrides.pauses.api import PauseApi
 from gslb.control.overrides.pauses.component import PauseControl
@@ -207,6 +208,7 @@ class Components:
             self._override_api,
             self.pauses,
             PauseApi(context, plans, self.members, self.overrides),
+            self.drills,
             # Health
             self.capacity,
             self.spillover,
@@ -343,6 +345,7 @@ class Components:
         self._server_waits = ServerWaits(
             context, plans, publisher, members, self.servers, self._server_stats, self._old_workers
         )
+        self.drills = DrillControl(context, publisher, members, self.overrides.overrides)
         self.pauses = PauseControl(
             context,
             publisher,

@@ -182,6 +182,7 @@ class StatusEvaluator:
             geo_missing=components.plans.config.geo.database is not None and plan.geo is None,
         )
         status = replace(status, paused=components.pauses.evaluate(status, now))
+        status = replace(status, drill=components.drills.evaluate())
         is_isolated = components.regions.health.isolated
         self._observe_claims(status.claims)
         components.updates.observe(

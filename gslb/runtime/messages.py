@@ -19,6 +19,7 @@ from gslb.edge.dns.floods.networks import Network
 from gslb.edge.dns.floods.report import SourceReport
 from gslb.edge.dns.updates.message import UpdateMessage
 from gslb.health.check import ProbeResult
+from gslb.health.drill_counts import DrillCounts, DrillGroup
 from gslb.health.load_report import LoadReport
 from gslb.health.passive_checks import RequestSample
 from gslb.health.probing.probes import ProbeTarget
@@ -154,6 +155,14 @@ class RequestSamples(Message):
 
     samples: tuple[RequestSample, ...]
     duration_s: float
+
+
+@dataclass(frozen=True, slots=True)
+class DrillSamples(Message):
+    """What the clients of a worker have got in the last second of the drill with this id."""
+
+    id: str
+    counts: Mapping[DrillGroup, DrillCounts]
 
 
 @dataclass(frozen=True, slots=True)

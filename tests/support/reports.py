@@ -120,6 +120,28 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
                 "longest_wait_s": 2.5,
             }
         },
+        "drill_totals": {
+            "id": "0123456789abcdef",
+            "since_ms": now_ms,
+            "rows": [
+                {
+                    "service": "www.example.com",
+                    "place": "moved",
+                    "requests": [[3, 12]],
+                    "symptoms": [
+                        {
+                            "symptom": "5xx",
+                            "requests": [[3, 1]],
+                            "region": region,
+                            "path": "/",
+                            "status": 500,
+                        }
+                    ],
+                    "times": [[40, 12]],
+                    "regions": {region: 12},
+                }
+            ],
+        },
         "health_changed_ms": now_ms,
         "problems": [
             [

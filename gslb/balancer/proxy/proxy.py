@@ -166,6 +166,7 @@ class Proxy:
         self.sticky = StickySessions(runtime, self.sessions, self.lookups, self.used_sessions)
         self.meter = RequestMeter(clock, self.sticky.session_of, len(others) + 1)
         self._send_request_samples = control.send_request_samples
+        self._send_drill_samples = control.send_drill_samples
         self._metered_at = clock()
         self.spillover = SpilloverForwarder(runtime, self.meter, self.sticky, self.failover)
         self._region_retries = RegionRetries(
@@ -237,8 +238,9 @@ class Proxy:
             self.reporter.update(status.breakers)
 
         self.meter.update(status)
-        self.spillover.update(status.spillover_key)
+        self.spillover.update(status.spillover_key, status.drill)
         self.sticky.session_share = status.session_share
+        self.sticky.drill = status.drill
         self.failover.swap(world, self._region_pools, self._counters(world.plan))
         if self.failover.draining:
             self.runtime.sweeper.start(self._close_after_response)
@@ -581,6 +583,8 @@ class Proxy:
             if samples := self.meter.take():
                 self._send_request_samples(samples, now - self._metered_at)
                 self._region_retries.observe(samples, now)
+            if (drill := self.meter.drill) and (counts := drill.take()):
+                self._send_drill_samples(drill.step.id, counts)
             self._metered_at = now
 
         self.connector.test_suspects(pools, now)

@@ -687,6 +687,8 @@ class RegionFailover:
         region = lives_in(session, states, stickiness.sticky.failback_s, self._runtime.wall_s)
         if region == self._runtime.balancer.region:
             return ServedHere(MOVES)
+        if self._stands_in_for(region) and self._runtime.balancer.region in states:
+            return ServedHere(STAYS)
 
         pool = self.pools[self._rule.sessions]
         server = pool.state.only(region)
@@ -701,6 +703,14 @@ class RegionFailover:
         if server is not None:
             self._count("no_tls")
         return self._move_session(exchange)
+
+    def _stands_in_for(self, region: str) -> bool:
+        """Whether a drill has taken all requests from a region, also those of its sessions."""
+        assert self._world is not None
+        drill = self._world.status.drill
+        if drill is None or drill.region != region:
+            return False
+        return drill.forwards_sessions and drill.percent == 100
 
     def _move_session(self, exchange: HttpExchange) -> Forward | RegionRedirect | ServedHere:
         """Move a session that can't be served in its region: here, or elsewhere during a drain."""

@@ -16,6 +16,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import lru_cache
 from http import HTTPStatus
 
+from gslb.balancer.proxy.drill_meter import DrillMeter
 from gslb.balancer.proxy.exchange import HttpExchange
 from gslb.balancer.proxy.phases import BEFORE_RESPONSE, CONNECTING, WAITING
 from gslb.balancer.proxy.pool import ProxyPool
@@ -61,6 +62,7 @@ class RequestMeter:
 
     Attributes:
         pool_spillover: `Status.pool_spillover`.
+        drill: Also counts the requests, while a live drill runs.
     """
 
     def __init__(
@@ -73,6 +75,7 @@ class RequestMeter:
         self._clock = clock
         self._session_of = session_of
         self.pool_spillover: Mapping[ServicePool, PoolSpillover] = {}
+        self.drill: DrillMeter | None = None
         self._tallies = defaultdict[RequestGroup, VoteTally](VoteTally)
         # These are caches by pool and Host, for as long as the tallies last.
         self._keys: dict[tuple[ProxyPool, str], ServicePool] = {}
@@ -83,6 +86,7 @@ class RequestMeter:
 
     def configure(self, plan: Plan) -> None:
         assert plan.balancer is not None
+        self._plan = plan
         self._services = PoolServices(plan)
         references = plan.reference_rules
         self._new_denials = NewDenials(plan.balancer, references) if references else None
@@ -91,7 +95,11 @@ class RequestMeter:
 
     def update(self, status: Status) -> None:
         self.pool_spillover = status.pool_spillover
-        self._tallies_here.clear()  # it depends on `Status.timing_out`
+        self._tallies_here.clear()  # it depends on `Status.timing_out` and `Status.drill`
+        if status.drill is None:
+            self.drill = None
+        elif self.drill is None or self.drill.step.id != status.drill.id:
+            self.drill = DrillMeter(self._plan, status.drill, self._identify, self._session_of)
 
     def take(self) -> tuple[RequestSample, ...]:
         """Return the outcomes since the last call."""
@@ -139,9 +147,11 @@ class RequestMeter:
         ):
             tally.add_good(network_of(exchange.address), exchange.target)
         elif is_server_failure(head):
-            self.failed(exchange)
+            self.failed(exchange, int(head[9:12]))
         elif _is_counted(exchange):
             self._count_response(exchange, head)
+            if self.drill:
+                self.drill.ended(exchange, int(head[9:12]), self._clock())
 
     def _count_response(self, exchange: HttpExchange, head: bytes) -> None:
         """Count a response that is no error of its server."""
@@ -181,7 +191,7 @@ class RequestMeter:
     def answered(self, exchange: HttpExchange, status: int) -> None:
         """Count a response of gslb's own. Those that stand for the failure of a pool are its outcome."""
         if status >= HTTPStatus.INTERNAL_SERVER_ERROR and exchange.pool is not None:
-            self.failed(exchange)
+            self.failed(exchange, status)
         elif exchange.host and not exchange.request.is_check:
             pool = exchange.pool
             service = (
@@ -189,6 +199,8 @@ class RequestMeter:
             )
             network = network_of(exchange.address)
             self.count_own(service, network, status)
+            if self.drill and pool is not None:
+                self.drill.ended(exchange, status, self._clock())
             if status in DENIALS and self._is_new_denial(service, exchange):
                 self._tallies[_by_node(service)].add_new_denial(network)
 
@@ -212,12 +224,14 @@ class RequestMeter:
         if status >= HTTPStatus.BAD_REQUEST:
             tally.add_refusal(network)
 
-    def failed(self, exchange: HttpExchange) -> None:
+    def failed(self, exchange: HttpExchange, status: int | None = None) -> None:
         """Count a request that gets a 5xx status, or whose client has given up."""
         if not _is_counted(exchange):
             return
         self._count_failure(exchange, is_seen=True)
         self._count_session_failure(exchange)
+        if self.drill:
+            self.drill.ended(exchange, status, self._clock())
 
     def _count_failure(self, exchange: HttpExchange, *, is_seen: bool) -> None:
         tally = self._tally_of(exchange)
@@ -246,6 +260,8 @@ class RequestMeter:
             self._tally_of(exchange).turn_failed(
                 network, exchange.target, was_slow=exchange.is_slow
             )
+            if self.drill:
+                self.drill.failed_after_head(exchange)
 
     def passed_on(self, exchange: HttpExchange) -> None:
         """Count a request against the region that couldn't serve it, although another one does."""
@@ -272,6 +288,8 @@ class RequestMeter:
             exchange.became_slow()
             network = network_of(exchange.address)
             self._tally_of(exchange).add_slow(network, exchange.target)
+            if self.drill:
+                self.drill.became_slow(exchange)
         return exchange.is_slow
 
     def count_if_overdue(self, exchange: HttpExchange) -> None:
@@ -347,6 +365,9 @@ class RequestMeter:
                 self._keys[pool, host] = key
         return key
 
+    def _identify(self, exchange: HttpExchange) -> tuple[str, int]:
+        return self.key_of(exchange).service, network_of(exchange.address)
+
     def possible_services(self, exchange: HttpExchange) -> Collection[str]:
         """Return the service of a request, or else all services that share its pool."""
         service, pool = self.key_of(exchange)
@@ -369,8 +390,8 @@ class RequestMeter:
             return self._tallies[RequestGroup(*key, Served.AS_GUEST)]
 
         tally = self._tallies[RequestGroup(*key)]
-        # The hot path uses this cache, and has no time to count for a server.
-        if len(exchange.host) <= HOST_MAX and not exchange.pool.timing_out:
+        # The hot path uses this cache, and has no time to count for a server or a drill.
+        if len(exchange.host) <= HOST_MAX and not exchange.pool.timing_out and not self.drill:
             self._tallies_here[exchange.pool, exchange.host] = tally
         return tally
 

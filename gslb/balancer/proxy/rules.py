@@ -173,6 +173,7 @@ class Rules:
         route.checks = tuple(self._checks(config))
         shedding: list[Step] = [
             self._leave_until_failback,
+            *([self._spillover.move_for_drill] if pools else []),
             self._leave_in_drain,
             self._restrict_client,
         ]

@@ -15,6 +15,8 @@ else would show that the pool has recovered. We could keep a few whole networks 
 users would get all the errors, and the checks need results from at least five networks.
 
 docs/concepts/outcomes.md follows an incident from its detection to the return of the clients.
+
+A live drill also forwards a share of the networks, but that of all pools: see `move_for_drill`.
 """
 
 from __future__ import annotations
@@ -30,7 +32,9 @@ from gslb.balancer.sessions.stickiness import (
     RemoteSession,
     SessionLocation,
 )
+from gslb.health.drill_counts import cohort_of
 from gslb.model import ServicePool, SpilloverCause
+from gslb.model.drills import DrillStep
 from gslb.steering.traffic_weight import spills_over
 
 # Of the requests that would be forwarded, one in this many stays as evidence. If DNS sends only half
@@ -62,18 +66,48 @@ class SpilloverForwarder:
         self._failover = failover
         self.is_moving = False
         self._key = 0
+        self._drill: DrillStep | None = None  # only if this region is drilled
         # For each pool that spills over: the requests since one has last stayed as evidence.
         self._leaving: dict[ServicePool, int] = {}
 
-    def update(self, spillover_key: int) -> None:
-        """Apply a change of `RequestMeter.pool_spillover`, or of `Status.spillover_key`."""
+    def update(self, spillover_key: int, drill: DrillStep | None) -> None:
+        """Apply a change of `RequestMeter.pool_spillover`, or of these fields of the Status."""
         self._key = spillover_key
         self._leaving = {
             key: self._leaving.get(key, 0)
             for key, spillover in self._meter.pool_spillover.items()
             if spillover.destinations
         }
-        self.is_moving = bool(self._leaving)
+        balancer = self._runtime.balancer
+        can_forward = balancer.region_failover.mode == "proxy"
+        self._drill = drill if drill and drill.region == balancer.region and can_forward else None
+        self.is_moving = bool(self._leaving or self._drill)
+
+    def move_for_drill(self, exchange: HttpExchange) -> Forward | None:
+        """Forward a request to the region that would get it if this one failed.
+
+        Unlike spillover, this doesn't avoid a region that is full, because a failure wouldn't.
+        """
+        drill = self._drill
+        if drill is None or cohort_of(network_of(exchange.address), self._key) >= drill.percent:
+            return None
+        request = exchange.request
+        # Checks must keep showing the state of this region.
+        if request.is_check or request.private is not None or exchange.was_turned_back:
+            return None
+        if exchange.is_from_region or not self._failover.may_leave(exchange):
+            return None
+        session = self._sticky.session_on(exchange.route, exchange)
+        if isinstance(session, RemoteSession):
+            return None
+        if isinstance(session, LocalSession) and not drill.forwards_sessions:
+            return None
+
+        forward = self._failover.leave(exchange, keeps_session=drill.forwards_sessions)
+        if not isinstance(forward, Forward):
+            return None
+        exchange.moved()
+        return Forward(forward.pool, forward.server, forward.request, may_turn_back=True)
 
     def move(self, exchange: HttpExchange) -> Forward | None:
         """Forward a request whose network spills over from its pool, unless something keeps it."""

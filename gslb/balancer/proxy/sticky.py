@@ -6,6 +6,7 @@ import math
 import os
 import re
 from collections.abc import Callable, Collection, Mapping
+from dataclasses import replace
 from typing import NamedTuple
 
 from gslb.balancer.proxy.exchange import CompiledRoute, HttpExchange
@@ -27,7 +28,6 @@ from gslb.balancer.sessions.stickiness import (
     CookieStickiness,
     LocalSession,
     NoSession,
-    RemoteSession,
     SessionLocation,
     SessionLookup,
     StickTable,
@@ -35,6 +35,7 @@ from gslb.balancer.sessions.stickiness import (
 from gslb.http.cookies import cookie_set_by, set_cookie, with_cookie, without_cookie
 from gslb.http.request import Request
 from gslb.model import Balancer, Server
+from gslb.model.drills import DrillStep
 
 # The limits of a worker's cache of Cookie lines.
 LINES_MAX = 16_384
@@ -58,6 +59,7 @@ class StickySessions:
 
     Attributes:
         session_share: The share of the sessions that stay during a drain. See Status.
+        drill: `Status.drill`.
     """
 
     def __init__(
@@ -72,6 +74,7 @@ class StickySessions:
         self._lookups = lookups
         self._used_sessions = used_sessions
         self.session_share = 1.0
+        self.drill: DrillStep | None = None
 
     def configure(self, balancer: Balancer, pools: Mapping[str, ProxyPool]) -> None:
         forget_verified()
@@ -267,24 +270,26 @@ class StickySessions:
 
         A request whose session may live in another region stays for now: `pick` handles it.
         """
+        session = self.session_on(route, request)
+        if not isinstance(session, LocalSession):
+            return isinstance(session, NoSession)
+        # Each session has a fixed number between 0 and 1. As the share shrinks during the drain,
+        # the sessions leave in the order of these numbers.
+        stays = session_unit(session.id) < self.session_share
+        if stays:
+            self._used_sessions.add(session.id)
+        return not stays
+
+    def session_on(self, route: CompiledRoute, request: Request) -> SessionLocation:
+        """Like `session_in`, before one of the route's pools has been chosen."""
         # In a split, only the session that would serve the request counts.
         names = route.config.pools
         split = route.actions.split if route.actions is not None else None
         if split is not None and (current := self._pool_of_session(split, request)):
             names = (current,)
 
-        for name in names:
-            session = self.session_in(self._pools[name], request)
-            if isinstance(session, RemoteSession):
-                return False
-            if isinstance(session, LocalSession):
-                # Each session has a fixed number between 0 and 1. As the share shrinks during the
-                # drain, the sessions leave in the order of these numbers.
-                stays = session_unit(session.id) < self.session_share
-                if stays:
-                    self._used_sessions.add(session.id)
-                return not stays
-        return True
+        sessions = (self.session_in(self._pools[name], request) for name in names)
+        return next((one for one in sessions if not isinstance(one, NoSession)), NoSession())
 
     def session_of(self, exchange: HttpExchange) -> bytes | None:
         """Return the id of the request's sticky session in this region, if it has one."""
@@ -310,6 +315,8 @@ class StickySessions:
             session = exchange.session.session or stickiness.begin(
                 server, wall_s, os.urandom(ID_BYTES)
             )
+            if self.drill:
+                session = _owned_in_drill(self.drill, exchange, session)
             return _with_session(exchange, head, stickiness, session, wall_s)
 
         # If the server sets its session cookie, learn it and add our own cookie for it. Otherwise
@@ -323,9 +330,20 @@ class StickySessions:
                     self._sessions.send_soon()
                 changed = stickiness.cookie.begin_for(value, server, wall_s)
             if changed is not None:
+                if self.drill:
+                    changed = _owned_in_drill(self.drill, exchange, changed)
                 return _with_session(exchange, head, stickiness.cookie, changed, wall_s)
 
         return head
+
+
+def _owned_in_drill(drill: DrillStep, exchange: HttpExchange, session: Session) -> Session:
+    """Give the drilled region a session that begins with a request which it has forwarded.
+
+    Otherwise the cookie would keep its user here, even after the drill has found this region broken.
+    """
+    is_visiting = drill.forwards_sessions and exchange.hop and exchange.hop.keeps_session
+    return replace(session, region=drill.region) if is_visiting else session
 
 
 def _with_session(

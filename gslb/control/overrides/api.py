@@ -107,4 +107,5 @@ class OverrideApi(Component):
         safety = SafetyCheck(
             plan, self._publisher.status, safety_rules(config), self._leaders(), overrides, now_ms
         )
-        return target, safety.violation(target, body.full_action)
+        action = "drain" if body.action == "forward" else body.full_action
+        return target, safety.violation(target, action)

@@ -186,6 +186,7 @@ class OverrideControl(Component):
             expires_ms=now_ms + int(change.duration * 1000) if change.duration else 0,
             since_ms=now_ms,
             lease_id=change.lease,
+            forwards_sessions=change.forwards_sessions,
         )
         current = self.overrides.entries.get(wanted.key)
         override = leased(wanted, change.sequence, current, now_ms)

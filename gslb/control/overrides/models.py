@@ -14,6 +14,7 @@ from gslb.common.lww_map import TOMBSTONES_PER_ENTRY
 from gslb.common.report_fields import Count, Entries, ReportField, UnixMilliseconds, declare_field
 from gslb.control.overrides.server_wait import Condition, WaitProgress
 from gslb.health.overrides import (
+    FORWARD,
     OVERRIDES_MAX,
     PERCENT_MAX,
     TEXT_MAX,
@@ -40,13 +41,14 @@ class OverrideRequest(StrictModel):
         doc("`eu-west`, `www.example.com@eu-west` or `eu-west/web/web-1`"),
     ]
     action: Annotated[
-        Literal["drain", "up", "down", "auto", "weight"], doc("`auto` removes the override")
+        Literal["drain", "up", "down", "auto", "weight", "forward"],
+        doc("`auto` removes the override; `forward` is a step of a drill, and needs a `lease`"),
     ]
     percent: Annotated[
         Annotated[float, Strict(False), Ge(0), Le(PERCENT_MAX)] | None,
         doc(
             "with `weight`: the share of its usual clients that it gets; "
-            "without it, the weight override is removed"
+            "without it, the weight override is removed. With `forward`: the share that it forwards"
         ),
     ] = None
     reason: Annotated[
@@ -72,10 +74,15 @@ class OverrideRequest(StrictModel):
     sequence: Annotated[
         int, Ge(0), Le(1_000_000), doc("with `lease`: the number of the request, starting at 0")
     ] = 0
+    forwards_sessions: Annotated[
+        bool, doc("with `lease`: other regions serve its sticky sessions, but don't take them over")
+    ] = False
 
     @property
     def full_action(self) -> str:
         """The action as an Override has it, such as `weight:50`."""
+        if self.action == "forward":
+            return f"{FORWARD}{int(self.percent or 0)}"
         return weight_action(self.percent) if self.action == "weight" else self.action
 
 

@@ -56,6 +56,8 @@ class OverrideValidator:
             raise ChangeRefused(message, 404, "target")
 
         _check_lease(change)
+        if change.action == "forward":
+            self._check_forward(change)
         if change.full_action.endswith("auto") and not change.lease:
             self._check_removal(target)
         else:
@@ -70,6 +72,15 @@ class OverrideValidator:
         if service is None or (service.takes_claims and service.is_wildcard):
             return name
         return service.name
+
+    def _check_forward(self, change: OverrideRequest) -> None:
+        if (
+            not change.lease
+            or change.target not in self.plan.regions
+            or (change.percent or 0) > 100
+        ):
+            message = "`forward` needs a lease, one region, and a percentage of at most 100"
+            raise ChangeRefused(message, 400, "action")
 
     def _check_exists(self, target: OverrideTarget) -> None:
         """Raise ChangeRefused unless the target matches a known region, service, pool or server."""

@@ -21,6 +21,7 @@ from gslb.node.worker.listeners import Listeners
 from gslb.runtime.context import NodeContext
 from gslb.runtime.messages import (
     CheckedLoads,
+    DrillSamples,
     FailedRequests,
     FoundSessions,
     Lease,
@@ -126,6 +127,7 @@ class RegionPlane(DataPlane):
             look_up_sessions=lambda pool, keys: send(WantSessions(pool, keys)),
             send_used_sessions=lambda ids: send(UsedSessions(ids)),
             send_pause_progress=lambda *progress: send(PauseProgress(*progress)),
+            send_drill_samples=lambda drill_id, counts: send(DrillSamples(drill_id, counts)),
         )
 
     def _on_wakeup(self) -> None:

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 from gslb.balancer.breakers.outcomes import Outcome
 from gslb.balancer.failed_requests import FailureCounts
 from gslb.balancer.limits.rate import Usage
+from gslb.health.drill_counts import DrillCounts, DrillGroup
 from gslb.health.passive_checks import RequestSample
 from gslb.model.pauses import PauseCounts
 
@@ -31,6 +32,7 @@ class ControlChannel:
         look_up_sessions: Requests the sessions of a pool with these keys.
         send_used_sessions: Reports the sessions that are used while the region drains.
         send_pause_progress: Reports the requests of a service in the pause with this id.
+        send_drill_samples: Reports the latest requests in the drill with this id.
     """
 
     send_outcomes: Callable[[tuple[Outcome, ...]], bool] = _unreachable
@@ -41,6 +43,7 @@ class ControlChannel:
     look_up_sessions: Callable[[str, tuple[bytes, ...]], bool] = _unreachable
     send_used_sessions: Callable[[frozenset[bytes]], bool] = _unreachable
     send_pause_progress: Callable[[str, str, PauseCounts], bool] = _unreachable
+    send_drill_samples: Callable[[str, Mapping[DrillGroup, DrillCounts]], bool] = _unreachable
 
 
 NO_CONTROL = ControlChannel()

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Annotated, Literal
+from typing import Annotated
 
 from annotated_types import Ge, Le, MaxLen
 
 from gslb.admin.request_schema import QueryModel, YesNo
 from gslb.health.overrides import TEXT_MAX
 from gslb.model.alerts import AlertLevel
+from gslb.model.drills import Verdict
 from gslb.model.keys import StrictModel, doc
 
 EVENTS_DEFAULT = 1_000  # events in a response if the request has no `limit`
@@ -79,7 +80,7 @@ class DrillVerdictRequest(StrictModel):
     """The result of a live drill."""
 
     region: Annotated[str, MaxLen(TEXT_MAX), doc("the drilled region")]
-    verdict: Annotated[Literal["passed", "failed", "inconclusive"], doc("the result")]
+    verdict: Annotated[Verdict, doc("the result")]
     reason: Annotated[str, MaxLen(TEXT_MAX), doc("shown with the verdict")] = ""
     author: Annotated[str, MaxLen(TEXT_MAX), doc("the author, if the token doesn't name one")] = ""
 

@@ -1,0 +1,114 @@
+"""The response and the report field with the counts of a live drill."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Annotated
+
+from annotated_types import Lt, MaxLen
+
+from gslb.common.report_fields import (
+    Count,
+    Label,
+    Name,
+    ReportField,
+    UnixMilliseconds,
+    declare_field,
+)
+from gslb.control.traffic.latency import BUCKETS
+from gslb.health.drill_counts import (
+    COHORTS,
+    SERVICES_MAX,
+    DrillCounts,
+    DrillGroup,
+    Example,
+    Place,
+    Symptom,
+)
+from gslb.health.overrides import LeaseId
+from gslb.model.keys import doc
+from gslb.model.regions import REGIONS_MAX
+
+ByCohort = Annotated[
+    tuple[tuple[Annotated[Count, Lt(COHORTS)], Count], ...],
+    MaxLen(COHORTS),
+    doc("pairs of a cohort, which is a hundredth of the client networks, and its count"),
+]
+
+
+@dataclass(frozen=True, slots=True)
+class SymptomRow:
+    """The requests with one symptom, and the region, path and status of the latest."""
+
+    symptom: Symptom
+    requests: ByCohort
+    region: Name
+    path: Label
+    status: Count | None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DrillRow:
+    """The requests of a service that were served in one way."""
+
+    service: Name
+    place: Place
+    requests: ByCohort
+    symptoms: Annotated[tuple[SymptomRow, ...], MaxLen(len(Symptom))]
+    times: Annotated[
+        tuple[tuple[Annotated[Count, Lt(BUCKETS)], Count], ...],
+        MaxLen(BUCKETS),
+        doc("pairs of a bucket of response times, and its count"),
+    ]
+    regions: Annotated[Mapping[Name, Count], MaxLen(REGIONS_MAX), doc("who has served them")]
+
+    @classmethod
+    def of(cls, group: DrillGroup, counts: DrillCounts) -> DrillRow:
+        return cls(
+            service=group.service,
+            place=group.place,
+            requests=tuple(counts.requests.items()),
+            symptoms=tuple(
+                SymptomRow(symptom, tuple(counts.symptoms[symptom].items()), *example)
+                for symptom, example in counts.examples.items()
+            ),
+            times=tuple(counts.times.items()),
+            regions=dict(counts.regions),
+        )
+
+    def counts(self) -> DrillCounts:
+        counts = DrillCounts(
+            Counter(dict(self.requests)),
+            times=Counter(dict(self.times)),
+            regions=Counter(self.regions),
+        )
+        for row in self.symptoms:
+            counts.symptoms[row.symptom] = Counter(dict(row.requests))
+            counts.examples[row.symptom] = Example(row.region, row.path, row.status)
+        return counts
+
+
+@dataclass(frozen=True, slots=True)
+class DrillTotals:
+    """All that a region node has counted in a drill, so that a lost report loses no request."""
+
+    id: LeaseId
+    since_ms: Annotated[UnixMilliseconds, doc("when it began to count; changes with a restart")]
+    rows: Annotated[tuple[DrillRow, ...], MaxLen((SERVICES_MAX + 1) * len(Place))]
+
+
+@dataclass(frozen=True, slots=True)
+class DrillCountsResponse:
+    """The counts of a drill in all regions."""
+
+    nodes: Annotated[
+        Mapping[str, DrillTotals | None],
+        doc("the known region nodes; null for one that is silent, or doesn't count for this drill"),
+    ]
+
+
+DRILL_TOTALS: ReportField[DrillTotals | None] = declare_field(
+    "drill_totals", DrillTotals, default=None, from_any_region=True, readers="edges"
+)
