@@ -152,9 +152,9 @@ class DeliveredVotes:
 
     def highest_levels(self, now: float, since: float = -math.inf) -> dict[str, ErrorLevel]:
         """Return the level of each service. An incident that has only just begun counts in full."""
-        levels = {service: _level(votes) for service, votes in self.votes(now, since).items()}
+        levels = {service: level_of(votes) for service, votes in self.votes(now, since).items()}
         for service, votes in self.votes(now, since, RECENT_VOTES).items():
-            latest = _level(votes)
+            latest = level_of(votes)
             has_many = sum(share > 0 for share in _shares(votes).values()) >= NETWORKS_MIN
             if has_many and latest.share - levels[service].share >= MARGIN:
                 levels[service] = latest
@@ -180,7 +180,8 @@ def _spread(values: Collection[float]) -> float:
     return math.sqrt(fmean([(value - mean) ** 2 for value in values]))
 
 
-def _level(votes: Sequence[Vote]) -> ErrorLevel:
+def level_of(votes: Sequence[Vote]) -> ErrorLevel:
+    """Return the level of at least one vote."""
     by_network = _shares(votes)
     served = _if_few([network for network, share in by_network.items() if 2 * share < 1])
     shares = by_network.values()
@@ -204,11 +205,15 @@ def denied_networks(votes: Iterable[Vote]) -> set[int]:
     return {one for one, count in denials.items() if count / max(1, requests[one]) >= MARGIN}
 
 
-def rise_of(before: Mapping[str, ErrorLevel], after: Votes) -> Rise | None:
+def rise_of(
+    before: Mapping[str, ErrorLevel], after: Votes, *, new_votes: int | None = None
+) -> Rise | None:
     """Compare the services that have both a level and votes. Return None if there are none.
 
     Each vote is compared with the level of its own service. So the result doesn't change if a
     service that had errors before merely gets a larger part of the requests.
+
+    If the votes of each network have been added up, `new_votes` is their original number.
     """
     services = before.keys() & after.keys()
     if not services:
@@ -233,12 +238,17 @@ def rise_of(before: Mapping[str, ErrorLevel], after: Votes) -> Rise | None:
     # A few votes may be all alike by chance, and then have no spread. So the error is at least that
     # of a two-proportion z-test.
     old_votes = sum(level.votes for level in levels)
-    new_votes = sum(len(after[service]) for service in services)
-    pooled = (old_share * old_votes + new_share * new_votes) / (old_votes + new_votes)
-    vote_error = math.sqrt(abs(pooled * (1 - pooled)) * (1 / old_votes + 1 / new_votes))
+    new_votes = new_votes or sum(len(after[service]) for service in services)
+    vote_error = proportion_error(old_share, old_votes, new_share, new_votes)
 
     worse_networks = sum(one > max(0.0, (new_share - old_share) / 2) for one in excesses)
     return Rise(old_share, new_share, max(network_error, vote_error), len(excesses), worse_networks)
+
+
+def proportion_error(old_share: float, old_votes: int, new_share: float, new_votes: int) -> float:
+    """Return the standard error of the difference between two shares."""
+    pooled = (old_share * old_votes + new_share * new_votes) / (old_votes + new_votes)
+    return math.sqrt(abs(pooled * (1 - pooled)) * (1 / old_votes + 1 / new_votes))
 
 
 def clear_rises(before: Mapping[str, ErrorLevel], after: Votes) -> dict[str, Rise]:

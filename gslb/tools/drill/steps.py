@@ -1,0 +1,296 @@
+"""The steps of a live drill, and its verdict. live.py carries them out.
+
+    before   nobody moves, and the nodes count what is usual
+    10 %     the drilled region forwards so many of its client networks,
+    50 %     which it can stop within a second
+    100 %
+    DNS      it is drained, which takes a TTL to undo
+
+A fault ends the drill with the step `after`, in which nobody is forwarded. If the clients at home
+have the fault, too, the drill hasn't caused it. Slowness may be a cold cache, so the first time,
+the drill only goes back one step, and then tries again.
+
+A drill passes only on evidence (rule 32): `_doubts` lists what it has to show.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict, deque
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from gslb.common.text import counted, some_names
+from gslb.health.drill_counts import DrillCounts, DrillGroup, Place, Symptom
+from gslb.model.drills import Verdict
+from gslb.tools.drill.judge import (
+    ALL_CLIENTS,
+    KEPT_S,
+    MOVED_CLIENTS,
+    OTHER_CLIENTS,
+    RECENT_S,
+    Fault,
+    Judge,
+)
+from gslb.tools.drill.live_report import StepReport, StepRequests, describe_fault, percent
+
+PERCENTS = (10, 50, 100)
+STEP_S = 30.0
+TTL_MAX_S = 300.0  # a drill waits for a longer TTL only if the operator asks for it
+WARM_UP_S = 15.0
+AFTER_S = 8.0
+MOVED_MIN = 200  # requests without an error
+VISIBLE_FAULT_MAX = 0.2
+STAYED_MAX = 0.05
+
+STAYED = "stayed"  # the name with which `--accept` allows more than STAYED_MAX
+
+
+class Step(NamedTuple):
+    """A period in which `percent` of the clients are forwarded."""
+
+    name: str
+    percent: int
+    duration_s: float
+    changes_dns: bool = False
+
+
+class Conclusion(NamedTuple):
+    """The end of a drill. `step` is that in which it was stopped, if it was."""
+
+    verdict: Verdict
+    reason: str
+    step: str | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Conditions:
+    """What is known before a drill.
+
+    Attributes:
+        step_s: The duration of a step; None for the default.
+        ttl_s: The longest TTL of the region's services.
+        probes_only_because: Why its requests can't be forwarded or seen, if they can't.
+        unseen_regions: The receiving regions whose requests no node counts.
+        accepted: The symptoms that don't stop the drill, and maybe STAYED.
+    """
+
+    region: str
+    step_s: float | None
+    ttl_s: float
+    probes_only_because: str | None = None
+    unseen_regions: Collection[str] = ()
+    accepted: Collection[str] = ()
+
+    @property
+    def dns_step_s(self) -> float:
+        return self.step_s or STEP_S + min(self.ttl_s, TTL_MAX_S)
+
+    @property
+    def outlasts_ttl(self) -> bool:
+        return self.dns_step_s > self.ttl_s
+
+    def steps(self) -> Iterator[Step]:
+        step_s = self.step_s or STEP_S
+        if self.probes_only_because:
+            yield Step("before", 0, min(step_s, KEPT_S))
+        else:
+            yield Step("before", 0, 2 * step_s)  # every later step is compared with it
+            yield from (Step(f"{share} %", share, step_s) for share in PERCENTS)
+        # Otherwise few clients would move, and those would stay away long after the drill.
+        if self.outlasts_ttl:
+            yield Step("DNS", 100, self.dns_step_s, changes_dns=True)
+
+
+class _Stop(NamedTuple):
+    fault: Fault
+    step: str
+    at: float
+    was_at_home: bool
+
+
+class DrillSteps:
+    """Decides which step is due. Call `observe` until there is an `outcome`.
+
+    Times are monotonic seconds.
+
+    Attributes:
+        step: The step that the cluster should be in.
+        reports: The steps that have ended.
+        accepted: What would have stopped the drill, by the name with which it was accepted.
+    """
+
+    def __init__(self, conditions: Conditions, now: float) -> None:
+        self._conditions = conditions
+        self._remaining = deque(conditions.steps())
+        self.step = self._remaining.popleft()
+        self.judge = Judge()
+        self.outcome: Conclusion | None = None
+        self.reports: list[StepReport] = []
+        self.accepted: dict[str, str] = {}
+        self._began_at = now
+        self._step_began_at = now
+        self._counts = defaultdict[Place, DrillCounts](DrillCounts)  # of this step
+        self._warm_at: float | None = None
+        self._stop: _Stop | None = None
+
+    def observe(self, counts: Mapping[DrillGroup, DrillCounts], now: float) -> None:
+        """Add the requests since the last call."""
+        self.judge.add(counts, now)
+        for group, own in counts.items():
+            self._counts[group.place].add(own)
+
+        if self.step.percent and (fault := self._find_fault(now)):
+            self._step_back(fault, now)
+        elif missing := self._missing_clients(now):
+            self.abort("failed", missing, now)
+        elif now - self._step_began_at >= self.step.duration_s:
+            self._advance(now)
+
+    def abort(self, verdict: Verdict, reason: str, now: float) -> None:
+        """End the drill. A fault that has already been found takes precedence over this reason."""
+        step = self.step.name if self.step.percent else None
+        self._end(self._blame(self._stop) if self._stop else Conclusion(verdict, reason, step), now)
+
+    # Transitions
+
+    def _advance(self, now: float) -> None:
+        if not self.reports:
+            self.judge.end_baseline(now - self._began_at)
+        if self._stop:
+            self._end(self._blame(self._stop), now)
+        elif stayed := self._too_many_stayed(now):
+            self.abort("inconclusive", stayed, now)
+        elif self._remaining:
+            self._begin(self._remaining.popleft(), now)
+        elif doubts := list(self._doubts(now)):
+            self._end(Conclusion("inconclusive", "; ".join(doubts)), now)
+        else:
+            self._end(Conclusion("passed", self._evidence()), now)
+
+    def _step_back(self, fault: Fault, now: float) -> None:
+        step = self.step
+        if fault.symptom is Symptom.SLOW and self._warm_at is None and not step.changes_dns:
+            self._warm_at = now + WARM_UP_S
+            self._remaining.appendleft(step)
+            lower = max((one for one in PERCENTS if one < step.percent), default=step.percent)
+            self._begin(Step("warm-up", lower, WARM_UP_S), now)
+            return
+        self._stop = _Stop(fault, step.name, now, self.judge.is_also_at_home(fault, now - RECENT_S))
+        self._begin(Step("after", 0, AFTER_S), now)
+
+    def _begin(self, step: Step, now: float) -> None:
+        self._report_step(now)
+        self.step = step
+        self._step_began_at = now
+        self._counts.clear()
+
+    def _end(self, outcome: Conclusion, now: float) -> None:
+        self._report_step(now)
+        self.outcome = outcome
+
+    def _report_step(self, now: float) -> None:
+        counts = self._counts
+        stayed = DrillCounts.sum(counts[one] for one in (Place.HOME, Place.SESSION, Place.GUEST))
+        requests = map(StepRequests.of, (stayed, counts[Place.MOVED], counts[Place.DIRECT]))
+        duration_s = round(now - self._step_began_at, 1)
+        self.reports.append(StepReport(self.step.name, duration_s, *requests))
+
+    # Faults
+
+    def _find_fault(self, now: float) -> Fault | None:
+        """Return a fault that isn't accepted, if possible one that a few clients can't explain."""
+        comparisons = [MOVED_CLIENTS, OTHER_CLIENTS]
+        if self.step.changes_dns and not self._conditions.probes_only_because:
+            comparisons = [MOVED_CLIENTS, ALL_CLIENTS]
+        faults: list[Fault] = []
+        for comparison in comparisons:
+            for symptom in comparison.symptoms:
+                since = self._began_at
+                if symptom is Symptom.SLOW and self._warm_at is not None:
+                    since = self._warm_at
+                faults += self.judge.faults(comparison, symptom, since, now)
+
+        for fault in sorted(faults, key=lambda fault: not fault.is_widespread):
+            if fault.symptom not in self._conditions.accepted:
+                return fault
+            self.accepted.setdefault(fault.symptom, describe_fault(fault))
+        return None
+
+    def _blame(self, stop: _Stop) -> Conclusion:
+        fault = stop.fault
+        text = describe_fault(fault)
+        # Users who had to log in at the other region may have to do so again when they return.
+        may_be_login = fault.symptom is Symptom.REDIRECT or fault.example.status in {401, 403}
+        if stop.was_at_home or (not may_be_login and self.judge.is_also_at_home(fault, stop.at)):
+            reason = f"{text}, but so does {self._conditions.region}"
+            return Conclusion("inconclusive", reason, stop.step)
+        if not fault.is_widespread:
+            return Conclusion("inconclusive", f"{text}, but only for a few networks", stop.step)
+        affected = counted(self.judge.affected(fault.symptom), "request")
+        return Conclusion("failed", f"{text}; this affected {affected}", stop.step)
+
+    def _missing_clients(self, now: float) -> str | None:
+        """Look for the failures that no node sees, as with a firewall that admits only gslb."""
+        conditions = self._conditions
+        if not self.step.changes_dns or conditions.unseen_regions or conditions.probes_only_because:
+            return None
+        for period_s in (RECENT_S / 2, RECENT_S, KEPT_S):
+            arrivals = self.judge.arrivals(period_s, now)
+            if period_s <= now - self._step_began_at and arrivals.are_missing:
+                return (
+                    f"the clients that leave {conditions.region} don't arrive at other regions; "
+                    f"about {arrivals.left - arrivals.arrived:.0f} requests are missing"
+                )
+        return None
+
+    # Evidence
+
+    @property
+    def _settled_s(self) -> float:
+        """The last part of the step, which the change at its start no longer affects."""
+        return min(KEPT_S, self.step.duration_s / 2)
+
+    def _too_many_stayed(self, now: float) -> str | None:
+        if self.step.percent < 100 or self._conditions.probes_only_because:
+            return None
+        # Other regions may send it their own clients until they see it drained.
+        places = {Place.HOME, Place.GUEST} if self.step.changes_dns else {Place.HOME}
+        share = self.judge.share_of_usual(places, self._settled_s, now)
+        if share <= STAYED_MAX:
+            return None
+        text = (
+            f"{self._conditions.region} still served {percent(min(1, share))} of its usual "
+            "requests: no other region took them, or a fence or a route keeps them there"
+        )
+        if STAYED not in self._conditions.accepted:
+            return text
+        self.accepted.setdefault(STAYED, text)
+        return None
+
+    def _doubts(self, now: float) -> Iterator[str]:
+        """Yield what a drill that has found no fault still lacks to pass."""
+        conditions = self._conditions
+        if not conditions.outlasts_ttl:
+            yield f"DNS wasn't changed, because that needs --for longer than the TTL of {conditions.ttl_s:g} s"
+        if conditions.probes_only_because:
+            yield f"probes only, because {conditions.probes_only_because}; they found no fault"
+            return
+
+        moved = self.judge.total(Place.MOVED).served
+        if moved < MOVED_MIN or (self.judge.smallest_fault() or 1) > VISIBLE_FAULT_MAX:
+            yield f"too few clients moved, with {counted(moved, 'request')}: try a longer --for"
+        elif conditions.outlasts_ttl and not self.judge.arrivals(self._settled_s, now).are_shown:
+            if conditions.unseen_regions:
+                unseen = some_names(conditions.unseen_regions)
+                yield f"probes only for the DNS step, because gslb doesn't see who arrives at {unseen}"
+            else:
+                yield "less than half of the requests were seen to follow DNS"
+
+    def _evidence(self) -> str:
+        moved = self.judge.total(Place.MOVED)
+        apart = f" apart from {some_names(self.accepted)}" if self.accepted else ""
+        return (
+            f"{some_names(moved.regions)} served {counted(moved.requests.total(), 'request')} for "
+            f"{self._conditions.region} with no finding{apart}, and the clients followed DNS"
+        )

@@ -1,0 +1,117 @@
+"""The verdicts of live drills on generated requests, with more seeds than the simulator can afford."""
+
+import random
+from collections import defaultdict
+from typing import NamedTuple
+
+import pytest
+
+from gslb.health.drill_counts import DrillCounts, DrillGroup, Example, Place, Symptom, cohort_of
+from gslb.tools.drill.steps import Conditions, DrillSteps
+
+TTL_S = 10
+
+
+class Request(NamedTuple):
+    at_s: int
+    network: int
+    service: str
+    is_moved: bool
+    chance: float
+
+
+def play(status_of, seed=1, *, rate=6, networks=60, services=1, follows_dns=True):
+    """Return the steps of a whole drill, and the number of moved requests without status 200."""
+    chance = random.Random(seed)
+    steps = DrillSteps(Conditions(region="west", step_s=None, ttl_s=TTL_S), 0)
+    now = dns_s = failed = 0
+    while steps.outcome is None:
+        now += 1
+        dns_s += steps.step.changes_dns and follows_dns
+        counts = defaultdict(DrillCounts)
+        for _ in range(sum(chance.random() < 0.25 for _ in range(4 * rate))):
+            network = chance.randrange(networks)
+            cohort = cohort_of(network, seed)
+            service = f"service-{chance.randrange(services)}"
+            is_moved = cohort < steps.step.percent
+            away = Place.DIRECT if network % TTL_S < dns_s else Place.MOVED
+            region, place = ("east", away) if is_moved else ("west", Place.HOME)
+            status = status_of(Request(now, network, service, is_moved, chance.random()))
+            own = counts[DrillGroup(service, place)]
+            own.requests[cohort] += 1
+            own.add_response(region, 0.1)
+            if symptom := Symptom.of(status):
+                own.add_symptom(cohort, symptom, Example(region, "/", status))
+                failed += is_moved
+        steps.observe(counts, now)
+    return steps, failed
+
+
+def verdict(status_of, **settings):
+    return play(status_of, **settings)[0].outcome.verdict
+
+
+def standby_fails(share):
+    return lambda request: 500 if request.is_moved and request.chance < share else 200
+
+
+def untidy(request):
+    if request.network % 10 == 9:
+        return 404
+    return 500 if request.chance < 0.02 else 302 if request.chance < 0.1 else 200
+
+
+@pytest.mark.parametrize("share", [0.1, 1.0])
+@pytest.mark.parametrize("networks", [3, 60])
+@pytest.mark.parametrize("rate", [6, 50])
+def test_a_fault_stops_the_drill_within_40_requests(rate, networks, share):
+    for seed in range(3):
+        steps, failed = play(standby_fails(share), seed, rate=rate, networks=networks)
+        assert steps.outcome.verdict == "failed"
+        assert failed <= 40
+
+
+@pytest.mark.parametrize("networks", [3, 60])
+def test_usual_errors_and_scanners_are_no_fault(networks):
+    assert {verdict(untidy, seed=seed, networks=networks) for seed in range(3)} == {"passed"}
+
+
+def test_a_few_networks_can_stop_a_drill_but_not_fail_it():
+    def status_of(request):
+        return 404 if request.network < 4 and request.is_moved and request.at_s > 120 else 200
+
+    steps, _ = play(status_of, rate=20)
+    assert steps.outcome.verdict == "inconclusive"
+    assert steps.outcome.reason.endswith("only for a few networks")
+
+
+def test_other_services_do_not_hide_a_broken_one():
+    def status_of(request):
+        return 500 if request.is_moved and request.service == "service-0" else 200
+
+    steps, _ = play(status_of, rate=20, services=30)
+    assert "(service-0, 5xx: from 0 % to 100 %)" in steps.outcome.reason
+
+
+def test_many_quiet_services_are_judged_together():
+    steps, failed = play(standby_fails(1.0), services=30)
+    assert "all services" in steps.outcome.reason
+    assert failed <= 20
+
+
+def test_the_smallest_fault_in_the_report_is_found():
+    smallest = play(standby_fails(0))[0].judge.smallest_fault()
+    assert verdict(standby_fails(1.5 * smallest)) == "failed"
+    assert verdict(standby_fails(smallest / 5)) == "passed"
+
+
+def test_a_service_that_has_always_failed_does_not_pass():
+    assert verdict(lambda _: 500) == "inconclusive"
+
+
+def test_clients_that_ignore_dns_do_not_pass():
+    assert verdict(lambda _: 200, follows_dns=False) == "inconclusive"
+
+
+def test_a_response_from_the_clients_cache_is_no_redirect():
+    assert verdict(lambda request: 304 if request.is_moved else 200) == "passed"
