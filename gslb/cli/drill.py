@@ -23,6 +23,8 @@ from gslb.cli.preflight import print_preflight
 from gslb.cli.terminal import escape, new_console
 from gslb.common.linux import require_linux
 from gslb.model.findings import parse_names
+from gslb.tools.drill.live import LiveDrill
+from gslb.tools.drill.live_report import LiveReport, report_lines
 from gslb.tools.drill.preflight import run_preflight
 from gslb.tools.drill.report import (
     LIVE_KINDS,
@@ -32,9 +34,15 @@ from gslb.tools.drill.report import (
     DrillSpec,
     measurement_rows,
 )
-from gslb.tools.drill.run import LiveTarget, PreCheckFailed, local_drill, run_drill
+from gslb.tools.drill.run import PreCheckFailed, local_drill
 from gslb.tools.drill.stand_in import StandIn
+from gslb.tools.drill.steps import STEP_S
 
+EXIT_INCONCLUSIVE = 3
+EXIT_CODES = {"passed": EXIT_OK, "failed": EXIT_FAILURE, "inconclusive": EXIT_INCONCLUSIVE}
+COLORS = {"passed": "green", "failed": "red", "inconclusive": "yellow"}
+
+LOCAL_S = 15.0
 DURATION_MIN_S = 3.0
 DURATION_MAX_S = 3600.0
 
@@ -50,16 +58,15 @@ DURATION_MAX_S = 3600.0
 @click.option(
     "--for",
     "duration_s",
-    default="15s",
-    show_default=True,
     callback=duration,
     metavar="TIME",
-    help=f"How long the fault lasts; at least {SERVER_FAULT_MIN_S:g}s for slow and errors.",
+    help=f"How long the fault lasts [default: {LOCAL_S:g}s; at least {SERVER_FAULT_MIN_S:g}s for slow "
+    f"and errors], or with --live each step [default: {STEP_S:g}s].",
 )
 @click.option(
     "--service",
     metavar="HOST",
-    help="The service that the clients use [default: the first one in REGION].",
+    help="The service that a local drill uses [default: the first one in REGION].",
 )
 @click.option(
     "--min-capacity",
@@ -74,7 +81,7 @@ DURATION_MAX_S = 3600.0
     "--accept",
     multiple=True,
     metavar="NAME",
-    help="Start a live drill despite this finding; repeatable.",
+    help="Go on despite this finding of a live drill, such as redirects; repeatable.",
 )
 @config_option
 @node_option
@@ -85,11 +92,12 @@ def drill(region: str, node: str | None, directory: Path, as_json: bool, **optio
 
     By default, this is a rehearsal: it starts a stand-in for the cluster on this host, kills its
     processes, breaks its servers or drops its packets, and contacts nothing else. With --live, it
-    forces a region of the running cluster down or drains it, using an override that expires.
+    moves the real clients of REGION to other regions in steps, and stops if they fare worse there.
 
-    Exits with 0 if all limits were met.
+    Exits with 0 if the drill has passed, 1 if it has failed or was refused, and 3 if it is
+    inconclusive.
     """
-    duration_s = options["duration_s"]
+    duration_s = LOCAL_S if options["duration_s"] is None else options["duration_s"]
     if not DURATION_MIN_S <= duration_s <= DURATION_MAX_S:
         raise click.UsageError(
             f"--for {duration_s:g}s: a drill lasts from {DURATION_MIN_S:g} s to an hour"
@@ -97,6 +105,8 @@ def drill(region: str, node: str | None, directory: Path, as_json: bool, **optio
     live = options["live"] or options["dry_run"]
     if node and not live:
         raise click.UsageError("--node selects the edge for a live drill: add --live")
+    if options["service"] and live:
+        raise click.UsageError("a live drill moves all services of the region: remove --service")
     if not live:
         require_linux()
     kind = _choose_kind(options["kind"], live=live)
@@ -106,7 +116,13 @@ def drill(region: str, node: str | None, directory: Path, as_json: bool, **optio
         if live:
             accepted = parse_names(",".join(options["accept"]))
             return _run_live(
-                directory, spec, node, accepted, dry_run=options["dry_run"], as_json=as_json
+                directory,
+                spec,
+                node,
+                accepted,
+                step_s=options["duration_s"],
+                dry_run=options["dry_run"],
+                as_json=as_json,
             )
         return _show_report(_run_local(directory, spec), as_json=as_json)
     except PreCheckFailed as error:
@@ -116,9 +132,11 @@ def drill(region: str, node: str | None, directory: Path, as_json: bool, **optio
 
 def _show_report(report: DrillReport, *, as_json: bool) -> int:
     show(report, _print_report, as_json=as_json)
-    if not live and not as_json:
+    if not as_json:
         click.echo("This was a rehearsal on this host: it has contacted none of your servers.")
-        click.echo(f"To check the running cluster, run: gslb drill {region} --live --dry-run")
+        click.echo(
+            f"To check the running cluster, run: gslb drill {report.region} --live --dry-run"
+        )
     return EXIT_OK if report.ok else EXIT_FAILURE
 
 
@@ -135,6 +153,7 @@ def _run_live(
     node: str | None,
     accepted: frozenset[str],
     *,
+    step_s: float | None,
     dry_run: bool,
     as_json: bool,
 ) -> int:
@@ -147,10 +166,16 @@ def _run_live(
         show(preflight, print_preflight, as_json=as_json)
         return EXIT_OK if preflight.ok else EXIT_FAILURE
     print_preflight(preflight, err=True)
-    target = LiveTarget(config, active.node, urls, spec)
-    with _progress() as progress:
-        report = run_drill(target, spec, progress)
-    return _show_report(report, as_json=as_json)
+    live = LiveDrill(config, urls, spec, preflight, step_s=step_s, accepted=accepted)
+    report = live.run(active.version, lambda text: click.echo(text, err=True))
+    show(report, _print_live_report, as_json=as_json)
+    return EXIT_CODES[report.verdict]
+
+
+def _print_live_report(report: LiveReport) -> None:
+    click.secho(report.headline, fg=COLORS[report.verdict])
+    for line in report_lines(report):
+        click.echo(line)
 
 
 @contextmanager
@@ -172,12 +197,8 @@ def _print_report(report: DrillReport) -> None:
         console.print(f"  {name:<40} {escape(value)}")
     for violation in report.violations:
         console.print(f"[red]{escape(violation)}[/]")
-    if report.aborted:
-        console.print(f"[red]{escape(report.aborted)}[/]")
     if report.ok:
         console.print("[green]passed[/]: all limits were met")
-    if report.dashboard_url:
-        console.print(f"Timeline on the node's dashboard: {escape(report.dashboard_url)}")
 
 
 def _choose_kind(given: str | None, *, live: bool) -> str:

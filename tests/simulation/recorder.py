@@ -211,7 +211,7 @@ class Recorder:
     def _run(self, command: str, arguments: str = "", *, on: str = "edge-1") -> None:
         """Record the output of a command. An option in `command` selects another kind of output."""
         result = self._cluster.gslb(*shlex.split(f"{command} {arguments} --json"), on=on)
-        assert result.exit_code in {0, 1} and result.stdout, f"gslb {command}: {result.output}"
+        assert result.exit_code in {0, 1, 3} and result.stdout, f"gslb {command}: {result.output}"
         self._outputs[command].append(json.loads(result.stdout))
 
     def _set_up(self) -> None:
@@ -238,6 +238,7 @@ class Recorder:
     def _change(self) -> None:
         cluster = self._cluster
         self._run("reload")
+        self._run("drill --live", "dublin --for 3s")
         for ttl in ("2h", "3h"):
             cluster.file("gslb.yaml").update(f"zones/{ZONE}", ttl=ttl)
             self._run("plan", "--config config")

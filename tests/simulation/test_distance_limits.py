@@ -1,17 +1,12 @@
 """Each time limit between sites lets the longest distance through, and still ends a hang."""
 
 import asyncio
-import contextlib
 import re
 
 import pytest
 
 from gslb.control.health.problems import services
-from gslb.tools.demo.clients import NoAnswer, get, query_dns
-from gslb.tools.drill.environment import DNS_TRIES
-from gslb.tools.drill.run import LIVE_TIMEOUT_S
 from tests.simulation.certificate_authority import use_automatic_certificates
-from tests.simulation.cluster import DNS_PORT, address
 from tests.simulation.config_edits import remove_redis
 from tests.simulation.helpers import (
     configure,
@@ -23,7 +18,6 @@ from tests.simulation.helpers import (
 )
 from tests.simulation.http_clients import request
 from tests.simulation.processes import clock
-from tests.simulation.trace import NEAREST
 
 # The edge and Redis are in Dublin, so Virginia is the distant region.
 ALL_UP = {"dublin": "up", "virginia": "up"}
@@ -216,29 +210,6 @@ def test_the_front_door_waits_for_the_tls_handshake_of_a_distant_region(new_clus
     cluster.wait(5)
     cluster.freeze("virginia")
     assert request(cluster, "edge-1", "POST").body == b"dublin-web-1"
-
-
-# Drills
-
-
-def test_the_clients_of_a_drill_bear_packet_loss_but_give_up_on_a_dead_site(new_cluster):
-    def visit():
-        with cluster.on("virginia"):
-            query_dns((address("edge-1"), DNS_PORT), NEAREST, tries=DNS_TRIES)
-            return get(f"http://{address('dublin-a')}/", NEAREST, timeout_s=LIVE_TIMEOUT_S)
-
-    cluster = new_cluster(servers_per_region=1, round_trip_s=0.4, loss=0.03)
-    remove_redis(cluster)
-    start(cluster)
-    statuses = []
-    for _ in range(40):
-        with contextlib.suppress(NoAnswer):
-            statuses.append(visit().status)
-    # Several losses in one request can exceed any timeout, so a drill repeats a request once.
-    assert statuses.count(200) >= 39
-    cluster.freeze("dublin")
-    with pytest.raises(NoAnswer, match=r"timed out after 4\.2 s"):
-        visit()
 
 
 # Service checks

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 from gslb.admin import client
 from gslb.admin.access_file import AdminUrl
 from gslb.admin.explanation import Explanation
 from gslb.control.alerts.models import AlertSummary
-from gslb.control.health.responses import MonitoredRegion, ResolvedTarget
+from gslb.control.health.responses import MonitoredRegion
 from gslb.control.status.cluster_responses import ClusterResponse
 from gslb.health.overrides import TEXT_MAX, ActiveOverride
 
@@ -27,7 +27,6 @@ class DrilledEdgeStatus:
     isolated: bool
     overrides: Sequence[ActiveOverride]
     alerts: Sequence[AlertSummary]
-    targets: Mapping[str, ResolvedTarget] = field(default_factory=dict)
 
 
 class DrilledEdge:

@@ -98,12 +98,6 @@ class ClientSimulator:
         """The kinds of clients that take part. Without a front door, there are only DNS clients."""
         return CLIENTS if self.environment.front_door_url else CLIENTS[:2]
 
-    def success(self, last_s: float) -> float:
-        """Return the share of successes among the requests that ended in `last_s`; 1 if none."""
-        since = time.monotonic() - last_s
-        outcomes = [request.ok for request in self.requests[-1000:] if request.ended_at >= since]
-        return sum(outcomes) / len(outcomes) if outcomes else 1.0
-
     def unserved(self, success_min: float) -> str:
         """Describe the first kind of client with a success rate below `success_min`; "" if none."""
         for client in self.kinds:

@@ -47,8 +47,6 @@ class LocalTarget:
         kill_store: Kills the Redis.
     """
 
-    live = False
-
     def __init__(
         self,
         cluster: Cluster,

@@ -5,16 +5,12 @@ from __future__ import annotations
 import socket
 import ssl
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
-from ipaddress import ip_address
+from dataclasses import dataclass, field
 from pathlib import Path
-from urllib.parse import urlsplit
 
-from gslb.balancer.own_address import is_loopback
 from gslb.common.outbound import new_client_context
 from gslb.common.text import some_names
 from gslb.config.compile.plan import NodeSettings, edge_settings
-from gslb.config.compile.region_names import direct_addresses
 from gslb.config.files.zone_names import zone_of
 from gslb.config.schema.config import Config
 from gslb.control.plans.comparison.answers import even_sample
@@ -22,8 +18,7 @@ from gslb.control.preflight.takeover import requested_hosts
 from gslb.control.status.client_map import network_text
 from gslb.errors import NodeError, UnknownName
 from gslb.health.checks.http import HttpCheck
-from gslb.model import UNIX, ClientNetwork, Plan, Region, Service, Spillover, host_of
-from gslb.model.units import host_port, port_of
+from gslb.model import UNIX, ClientNetwork, Plan, Service, Spillover
 from gslb.runtime.sockets import split
 from gslb.steering.engine import views
 from gslb.steering.restrictions import fenced_groups, fences, follows_leader
@@ -31,7 +26,7 @@ from gslb.steering.spillover import spillover_limits
 from gslb.tools.demo.clients import LOCATIONS, ClientLocation, HttpReply, NoAnswer, get, query_dns
 from gslb.tools.demo.server_faults import SERVER_FAULTS
 from gslb.tools.drill.admin import DrilledEdge
-from gslb.tools.drill.report import LIVE_KINDS, DrillSpec
+from gslb.tools.drill.report import DrillSpec
 
 NEAR_MAX = 3  # sample clients that get the failing region; one more gets another region
 # For a fault that only requests show: the networks that get the failing region, those that get
@@ -57,7 +52,6 @@ class ClientEnvironment:
         addresses: The region of each address.
         check: Provides the path of all requests, and evaluates the responses.
         tls: The context for HTTPS requests.
-        timeout_s: The limit for each step of a request; None for a cluster on this host.
         locations: The locations of the clients. The first one gets the failing region.
         other_locations: Those of more clients, which give the other regions some traffic.
         notes: Describes the clients that don't fail over, by design.
@@ -65,7 +59,6 @@ class ClientEnvironment:
         is_host_fenced_in: Whether the fence keeps this host's requests in the failing region.
         stays_because: Why the clients are meant to stay during a fault of the servers; "" if they
             are meant to move.
-        has_leader: Whether the service follows a leader, so that only a standby can be drilled.
     """
 
     dns: tuple[str, int]
@@ -76,14 +69,12 @@ class ClientEnvironment:
     addresses: dict[str, str]
     check: HttpCheck = field(default_factory=HttpCheck)
     tls: ssl.SSLContext | None = None
-    timeout_s: float | None = None
     locations: tuple[ClientLocation, ...] = ()
     other_locations: tuple[ClientLocation, ...] = ()
     notes: tuple[str, ...] = ()
     has_fence: bool = False
     is_host_fenced_in: bool = False
     stays_because: str = ""
-    has_leader: bool = False
 
     def region_for(self, location: ClientLocation) -> tuple[str, int]:
         """Resolve the service for a client location, and return the region and the TTL.
@@ -106,7 +97,7 @@ class ClientEnvironment:
             NoAnswer: If there is no response.
         """
         url = base + (self.check.path if path is None else path)
-        return get(url, host or self.host, self.tls, self.timeout_s)
+        return get(url, host or self.host, self.tls)
 
     def locate(self, region: str, edge: DrilledEdge) -> None:
         """Choose the locations of the clients, and store them in `locations`.
@@ -129,15 +120,6 @@ class ClientEnvironment:
                 affected.append(location)
             else:
                 unaffected.append(location)
-        if self.has_leader:
-            if affected:
-                raise NoAnswer(
-                    f"{region} is the leader of {self.service}, and would keep its clients: "
-                    "drill a standby, or switch over first"
-                )
-            self.locations = tuple(unaffected[:NEAR_MAX])
-            self.notes = (f"{region} is a standby: this shows only that clients don't need it",)
-            return
         if not affected:
             raise NoAnswer(
                 f"no sample client is steered to {region}, so a drill would measure nothing"
@@ -202,10 +184,7 @@ def make_environment(
     config: Config,
     plan: Plan,
     spec: DrillSpec,
-    region_urls: Mapping[str, str] | None = None,
-    *,
-    edge_name: str = "",
-    admin_host: str = "127.0.0.1",
+    region_urls: Mapping[str, str],
 ) -> ClientEnvironment:
     """Build the client environment for a drill.
 
@@ -213,9 +192,7 @@ def make_environment(
         config: The configuration of the cluster.
         plan: The compiled configuration.
         spec: The drill to run.
-        region_urls: By region, the URL that clients connect to; None for the region's own.
-        edge_name: The edge to query; "" for the first one.
-        admin_host: The address at which this host reaches the admin API of that edge.
+        region_urls: By region, the URL that clients connect to.
 
     Raises:
         UnknownName: If the region doesn't exist.
@@ -242,7 +219,7 @@ def make_environment(
     name = requested or next(preferred, candidates[0])
     if zone_of(name, plan.zones) is None:
         raise NodeError(f"{name} is in none of the zones, but the clients of a drill use DNS")
-    if name in with_leader and spec.kind not in LIVE_KINDS:
+    if name in with_leader:
         reason = f"it follows only its own check, not the state of {region}"
         raise NodeError(
             f"{name} has the policy `leader`: {reason}. To test it, "
@@ -251,18 +228,14 @@ def make_environment(
     regions = plan.services[name].regions
     if len(regions) < 2:
         raise NodeError(f"{name} has no other region than {region}: no failover is possible")
-    edge = edge_settings(config, edge_name or next(iter(config.edges), "edge-1"))
+    edge = edge_settings(config, next(iter(config.edges), "edge-1"))
     tls = new_client_context()
     tls.load_default_certs()
     if Path(config.probe.ca).is_file():  # it may exist only on the hosts
         tls.load_verify_locations(config.probe.ca)
-    if region_urls is None:
-        region_urls = {
-            member.name: _direct_url(plan, plan.services[name], member) for member in regions
-        }
     return ClientEnvironment(
-        dns=_reachable_address(config, edge.dns_listen[0], admin_host),
-        front_door_url=_front_door_url(config, edge, admin_host),
+        dns=split(edge.dns_listen[0]),
+        front_door_url=_front_door_url(edge),
         service=name,
         host=requested_hosts(plan.services[name], config.services[name])[0],
         region_urls=region_urls,
@@ -272,7 +245,6 @@ def make_environment(
         check=config.services[name].drill.check(),
         tls=tls,
         notes=tuple(_without_failover([plan.services[key] for key in candidates], region)),
-        has_leader=name in with_leader,
         has_fence=bool(fences(plan.services[name].chain)),
         stays_because=_reason_to_stay(plan.services[name], spec)
         if spec.kind in SERVER_FAULTS
@@ -322,32 +294,10 @@ def _without_failover(services: Sequence[Service], region: str) -> Iterator[str]
         )
 
 
-def _direct_url(plan: Plan, service: Service, region: Region) -> str:
-    """Return a URL that always leads to a region. Its name moves to another one during a drill."""
-    url = host_of(service.url_of(region))
-    addresses = direct_addresses(replace(region, url=url), plan.services)
-    if not addresses:
-        return url
-    parts = urlsplit(url)
-    return f"{parts.scheme}://{host_port(addresses[0], port_of(parts))}"
-
-
-def _reachable_address(config: Config, listen: str, admin_host: str) -> tuple[str, int]:
-    """Return the address and port at which this host reaches a listener of an edge."""
-    text, port = split(listen)
-    address = ip_address(text)
-    is_published = address.is_global or any(
-        text in glue for zone in config.zones.values() for glue in zone.nameservers.values()
-    )
-    is_behind_nat = not is_published and not is_loopback(admin_host)
-    return (admin_host if address.is_unspecified or is_behind_nat else text), port
-
-
-def _front_door_url(config: Config, edge: NodeSettings, admin_host: str) -> str:
+def _front_door_url(edge: NodeSettings) -> str:
     """Return the URL of the first front door listener that browsers can use, or ""."""
     for listener in edge.listeners:
         if not (listener.address.startswith(UNIX) or listener.proxy_networks or listener.redirect):
             scheme = "http" if listener.tls is None else "https"
-            address = _reachable_address(config, listener.address, admin_host)
-            return f"{scheme}://{host_port(*address)}"
+            return f"{scheme}://{listener.address}"
     return ""

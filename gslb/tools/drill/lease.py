@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import secrets
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from http import HTTPStatus
 from typing import TypeVar
 
@@ -16,6 +16,7 @@ from gslb.admin import client
 from gslb.admin.access_file import AdminUrl
 from gslb.common.json_documents import JsonObject
 from gslb.control.alerts.models import AlertsResponse
+from gslb.control.overrides.drills.models import DrillCountsResponse, DrillTotals
 from gslb.errors import GslbError, NodeError
 from gslb.tools.drill.admin import DrilledEdge
 
@@ -61,14 +62,21 @@ class DrillLease:
         self._override: JsonObject | None = None
         self._renew_at = 0.0
 
-    def hold(self, action: str, percent: float | None = None) -> None:
+    def hold(
+        self, action: str, percent: float | None = None, *, forwards_sessions: bool = False
+    ) -> None:
         """Set the override, or change it without a gap. The arguments are as for `POST /overrides`.
 
         Raises:
             LeaseLost: The region has another override, a safety rule forbids this one, the lease
                 has ended, or no edge responds.
         """
-        self._override = {"action": action, "percent": percent, "for": f"{LEASE_S}s"}
+        self._override = {
+            "action": action,
+            "percent": percent,
+            "forwards_sessions": forwards_sessions,
+            "for": f"{LEASE_S}s",
+        }
         self._extend(self._override)
 
     def renew_if_due(self) -> None:
@@ -94,6 +102,20 @@ class DrillLease:
         for alert in response.alerts:
             if alert.has_fired and alert.level == "page":
                 raise UnexpectedPage(f"the alert {alert.rule} has fired: {alert.text}")
+
+    def counts(self) -> Mapping[str, DrillTotals | None]:
+        """Return what each region node has counted under this lease.
+
+        Raises:
+            LeaseLost: No edge responds.
+        """
+        path = f"/drill-counts/{self._id}"
+        try:
+            return self._at_any_edge(
+                lambda url: client.request(url, path, DrillCountsResponse)
+            ).nodes
+        except client.RequestFailed as error:
+            raise LeaseLost(str(error)) from error
 
     def release(self) -> None:
         """Remove the override, unless it has ended already or an operator has replaced it.

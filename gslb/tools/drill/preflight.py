@@ -18,6 +18,7 @@ from gslb.control.preflight.models import PROBES_MAX, ServiceTakeover, TakeoverF
 from gslb.control.rollout.models import ProbeRound, TargetResult
 from gslb.control.status.cluster_responses import ClusterResponse
 from gslb.errors import NodeError, UnknownName
+from gslb.model import Plan
 from gslb.model.findings import is_accepted
 from gslb.tools.drill.admin import DrilledEdge
 from gslb.tools.drill.preflight_checks import Checked, PreflightChecks, PreflightFinding, Unchecked
@@ -88,6 +89,16 @@ def run_preflight(
         unchecked=[one.text for one in outcomes if isinstance(one, Unchecked)],
         findings=findings,
     )
+
+
+def failed_probes(
+    config: Config, plan: Plan, url: AdminUrl, preflight: Preflight
+) -> list[PreflightFinding]:
+    """Repeat only the requests for each service's `drill.path`."""
+    facts = TakeoverFacts(preflight.services, zones=(), redis_hosts={})
+    checks = PreflightChecks(config, plan, preflight.region, facts)
+    outcomes = checks.responses(_probe(url, checks.probe_targets()))
+    return [one for one in outcomes if isinstance(one, PreflightFinding)]
 
 
 def _facts(url: AdminUrl, region: str) -> TakeoverFacts:

@@ -1,4 +1,4 @@
-"""Computes a drill's measurements from its clients' records, and decides if it passed.
+"""Computes a local drill's measurements from its clients' records, and decides if it passed.
 
 All times are in seconds since the injection of the fault; earlier times are negative.
 """
@@ -10,7 +10,6 @@ import math
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
 
 from gslb.model.balancing import Timeouts
 from gslb.tools.demo.server_faults import SERVER_FAULTS
@@ -31,13 +30,11 @@ LAST_WRONG_MAX_S = 8.0
 SUCCESS_MIN = 0.999
 WATCH_S = 0.05  # time between two queries of a watcher
 FAILURES_MAX = 5  # reasons in a report
-# Time ranges of the dashboard. Nodes keep older traffic only at a resolution of one minute.
-DASHBOARD_SPANS_S = (900, 3600, 21_600)
 FLAPS_MAX = 2  # changes of the answer while a region flaps
 # With these kinds, the region's balancer keeps running, so all clients must be served.
-BALANCER_RUNNING_KINDS = frozenset({"servers", "partition", "redis-loss", "down", "drain"})
+BALANCER_RUNNING_KINDS = frozenset({"servers", "partition", "redis-loss"})
 # With these kinds, the answers must change to another region.
-FAILOVER_KINDS = frozenset({"kill", "servers", "blackhole", "delay", "partition", "down", "drain"})
+FAILOVER_KINDS = frozenset({"kill", "servers", "blackhole", "delay", "partition"})
 
 # With SERVER_FAULTS, the checks pass, so the answers change only late and in part. These drills are
 # judged by the requests of the region's clients, each of which sends one in a round.
@@ -112,11 +109,9 @@ class Drill:
         requests: The requests of the simulated clients.
         states: The failed region's state changes as (time, state), as observed on an edge.
         description: A human-readable description of the fault.
-        aborted: Why the drill was aborted; "" if it wasn't.
         notes: Describes the clients that don't fail over, by design.
         is_host_fenced_in: Whether a fence keeps this host's requests in the failed region.
         stays_because: As in ClientEnvironment.
-        is_standby: Whether another region leads the service, so that no client has to move.
     """
 
     region: str
@@ -126,11 +121,9 @@ class Drill:
     requests: Sequence[DrillRequest]
     states: Sequence[tuple[float, str]]
     description: str = ""
-    aborted: str = ""
     notes: Sequence[str] = ()
     is_host_fenced_in: bool = False
     stays_because: str = ""
-    is_standby: bool = False
 
 
 @dataclass(slots=True)
@@ -195,10 +188,8 @@ class DrillReport:
         description: Describes the fault.
         duration_s: The actual duration of the fault.
         is_balancer_running: Whether the region's balancer kept running during the fault.
-        ok: Whether the drill has passed: it has no violations, and wasn't aborted.
+        ok: Whether the drill has passed: it has no violations.
         violations: The requirements that weren't met.
-        aborted: Why the drill was aborted; "" if it wasn't.
-        dashboard_url: The drill's time range on the dashboard; "" if the cluster no longer runs.
         notes: Describes the clients that don't fail over, by design.
     """
 
@@ -211,8 +202,6 @@ class DrillReport:
     limits: DrillLimits
     ok: bool
     violations: Sequence[str]
-    aborted: str = ""
-    dashboard_url: str = ""
     notes: Sequence[str] = ()
 
 
@@ -389,7 +378,7 @@ def _limits_of(drill: Drill) -> DrillLimits:
     is_fenced_in = drill.is_host_fenced_in and kind in {"servers", *SERVER_FAULTS}
     must_fail = is_fenced_in or (kind == "errors" and bool(drill.stays_because))
     return DrillLimits(
-        last_wrong_s=LAST_WRONG_MAX_S if kind in FAILOVER_KINDS and not drill.is_standby else None,
+        last_wrong_s=LAST_WRONG_MAX_S if kind in FAILOVER_KINDS else None,
         changes=FLAPS_MAX if kind == "flap" else None,
         failed_answers=0 if kind == "redis-loss" else None,
         failed_later=FAILED_LATER_MAX if kind in SERVER_FAULTS and not must_fail else None,
@@ -472,9 +461,8 @@ def evaluate(drill: Drill) -> DrillReport:
         is_balancer_running=drill.kind in {*BALANCER_RUNNING_KINDS, *SERVER_FAULTS},
         measurements=measurements,
         limits=limits,
-        ok=not violations and not drill.aborted,
+        ok=not violations,
         violations=violations,
-        aborted=drill.aborted,
         notes=[*drill.notes, *filter(None, [drill.stays_because])],
     )
 
@@ -520,9 +508,7 @@ def measurement_rows(report: DrillReport) -> list[tuple[str, str]]:
     balancer_state = "is running" if report.is_balancer_running else "is down"
     changes = _with_limit(measurements.changes, "at most {}", limits.changes)
     unanswered = _with_limit(measurements.failed_answers, "{}", limits.failed_answers)
-    is_standby = report.kind in LIVE_KINDS and limits.last_wrong_s is None
-    if not is_standby:
-        rows.append(("recovered after the end of the fault", seconds(measurements.recovered_s)))
+    rows.append(("recovered after the end of the fault", seconds(measurements.recovered_s)))
     rows += [
         ("changes of the answer during the fault", changes),
         ("queries that the edge didn't answer", unanswered),
@@ -546,13 +532,3 @@ def measurement_rows(report: DrillReport) -> list[tuple[str, str]]:
 def _with_limit(result: object, template: str, limit: float | None) -> str:
     text = "no limit" if limit is None else f"limit: {template.format(limit)}"
     return f"{result} ({text})"
-
-
-def dashboard_url(node: str, begin_s: float, end_s: float) -> str:
-    """Return the URL of a node's timeline, centered on the range from `begin_s` to `end_s`."""
-    # Choose the shortest span that shows the range with as much time again on either side.
-    span_s = next(
-        (span for span in DASHBOARD_SPANS_S if span >= 3 * (end_s - begin_s)), DASHBOARD_SPANS_S[-1]
-    )
-    center = datetime.fromtimestamp((begin_s + end_s) / 2, UTC).strftime("%Y-%m-%dT%H:%M:%S")
-    return f"{node.rstrip('/')}/#time/{center}/{span_s}"

@@ -1,28 +1,19 @@
-"""Runs a drill on a local cluster or a live one: pre-checks, clients, fault, recovery, report."""
+"""Runs a drill on a local cluster: pre-checks, clients, fault, recovery, report."""
 
 from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import replace
-from urllib.parse import urlsplit
 
 from gslb.admin import client
-from gslb.admin.access_file import AdminUrl
-from gslb.common.distance import travel_allowance_s
-from gslb.config.compile.plan import compile_plan
-from gslb.config.schema.config import Config
 from gslb.errors import GslbError
-from gslb.model import UNIX
 from gslb.tools.demo.clients import NoAnswer
 from gslb.tools.demo.server_faults import SERVER_FAULTS
 from gslb.tools.demo.store import is_store_installed
-from gslb.tools.drill.admin import DrilledEdge
 from gslb.tools.drill.clients import ClientSimulator
 from gslb.tools.drill.cluster import LocalTarget, running
-from gslb.tools.drill.environment import make_environment
-from gslb.tools.drill.lease import DrillInterrupted, DrillLease
 from gslb.tools.drill.preflight_checks import state_findings
 from gslb.tools.drill.report import (
     ROUND_S,
@@ -30,9 +21,7 @@ from gslb.tools.drill.report import (
     Drill,
     DrillReport,
     DrillSpec,
-    dashboard_url,
     evaluate,
-    failures,
     return_time_s,
     sources_returning,
 )
@@ -56,15 +45,8 @@ RETURN_MAX_S = 300.0
 RECOVERY_ANSWERS_MIN = 6
 RECOVERY_ANSWERS_MAX = 10
 
-# Below this success rate, no drill starts, and a live drill is aborted.
-ABORT_BELOW = 0.9
-# The success rate over this time decides whether a drill is aborted. The message then names the
-# failures among the latest requests.
-SUCCESS_WINDOW_S = 3.0
-ABORT_REQUESTS_MAX = 1000
-
-# The regions of a real cluster may be on other continents.
-LIVE_TIMEOUT_S = 1.0 + travel_allowance_s(None)
+# Below this success rate, no drill starts.
+SUCCESS_BEFORE_MIN = 0.9
 
 POLL_INTERVAL_S = 0.1
 
@@ -75,85 +57,21 @@ class PreCheckFailed(GslbError):
     """The cluster is not ready for a drill."""
 
 
-class LiveTarget:
-    """A real cluster on which a drill runs. It has the same methods as LocalTarget.
-
-    No real fault is injected. The drill sets an override instead, which expires by itself if the
-    drill is killed.
-
-    Args:
-        config: The active configuration.
-        edge_name: The edge that is measured.
-        urls: Its admin URL, and then those of the other edges.
-        spec: The drill to run.
-    """
-
-    live = True
-
-    def __init__(
-        self, config: Config, edge_name: str, urls: Sequence[AdminUrl], spec: DrillSpec
-    ) -> None:
-        self.plan = compile_plan(config)
-        self._spec = spec
-        self._lease = DrillLease(urls, spec.region)
-        host = urlsplit(str(urls[0])).hostname or "127.0.0.1"
-        self.environment = make_environment(
-            config, self.plan, spec, edge_name=edge_name, admin_host=host
-        )
-        self.environment.timeout_s = LIVE_TIMEOUT_S
-
-        # Answers may contain the addresses of a region's host names, which only the edge knows.
-        if any(region.names for region in self.plan.regions.values()):
-            targets = self.edge.status().targets
-            self.environment.addresses |= {
-                address: region.name
-                for region in self.plan.regions.values()
-                for name in region.names
-                if name in targets
-                for address in targets[name].addresses
-            }
-
-    @property
-    def edge(self) -> DrilledEdge:
-        return self._lease.edge
-
-    def inject(self) -> str:
-        """Set the override, and return its description. Raises PreCheckFailed if it is refused."""
-        try:
-            self._lease.hold(self._spec.kind)
-        except DrillInterrupted as error:
-            raise PreCheckFailed(str(error)) from error
-        state = "draining" if self._spec.kind == "drain" else "down"
-        return f"an override: {self._spec.region} is {state}"
-
-    def keep_injecting(self, since_s: float) -> None:
-        self._lease.renew_if_due()
-
-    def heal(self) -> None:
-        self._lease.release()
-
-
-DrillTarget = LocalTarget | LiveTarget
-
-
 # Pre-checks
 
 
-def _wait_until_ready(target: DrillTarget, spec: DrillSpec) -> None:
+def _wait_until_ready(target: LocalTarget, spec: DrillSpec) -> None:
     """Wait until nothing prevents the drill, and then choose the locations of the clients.
-
-    A real cluster has passed the checks of preflight.py, and isn't waited for.
 
     Raises:
         PreCheckFailed: If the cluster isn't ready in time.
         NodeError: If a process of a local cluster has exited.
     """
-    deadline = time.monotonic() + (0.0 if target.live else READY_S)
+    deadline = time.monotonic() + READY_S
     while True:
-        if isinstance(target, LocalTarget):
-            target.cluster.check_running()
+        target.cluster.check_running()
         try:
-            findings = () if target.live else state_findings(target.edge.status())
+            findings = state_findings(target.edge.status())
             reasons = [finding.text for finding in findings]
         except (client.NodeUnreachable, client.NodeRefused) as error:
             reasons = [str(error)]
@@ -177,7 +95,7 @@ def _wait_until_ready(target: DrillTarget, spec: DrillSpec) -> None:
 # One drill
 
 
-def run_drill(target: DrillTarget, spec: DrillSpec, progress: Progress) -> DrillReport:
+def run_drill(target: LocalTarget, spec: DrillSpec, progress: Progress) -> DrillReport:
     """Run one drill on a running cluster. The fault is always ended, even after an error.
 
     Args:
@@ -199,35 +117,19 @@ def run_drill(target: DrillTarget, spec: DrillSpec, progress: Progress) -> Drill
             return ""
         return regions[spec.region].state if spec.region in regions else ""
 
-    abort_reason = ""
-    description = ""
     with contextlib.ExitStack() as stack:
         # Stop the clients even if the fault is refused.
         stack.callback(clients.stop)
         clients.start(state)
         _wait_until_served(clients)
 
-        # Keep the fault up for the whole duration, unless it hurts a real cluster too much.
         started = time.monotonic()
         try:
             description = target.inject()
             progress(f"{spec.region}: {description}")
             while (since_s := time.monotonic() - started) < spec.duration_s:
                 target.keep_injecting(since_s)
-                success = 1.0
-                if target.live and since_s > SUCCESS_WINDOW_S:
-                    success = clients.success(SUCCESS_WINDOW_S)
-                if success < ABORT_BELOW:
-                    reasons = "; ".join(failures(clients.requests[-ABORT_REQUESTS_MAX:]))
-                    abort_reason = (
-                        f"aborted after {since_s:.1f} s: "
-                        f"{success:.0%} of the requests were served: {reasons}"
-                    )
-                    progress(abort_reason)
-                    break
                 time.sleep(POLL_INTERVAL_S)
-        except DrillInterrupted as error:
-            abort_reason = f"aborted: {error}"
         finally:
             ended = time.monotonic()
             target.heal()
@@ -235,35 +137,19 @@ def run_drill(target: DrillTarget, spec: DrillSpec, progress: Progress) -> Drill
         if clients.is_server_fault:
             progress("the fault has ended; waiting until the clients return, which takes minutes")
             _wait_for_return(clients, spec.region, ended)
-        elif not target.environment.has_leader:
+        else:
             progress("the fault has ended; waiting until answers include the region again")
             _wait_for_recovery(clients, spec.region, started, ended)
         clients.stop()
 
-        # Convert the start of the fault to the edge's clock, which its dashboard uses.
-        now_s = _node_time(target)
-        started_unix_s = now_s - (time.monotonic() - started)
-
-    report = evaluate(_collect_records(clients, spec, started, ended, description, abort_reason))
-    url = str(target.edge.url)
-    if target.live and not url.startswith(UNIX):
-        report = replace(report, dashboard_url=dashboard_url(url, started_unix_s, now_s))
-    return report
-
-
-def _node_time(target: DrillTarget) -> float:
-    """Return the Unix time by the edge's clock, or by this host's if the edge doesn't answer."""
-    try:
-        return target.edge.unix_s()
-    except (client.NodeUnreachable, client.NodeRefused):
-        return time.time()
+    return evaluate(_collect_records(clients, spec, started, ended, description))
 
 
 def _wait_until_served(clients: ClientSimulator) -> None:
     """Let the clients run before the fault. Raise PreCheckFailed if some are not served."""
     time.sleep(BEFORE_S)
     deadline = time.monotonic() + BEFORE_MAX_S
-    while problem := clients.unserved(ABORT_BELOW):
+    while problem := clients.unserved(SUCCESS_BEFORE_MIN):
         if time.monotonic() >= deadline:
             raise PreCheckFailed(f"clients are not served: {problem}")
         time.sleep(POLL_INTERVAL_S)
@@ -301,7 +187,6 @@ def _collect_records(
     started: float,
     ended: float,
     description: str,
-    abort_reason: str,
 ) -> Drill:
     """Collect the clients' records, with times relative to the injection of the fault."""
     answers = (replace(answer, at=answer.at - started) for answer in clients.answers)
@@ -314,11 +199,9 @@ def _collect_records(
         requests=sorted(requests, key=lambda request: request.at),
         states=[(at - started, state) for at, state in clients.states],
         description=description,
-        aborted=abort_reason,
         notes=clients.environment.notes,
         is_host_fenced_in=clients.environment.is_host_fenced_in,
         stays_because=clients.environment.stays_because,
-        is_standby=clients.environment.has_leader,
     )
 
 

@@ -213,7 +213,12 @@ class Routine:
 
     def live_drill(self) -> None:
         started_s = time.monotonic()
-        self._follow("drills.md", "Live drills")
+        rates = self._clients.rates
+        self._clients.rates = dict.fromkeys(rates, BUSY_REQUESTS_PER_S)  # enough for a verdict
+        try:
+            self._follow("drills.md", "Live drills")
+        finally:
+            self._clients.rates = rates
         assert self._has_frankfurt_moved(started_s), "the drill has moved no clients"
 
     def _has_frankfurt_moved(self, since_s: float) -> bool:

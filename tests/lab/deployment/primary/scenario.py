@@ -126,7 +126,8 @@ class PrimaryScenario:
         until(lambda: not self._monitor.firing(), WAIT_S, "all alerts are resolved")
         # A drill refuses the region that leads a service.
         site = self._standby if self._deployment.design == "leader" else self._primary
-        self._run(f"gslb drill {site.name} --live")
+        # It is inconclusive if no clients move, or only a few.
+        log(self._deployment.run(f"gslb drill {site.name} --live --for 15s", exit_codes=[0, 3]))
 
     def _lose(self, site: Site) -> None:
         self._deployment.power_off(site)

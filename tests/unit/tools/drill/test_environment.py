@@ -3,10 +3,8 @@
 import pytest
 
 from gslb.admin import client
-from gslb.cli.cluster import load_settings
 from gslb.common.json_documents import to_json
 from gslb.config.compile.plan import compile_plan
-from gslb.config.files.texts import ConfigTexts
 from gslb.control.plans.plan_comparison import locator_of
 from gslb.control.status.explain import ExplainInput, explain
 from gslb.errors import NodeError
@@ -15,9 +13,7 @@ from gslb.tools.demo.clients import NoAnswer
 from gslb.tools.drill.admin import DrilledEdge
 from gslb.tools.drill.environment import ClientEnvironment, make_environment
 from gslb.tools.drill.report import DrillSpec
-from tests.support.config_file import ConfigFile
 from tests.support.config_files import changed, loaded
-from tests.support.outside_contacts import OUTSIDE, write_with_outside_contacts
 
 LEADER = "steering: [leader]\n    families: together\n    check: {type: http, path: /primary}"
 SPEC = DrillSpec("west", "kill", 5.0)
@@ -64,19 +60,6 @@ def test_a_service_with_a_leader_is_not_drilled_and_the_report_says_why(tmp_path
         )
 
 
-def test_a_live_drill_takes_out_a_standby_but_not_the_leader(tmp_path, monkeypatch):
-    config, plan = configured(tmp_path, LEADER)
-    spec = DrillSpec("west", "down", 5.0, service="www.example.com")
-    environment = make_environment(config, plan, spec, {})
-    east = plan.regions["east"].ipv4
-    monkeypatch.setattr("gslb.tools.drill.environment.query_dns", lambda *_: (east, 10, 0))
-    environment.locate("west", DrilledEdge("http://edge"))
-    assert environment.locations
-    assert environment.notes[0].startswith("west is a standby")
-    with pytest.raises(NoAnswer, match="east is the leader"):
-        environment.locate("east", DrilledEdge("http://edge"))
-
-
 @pytest.mark.parametrize(
     ("setting", "staying"),
     [
@@ -118,15 +101,3 @@ def test_a_drill_whose_clients_are_all_fenced_in_does_not_start(tmp_path, monkey
         NoAnswer, match=r"a fence of www\.example\.com keeps all sample clients that get west there"
     ):
         located(tmp_path, monkeypatch, all_to_west)
-
-
-@pytest.mark.parametrize("listen", ["0.0.0.0:53", "10.0.0.5:53"])
-def test_a_live_drill_uses_the_public_addresses_of_hosts_behind_nat(tmp_path, listen):
-    directory = write_with_outside_contacts(tmp_path, 7777)
-    ConfigFile(directory / "gslb.yaml").set("edge/dns/listen", [listen])
-    config = load_settings(ConfigTexts(directory))
-    plan = compile_plan(config, generation=1, region=None, geo=None)
-    environment = make_environment(config, plan, SPEC, admin_host="192.0.2.53")
-    assert environment.dns == ("192.0.2.53", 53)
-    # west.example.com leads to another region during the drill
-    assert environment.region_urls["west"] == f"https://{OUTSIDE}:443"

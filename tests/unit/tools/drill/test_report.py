@@ -182,7 +182,7 @@ def test_requests_that_a_fence_keeps_in_a_region_without_servers_are_explained_a
     report = evaluate(replace(seen, is_host_fenced_in=True, notes=("reason",)))
     assert (report.ok, report.measurements.success) == (True, {"TTL-ignoring": 0.0})
     assert ("no failover", "reason") in measurement_rows(report)
-    assert not evaluate(replace(seen, kind="drain", is_host_fenced_in=True)).ok, (
+    assert not evaluate(replace(seen, kind="partition", is_host_fenced_in=True)).ok, (
         "a region that drains serves them itself"
     )
 
@@ -199,7 +199,7 @@ def test_a_request_in_flight_at_the_start_counts_as_one_during_the_fault():
     [
         ("kill", "last wrong answer of DNS", "1.90 s (limit: at most 8 s)"),
         ("kill", "success rate, TTL-ignoring clients", "100.00% (no limit)"),
-        ("drain", "success rate, TTL-ignoring clients", "100.00% (limit: at least 99.9%)"),
+        ("partition", "success rate, TTL-ignoring clients", "100.00% (limit: at least 99.9%)"),
         ("flap", "changes of the answer during the fault", "1 (limit: at most 2)"),
         ("redis-loss", "queries that the edge didn't answer", "0 (limit: 0)"),
     ],
@@ -223,7 +223,7 @@ def test_only_failures_with_a_cached_answer_are_called_unavoidable():
         "1 unavoidable: the client ignores the TTL",
         "2 after the failover, not because of a cached answer",
     ]
-    assert measure(drill("drain", requests=requests)).failure_causes == {}
+    assert measure(drill("partition", requests=requests)).failure_causes == {}
 
 
 def slow_drill(forwarded, returned=lambda since_s: 2 * since_s):
@@ -281,12 +281,3 @@ def test_the_first_responses_of_a_round_are_no_return():
     seen = slow_drill(lambda _: 98, returned=lambda _: 2)
     unfinished = [request for request in seen.requests if request.at < 50.04]
     assert measure(replace(seen, requests=unfinished)).recovered_s is None
-
-
-@pytest.mark.parametrize("is_served", [True, False])
-def test_the_drill_of_a_standby_is_judged_by_requests_and_claims_no_failover(is_served):
-    answers = [DrillAnswer(1.0, "dns", "east")]
-    requests = [DrillRequest(1.0, "TTL-respecting", is_served)]
-    report = evaluate(Drill("west", "down", 5.0, answers, requests, [], is_standby=True))
-    assert report.ok == is_served
-    assert measurement_rows(report)[0][0] == "changes of the answer during the fault"
