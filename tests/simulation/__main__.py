@@ -29,6 +29,9 @@ def parse_arguments() -> argparse.Namespace:
         "--mistake", nargs="+", type=int, metavar="SEED", help="apply a wrong or a harmless change"
     )
     parser.add_argument(
+        "--drill", nargs="+", type=int, metavar="SEED", help="drill an untidy but healthy cluster"
+    )
+    parser.add_argument(
         "--spillover", choices=("off", "outage", "always"), help="replace a load's own setting"
     )
     parser.add_argument("--table", action="store_true", help="print a load's requests over time")
@@ -46,13 +49,14 @@ def main() -> int:
         options.minutes = options.minutes or 1
     load_simulator()
     # These import gslb, so only now.
+    from tests.simulation.drills import sweep
     from tests.simulation.recorder import write_recording
     from tests.simulation.search import search
 
     if options.record:
         run_forked(write_recording)
         return 0
-    return search(options)
+    return sweep(options.drill) if options.drill else search(options)
 
 
 if __name__ == "__main__":

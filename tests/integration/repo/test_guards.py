@@ -495,6 +495,20 @@ GUARDS = [
         "",
         "tests/simulation/test_pool_role.py -k first_to_pass",
     ),
+    Guard(
+        32,
+        "gslb/tools/drill/steps.py",
+        "list(self._doubts(now))",
+        "[]",
+        "tests/simulation/test_drill_steps.py -k quiet_site",
+    ),
+    Guard(
+        32,
+        "gslb/balancer/proxy/spillover.py",
+        "keeps_session=drill.forwards_sessions",
+        "keeps_session=False",
+        "tests/simulation/test_drill_steps.py -k session_that_began",
+    ),
 ]
 
 

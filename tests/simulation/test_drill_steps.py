@@ -1,0 +1,253 @@
+"""`gslb drill --live` with faults that only the requests of real clients reveal."""
+
+import asyncio
+import json
+from functools import partial
+
+import pytest
+
+from gslb.admin.client import NodeRefused
+from tests.simulation.crowds import start_crowds
+from tests.simulation.drills import PAGES, prepare, start_with, use_sticky_sessions, users
+from tests.simulation.helpers import use_other_balancer
+from tests.simulation.network import network
+from tests.simulation.processes import clock
+from tests.simulation.programs import HTTP_PORT, FiniteServer
+from tests.simulation.trace import NEAREST
+
+STANDBY = "virginia-web-1"
+EXIT_CODES = {"passed": 0, "failed": 1, "inconclusive": 3}
+TTL = {"min": "2s", "max": "4s"}
+# With steps of 10 s, that of 50 % begins so long after the start.
+AT_50_S = 31
+FORWARD = {"target": "dublin", "action": "forward", "for": "20s", "lease": "1" * 16}
+
+
+@pytest.fixture
+def cluster(new_cluster):
+    cluster = new_cluster(servers_per_region=1)
+    prepare(cluster, ttl=TTL)
+    return cluster
+
+
+def drill(cluster, verdict, *options, step="10s"):
+    result = cluster.gslb("drill", "dublin", "--live", "--json", "--for", step, *options)
+    report = json.loads(result.stdout)
+    assert report.get("verdict") == verdict, report.get("reason", report)
+    assert result.exit_code == EXIT_CODES[verdict]
+    assert cluster.api("/overrides")["overrides"] == []
+    return report
+
+
+def later(delay_s, function, *arguments):
+    asyncio.get_running_loop().call_later(delay_s, function, *arguments)
+
+
+def failures(cluster):
+    return sum(request.result != "200" for request in cluster.trace.requests)
+
+
+def serving_regions(cluster, after_s=5):
+    """Return who serves dublin's clients after some time, by default that of the TTL."""
+    since_s = clock.elapsed_s + after_s
+    cluster.wait(after_s + 4)
+    requests = (one for one in cluster.trace.requests if one.at_s > since_s)
+    return {one.served_by for one in requests if one.home == "dublin"}
+
+
+def step_names(report):
+    return [step["name"] for step in report["steps"]]
+
+
+# A good standby
+
+
+@pytest.mark.rule(32)
+def test_a_good_standby_passes_and_the_sessions_return(new_cluster):
+    cluster = new_cluster(servers_per_region=1, nodes_per_region=2)
+    prepare(cluster, ttl=TTL)
+    use_sticky_sessions(cluster)
+    start_with(cluster, users(16, keeps_cookies=True), users(3, "virginia"))
+    report = drill(cluster, "passed")
+
+    assert step_names(report) == ["before", "10 %", "50 %", "100 %", "DNS"]
+    moved = [step["moved"]["requests"] for step in report["steps"]]
+    assert 0 == moved[0] < moved[1] < moved[2] < moved[3]
+    requests = cluster.trace.requests
+    assert sum(moved) == sum(
+        (one.by_dns, one.served_by) == ("dublin", "virginia") for one in requests
+    )
+    assert report["steps"][-1]["stayed"]["requests"] == 0
+    assert report["receiving_regions"] == ["virginia"]
+    assert 0.03 < report["services"][NEAREST] < 0.15
+    assert serving_regions(cluster) == {"dublin"}
+    assert failures(cluster) == 0
+    assert report["reason"] in json.dumps(cluster.api("/drill-verdicts"))
+    assert cluster.trace.notifications == []
+
+
+def test_a_cold_cache_gets_a_second_try(cluster):
+    start_with(cluster, users(16))
+    later(AT_50_S, setattr, cluster.servers[STANDBY], "delay_s", 3)
+    later(AT_50_S + 10, setattr, cluster.servers[STANDBY], "delay_s", 0)
+    assert step_names(drill(cluster, "passed"))[2:5] == ["50 %", "warm-up", "50 %"]
+
+
+# Faults
+
+
+@pytest.mark.parametrize(
+    ("statuses", "crowd"),
+    [
+        pytest.param(dict.fromkeys(PAGES[1:], 500), users(50, networks=200), id="errors"),
+        pytest.param(dict.fromkeys(PAGES[1:], 403), users(6), id="denied"),
+        pytest.param({"/shop": 404}, users(16), id="missing page"),
+    ],
+)
+def test_a_broken_standby_fails_after_few_requests(cluster, statuses, crowd):
+    cluster.servers[STANDBY].statuses |= statuses
+    start_with(cluster, crowd)
+    report = drill(cluster, "failed")
+    assert f"with {statuses['/shop']}" in report["reason"]
+    assert f"affected {failures(cluster)} requests" in report["reason"]
+    assert failures(cluster) <= 40
+    assert "DNS" not in step_names(report)
+
+
+def test_the_standbys_own_clients_do_not_hide_that_it_is_read_only(cluster):
+    cluster.servers[STANDBY].is_read_only = True
+    start_with(cluster, users(16), users(16, "virginia", write_share=0))
+    result = cluster.gslb("drill", "dublin", "--live", "--for", "10s")
+    assert result.stdout.startswith("failed at ")
+    assert "%: virginia answers /" in result.stdout
+    assert "a hidden dependency on dublin" in result.stdout
+    assert "50 %: dublin forwards 50 % of its clients" in result.stderr
+    assert failures(cluster) <= 40
+
+
+def test_a_session_that_began_at_a_broken_standby_does_not_stay_there(cluster):
+    use_sticky_sessions(cluster)
+    start_with(cluster)
+    cluster.api(
+        "/overrides", method="POST", body=FORWARD | {"percent": 100, "forwards_sessions": True}
+    )
+    cluster.wait(1)
+    start_crowds(cluster, users(10, networks=10, keeps_cookies=True))
+    assert serving_regions(cluster, after_s=1) == {"virginia"}
+    assert "forward dublin 100%" in cluster.gslb("status").stdout
+    cluster.output("undrain", "dublin")
+    assert serving_regions(cluster, after_s=1) == {"dublin"}
+
+
+def test_a_small_standby_fails(cluster):
+    cluster.add(STANDBY, partial(FiniteServer, workers=2))
+    start_with(cluster, users(16), users(4, "virginia"))
+    assert "virginia" in drill(cluster, "failed")["reason"]
+
+
+def test_lost_logins_fail(cluster):
+    start_with(cluster, users(16, has_logins=True))
+    assert "with 302" in drill(cluster, "failed", step="5s")["reason"]
+
+
+def test_lost_logins_can_be_accepted(cluster):
+    start_with(cluster, users(16, has_logins=True))
+    [accepted] = drill(cluster, "passed", "--accept", "redirects")["accepted"]
+    assert accepted.startswith("redirects: virginia answers")
+
+
+def test_a_firewall_that_admits_only_gslb_fails_when_dns_changes(cluster):
+    network.firewalls["virginia-a", HTTP_PORT] = ["dublin-a", "edge-1"]
+    start_with(cluster, users(16))
+    report = drill(cluster, "failed")
+    assert report["step"] == "DNS"
+    assert "don't arrive" in report["reason"]
+
+
+def test_a_standby_that_dies_fails_the_drill_but_hardly_any_request(cluster):
+    start_with(cluster, users(10))
+    later(16, cluster.kill, STANDBY)
+    drill(cluster, "failed", step="5s")
+    assert failures(cluster) <= 3
+
+
+# Too little evidence
+
+
+@pytest.mark.rule(32)
+def test_a_quiet_site_is_inconclusive(cluster):
+    start_with(cluster, users(2))
+    assert "too few clients moved" in drill(cluster, "inconclusive", step="5s")["reason"]
+
+
+def test_errors_that_also_occur_at_home_are_inconclusive(cluster):
+    start_with(cluster, users(16))
+    for server in cluster.servers.values():
+        later(AT_50_S, setattr, server, "error_share", 0.4)
+    assert "but so does dublin" in drill(cluster, "inconclusive")["reason"]
+
+
+def test_sessions_stay_in_a_drain_and_the_report_says_so(cluster):
+    use_sticky_sessions(cluster)
+    start_with(cluster, users(10, networks=10, keeps_cookies=True))
+    report = drill(cluster, "inconclusive", "--kind", "drain", step="5s")
+    assert "stayed in dublin (--kind drain)" in report["not_tested"][1]
+    assert {request.served_by for request in cluster.trace.requests} == {"dublin"}
+
+
+def test_requests_that_cannot_leave_are_inconclusive(cluster):
+    for region in cluster.topology.regions:
+        file = cluster.file(f"{region}.yaml")
+        local = {"match": {"path": "/shop", "listener": "public"}, "pool": "web"}
+        file.update("balancer", listen=[{"address": f"0.0.0.0:{HTTP_PORT}", "name": "public"}])
+        file.update("balancer", routes=[local, *file.get("balancer/routes")])
+    start_with(cluster, users(10, paths=("/", "/shop")))
+    report = drill(cluster, "inconclusive", step="5s")
+    assert "dublin still served" in report["reason"]
+    assert "DNS" not in step_names(report)
+
+
+def test_dns_is_not_changed_for_less_than_the_ttl(cluster):
+    cluster.file("gslb.yaml").update(f"services/{NEAREST}", ttl={"min": "1h", "max": "1h"})
+    start_with(cluster, users(2))
+    report = drill(cluster, "inconclusive", step="3s")
+    assert "the TTL of 3600 s" in report["reason"]
+    assert "DNS" not in step_names(report)
+
+
+def test_a_drill_stops_when_the_counts_no_longer_arrive(cluster):
+    start_with(cluster, users(6))
+    later(16, cluster.kill, "redis")
+    assert "no counts from" in drill(cluster, "inconclusive", step="5s")["reason"]
+    assert serving_regions(cluster, after_s=1) == {"dublin"}
+
+
+def test_external_balancers_get_probes_only(cluster):
+    for region in cluster.topology.regions:
+        use_other_balancer(cluster, region)
+    start_with(cluster, users(6))
+    report = drill(cluster, "inconclusive")
+    assert report["reason"].startswith("probes only, because dublin has an external")
+    assert cluster.trace.requests[-1].served_by == "virginia"
+
+    cluster.wait(5)
+    later(12, setattr, cluster.servers[STANDBY], "status", 500)
+    assert "status 500" in drill(cluster, "failed")["reason"]
+
+
+# The override
+
+
+@pytest.mark.rule(16)
+def test_forwarding_stays_within_a_fence(new_cluster):
+    cluster = new_cluster(servers_per_region=1, region_count=3)
+    farthest = cluster.topology.regions[2]
+    prepare(cluster, steering=[{"fence": {"countries": {"IE": ["dublin", farthest]}}}, "nearest"])
+    start_with(cluster, users(6))
+    cluster.api("/overrides", method="POST", body=FORWARD | {"percent": 100})
+    assert serving_regions(cluster, after_s=1) == {farthest}
+    assert serving_regions(cluster, after_s=17) == {"dublin"}  # nobody has renewed it
+
+    for invalid in ({"lease": None}, {"percent": 101}, {"target": "dub*"}):
+        with pytest.raises(NodeRefused, match="`forward` needs"):
+            cluster.api("/overrides", method="POST", body=FORWARD | invalid)
