@@ -91,6 +91,7 @@ def test_a_local_drill_contacts_nothing_that_is_configured(box, tmp_path):
         box.config = write_with_outside_contacts(folder, peer[1])
         done = box.gslb_here("drill", "west", "--for", "6s")
         assert done.exit_code == 0, done.output
+        assert "contacted none of your servers" in done.output
         assert select.select([tcp, udp], [], [], 0)[0] == []
     assert list((folder / "outside").iterdir()) == []
 

@@ -119,12 +119,13 @@ def test_an_expired_lease_is_not_renewed_but_another_can_begin(cluster):
 def test_a_page_ends_the_drill_and_an_operators_silence_stays(cluster):
     cluster.api("/silence", method="POST", body={"rule": "latency"})
     lease = hold()
-    cluster.kill("edge-2")
-    with pytest.raises(UnexpectedPage, match="edge-2"):
+    keep(cluster, lease, 10)
+    cluster.kill("virginia")
+    with pytest.raises(UnexpectedPage, match="virginia"):
         keep(cluster, lease, 30)
     lease.release()
     assert actions(cluster, ["edge-1"]) == []
-    cluster.until(lambda: cluster.notified("node_unreachable"), within_s=10)
+    cluster.until(lambda: cluster.notified("region_down"), within_s=10)
     assert [one["rule"] for one in cluster.api("/alerts")["silences"]] == ["latency"]
 
 
