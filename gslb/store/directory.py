@@ -65,6 +65,7 @@ StateFileName = Literal[
     "acme",
     "dnssec-keys",
     "claims",
+    "delegations",
 ]
 _NODE = re.compile(r"[A-Za-z0-9_][A-Za-z0-9._-]{0,199}", re.ASCII)
 _SECRET = re.compile(rf"[0-9a-f]{{{2 * SECRET_BYTES}}}", re.ASCII)

@@ -239,6 +239,7 @@ class Recorder:
         cluster = self._cluster
         self._run("reload")
         self._run("drill --live", "dublin --for 3s")
+        self._run("drill --dry-run", "dublin")
         for ttl in ("2h", "3h"):
             cluster.file("gslb.yaml").update(f"zones/{ZONE}", ttl=ttl)
             self._run("plan", "--config config")

@@ -398,6 +398,13 @@ class RulesSection(Section):
             "another one"
         ),
     )
+    delegation: AlertRule = Field(
+        AlertRule(for_s=90.0),  # longer than the time to the next query, which must confirm it
+        description=(
+            "a zone's NS or glue records in the parent zone have become wrong; a page if they lead "
+            "to none of its name servers"
+        ),
+    )
     dnssec_ds: AlertRule = Field(
         AlertRule(level="page"),
         description="the parent zone has DS records for a zone, but none matches a key of an edge",

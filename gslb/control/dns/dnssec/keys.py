@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import Protocol
 
 from gslb.common.events import emit
-from gslb.common.json_documents import to_json
+from gslb.common.json_documents import JsonObject, from_json, to_json
 from gslb.common.resolver.client import NoReply, system_resolvers
 from gslb.config.files.key_directory import KeyDirectory
 from gslb.config.files.zone_names import nameservers
@@ -20,6 +20,7 @@ from gslb.config.schema.config import MAIN_FILE, Config
 from gslb.config.validate.child_zones import ds_error
 from gslb.control.cluster.members import Members
 from gslb.control.dns.dnssec import rings
+from gslb.control.dns.dnssec.delegations import DelegationWatch, KnownDelegation
 from gslb.control.dns.dnssec.models import KEY_RINGS, KeysStatus, SavedZone, ZoneKeyStatus
 from gslb.control.dns.dnssec.progress import ZoneProgress, finish_hold_s
 from gslb.control.dns.dnssec.queries import DNS_PORT, KeyQueries, is_local_edge
@@ -71,11 +72,14 @@ class DnssecKeys(Component):
         self._progress: defaultdict[str, ZoneProgress] = defaultdict(ZoneProgress)
         self._query_at: dict[str, float] = {}
         self._served: list[str] = []  # see KEY_RINGS
+        self._delegations = DelegationWatch()
+        self._saved_delegations: dict[str, KnownDelegation] | None = None
 
     # The keys
 
     async def prepare(self) -> None:
         self._zones = rings.saved_zones(self._context.directory)
+        self._context.directory.restore("delegations", self._restore_delegations)
         self._read_files()
 
     def configure(self, plan: Plan) -> None:
@@ -189,11 +193,23 @@ class DnssecKeys(Component):
                     self._update_progress(zone, now)
                     self._read_ring(zone)
                 self._save()
+                self._save_delegations()
 
                 queries = {zone: task for zone, task in queries.items() if not task.done()}
                 for zone in self._due_zones(now):
                     if zone not in queries and len(queries) < PARALLEL_ZONES_MAX:
                         queries[zone] = group.create_task(self._query(zone))
+
+    def _restore_delegations(self, data: JsonObject) -> None:
+        self._delegations.known = from_json(dict[str, KnownDelegation], data)
+        # A delegation may have been wrong before the restart, so don't wait for the usual interval.
+        self._query_at |= dict.fromkeys(self._delegations.known, time.monotonic())
+
+    def _save_delegations(self) -> None:
+        self._delegations.keep_only(self._plans.config.zones)
+        if self._delegations.known != self._saved_delegations:
+            self._saved_delegations = dict(self._delegations.known)
+            self._context.directory.save("delegations", to_json(self._saved_delegations))
 
     def _due_zones(self, now: float) -> list[str]:
         """Return the zones whose servers must be queried, the most overdue first."""
@@ -225,18 +241,20 @@ class DnssecKeys(Component):
         progress = self._progress[zone]
         queries = KeyQueries(zone, config.probe.resolvers or system_resolvers())
         port = next((split_host_port(listen)[1] for listen in self._context.dns_listen), DNS_PORT)
+        hosts = nameservers(section, zone)
         # Without a resolver, the last answers remain. `gslb dnssec status` shows what is missing.
         with contextlib.suppress(NoReply):
-            progress.parents.record(await queries.parent_servers(), time.monotonic())
+            parents = await queries.parent_servers()
+            progress.parents.record(parents, time.monotonic())
+            self._delegations.record(zone, hosts, list(filter(None, parents.values())))
         if section.dnssec:
             delegated = {host for view in progress.parents.views() for host in view.nameservers}
             with contextlib.suppress(NoReply):
                 views = await queries.own_servers(section, delegated, port)
                 progress.servers.record(views, time.monotonic())
 
-        hosts = nameservers(section, zone)
         progress.has_broken_chain = progress.is_chain_broken(self._zones.get(zone), hosts)
-        if progress.has_broken_chain:
+        if progress.has_broken_chain or zone in self._delegations.problems:
             self._query_at[zone] = started_at + QUERY_INTERVAL_S
 
     def _update_progress(self, zone: str, now: float) -> None:
@@ -273,6 +291,7 @@ class DnssecKeys(Component):
             headline = f"The DS records of {zone} in the parent zone match no key at {{nodes}}"
             effect = "validating resolvers answer SERVFAIL"
             yield Problem("dnssec_ds", Subject(zone=zone), headline, (effect,))
+        yield from self._delegations.problems.values()
 
     def describe(self) -> KeysStatus:
         zones = {zone: self._status(zone) for zone in self._keys.keys() & self._plans.config.zones}
