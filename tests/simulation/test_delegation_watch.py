@@ -3,7 +3,7 @@
 from gslb.control.dns.dnssec.keys import IDLE_QUERY_INTERVAL_S, QUERY_INTERVAL_S
 from tests.simulation.cluster import RECEIVER
 from tests.simulation.config_edits import remove_redis
-from tests.simulation.helpers import skip_time
+from tests.simulation.helpers import configure, skip_time
 from tests.simulation.parent_zone import add_parent_zone, delegate
 from tests.simulation.signed_zone import PARENTS, ZONE
 
@@ -17,6 +17,7 @@ def test_a_deleted_delegation_pages_and_is_remembered_over_a_restart(new_cluster
         return ("delegation", ZONE) in cluster.problems()
 
     cluster = new_cluster(region_count=1, servers_per_region=1)
+    configure(cluster)
     remove_redis(cluster)
     add_parent_zone(cluster)
     delegate(cluster, UNTIDY)

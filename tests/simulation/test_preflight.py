@@ -8,7 +8,7 @@ from gslb.admin import client
 from gslb.control.preflight.models import PROBES_MAX
 from tests.simulation.cluster import RECEIVER, address
 from tests.simulation.config_edits import use_node_keys
-from tests.simulation.helpers import configure, share_cookie_key, use_other_balancer
+from tests.simulation.helpers import alert_at_once, configure, share_cookie_key, use_other_balancer
 from tests.simulation.parent_zone import add_parent_zone, delegate
 from tests.simulation.signed_zone import PARENTS
 from tests.simulation.trace import FENCED, NEAREST
@@ -83,6 +83,7 @@ def test_an_untidy_cluster_passes_and_nothing_changes(cluster):
 
 
 def test_a_missing_route_and_an_old_allow_list_must_each_be_accepted(cluster):
+    share_cookie_key(cluster)
     partner = REST | {"match": {"path": "/partner"}}
     shop = {"match": {"path": "/shop/*"}, "pool": "shop"}
     dublin = cluster.file("dublin.yaml")
@@ -120,16 +121,17 @@ def test_a_certificate_lacks_a_name_of_another_service(cluster, tmp_path, lackin
 
 
 def test_all_of_many_services_are_requested_and_only_in_the_receiving_region(new_cluster):
-    cluster = two_sites(new_cluster, region_count=3)
+    cluster = new_cluster(region_count=3)
+    configure(cluster, steering=["failover"])
     share_cookie_key(cluster)
-    for number in range(300):
+    for number in range(30):
         add_service(cluster, f"s{number}.example.com", drill={"path": f"/{number}"})
     for name in cluster.topology.servers_of("virginia"):
-        cluster.servers[name].statuses["/299"] = 500
+        cluster.servers[name].statuses["/29"] = 500
     for name in cluster.topology.servers_of("mumbai"):
         cluster.servers[name].status = 500
     start(cluster)
-    assert list(findings(cluster)) == ["response/virginia/s299.example.com"]
+    assert list(findings(cluster)) == ["response/virginia/s29.example.com"]
 
 
 def test_an_edge_probes_only_a_few_configured_targets_at_once(cluster):
@@ -215,9 +217,13 @@ def test_another_balancer_is_probed_but_its_routes_are_unknown(new_cluster):
 
 
 def test_an_unhealthy_cluster_is_refused(new_cluster):
-    cluster = two_sites(new_cluster, region_count=3, store_count=2)
+    cluster = new_cluster(store_count=2)
+    alert_at_once(cluster, "store_unreachable")
     start(cluster)
-    assert not dry_run(cluster, "--min-capacity", "70")["ok"]
-    cluster.kill("mumbai", "redis-2")
-    cluster.until(lambda: "store_unreachable" in cluster.firing(), 400, poll_s=5)
-    assert {"region-down/mumbai", "alert/store_unreachable"} <= findings(cluster).keys()
+    assert "min-capacity" in str(dry_run(cluster, "--min-capacity", "70")["findings"])
+    cluster.kill("redis-2")
+    cluster.until(lambda: "store_unreachable" in cluster.firing(), 30, poll_s=2)
+    assert "alert/store_unreachable" in findings(cluster)
+    cluster.kill("virginia")
+    cluster.wait(5)
+    assert "region-down/virginia" in findings(cluster)

@@ -98,7 +98,9 @@ class PreflightChecks:
             if alert.has_fired and (alert.level == "page" or alert.rule in REDUNDANCY_RULES):
                 text = f"an alert is active: {alert.rule} {alert.subject}"
                 findings.append(PreflightFinding(f"alert/{alert.rule}", text))
-        yield from findings or [Checked("all regions are up, and no alert pages")]
+        yield from findings
+        if not findings:
+            yield Checked("all regions are up, and no alert pages")
 
     def failover(self, preview: OverridePreview) -> Outcomes:
         """Check that the clients of each service may move, and have somewhere to go."""
