@@ -82,7 +82,9 @@ def test_an_untidy_cluster_passes_and_nothing_changes(cluster):
     assert len(cluster.status().overrides) == 1
 
 
-def test_a_missing_route_and_an_old_allow_list_must_each_be_accepted(cluster):
+def test_a_missing_route_and_an_old_allow_list_must_each_be_accepted(new_cluster):
+    cluster = new_cluster()
+    configure(cluster)
     share_cookie_key(cluster)
     partner = REST | {"match": {"path": "/partner"}}
     shop = {"match": {"path": "/shop/*"}, "pool": "shop"}
