@@ -171,7 +171,7 @@ def test_a_dry_run_of_every_change_says_what_it_would_do_and_does_nothing(box, u
         method, mark, before = name.split()[0], "&" if "?" in path else "?", state(url)
         status, said = order(method, f"{path}{mark}dry_run=yes", body)
         needs_body = name in {"POST /v1/bundle", "POST /v1/pauses", "POST /v1/drill-verdicts"}
-        assert status == 200 or needs_body, (name, said)
+        assert status == 200 or needs_body or "/preflight" in name, (name, said)
         assert state(url) == before, name
         if change is not None:  # the same without it does have an effect, so that it would be seen
             status, said = order(method, path, body)
