@@ -238,7 +238,8 @@ class Recorder:
     def _change(self) -> None:
         cluster = self._cluster
         self._run("reload")
-        self._run("drill --live", "dublin --for 3s")
+        # The other regions have a leader, or a manual failback.
+        self._run("drill --live", "mumbai --for 3s")
         self._run("drill --dry-run", "dublin")
         for ttl in ("2h", "3h"):
             cluster.file("gslb.yaml").update(f"zones/{ZONE}", ttl=ttl)

@@ -36,7 +36,7 @@ from gslb.tools.drill.report import DrillSpec
 from gslb.tools.drill.steps import Conditions, DrillSteps, Step
 
 POLL_S = 0.5
-SILENT_MAX_S = 5.0  # without the counts of a node, its clients could fail unnoticed
+START_S = 5.0  # all nodes must be counting after this time
 PROBE_INTERVAL_S = 5.0
 
 
@@ -44,7 +44,8 @@ class CountFeed:
     """Turns the totals of the region nodes into the requests since the last call."""
 
     def __init__(self, nodes: Collection[str], now: float) -> None:
-        self._heard_at = dict.fromkeys(nodes, now)
+        self._nodes = nodes
+        self._due_at = now + START_S
         self._since_ms: dict[str, int] = {}
         self._counted = defaultdict[tuple[str, DrillGroup], DrillCounts](DrillCounts)
 
@@ -56,7 +57,6 @@ class CountFeed:
         for node, totals in nodes.items():
             if totals is None:
                 continue
-            self._heard_at[node] = now
             if self._since_ms.setdefault(node, totals.since_ms) != totals.since_ms:
                 raise DrillInterrupted(f"{node} has restarted, or was cut off from the edges")
             for row in totals.rows:
@@ -67,7 +67,8 @@ class CountFeed:
                     self._counted[node, group].add(new)
                     added[group].add(new)
 
-        if silent := [node for node, at in self._heard_at.items() if now - at > SILENT_MAX_S]:
+        silent = [node for node in self._nodes if nodes.get(node) is None]
+        if silent and now >= self._due_at:
             raise DrillInterrupted(
                 f"there are no counts from {some_names(silent)}, which may be stopped, cut off "
                 "from Redis, or too old"
