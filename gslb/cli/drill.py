@@ -23,6 +23,7 @@ from gslb.cli.preflight import print_preflight
 from gslb.cli.terminal import escape, new_console
 from gslb.common.linux import require_linux
 from gslb.model.findings import parse_names
+from gslb.tools.drill.admin import DrilledEdge
 from gslb.tools.drill.live import LiveDrill
 from gslb.tools.drill.live_report import LiveReport, report_lines
 from gslb.tools.drill.preflight import run_preflight
@@ -164,6 +165,11 @@ def _run_live(
     preflight = run_preflight(config, responding, spec, accepted)
     if dry_run or not preflight.ok:
         show(preflight, print_preflight, as_json=as_json)
+        if not dry_run:  # otherwise the history would still show an earlier success
+            reason = next(one.text for one in preflight.findings if not one.is_accepted)
+            DrilledEdge(responding).record_verdict(
+                spec.region, "inconclusive", f"refused: {reason}"
+            )
         return EXIT_OK if preflight.ok else EXIT_FAILURE
     print_preflight(preflight, err=True)
     live = LiveDrill(config, urls, spec, preflight, step_s=step_s, accepted=accepted)

@@ -19,6 +19,7 @@ from tests.simulation.topology import Topology
 
 PAGES = ("/", "/account", "/cart", "/inbox", "/orders", "/search", "/shop")
 FAILED_MAX = 0.02
+PASSED_MIN = 0.7
 
 
 def prepare(cluster: Cluster, **service: Any) -> None:
@@ -98,4 +99,5 @@ def sweep(seeds: Sequence[int]) -> int:
         verdicts[verdict] += 1
         print(f"{seed}: {verdict}, {text}")
     print(dict(verdicts))
-    return int(verdicts["failed"] > FAILED_MAX * len(seeds))
+    has_passed_enough = verdicts["passed"] >= PASSED_MIN * len(seeds)
+    return int(verdicts["failed"] > FAILED_MAX * len(seeds) or not has_passed_enough)

@@ -251,3 +251,14 @@ def test_forwarding_stays_within_a_fence(new_cluster):
     for invalid in ({"lease": None}, {"percent": 101}, {"target": "dub*"}):
         with pytest.raises(NodeRefused, match="`forward` needs"):
             cluster.api("/overrides", method="POST", body=FORWARD | invalid)
+
+
+def test_a_host_with_a_route_of_its_own_is_not_forwarded(cluster):
+    file = cluster.file("dublin.yaml")
+    wiki = {"match": {"host": "wiki.example.org"}, "pool": "web"}
+    file.update("balancer", routes=[wiki, *file.get("balancer/routes")])
+    start_with(cluster)
+    cluster.api("/overrides", method="POST", body=FORWARD | {"percent": 100})
+    cluster.wait(1)
+    assert cluster.get("dublin").body.decode() == STANDBY
+    assert cluster.get("dublin", host="wiki.example.org").body == b"dublin-web-1"

@@ -177,6 +177,18 @@ def test_all_nodes_of_a_region_follow_a_switchover_and_an_override_without_redis
     assert_served_at_once(cluster, "dublin", "virginia")
 
 
+def test_a_drill_forwards_no_request_away_from_a_new_leader(new_cluster):
+    cluster = new_cluster(servers_per_region=1)
+    start_application(cluster)
+    step = {"target": "dublin", "action": "forward", "percent": 100}
+    cluster.api("/overrides", method="POST", body=step | {"for": "20s", "lease": "1" * 16})
+    set_primary(cluster, "virginia", is_now=False)
+    set_primary(cluster, "dublin", is_now=True)
+    cluster.wait(6)
+    for region in ("dublin", "virginia"):
+        assert_served_at_once(cluster, region, "dublin")
+
+
 def test_a_leader_that_no_other_node_reaches_delays_no_request(new_cluster):
     cluster = new_cluster(servers_per_region=1)
     start_application(cluster)

@@ -196,6 +196,7 @@ def test_a_manual_failback_cannot_be_accepted(cluster, file, key):
     assert done.exit_code
     assert "planned switchover" in done.output
     assert "--accept" not in done.output
+    assert cluster.logged("edge-1", "inconclusive: drill of dublin")
     assert dry_run(cluster, region="virginia")["ok"]  # the standby has no clients
 
 

@@ -342,7 +342,8 @@ def _owned_in_drill(drill: DrillStep, exchange: HttpExchange, session: Session) 
 
     Otherwise the cookie would keep its user here, even after the drill has found this region broken.
     """
-    is_visiting = drill.forwards_sessions and exchange.hop and exchange.hop.keeps_session
+    is_forwarding = drill.percent and drill.forwards_sessions
+    is_visiting = is_forwarding and exchange.hop and exchange.hop.keeps_session
     return replace(session, region=drill.region) if is_visiting else session
 
 

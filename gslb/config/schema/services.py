@@ -66,7 +66,7 @@ NamespacePattern = Annotated[
 
 
 class DrillRequestSection(Section):
-    """The request that a drill's clients send, and the responses that count as success."""
+    """The request with which a drill checks a region, and the responses that count as success."""
 
     path: str = Field("/", description="the path, with a query if needed")
     expect: str | int = Field(
@@ -280,7 +280,7 @@ class ServiceSection(Section):
         Hint("`all`, `primary`, `last_good` or `{fallback: [addresses]}`"),
     ] = Field("all", validate_default=True, description="the answer if no region is up")
     drill: DrillRequestSection = Field(
-        DrillRequestSection(), description="what clients in drills request"
+        DrillRequestSection(), description="the request with which drills check a region"
     )
 
     @property

@@ -19,6 +19,8 @@ import math
 from collections import Counter, defaultdict, deque
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import chain, pairwise
+from statistics import fmean, pvariance
 from typing import NamedTuple
 
 from gslb.health.client_errors import (
@@ -34,12 +36,11 @@ MARGIN = 0.03  # the least rise of a symptom's share that counts
 SLOW_MARGIN = 0.1  # forwarding adds a round trip, which takes some pages over the limit
 SIGMAS = 4.5  # a drill makes thousands of tests
 EXCESS_MAX = 20  # the plain limit, in requests
-SCANNERS_MAX = (
-    10  # it takes so many cohorts for the plain limit to blame a region for 4xx responses
-)
+SCANNERS_MAX = 10  # with fewer cohorts, the plain limit blames no region for 4xx responses
 RECENT_S = 8.0  # this time is also tested alone, so that earlier steps don't dilute a new fault
 VOTES_MAX = 2000  # are kept of a group; they show MARGIN, and testing them takes milliseconds
 KEPT_S = 20.0  # but a busy group keeps at least those of this time
+BURST_S = 2.0  # the requests of one page arrive within this time
 
 AT_HOME = frozenset({Place.HOME, Place.SESSION})
 AT_DRILLED_REGION = AT_HOME | {Place.MOVED}
@@ -90,12 +91,14 @@ class Arrivals(NamedTuple):
         left: How many fewer it has got.
         arrived: How many more the other regions have got.
         error: The standard error of `left - arrived`.
+        others_error: How much the requests of the other regions' own clients vary by chance.
     """
 
     usual: float
     left: float
     arrived: float
     error: float
+    others_error: float
 
     @property
     def are_missing(self) -> bool:
@@ -103,7 +106,22 @@ class Arrivals(NamedTuple):
 
     @property
     def are_shown(self) -> bool:
-        return self.arrived >= self.usual / 2
+        return self.arrived >= max(self.usual / 2, SIGMAS / 2 * self.others_error)
+
+
+class _Traffic(NamedTuple):
+    """The requests of a service just before DNS changes.
+
+    Attributes:
+        ignored: The busiest cohorts. The traffic may halve merely because a crawler has finished.
+        dispersion: The variance of their number, divided by its mean. It is 1 if they come singly.
+    """
+
+    period_s: float
+    at_drilled_region: int
+    at_others: int
+    ignored: Collection[int]
+    dispersion: float
 
 
 class _Sample(NamedTuple):
@@ -116,14 +134,14 @@ class _History:
 
     def __init__(self) -> None:
         self.groups = defaultdict[DrillGroup, deque[_Sample]](deque)
-        self.totals = defaultdict[Place, DrillCounts](DrillCounts)
+        self.totals = defaultdict[DrillGroup, DrillCounts](DrillCounts)
 
     def add(self, counts: Mapping[DrillGroup, DrillCounts], now: float) -> None:
         together = defaultdict[DrillGroup, DrillCounts](DrillCounts)
         for group, own in counts.items():
             together[group._replace(service=ALL_SERVICES)].add(own)
-            self.totals[group.place].add(own)
         for group, own in {**counts, **together}.items():
+            self.totals[group].add(own)
             samples = self.groups[group]
             samples.appendleft(_Sample(now, own))
             votes = sum(len(sample.counts.requests) or 1 for sample in samples)
@@ -140,8 +158,14 @@ class _History:
             if sample.at > since
         ]
 
-    def total(self, places: Collection[Place]) -> DrillCounts:
-        return DrillCounts.sum(self.totals[place] for place in places)
+    def total(self, places: Collection[Place], service: str = ALL_SERVICES) -> DrillCounts:
+        return DrillCounts.sum(self.totals[DrillGroup(service, place)] for place in places)
+
+    def requests(
+        self, service: str, places: Collection[Place], since: float, ignored: Collection[int]
+    ) -> int:
+        cohorts = (one.requests.items() for one in self.samples(service, places, since))
+        return sum(count for cohort, count in chain(*cohorts) if cohort not in ignored)
 
 
 class Judge:
@@ -154,6 +178,12 @@ class Judge:
         self._before = _History()
         self._after = _History()
         self._baseline_s: float | None = None
+        self._before_dns: dict[str, _Traffic] = {}
+
+    @property
+    def services(self) -> list[str]:
+        """Those that have had requests since the end of the baseline."""
+        return sorted({group.service for group in self._after.groups} - {ALL_SERVICES})
 
     def add(self, counts: Mapping[DrillGroup, DrillCounts], now: float) -> None:
         """Add the requests since the last call."""
@@ -166,9 +196,11 @@ class Judge:
         self, comparison: ComparedClients, symptom: Symptom, since: float, now: float
     ) -> Iterator[Fault]:
         """Yield the faults of single services, and then those that only all together show."""
-        services = sorted({group.service for group in self._after.groups} - {ALL_SERVICES})
+        services = self.services
         for service in [*services, ALL_SERVICES] if len(services) > 1 else services:
             before = self._before.samples(service, comparison.before)
+            if not before and symptom is Symptom.SERVER_ERROR:  # the service was idle
+                before = self._before.samples(ALL_SERVICES, comparison.before)
             for start in (max(since, now - RECENT_S), since):
                 after = self._after.samples(service, comparison.after, start)
                 if fault := _find_fault(service, symptom, before, after):
@@ -178,41 +210,58 @@ class Judge:
         """Whether the clients that the drilled region serves itself have a similar rise."""
         before = self._before.samples(fault.service, AT_HOME)
         after = self._after.samples(fault.service, AT_HOME, since)
-        old, new = _paired_votes(fault.symptom, before, after)
+        old, new = _comparable_votes(fault.symptom, before, after, is_paired=False)
         excess = _Excess.of(old, new)
         # This is a single test, and so it needs fewer standard errors.
         return excess.size > max((fault.after - fault.before) / 4, SIGMAS / 2 * excess.error)
 
-    def arrivals(self, period_s: float, now: float) -> Arrivals:
-        """Compare the number of requests in the last `period_s`, at most KEPT_S, with the usual."""
-        assert self._baseline_s
-        everyone = self._before.total(EVERYWHERE).requests
-        # The traffic may halve merely because a crawler has finished.
-        busiest = dict(everyone.most_common(min(NETWORKS_MIN - 1, len(everyone) // 10)))
+    def expect_arrivals(self, period_s: float, now: float) -> None:
+        """Note the traffic of the last `period_s`, at most KEPT_S, because DNS changes now."""
+        for service in (ALL_SERVICES, *self.services):
+            everyone = self._after.total(EVERYWHERE, service).requests
+            busiest = dict(everyone.most_common(min(NETWORKS_MIN - 1, len(everyone) // 10)))
+            starts = (now - BURST_S * number for number in range(int(period_s / BURST_S) + 1))
+            sums = (self._after.requests(service, EVERYWHERE, start, busiest) for start in starts)
+            parts = [longer - shorter for shorter, longer in pairwise(sums)]
+            self._before_dns[service] = _Traffic(
+                period_s,
+                self._after.requests(service, AT_DRILLED_REGION, now - period_s, busiest),
+                self._after.requests(service, {Place.DIRECT}, now - period_s, busiest),
+                ignored=busiest,
+                dispersion=max(1.0, pvariance(parts) / max(1.0, fmean(parts))),
+            )
 
-        def requests(counts: DrillCounts) -> int:
-            return sum(count for cohort, count in counts.requests.items() if cohort not in busiest)
+    def arrivals(self, period_s: float, now: float) -> dict[str, Arrivals]:
+        """Compare the requests of the last `period_s` with the expected ones, by service."""
+        arrivals = {}
+        for service, before in self._before_dns.items():
+            scale = period_s / before.period_s
+            usual = scale * before.at_drilled_region
+            others = scale * before.at_others
+            here = self._after.requests(service, AT_DRILLED_REGION, now - period_s, before.ignored)
+            there = self._after.requests(service, {Place.DIRECT}, now - period_s, before.ignored)
+            arrivals[service] = Arrivals(
+                usual,
+                left=usual - here,
+                arrived=there - others,
+                error=math.sqrt(before.dispersion * (usual + others) * (1 + scale)),
+                others_error=math.sqrt(others * (1 + scale)),
+            )
+        return arrivals
 
-        def recent(places: Collection[Place]) -> int:
-            return sum(map(requests, self._after.samples(ALL_SERVICES, places, now - period_s)))
-
-        scale = period_s / self._baseline_s
-        usual = scale * requests(self._before.total(AT_DRILLED_REGION))
-        others = scale * requests(self._before.total({Place.DIRECT}))
-        error = math.sqrt((usual + others) * (1 + scale))
-        left = usual - recent(AT_DRILLED_REGION)
-        return Arrivals(usual, left, recent({Place.DIRECT}) - others, error)
-
-    def share_of_usual(self, places: Collection[Place], period_s: float, now: float) -> float:
+    def share_of_usual(
+        self, service: str, places: Collection[Place], period_s: float, now: float
+    ) -> float:
         """Compare what was served in the last `period_s` with the drilled region's usual rate."""
         assert self._baseline_s
-        usual = self._before.total(AT_DRILLED_REGION).served * period_s / self._baseline_s
-        recent = DrillCounts.sum(self._after.samples(ALL_SERVICES, places, now - period_s))
-        return recent.served / max(1.0, usual)
+        usual = self._before.total(AT_DRILLED_REGION, service).served * period_s / self._baseline_s
+        recent = DrillCounts.sum(self._after.samples(service, places, now - period_s))
+        # One late response of a quiet service says nothing.
+        return recent.served / max(EXCESS_MAX, usual)
 
     def total(self, place: Place) -> DrillCounts:
         """Return the requests of all services since the end of the baseline."""
-        return self._after.totals[place]
+        return self._after.total({place})
 
     def affected(self, symptom: Symptom) -> int:
         """Return how many more requests than usual have had a symptom during the drill."""
@@ -225,7 +274,7 @@ class Judge:
         """Return the least share of additional 5xx that would have stopped the drill, if any."""
         before = self._before.samples(service, MOVED_CLIENTS.before)
         after = self._after.samples(service, MOVED_CLIENTS.after)
-        seen = _Excess.of(*_paired_votes(Symptom.SERVER_ERROR, before, after))
+        seen = _Excess.of(*_comparable_votes(Symptom.SERVER_ERROR, before, after, is_paired=False))
         for percent in range(1, int(100 * (1 - seen.before)) + 1):
             if seen._replace(after=seen.before + percent / 100).is_over_limit(MARGIN):
                 return percent / 100
@@ -235,11 +284,25 @@ class Judge:
 def _find_fault(
     service: str, symptom: Symptom, before: Sequence[DrillCounts], after: Sequence[DrillCounts]
 ) -> Fault | None:
-    examples = Counter(one.examples[symptom] for one in after if symptom in one.examples)
-    if not examples:
+    if not any(symptom in one.examples for one in after):
         return None
-    old, new = _paired_votes(symptom, before, after)
-    if not old:
+    if fault := _compare(service, symptom, before, after, is_paired=True):
+        return fault
+    # Most clients of a quiet service are new. But so is a scanner, with its 4xx responses.
+    fault = _compare(service, symptom, before, after, is_paired=False)
+    return fault if fault and (fault.is_widespread or symptom is Symptom.SERVER_ERROR) else None
+
+
+def _compare(
+    service: str,
+    symptom: Symptom,
+    before: Sequence[DrillCounts],
+    after: Sequence[DrillCounts],
+    *,
+    is_paired: bool,
+) -> Fault | None:
+    old, new = _comparable_votes(symptom, before, after, is_paired=is_paired)
+    if not old or not new:
         return None
     level = replace(level_of(old), votes=_sample_size(old, before))
     rise = rise_of({service: level}, {service: new}, new_votes=_sample_size(new, after))
@@ -254,21 +317,29 @@ def _find_fault(
     is_widespread = is_clear or rise.worse_networks >= min(many, rise.networks / 2)
     # Don't name a path that has always had the symptom.
     usual = {one.examples[symptom].path for one in before if symptom in one.examples}
+    examples = Counter(one.examples[symptom] for one in after if symptom in one.examples)
     example = max(examples, key=lambda one: (one.path not in usual, examples[one]))
     return Fault(service, symptom, excess.before, excess.after, example, is_widespread)
 
 
-def _paired_votes(
-    symptom: Symptom, before: Sequence[DrillCounts], after: Sequence[DrillCounts]
+def _comparable_votes(
+    symptom: Symptom,
+    before: Sequence[DrillCounts],
+    after: Sequence[DrillCounts],
+    *,
+    is_paired: bool,
 ) -> tuple[list[Vote], list[Vote]]:
     """Return a vote for each cohort and period, except for cohorts that can't be compared.
 
-    These have requests in only one period, or have mostly had the symptom before, as scanners do.
+    These have mostly had the symptom before, as scanners do. With `is_paired`, so are those with
+    requests in only one period.
     """
     old = _votes(symptom, before)
     new = _votes(symptom, after)
-    cohorts = [key for key, vote in old.items() if key in new and 2 * vote.bad <= vote.requests]
-    return [old[cohort] for cohort in cohorts], [new[cohort] for cohort in cohorts]
+    ignored = {cohort for cohort, vote in old.items() if 2 * vote.bad > vote.requests}
+    if is_paired:
+        ignored |= old.keys() ^ new.keys()
+    return [old[one] for one in old.keys() - ignored], [new[one] for one in new.keys() - ignored]
 
 
 def _votes(symptom: Symptom, samples: Sequence[DrillCounts]) -> dict[int, Vote]:
@@ -304,7 +375,7 @@ class _Excess(NamedTuple):
 
     @property
     def error(self) -> float:
-        return proportion_error(*self) if self.new_requests else math.inf
+        return proportion_error(*self) if self.old_requests and self.new_requests else math.inf
 
     def is_over_limit(self, margin: float) -> bool:
         is_significant = self.size >= max(margin, SIGMAS * self.error)

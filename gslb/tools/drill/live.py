@@ -119,6 +119,7 @@ class LiveDrill:
             probes_only_because=self._why_probes_only(unseen),
             unseen_regions=unseen,
             accepted=accepted,
+            keeps_sessions=spec.kind == "drain",
         )
 
     def _why_probes_only(self, unseen: Collection[str]) -> str | None:
@@ -146,16 +147,23 @@ class LiveDrill:
             verdict: Verdict = "failed" if is_caused and steps.step.percent else "inconclusive"
             steps.abort(verdict, str(error), time.monotonic())
         finally:
-            try:
-                self._lease.release()
-            except GslbError as error:
-                progress(f"warning: {error}")
-        report = self._report(steps, revision, started_unix_s)
+            self._finish(steps, progress)
+        return self._report(steps, revision, started_unix_s)
+
+    def _finish(self, steps: DrillSteps, progress: Callable[[str], None]) -> None:
         try:
-            self._lease.edge.record_verdict(report.region, report.verdict, report.reason)
+            self._lease.release()
+        except GslbError as error:
+            progress(f"warning: {error}")
+
+        if steps.outcome is None:
+            steps.abort("inconclusive", "the command was interrupted", time.monotonic())
+        assert steps.outcome is not None
+        verdict, reason, _ = steps.outcome
+        try:
+            self._lease.edge.record_verdict(self._spec.region, verdict, reason)
         except client.RequestFailed as error:
             progress(f"warning: the verdict is missing from the history: {error}")
-        return report
 
     def _run_steps(self, steps: DrillSteps, progress: Callable[[str], None]) -> None:
         feed = CountFeed(self._nodes, time.monotonic())

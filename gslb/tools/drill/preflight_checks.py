@@ -69,11 +69,7 @@ def state_findings(status: DrilledEdgeStatus) -> Iterator[PreflightFinding]:
         yield PreflightFinding("stale", "the node is stale")
     if status.isolated:
         yield PreflightFinding("isolated", "the node is isolated")
-    yield from override_findings(status)
-
-
-def override_findings(status: DrilledEdgeStatus) -> Iterator[PreflightFinding]:
-    """Yield the overrides that steer clients. A drained server doesn't prevent a drill."""
+    # A drained server doesn't prevent a drill.
     for one in status.overrides:
         if not OverrideTarget.parse(one.target).pool:
             text = f"an override is active: {one.action} {one.target} by {one.author}"
@@ -97,7 +93,8 @@ class PreflightChecks:
         for alert in status.alerts:
             if alert.has_fired and (alert.level == "page" or alert.rule in REDUNDANCY_RULES):
                 text = f"an alert is active: {alert.rule} {alert.subject}"
-                findings.append(PreflightFinding(f"alert/{alert.rule}", text))
+                is_ticket = alert.level != "page"  # a page would end the drill at once
+                findings.append(PreflightFinding(f"alert/{alert.rule}", text, can_accept=is_ticket))
         yield from findings
         if not findings:
             yield Checked("all regions are up, and no alert pages")

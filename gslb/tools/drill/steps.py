@@ -8,7 +8,7 @@
 
 A fault ends the drill with the step `after`, in which nobody is forwarded. If the clients at home
 have the fault, too, the drill hasn't caused it. Slowness may be a cold cache, so the first time,
-the drill only goes back one step, and then tries again.
+the drill only goes back one step, if there is a lower one, and then tries again.
 
 A drill passes only on evidence (rule 32): `_doubts` lists what it has to show.
 """
@@ -21,7 +21,8 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from gslb.common.text import counted, some_names
-from gslb.health.drill_counts import DrillCounts, DrillGroup, Place, Symptom
+from gslb.health.client_errors import ALL_SERVICES
+from gslb.health.drill_counts import OTHER_SERVICES, DrillCounts, DrillGroup, Place, Symptom
 from gslb.model.drills import Verdict
 from gslb.tools.drill.judge import (
     ALL_CLIENTS,
@@ -73,6 +74,7 @@ class Conditions:
         probes_only_because: Why its requests can't be forwarded or seen, if they can't.
         unseen_regions: The receiving regions whose requests no node counts.
         accepted: The symptoms that don't stop the drill, and maybe STAYED.
+        keeps_sessions: Whether sticky sessions are meant to stay in the region.
     """
 
     region: str
@@ -81,6 +83,7 @@ class Conditions:
     probes_only_because: str | None = None
     unseen_regions: Collection[str] = ()
     accepted: Collection[str] = ()
+    keeps_sessions: bool = False
 
     @property
     def dns_step_s(self) -> float:
@@ -180,6 +183,8 @@ class DrillSteps:
         self._begin(Step("after", 0, AFTER_S), now)
 
     def _begin(self, step: Step, now: float) -> None:
+        if step.changes_dns:
+            self.judge.expect_arrivals(min(KEPT_S, self.step.duration_s), now)
         self._report_step(now)
         self.step = step
         self._step_began_at = now
@@ -236,12 +241,14 @@ class DrillSteps:
         if not self.step.changes_dns or conditions.unseen_regions or conditions.probes_only_because:
             return None
         for period_s in (RECENT_S / 2, RECENT_S, KEPT_S):
-            arrivals = self.judge.arrivals(period_s, now)
-            if period_s <= now - self._step_began_at and arrivals.are_missing:
-                return (
-                    f"the clients that leave {conditions.region} don't arrive at other regions; "
-                    f"about {arrivals.left - arrivals.arrived:.0f} requests are missing"
-                )
+            if period_s > now - self._step_began_at:
+                break
+            for service, arrivals in self.judge.arrivals(period_s, now).items():
+                if arrivals.are_missing and service != OTHER_SERVICES:
+                    return (
+                        f"the clients that leave {conditions.region} don't arrive at other regions; "
+                        f"about {arrivals.left - arrivals.arrived:.0f} requests{_of(service)} are missing"
+                    )
         return None
 
     # Evidence
@@ -251,17 +258,27 @@ class DrillSteps:
         """The last part of the step, which the change at its start no longer affects."""
         return min(KEPT_S, self.step.duration_s / 2)
 
+    @property
+    def _named_services(self) -> list[str]:
+        return [name for name in self.judge.services if name != OTHER_SERVICES]
+
     def _too_many_stayed(self, now: float) -> str | None:
         if self.step.percent < 100 or self._conditions.probes_only_because:
             return None
         # Other regions may send it their own clients until they see it drained.
         places = {Place.HOME, Place.GUEST} if self.step.changes_dns else {Place.HOME}
-        share = self.judge.share_of_usual(places, self._settled_s, now)
+        if not self._conditions.keeps_sessions:
+            places.add(Place.SESSION)
+        share, service = max(
+            (self.judge.share_of_usual(service, places, self._settled_s, now), service)
+            for service in (ALL_SERVICES, *self._named_services)
+        )
         if share <= STAYED_MAX:
             return None
         text = (
             f"{self._conditions.region} still served {percent(min(1, share))} of its usual "
-            "requests: no other region took them, or a fence or a route keeps them there"
+            f"requests{_of(service)}: no other region took them, or a fence, a route or their "
+            "sessions keep them there"
         )
         if STAYED not in self._conditions.accepted:
             return text
@@ -278,19 +295,30 @@ class DrillSteps:
             return
 
         moved = self.judge.total(Place.MOVED).served
+        arrivals = self.judge.arrivals(self._settled_s, now).get(ALL_SERVICES)
         if moved < MOVED_MIN or (self.judge.smallest_fault() or 1) > VISIBLE_FAULT_MAX:
             yield f"too few clients moved, with {counted(moved, 'request')}: try a longer --for"
-        elif conditions.outlasts_ttl and not self.judge.arrivals(self._settled_s, now).are_shown:
+        elif arrivals is not None and not arrivals.are_shown:
             if conditions.unseen_regions:
                 unseen = some_names(conditions.unseen_regions)
                 yield f"probes only for the DNS step, because gslb doesn't see who arrives at {unseen}"
             else:
-                yield "less than half of the requests were seen to follow DNS"
+                yield "too few requests were seen to follow DNS"
 
     def _evidence(self) -> str:
         moved = self.judge.total(Place.MOVED)
         apart = f" apart from {some_names(self.accepted)}" if self.accepted else ""
-        return (
+        text = (
             f"{some_names(moved.regions)} served {counted(moved.requests.total(), 'request')} for "
             f"{self._conditions.region} with no finding{apart}, and the clients followed DNS"
         )
+        # The history shows only this text, so it names what the verdict doesn't cover.
+        if kept := self.judge.total(Place.SESSION).requests.total():
+            text += f"; {counted(kept, 'request')} of sticky sessions stayed"
+        if quiet := [one for one in self._named_services if not self.judge.smallest_fault(one)]:
+            text += f"; too few requests to judge {some_names(quiet)}"
+        return text
+
+
+def _of(service: str) -> str:
+    return "" if service == ALL_SERVICES else f" for {service}"

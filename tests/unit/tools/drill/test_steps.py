@@ -20,10 +20,16 @@ class Request(NamedTuple):
     chance: float
 
 
-def play(status_of, seed=1, *, rate=6, networks=60, services=1, follows_dns=True):
-    """Return the steps of a whole drill, and the number of moved requests without status 200."""
+def play(
+    status_of, seed=1, *, rate=6, networks=60, services=1, follows_dns=True, more=None, **conditions
+):
+    """Return the steps of a whole drill, and the number of moved requests without status 200.
+
+    `more` gets the time and the place of one client, and returns the service, place and status of
+    further requests.
+    """
     chance = random.Random(seed)
-    steps = DrillSteps(Conditions(region="west", step_s=None, ttl_s=TTL_S), 0)
+    steps = DrillSteps(Conditions(region="west", step_s=None, ttl_s=TTL_S, **conditions), 0)
     now = dns_s = failed = 0
     while steps.outcome is None:
         now += 1
@@ -43,6 +49,15 @@ def play(status_of, seed=1, *, rate=6, networks=60, services=1, follows_dns=True
             if symptom := Symptom.of(status):
                 own.add_symptom(cohort, symptom, Example(region, "/", status))
                 failed += is_moved
+        if more:
+            cohort = chance.randrange(100)
+            away = Place.DIRECT if cohort % TTL_S < dns_s else Place.MOVED
+            usual = away if cohort < steps.step.percent else Place.HOME
+            for service, place, status in more(now, usual):
+                own = counts[DrillGroup(service, place)]
+                own.requests[cohort] += 1
+                if symptom := Symptom.of(status):
+                    own.add_symptom(cohort, symptom, Example("east", "/", status))
         steps.observe(counts, now)
     return steps, failed
 
@@ -115,3 +130,46 @@ def test_clients_that_ignore_dns_do_not_pass():
 
 def test_a_response_from_the_clients_cache_is_no_redirect():
     assert verdict(lambda request: 304 if request.is_moved else 200) == "passed"
+
+
+def outcome_with(more, **settings):
+    return play(lambda _: 200, more=more, **settings)[0].outcome
+
+
+@pytest.mark.parametrize(("status", "every_s", "from_s"), [(500, 4, 0), (403, 4, 0), (500, 1, 61)])
+def test_a_broken_service_fails_although_its_clients_are_new(status, every_s, from_s):
+    def more(now, place):
+        if now >= from_s and now % every_s == 0:
+            yield "pay", place, 200 if place is Place.HOME else status
+
+    assert outcome_with(more).verdict == "failed"
+
+
+def test_other_services_do_not_hide_one_whose_clients_never_arrive():
+    outcome = outcome_with(lambda _, at: [("pay", at, 200)] * 6 * (at is not Place.DIRECT), rate=20)
+    assert outcome.verdict == "failed"
+    assert "for pay are missing" in outcome.reason
+
+
+def test_traffic_that_has_fallen_or_comes_in_bursts_is_not_missing():
+    assert outcome_with(lambda now, at: [("www", at, 200)] * 20 * (now < 100)).verdict == "passed"
+    pages = outcome_with(lambda now, at: [("www", at, 200)] * 100 * (now % 7 == 0))
+    assert pages.verdict == "passed"
+
+
+@pytest.mark.parametrize("place", [Place.HOME, Place.GUEST, Place.SESSION])
+def test_a_small_service_that_the_region_keeps_serving_does_not_pass(place):
+    outcome = outcome_with(lambda *_: [("pay", place, 200)], rate=30)
+    assert outcome.verdict == "inconclusive"
+    assert "of its usual requests for pay" in outcome.reason
+
+
+def test_a_success_names_what_it_does_not_cover():
+    outcome = outcome_with(lambda *_: [("pay", Place.SESSION, 200)], keeps_sessions=True)
+    assert outcome.verdict == "passed"
+    assert outcome.reason.endswith("of sticky sessions stayed; too few requests to judge pay")
+
+
+def test_a_drill_fails_if_only_the_standbys_own_clients_suffer():
+    outcome = outcome_with(lambda now, _: [("www", Place.DIRECT, 503 if now > 120 else 200)] * 3)
+    assert (outcome.verdict, outcome.step) == ("failed", "100 %")
