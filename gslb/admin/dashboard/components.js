@@ -160,8 +160,7 @@ export const problemNotice = (problem) =>
 
 const ACTION_LABELS = { drain: "draining", down: "forced down", up: "forced up", pause: "paused" };
 
-export const actionLabel = (action) =>
-  ACTION_LABELS[action] || `${action.replace(":", " ")} %`;
+export const actionLabel = (action) => ACTION_LABELS[action] || `${action.replace(":", " ")} %`;
 
 function overrideItem(override) {
   const expiry = override.until_unix_s ? `until ${timestamp(override.until_unix_s)}` : "no expiry";
