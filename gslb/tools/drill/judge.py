@@ -19,7 +19,7 @@ import math
 from collections import Counter, defaultdict, deque
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from itertools import chain, pairwise
+from itertools import pairwise
 from statistics import fmean, pvariance
 from typing import NamedTuple
 
@@ -164,8 +164,10 @@ class _History:
     def requests(
         self, service: str, places: Collection[Place], since: float, ignored: Collection[int]
     ) -> int:
-        cohorts = (one.requests.items() for one in self.samples(service, places, since))
-        return sum(count for cohort, count in chain(*cohorts) if cohort not in ignored)
+        """Count without 4xx responses, so that a scanner doesn't make up for missing clients."""
+        counts = DrillCounts.sum(self.samples(service, places, since))
+        accepted = counts.requests - counts.symptoms[Symptom.CLIENT_ERROR]
+        return sum(count for cohort, count in accepted.items() if cohort not in ignored)
 
 
 class Judge:

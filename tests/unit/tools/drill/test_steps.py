@@ -173,3 +173,10 @@ def test_a_success_names_what_it_does_not_cover():
 def test_a_drill_fails_if_only_the_standbys_own_clients_suffer():
     outcome = outcome_with(lambda now, _: [("www", Place.DIRECT, 503 if now > 120 else 200)] * 3)
     assert (outcome.verdict, outcome.step) == ("failed", "100 %")
+
+
+def test_a_scanner_does_not_make_up_for_clients_that_never_arrive():
+    def more(_now, place):
+        return [("pay", place, 404 if place is Place.DIRECT else 200)] * 6
+
+    assert "for pay are missing" in outcome_with(more, accepted={"4xx"}).reason
