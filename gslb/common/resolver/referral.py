@@ -6,6 +6,8 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from typing import Literal, NamedTuple
 
+from gslb.common.text import quoted
+
 
 class ReferralMismatch(NamedTuple):
     """A record that the parent zone lacks, or that isn't configured. Glue has an `address`."""
@@ -15,7 +17,7 @@ class ReferralMismatch(NamedTuple):
     address: str | None = None
 
     def __str__(self) -> str:
-        host = self.host
+        host = quoted(self.host)
         if self.address is None:
             if self.kind == "missing":
                 return f"the parent zone doesn't list {host}"
