@@ -217,11 +217,25 @@ class Judge:
         # This is a single test, and so it needs fewer standard errors.
         return excess.size > max((fault.after - fault.before) / 4, SIGMAS / 2 * excess.error)
 
+    def _busiest(self, service: str) -> Collection[int]:
+        """Return the few cohorts that may be crawlers or monitors; none if there are under ten."""
+        everyone = self._after.total(EVERYWHERE, service).requests
+        return dict(everyone.most_common(min(NETWORKS_MIN - 1, len(everyone) // 10))).keys()
+
+    def moved_requests(self) -> int:
+        """Count those without an error. A monitor that requests one page proves nothing for users."""
+        moved = self.total(Place.MOVED)
+        errors = moved.symptoms[Symptom.SERVER_ERROR] + moved.symptoms[Symptom.CLIENT_ERROR]
+        served = moved.requests - errors
+        busiest = self._busiest(ALL_SERVICES)
+        # They count for as much as the busiest of the others.
+        cap = max((count for cohort, count in served.items() if cohort not in busiest), default=0)
+        return sum(min(count, cap) for count in served.values())
+
     def expect_arrivals(self, period_s: float, now: float) -> None:
         """Note the traffic of the last `period_s`, at most KEPT_S, because DNS changes now."""
         for service in (ALL_SERVICES, *self.services):
-            everyone = self._after.total(EVERYWHERE, service).requests
-            busiest = dict(everyone.most_common(min(NETWORKS_MIN - 1, len(everyone) // 10)))
+            busiest = self._busiest(service)
             starts = (now - BURST_S * number for number in range(int(period_s / BURST_S) + 1))
             sums = (self._after.requests(service, EVERYWHERE, start, busiest) for start in starts)
             parts = [longer - shorter for shorter, longer in pairwise(sums)]

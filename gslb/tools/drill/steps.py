@@ -294,7 +294,7 @@ class DrillSteps:
             yield f"probes only, because {conditions.probes_only_because}; they found no fault"
             return
 
-        moved = self.judge.total(Place.MOVED).served
+        moved = self.judge.moved_requests()
         arrivals = self.judge.arrivals(self._settled_s, now).get(ALL_SERVICES)
         if moved < MOVED_MIN or (self.judge.smallest_fault() or 1) > VISIBLE_FAULT_MAX:
             yield f"too few clients moved, with {counted(moved, 'request')}: try a longer --for"

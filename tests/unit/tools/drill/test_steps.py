@@ -180,3 +180,9 @@ def test_a_scanner_does_not_make_up_for_clients_that_never_arrive():
         return [("pay", place, 404 if place is Place.DIRECT else 200)] * 6
 
     assert "for pay are missing" in outcome_with(more, accepted={"4xx"}).reason
+
+
+def test_one_monitor_is_no_evidence_for_the_users_of_a_quiet_site():
+    outcome = outcome_with(lambda _, place: [("service-0", place, 200)], rate=20, networks=1)
+    assert outcome.reason.startswith("too few clients moved")
+    assert verdict(lambda _: 200, rate=20, networks=1) == "passed"  # it may be the only client
