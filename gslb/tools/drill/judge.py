@@ -35,6 +35,9 @@ from gslb.health.passive_checks import NETWORKS_MIN, Vote
 MARGIN = 0.03  # the least rise of a symptom's share that counts
 SLOW_MARGIN = 0.1  # forwarding adds a round trip, which takes some pages over the limit
 SIGMAS = 4.5  # a drill makes thousands of tests
+# A smaller rise of 5xx makes it inconclusive. That is tested only once, at the end.
+SUSPECT_MARGIN = 0.005
+SUSPECT_SIGMAS = 3.0
 EXCESS_MAX = 20  # the plain limit, in requests
 SCANNERS_MAX = 10  # with fewer cohorts, the plain limit blames no region for 4xx responses
 RECENT_S = 8.0  # this time is also tested alone, so that earlier steps don't dilute a new fault
@@ -286,11 +289,23 @@ class Judge:
         usual_share = before.total(symptom) / max(1, before.requests.total())
         return max(0, round(after.total(symptom) - usual_share * after.requests.total()))
 
+    def _moved_errors(self, service: str) -> _Excess:
+        before = [self._before.total(MOVED_CLIENTS.before, service)]
+        after = [self._after.total(MOVED_CLIENTS.after, service)]
+        return _Excess.of(*_comparable_votes(Symptom.SERVER_ERROR, before, after, is_paired=False))
+
+    def suspect_errors(self, service: str) -> int:
+        """Return the additional 5xx of moved clients, or 0 if chance explains them.
+
+        A read-only standby fails only the writes, which may be too few for a fault.
+        """
+        seen = self._moved_errors(service)
+        is_suspect = seen.size > max(SUSPECT_MARGIN, SUSPECT_SIGMAS * seen.error)
+        return round(seen.size * seen.new_requests) if is_suspect else 0
+
     def smallest_fault(self, service: str = ALL_SERVICES) -> float | None:
         """Return the least share of additional 5xx that would have stopped the drill, if any."""
-        before = self._before.samples(service, MOVED_CLIENTS.before)
-        after = self._after.samples(service, MOVED_CLIENTS.after)
-        seen = _Excess.of(*_comparable_votes(Symptom.SERVER_ERROR, before, after, is_paired=False))
+        seen = self._moved_errors(service)
         for percent in range(1, int(100 * (1 - seen.before)) + 1):
             if seen._replace(after=seen.before + percent / 100).is_over_limit(MARGIN):
                 return percent / 100

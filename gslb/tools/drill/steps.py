@@ -294,6 +294,10 @@ class DrillSteps:
             yield f"probes only, because {conditions.probes_only_because}; they found no fault"
             return
 
+        for service in () if Symptom.SERVER_ERROR in conditions.accepted else self.judge.services:
+            if errors := self.judge.suspect_errors(service):
+                yield f"the moved clients of {service} got {errors} more 5xx responses than usual"
+
         moved = self.judge.moved_requests()
         arrivals = self.judge.arrivals(self._settled_s, now).get(ALL_SERVICES)
         if moved < MOVED_MIN or (self.judge.smallest_fault() or 1) > VISIBLE_FAULT_MAX:

@@ -117,7 +117,14 @@ def test_many_quiet_services_are_judged_together():
 def test_the_smallest_fault_in_the_report_is_found():
     smallest = play(standby_fails(0))[0].judge.smallest_fault()
     assert verdict(standby_fails(1.5 * smallest)) == "failed"
-    assert verdict(standby_fails(smallest / 5)) == "passed"
+    assert verdict(standby_fails(smallest / 10)) == "passed"
+
+
+@pytest.mark.parametrize(("rate", "share"), [(8, 0.03), (50, 0.01)])
+def test_a_standby_that_fails_only_the_few_writes_does_not_pass(rate, share):
+    steps, _ = play(standby_fails(share), rate=rate)
+    assert steps.outcome.verdict == "inconclusive"
+    assert "more 5xx responses than usual" in steps.outcome.reason
 
 
 def test_a_service_that_has_always_failed_does_not_pass():
