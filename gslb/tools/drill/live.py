@@ -155,6 +155,8 @@ class LiveDrill:
             self._lease.release()
         except GslbError as error:
             progress(f"warning: {error}")
+        else:
+            progress(f"the drill has ended, and has no override of {self._spec.region} left")
 
         if steps.outcome is None:
             steps.abort("inconclusive", "the command was interrupted", time.monotonic())

@@ -112,10 +112,10 @@ def describe_fault(fault: Fault) -> str:
 
 def describe_step(step: StepReport) -> str:
     """Summarize a step that has just ended."""
-    errors = step.moved.symptoms[Symptom.SERVER_ERROR]
+    symptoms = ", ".join(f"{name}: {count:,}" for name, count in step.moved.symptoms.items())
     return (
         f"{counted(step.stayed.requests, 'request')} stayed, {step.moved.requests:,} moved "
-        f"({errors:,} with 5xx), and {step.direct.requests:,} arrived at other regions"
+        f"({symptoms}), and {step.direct.requests:,} arrived at other regions"
     )
 
 
@@ -137,11 +137,18 @@ def _facts(report: LiveReport) -> dict[str, Sequence[str]]:
             return "too few moved requests to see a fault"
         return f"the smallest visible fault was errors in about {percent(share)} of the requests"
 
+    # A drill that was stopped has seen too little for that figure, or has seen the fault itself.
+    services = [
+        name if report.step else f"{name}: {sensitivity(share)}"
+        for name, share in report.services.items()
+    ]
     return {
-        "drill": [f"{report.region} ({report.kind}), {report.started}, by {report.operator}"],
+        "drill": [
+            f"{report.region} with --kind {report.kind}, {report.started}, by {report.operator}"
+        ],
         "cluster": [f"{report.cluster}, revision {report.revision}"],
         "received by": [", ".join(report.receiving_regions) or "no region"],
-        "services": [f"{name}: {sensitivity(share)}" for name, share in report.services.items()],
+        "services": services,
         "checked": report.checked,
         "accepted": report.accepted,
         "not tested": report.not_tested,

@@ -270,7 +270,9 @@ class PreflightChecks:
         """Say where servers run. One with a host of its own may still be in the region's site."""
         if regions := {name for one in addresses for name in self._regions_at.get(one, ())}:
             return Checked(f"{what} remains in {some_names(regions)}")
-        reason = f"the site of {some_names(addresses)} is unknown"
+        reason = (
+            f"the site of {some_names(addresses)} is unknown; one must be outside {self._region}"
+        )
         return Unchecked(f"whether {what} remains: {reason}")
 
 

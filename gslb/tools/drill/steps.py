@@ -233,7 +233,10 @@ class DrillSteps:
         if not fault.is_widespread:
             return Conclusion("inconclusive", f"{text}, but only for a few networks", stop.step)
         affected = counted(self.judge.affected(fault.symptom), "request")
-        return Conclusion("failed", f"{text}; this affected {affected}", stop.step)
+        text += f"; this affected {affected}"
+        if fault.symptom is Symptom.REDIRECT:
+            text += ", probably by lost logins, which `--accept redirects` allows"
+        return Conclusion("failed", text, stop.step)
 
     def _missing_clients(self, now: float) -> str | None:
         """Look for the failures that no node sees, as with a firewall that admits only gslb."""
