@@ -22,6 +22,8 @@ from collections.abc import Collection
 from gslb.balancer.proxy.client_side import ClientSide
 from gslb.balancer.proxy.exchange import HttpExchange, Refusal, WaitForStreams
 from gslb.balancer.proxy.phases import STREAMING
+from gslb.balancer.proxy.pool import ProxyPool
+from gslb.balancer.proxy.upstream_request import UpstreamRequest
 from gslb.http.sweeper import Sweep, surviving
 from gslb.model import BuiltinLimit
 
@@ -81,17 +83,20 @@ def notice_event_stream(exchange: HttpExchange, head: bytes) -> bytes:
 def report_blocking_streams(connections: Collection[ClientSide]) -> Sweep:
     """Report one unfinished transfer or tunnel at a server whose check times out, if there is any."""
     for connection in surviving(connections):
-        yield
-        request = connection.request
-        pool = request.pool
-        if pool is None or request.server is None or request.server.id not in pool.timing_out:
-            continue
-        is_stream = request.phase == STREAMING or request.body_left
-        if is_stream and pool.state.pool.stream_slots != "none":
+        pool = connection.request.pool
+        if pool is not None and _may_block(connection.request, pool):
             client = connection.client_address().decode()
             limit = BuiltinLimit.BLOCKING_STREAMS
             pool.runtime.limit_log.reached(limit, pool=pool.name, client=client)
             return
+        yield
+
+
+def _may_block(request: UpstreamRequest, pool: ProxyPool) -> bool:
+    if request.server is None or request.server.id not in pool.timing_out:
+        return False
+    is_stream = request.phase == STREAMING or bool(request.body_left)
+    return is_stream and pool.state.pool.stream_slots != "none"
 
 
 def _close(exchange: HttpExchange, number: int) -> None:
