@@ -278,9 +278,9 @@ class Judge:
         # One late response of a quiet service says nothing.
         return recent.served / max(EXCESS_MAX, usual)
 
-    def total(self, place: Place) -> DrillCounts:
-        """Return the requests of all services since the end of the baseline."""
-        return self._after.total({place})
+    def total(self, place: Place, service: str = ALL_SERVICES) -> DrillCounts:
+        """Return the requests since the end of the baseline."""
+        return self._after.total({place}, service)
 
     def affected(self, symptom: Symptom) -> int:
         """Return how many more requests than usual have had a symptom during the drill."""
@@ -289,8 +289,8 @@ class Judge:
         usual_share = before.total(symptom) / max(1, before.requests.total())
         return max(0, round(after.total(symptom) - usual_share * after.requests.total()))
 
-    def _moved_errors(self, service: str) -> _Excess:
-        before = [self._before.total(MOVED_CLIENTS.before, service)]
+    def _moved_errors(self, service: str, *more_at_home: DrillCounts) -> _Excess:
+        before = [self._before.total(MOVED_CLIENTS.before, service), *more_at_home]
         after = [self._after.total(MOVED_CLIENTS.after, service)]
         return _Excess.of(*_comparable_votes(Symptom.SERVER_ERROR, before, after, is_paired=False))
 
@@ -299,7 +299,7 @@ class Judge:
 
         A read-only standby fails only the writes, which may be too few for a fault.
         """
-        seen = self._moved_errors(service)
+        seen = self._moved_errors(service, self._after.total(AT_HOME, service))
         is_suspect = seen.size > max(SUSPECT_MARGIN, SUSPECT_SIGMAS * seen.error)
         return round(seen.size * seen.new_requests) if is_suspect else 0
 

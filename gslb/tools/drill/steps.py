@@ -20,7 +20,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from gslb.common.text import counted, some_names
+from gslb.common.text import counted, quoted, some_names
 from gslb.health.client_errors import ALL_SERVICES
 from gslb.health.drill_counts import OTHER_SERVICES, DrillCounts, DrillGroup, Place, Symptom
 from gslb.model.drills import Verdict
@@ -299,7 +299,11 @@ class DrillSteps:
 
         for service in () if Symptom.SERVER_ERROR in conditions.accepted else self.judge.services:
             if errors := self.judge.suspect_errors(service):
-                yield f"the moved clients of {service} got {errors} more 5xx responses than usual"
+                example = self.judge.total(Place.MOVED, service).examples[Symptom.SERVER_ERROR]
+                yield (
+                    f"the moved clients of {service} got {errors} more 5xx responses than usual, "
+                    f"the last for {quoted(example.path)}"
+                )
 
         moved = self.judge.moved_requests()
         arrivals = self.judge.arrivals(self._settled_s, now).get(ALL_SERVICES)
@@ -320,6 +324,9 @@ class DrillSteps:
             f"{self._conditions.region} with no finding{apart}, and the clients followed DNS"
         )
         # The history shows only this text, so it names what the verdict doesn't cover.
+        if errors := moved.total(Symptom.SERVER_ERROR):
+            path = quoted(moved.examples[Symptom.SERVER_ERROR].path)
+            text += f"; {counted(errors, 'moved request')} got 5xx, the last for {path}"
         if kept := self.judge.total(Place.SESSION).requests.total():
             text += f"; {counted(kept, 'request')} of sticky sessions stayed"
         if quiet := [one for one in self._named_services if not self.judge.smallest_fault(one)]:

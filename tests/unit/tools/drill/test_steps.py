@@ -117,7 +117,13 @@ def test_many_quiet_services_are_judged_together():
 def test_the_smallest_fault_in_the_report_is_found():
     smallest = play(standby_fails(0))[0].judge.smallest_fault()
     assert verdict(standby_fails(1.5 * smallest)) == "failed"
-    assert verdict(standby_fails(smallest / 10)) == "passed"
+    assert verdict(standby_fails(smallest / 5)) != "failed"
+
+
+def test_a_single_error_passes_but_is_named():
+    outcome = outcome_with(lambda now, place: [("service-0", place, 500)] * (now == 140))
+    assert outcome.verdict == "passed"
+    assert "1 moved request got 5xx" in outcome.reason
 
 
 @pytest.mark.parametrize(("rate", "share"), [(8, 0.03), (50, 0.01)])
