@@ -60,8 +60,8 @@ def test_the_statuses_that_a_check_accepts_differ_by_its_place():
         for line in (PAGE.parent / "../reference/health.md").read_text().splitlines()
         if "expected statuses" in line
     )
-    assert f"| `{EXPECT_DEFAULT}` |" in row
-    assert f"For regions and services the default is `{rule.check.expect}`" in row
+    assert f"without any, `{EXPECT_DEFAULT}`" in row
+    assert f"for regions and services `{rule.check.expect}`" in row
 
 
 def test_keys_are_written_as_in_the_configuration():
