@@ -25,6 +25,7 @@ from typing import NamedTuple
 
 from gslb.health.client_errors import (
     ALL_SERVICES,
+    Rise,
     level_of,
     proportion_error,
     rise_of,
@@ -342,6 +343,7 @@ def _compare(
 
     margin = SLOW_MARGIN if symptom is Symptom.SLOW else MARGIN
     is_clear = rise.worse_networks >= NETWORKS_MIN and rise.size >= max(margin, SIGMAS * rise.error)
+    is_clear = is_clear and _small_sample_sigmas(rise, excess) >= SIGMAS
     if not is_clear and not excess.is_over_limit(margin):
         return None
     many = SCANNERS_MAX if symptom is Symptom.CLIENT_ERROR else NETWORKS_MIN
@@ -351,6 +353,18 @@ def _compare(
     examples = Counter(one.examples[symptom] for one in after if symptom in one.examples)
     example = max(examples, key=lambda one: (one.path not in usual, examples[one]))
     return Fault(service, symptom, excess.before, excess.after, example, is_widespread)
+
+
+def _small_sample_sigmas(rise: Rise, excess: _Excess) -> float:
+    """Return the size of a rise in standard errors, by the arcsine transformation (Cohen's h).
+
+    The usual test overrates a few events: 5 of 23 requests instead of 3 % get 4.5 standard errors,
+    although that happens once in 2,000 tests. Here they get 2.9.
+    """
+    old, new = (2 * math.asin(math.sqrt(min(1.0, one))) for one in (rise.before, rise.after))
+    return (new - old) / math.sqrt(
+        1 / max(1, excess.old_requests) + 1 / max(1, excess.new_requests)
+    )
 
 
 def _comparable_votes(
@@ -367,7 +381,8 @@ def _comparable_votes(
     """
     old = _votes(symptom, before)
     new = _votes(symptom, after)
-    ignored = {cohort for cohort, vote in old.items() if 2 * vote.bad > vote.requests}
+    # One or two such requests may be chance, and leaving them out would lower the usual share.
+    ignored = {cohort for cohort, vote in old.items() if 2 * vote.bad > vote.requests + 2}
     if is_paired:
         ignored |= old.keys() ^ new.keys()
     return [old[one] for one in old.keys() - ignored], [new[one] for one in new.keys() - ignored]

@@ -24,8 +24,9 @@ def counts(place, requests):
 )
 def test_users_must_arrive_but_a_crawler_may_finish(place, requests, are_shown, are_missing):
     judge = Judge()
-    judge.add(counts(Place.HOME, USERS | {99: 1000}), now=10)
     judge.end_baseline(10)
-    judge.add(counts(place, requests), now=20)
-    arrivals = judge.arrivals(10, now=20)
+    judge.add(counts(Place.MOVED, USERS | {99: 1000}), now=12)
+    judge.expect_arrivals(2, now=12)
+    judge.add(counts(place, requests), now=14)
+    arrivals = judge.arrivals(2, now=14)["www"]
     assert (arrivals.are_shown, arrivals.are_missing) == (are_shown, are_missing)

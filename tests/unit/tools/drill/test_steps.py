@@ -91,6 +91,13 @@ def test_usual_errors_and_scanners_are_no_fault(networks):
     assert {verdict(untidy, seed=seed, networks=networks) for seed in range(3)} == {"passed"}
 
 
+def test_usual_redirects_are_no_fault_if_each_network_sends_few_requests():
+    def status_of(request):
+        return 301 if request.chance < 0.2 else 200
+
+    assert {verdict(status_of, seed=seed, networks=200) for seed in range(4)} == {"passed"}
+
+
 def test_a_few_networks_can_stop_a_drill_but_not_fail_it():
     def status_of(request):
         return 404 if request.network < 4 and request.is_moved and request.at_s > 120 else 200
