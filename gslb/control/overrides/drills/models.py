@@ -28,7 +28,7 @@ from gslb.health.drill_counts import (
     Symptom,
 )
 from gslb.health.overrides import LeaseId
-from gslb.model.keys import doc
+from gslb.model.keys import FromText, doc
 from gslb.model.regions import REGIONS_MAX
 
 ByCohort = Annotated[
@@ -42,7 +42,7 @@ ByCohort = Annotated[
 class SymptomRow:
     """The requests with one symptom, and the region, path and status of the latest."""
 
-    symptom: Symptom
+    symptom: Annotated[Symptom, FromText(Symptom)]
     requests: ByCohort
     region: Name
     path: Label
@@ -54,7 +54,7 @@ class DrillRow:
     """The requests of a service that were served in one way."""
 
     service: Name
-    place: Place
+    place: Annotated[Place, FromText(Place)]
     requests: ByCohort
     symptoms: Annotated[tuple[SymptomRow, ...], MaxLen(len(Symptom))]
     times: Annotated[
