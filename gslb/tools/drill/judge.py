@@ -218,20 +218,24 @@ class Judge:
         after = self._after.samples(fault.service, AT_HOME, since)
         old, new = _comparable_votes(fault.symptom, before, after, is_paired=False)
         excess = _Excess.of(old, new)
+        rise = fault.after - fault.before
+        # A few seconds can't prove a small rise. But then they don't clear the region either.
+        if excess.size > rise / 2 and sum(vote.bad for vote in new) >= NETWORKS_MIN:
+            return True
         # This is a single test, and so it needs fewer standard errors.
-        return excess.size > max((fault.after - fault.before) / 4, SIGMAS / 2 * excess.error)
+        return excess.size > max(rise / 4, SIGMAS / 2 * excess.error)
 
-    def _busiest(self, service: str) -> Collection[int]:
+    def _busiest(self, service: str, places: Collection[Place]) -> set[int]:
         """Return the few cohorts that may be crawlers or monitors; none if there are under ten."""
-        everyone = self._after.total(EVERYWHERE, service).requests
-        return dict(everyone.most_common(min(NETWORKS_MIN - 1, len(everyone) // 10))).keys()
+        everyone = self._after.total(places, service).requests
+        return set(dict(everyone.most_common(min(NETWORKS_MIN - 1, len(everyone) // 10))))
 
     def moved_requests(self) -> int:
         """Count those without an error. A monitor that requests one page proves nothing for users."""
         moved = self.total(Place.MOVED)
         errors = moved.symptoms[Symptom.SERVER_ERROR] + moved.symptoms[Symptom.CLIENT_ERROR]
         served = moved.requests - errors
-        busiest = self._busiest(ALL_SERVICES)
+        busiest = self._busiest(ALL_SERVICES, AT_DRILLED_REGION)
         # They count for as much as the busiest of the others.
         cap = max((count for cohort, count in served.items() if cohort not in busiest), default=0)
         return sum(min(count, cap) for count in served.values())
@@ -239,7 +243,8 @@ class Judge:
     def expect_arrivals(self, period_s: float, now: float) -> None:
         """Note the traffic of the last `period_s`, at most KEPT_S, because DNS changes now."""
         for service in (ALL_SERVICES, *self.services):
-            busiest = self._busiest(service)
+            busiest = self._busiest(service, AT_DRILLED_REGION)
+            busiest |= self._busiest(service, {Place.DIRECT})
             starts = (now - BURST_S * number for number in range(int(period_s / BURST_S) + 1))
             sums = (self._after.requests(service, EVERYWHERE, start, busiest) for start in starts)
             parts = [longer - shorter for shorter, longer in pairwise(sums)]

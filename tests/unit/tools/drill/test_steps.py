@@ -206,3 +206,8 @@ def test_one_monitor_is_no_evidence_for_the_users_of_a_quiet_site():
     outcome = outcome_with(lambda _, place: [("service-0", place, 200)], rate=20, networks=1)
     assert outcome.reason.startswith("too few clients moved")
     assert verdict(lambda _: 200, rate=20, networks=1) == "passed"  # it may be the only client
+
+
+def test_a_few_busy_networks_count_although_the_standby_has_many():
+    outcome = outcome_with(lambda *_: [("service-0", Place.DIRECT, 200)], networks=3)
+    assert outcome.verdict == "passed"
