@@ -19,6 +19,7 @@ import math
 from collections import Counter, defaultdict, deque
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from http import HTTPStatus
 from itertools import pairwise
 from statistics import fmean, pvariance
 from typing import NamedTuple
@@ -215,6 +216,13 @@ class Judge:
     def is_also_at_home(self, fault: Fault, since: float) -> bool:
         """Whether the clients that the drilled region serves itself have a similar rise."""
         before = self._before.samples(fault.service, AT_HOME)
+        if fault.example.status == HTTPStatus.NOT_FOUND:
+            # More requests for a page that neither region has come from a scanner.
+            at_home = (*before, *self._after.samples(fault.service, AT_HOME))
+            examples = filter(None, (one.examples.get(fault.symptom) for one in at_home))
+            if any(one._replace(region=fault.example.region) == fault.example for one in examples):
+                return True
+
         after = self._after.samples(fault.service, AT_HOME, since)
         old, new = _comparable_votes(fault.symptom, before, after, is_paired=False)
         excess = _Excess.of(old, new)

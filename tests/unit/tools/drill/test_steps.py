@@ -211,3 +211,10 @@ def test_one_monitor_is_no_evidence_for_the_users_of_a_quiet_site():
 def test_a_few_busy_networks_count_although_the_standby_has_many():
     outcome = outcome_with(lambda *_: [("service-0", Place.DIRECT, 200)], networks=3)
     assert outcome.verdict == "passed"
+
+
+def test_a_page_that_is_missing_at_home_too_is_not_blamed_on_the_standby():
+    def status_of(request):
+        return 404 if request.chance < (0.4 if request.is_moved else 0.03) else 200
+
+    assert verdict(status_of) == "inconclusive"
