@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import replace
 
 from gslb.balancer.availability import eligible, of_pool, out_of_use, without
-from gslb.health.region_reports import HEALTHY, POOLS, for_probes, pool_reports
+from gslb.health.region_reports import HEALTHY, POOLS, WITHDRAWN, for_probes, pool_reports
 from gslb.model import Balancer, BreakerState, Pool, Server, Status
 
 
@@ -34,6 +34,8 @@ def self_report(
     `healthy` is `Status.healthy`. Breakers don't change it or the state: it takes new
     requests to end them, and a region that reports no servers gets none.
 
+    `withdrawn` is present if `Status.is_withdrawn`. Unlike the state, it says nothing about the region.
+
     `with_pools` adds `pools`, with an array for each `PoolReport`.
     """
     pools = _counted_pools(balancer)
@@ -44,6 +46,8 @@ def self_report(
         "servers": {"up": sum(usable.values()), "total": sum(len(pool.servers) for pool in pools)},
         HEALTHY.name: status.healthy,
     }
+    if status.is_withdrawn:
+        report[WITHDRAWN.name] = True
     if with_pools:
         report[POOLS.name] = for_probes(pool_reports(status.pool_spillover))
     return json.dumps(report).encode() + b"\n"
@@ -68,7 +72,7 @@ def _usable_counts(balancer: Balancer, status: Status) -> dict[str, int]:
 def _can_serve(balancer: Balancer, usable: Mapping[str, int]) -> bool:
     """Whether the region can serve, given the number of usable servers of each counted pool."""
     pools_by_route = [route.pools for route in balancer.routes if route.takes_any and route.pools]
-    pools_by_route = pools_by_route or [(pool.name,) for pool in _routed_pools(balancer)]
+    pools_by_route = pools_by_route or [(pool.name,) for pool in routed_pools(balancer)]
     counted = [names for names in pools_by_route if all(name in usable for name in names)]
     if not counted:
         return bool(pools_by_route)
@@ -78,7 +82,7 @@ def _can_serve(balancer: Balancer, usable: Mapping[str, int]) -> bool:
     return not any(unserved)
 
 
-def _routed_pools(balancer: Balancer) -> list[Pool]:
+def routed_pools(balancer: Balancer) -> list[Pool]:
     """Return the pools that at least one route uses, each once."""
     names = dict.fromkeys(name for route in balancer.routes for name in route.pools)
     return [balancer.pools[name] for name in names]
@@ -86,7 +90,7 @@ def _routed_pools(balancer: Balancer) -> list[Pool]:
 
 def _counted_pools(balancer: Balancer) -> list[Pool]:
     """Return the pools that decide the region's state and capacity."""
-    return [pool for pool in _routed_pools(balancer) if pool.role is None]
+    return [pool for pool in routed_pools(balancer) if pool.role is None]
 
 
 def healthy_capacity(balancer: Balancer, status: Status, leaving: Collection[str] = ()) -> float:
@@ -102,7 +106,7 @@ def healthy_capacity(balancer: Balancer, status: Status, leaving: Collection[str
         pool.name: _usable_servers(pool, status, of_pool(pool.name, status.breakers))
         for pool in _counted_pools(balancer)
     }
-    if not usable and _routed_pools(balancer):  # all of them have a role
+    if not usable and routed_pools(balancer):  # all of them have a role
         return 1.0
     pools = [name for name, servers in usable.items() if servers or name not in leaving]
     total_weight = sum(server.weight for name in pools for server in balancer.pools[name].servers)

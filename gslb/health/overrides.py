@@ -1,7 +1,8 @@
 """Overrides, which take precedence over health: drain, force up, force down, weight and pause.
 
 An override has a target, an author, a reason and an optional expiry. The target is `region`,
-`region/pool`, `region/pool/server` or `service@region`, and each part may contain `*` and `?`.
+`region/pool`, `region/pool/server` or `service@region`, and each part may contain `*` and `?`. It
+may also be the exact name of a node, `region/host`.
 Nodes share their overrides, and the newest one for each target wins (common/lww_map.py). A removed
 override is kept as a tombstone, so that its removal spreads to the other nodes, too.
 
@@ -54,6 +55,9 @@ FAILBACK = "failback"
 # These actions set the state of their target.
 STATES = {"drain": State.DRAINING, "up": State.UP, "down": State.DOWN}
 
+# Those of them that apply to a single node. See health/serving.py.
+NODE_ACTIONS = frozenset({"drain", "up"})
+
 # An action that sets a weight has this prefix, followed by a percentage or "auto".
 WEIGHT = "weight:"
 PERCENT_MAX = 1000
@@ -94,7 +98,7 @@ def parse_target(text: str, service_of: Callable[[str], str | None] = str) -> Ov
     if not _TARGET_PATTERN.fullmatch(text):
         raise ValueError(
             f"{text!r} is not a target: "
-            "use region, region/pool, region/pool/server or service@region"
+            "use region, region/node, region/pool, region/pool/server or service@region"
         )
     target = OverrideTarget.parse(text)
 

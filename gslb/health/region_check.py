@@ -9,7 +9,7 @@ from typing import ClassVar
 from gslb.common.text import quoted
 from gslb.health.check import ProbeReply, Result
 from gslb.health.checks.http import HttpCheck
-from gslb.health.region_reports import HEALTHY, POOLS, for_probes
+from gslb.health.region_reports import HEALTHY, POOLS, WITHDRAWN, for_probes
 from gslb.health.region_view import parse_self_report
 
 
@@ -54,4 +54,6 @@ class RegionCheck(HttpCheck):
             HEALTHY.name: self_report.healthy,
             POOLS.name: for_probes(self_report.pools),
         }
+        if self_report.is_withdrawn:
+            excerpt[WITHDRAWN.name] = True
         return replace(result, excerpt=json.dumps(excerpt).encode())

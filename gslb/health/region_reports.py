@@ -26,6 +26,8 @@ from gslb.model.regions import REGIONS_MAX
 
 REASON_MAX = 100  # characters of the reason why a probe failed
 FRESH_S = 3.0  # votes and self-reports that are older than this don't count
+# A region's last report counts for this time, even if probes see the region down.
+LAST_REPORT_S = 2.0
 POOLS_MAX = 500  # a node reports this many of its pools, the worst first
 # A probe's response has only as many as fit into this size, which is about 30.
 POOLS_BYTES_MAX = 3000
@@ -62,6 +64,8 @@ REGION_STATE: ReportField[SelfReportState | None] = declare_field(
 )
 # The healthy fraction of the sender's servers: `Status.healthy`.
 HEALTHY: ReportField[float] = declare_field("healthy", Fraction, default=1.0, from_any_region=True)
+# `Status.is_withdrawn`. Only the response to a probe has it, where it speaks for that address.
+WITHDRAWN = ReportField[bool]("withdrawn", Annotated[bool, Strict()], default=False)
 # The pools that aren't listed have no failed or slow requests, and keep all their clients.
 POOLS: ReportField[tuple[PoolReport, ...]] = declare_field(
     "pools",

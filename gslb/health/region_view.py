@@ -52,15 +52,18 @@ from gslb.health.region_reports import (
     FAILURES,
     FRESH_S,
     HEALTHY,
+    LAST_REPORT_S,
     POOLS,
     REASON_MAX,
     REGION_STATE,
     VIEW,
+    WITHDRAWN,
     PoolReport,
     RegionReports,
     Voter,
     mean_of_nodes,
 )
+from gslb.health.serving import fresh_reports, serving_nodes
 from gslb.health.tracker import Tracker
 from gslb.health.uptimes import Uptimes
 from gslb.model import RegionStatus, State
@@ -68,8 +71,6 @@ from gslb.model import RegionStatus, State
 BODY_MAX_BYTES = 4096
 # `failures` lists at most this many reasons.
 FAILURES_MAX = 3
-# A region's last report counts for this time, even if probes see the region down.
-LAST_REPORT_S = 2.0
 # An isolated node sees all regions go down within this time.
 ISOLATION_ONSET_S = 5.0
 # A shorter isolation may be chance, in a network that loses half of all packets.
@@ -133,6 +134,7 @@ class SelfReport:
     at: float
     healthy: float = 1.0  # the healthy fraction of its servers
     pools: tuple[PoolReport, ...] = ()
+    is_withdrawn: bool = False
 
 
 @dataclass(slots=True)
@@ -154,8 +156,8 @@ class RegionHealth:
         shared_hosts: The other vantages on the hosts of each region, if there are any.
         agreed: The regions that two or more vantages see down.
         without_servers: The regions that report that they have no servers.
-        healthy: The healthy fraction of each region's servers, as the mean of its nodes.
-        pool_reports: What each region reports about its pools, as the mean of its nodes.
+        healthy: The healthy fraction of each region's servers, as the mean of its serving nodes.
+        pool_reports: What each region reports about its pools, likewise.
         evaluated: The state of each region before the mass failure guard held any.
         sees_nothing: Whether all probes fail without a response, and no other vantage sees a region
             up. The node's other checks then say nothing about their targets.
@@ -381,7 +383,7 @@ class RegionHealth:
             overrides: The state and the reason of each region that has an override.
         """
         reports = self._self_reports(self._fresh_peers(now))
-        of_nodes = {name: _of_nodes(by_source, now) for name, by_source in reports.items()}
+        of_nodes = {name: self._of_serving_nodes(one, now) for name, one in reports.items()}
         self.healthy = {
             name: fmean([report.healthy for report in fresh] or [1.0])
             for name, fresh in of_nodes.items()
@@ -467,6 +469,13 @@ class RegionHealth:
             if not (status.forced or status.state is State.UNKNOWN):
                 self.last_good[name] = status.state
         return statuses
+
+    def _of_serving_nodes(self, reports: Mapping[str, SelfReport], now: float) -> list[SelfReport]:
+        """Return the fresh reports of a region's serving nodes, or else that of the last probe."""
+        fresh = {source: one for source, one in reports.items() if now - one.at <= FRESH_S}
+        nodes = [self.peers[source] for source in fresh if source != OWN_PROBE]
+        serving = serving_nodes(fresh_reports(nodes, now)) or {node.node for node in nodes}
+        return [fresh[source] for source in fresh if source in serving] or [*fresh.values()]
 
     def _with_failure(self, name: str, status: RegionStatus) -> RegionStatus:
         """Add the result of the last probe to the reason.
@@ -741,17 +750,12 @@ def _find_suspects(views: Mapping[str, Mapping[str, State]]) -> tuple[str, ...]:
     return ()
 
 
-def _of_nodes(reports: Mapping[str, SelfReport], now: float) -> list[SelfReport]:
-    """Return the fresh reports of a region's nodes, or else what the last probe has returned."""
-    fresh = {source: report for source, report in reports.items() if now - report.at <= FRESH_S}
-    return [report for source, report in fresh.items() if source != OWN_PROBE] or [*fresh.values()]
-
-
 def parse_self_report(body: bytes, now: float = 0.0) -> SelfReport | None:
     """Parse a response of `/.well-known/gslb` that has arrived at `now`; None if it is invalid."""
     try:
         document = json.loads(body[:BODY_MAX_BYTES])
         state = SelfReportState(document["state"])
-        return SelfReport(state, now, HEALTHY.read(document), POOLS.read(document))
+        healthy = HEALTHY.read(document)
+        return SelfReport(state, now, healthy, POOLS.read(document), WITHDRAWN.read(document))
     except (ValueError, KeyError, TypeError, RecursionError):
         return None

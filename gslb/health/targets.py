@@ -144,6 +144,7 @@ class _AddressReport(NamedTuple):
     """The self-report in the response from one address."""
 
     state: SelfReportState
+    is_withdrawn: bool
     body: bytes
 
 
@@ -217,6 +218,12 @@ class Targets:
         """Return whether an address is probed at the fast interval."""
         return self._targets[address].tracker.changing
 
+    def tracker_if_last(self, address: str) -> Tracker | None:
+        """Return the tracker of an address if its family has no other for the region's clients."""
+        published = self._addresses.published.of(family_of(address))
+        alive = [one for one in published if not self._targets[one].is_down]
+        return self._targets[address].tracker if alive == [address] else None
+
     def reachable(self) -> tuple[str, ...]:
         """Return the addresses to which the checks of services go, which use one after the other.
 
@@ -233,7 +240,10 @@ class Targets:
     def _why_draining(self, address: str) -> str | None:
         """Return why the node at an address wants no clients; None if it does."""
         report = self._targets[address].report
-        return _SELF_REPORT_REASONS.get(report.state) if report else None
+        if report is None:
+            return None
+        withdrawn = "its node leaves its clients to the others" if report.is_withdrawn else None
+        return _SELF_REPORT_REASONS.get(report.state, withdrawn)
 
     # Votes
 
@@ -327,7 +337,7 @@ class Targets:
         target.is_confirmed = is_confirmed and target.is_down
         target.failing_since = None
         if body and (report := parse_self_report(body)) is not None:
-            target.report = _AddressReport(report.state, body)
+            target.report = _AddressReport(report.state, report.is_withdrawn, body)
 
         if private_network := self._private_network(target):
             self._reach.private_networks.add(private_network)

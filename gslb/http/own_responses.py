@@ -15,6 +15,9 @@ from gslb.http.request_head import ALLOWED_METHODS
 from gslb.model.routes import ErrorPage
 
 WELL_KNOWN = b"/.well-known/gslb"
+# The same at a region node, but with the status 503 while a balancer should use the other nodes.
+READY_PATH = WELL_KNOWN + b"/ready"
+REGION_PATHS = (WELL_KNOWN, READY_PATH)
 HEALTH_AGENT = b"\r\nUser-Agent: gslb-health\r\n"  # identifies health checks
 PADDING = b" " * 1500  # makes a response longer than one packet
 RETRY_AFTER_S = 1
@@ -130,9 +133,11 @@ def _with_status(response: bytes, status: int) -> bytes:
     return b"%b %d %b%b" % (response[:8], status, phrase, response[response.index(b"\r\n") :])
 
 
-def self_report_response(report: bytes, date: bytes, *, close: bool, to_head: bool) -> bytes:
+def self_report_response(
+    report: bytes, date: bytes, *, close: bool, to_head: bool, status: int = 200
+) -> bytes:
     """Build a complete response with the body `report`."""
-    return _response(200, _JSON, report, date, b"", close=close, to_head=to_head)
+    return _response(status, _JSON, report, date, b"", close=close, to_head=to_head)
 
 
 def _response(

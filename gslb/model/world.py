@@ -198,6 +198,8 @@ class Status:
         last_resort: The regions to answer with, for each service that has no usable region
             (health/last_resort.py).
         draining: Whether this node is draining.
+        is_withdrawn: Whether it leaves its clients to the other nodes of its region
+            (health/serving.py). Unlike with `draining`, it forwards none to another region.
         stale: Whether these are only the last known states.
         breakers: The servers whose breaker has ever opened, by ``pool/server
             id``. A closed breaker stays, since its epoch tells late results from new ones.
@@ -255,6 +257,7 @@ class Status:
     overloaded: Mapping[str, bool] = field(default_factory=dict)
     keep_open: Mapping[str, bool] = field(default_factory=dict)
     drill: DrillStep | None = None
+    is_withdrawn: bool = False
 
     def claims_for(self, name: str, service: str) -> Claims:
         """Return the claims for a name of a service, or else those for the service's own name."""

@@ -45,6 +45,7 @@ from gslb.control.health.probes import with_nat64
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.health.server_monitor import ServerMonitor
 from gslb.control.health.service_monitor import ServiceMonitor
+from gslb.control.health.serving_monitor import ServingMonitor
 from gslb.control.health.spillover_monitor import SpilloverMonitor
 from gslb.control.health.traffic_monitor import TrafficMonitor
 from gslb.control.overrides.api import OverrideApi
@@ -221,6 +222,7 @@ class Components:
             self.claims,
             self.leaders,
             self.servers,
+            self.serving,
             self._load_reports,
             self._name_servers,
             *self._probes,
@@ -302,6 +304,7 @@ class Components:
         self.leaders = LeaderMonitor(context, plans, self.regions, self.services)
         self._load_reports = LoadReports(context.scoreboard, publisher, self._server_stats)
         self.servers = ServerMonitor(publisher, probe, self._server_stats, self._load_reports.add)
+        self.serving = ServingMonitor(self.members, self.servers)
         self.capacity = CapacityMonitor(plans)
         self.spillover = SpilloverMonitor(
             context, plans, publisher, self.regions, self.servers, self.members

@@ -145,7 +145,8 @@ class StatusEvaluator:
         plan = components.plans.plan
 
         regions, services = self._evaluate_regions(now)
-        drain_reason = self._drain_reason()
+        fault = self._own_fault()
+        drain_reason = self._drain_reason(fault)
         session_share, sessions_end_in_s = overrides.sessions()
         status = replace(
             self._publisher.status,
@@ -166,6 +167,11 @@ class StatusEvaluator:
             claims=overrides.claims(components.claims.names),
             spillover_key=plan.spillover_key,
         )
+
+        if self._context.role == "region":
+            unable_because = "it is stopping" if components.presence.is_leaving else fault
+            is_withdrawn = components.serving.evaluate(overrides.of_node(), unable_because, now)
+            status = replace(status, is_withdrawn=is_withdrawn)
 
         # Each of the following steps needs the results of those before it.
         evidence = components.regions.share_evidence(regions, now)
@@ -220,22 +226,24 @@ class StatusEvaluator:
         services = components.automatic_certificates.with_missing_certificates(regions, services)
         return regions, services | overrides.services()
 
-    def _drain_reason(self) -> str:
-        """Return why this node is draining; "" if it isn't.
+    def _drain_reason(self, fault: str | None) -> str:
+        """Return why this node is draining: for an override, or a `fault`. "" if it isn't."""
+        balancer = self._components.plans.plan.balancer
+        can_serve = balancer is None or has_servers(balancer, self._publisher.status)
+        return self._components.overrides.draining(has_servers=can_serve) or fault or ""
 
-        Apart from an override, a node drains while its supervisor hangs, because a process that
-        failed then could not be replaced. It also drains until it has its first certificates.
+    def _own_fault(self) -> str | None:
+        """Return why this node should have no clients, whatever the state of its region.
+
+        It lacks its first certificates, or its supervisor hangs, so that a process that failed could
+        not be replaced.
         """
         now = time.monotonic()
         beats = self._control_row.header[SUPERVISOR_BEATS] or now  # 0: there is no supervisor
         stalled_s = self._supervisor_stall.look(os.getppid(), beats, now)
-        balancer = self._components.plans.plan.balancer
-        can_serve = balancer is None or has_servers(balancer, self._publisher.status)
-        if reason := self._components.overrides.draining(has_servers=can_serve):
-            return reason
         if reason := self._components.automatic_certificates.draining:
             return reason
-        return "the supervisor is not responding" if stalled_s > SUPERVISOR_HANG_S else ""
+        return "the supervisor is not responding" if stalled_s > SUPERVISOR_HANG_S else None
 
     def _publish(self, status: Status) -> None:
         self._publisher.publish(status)

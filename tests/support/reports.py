@@ -106,6 +106,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
         },
         "summary": {"version": "0.3.0", "configuration": "0a1b2c"},
         "stopped_by": "ada",
+        "serving": {"is_drained": True, "reached": ["web"], "unreached": ["api"]},
         "drained": False,
         "internal_connections": 2,
         "pauses": {

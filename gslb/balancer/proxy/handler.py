@@ -58,7 +58,7 @@ from gslb.http.forwarding import (
 )
 from gslb.http.grpc import HEALTH_CHECK_PATH
 from gslb.http.listeners.http_server import CLOSED, internal_error
-from gslb.http.own_responses import ERRORS, HEALTH_AGENT, WELL_KNOWN
+from gslb.http.own_responses import ERRORS, HEALTH_AGENT, READY_PATH, REGION_PATHS
 from gslb.http.probe_token import has_token
 from gslb.http.region_hop import MISDIRECTED, is_check
 from gslb.http.request_head import RequestHead
@@ -144,7 +144,7 @@ class RequestHandler:
         """Run the steps of the request's route, and send it to the server that they pick."""
         exchange = self.exchange
         rules = self._rules
-        if exchange.target == WELL_KNOWN and rules.serves_self_report(exchange):
+        if exchange.target in REGION_PATHS and rules.serves_self_report(exchange):
             self._send_self_report(exchange)
             return
 
@@ -941,7 +941,9 @@ class RequestHandler:
 
     def _send_self_report(self, exchange: HttpExchange) -> None:
         self._end_exchange()
+        is_unready = exchange.target == READY_PATH and not self._runtime.is_ready
         self._writer.self_report(
+            503 if is_unready else 200,
             to_head=exchange.method == b"HEAD",
             padded=HEALTH_AGENT in exchange.head,
             is_probe=has_token(exchange.head, self._runtime.clients.probe_tokens),

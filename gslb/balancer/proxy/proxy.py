@@ -242,8 +242,6 @@ class Proxy:
         self.sticky.session_share = status.session_share
         self.sticky.drill = status.drill
         self.failover.swap(world, self._region_pools, self._counters(world.plan))
-        if self.failover.draining:
-            self.runtime.sweeper.start(self._close_after_response)
 
         # When a pool serves requests again, its sessions may have moved to other regions in the
         # meantime, so its stick table can't be trusted.
@@ -256,6 +254,8 @@ class Proxy:
         self.primary_gate.update(status.leaders)
         self._choose_inspection()
         self._world = world
+        if self._closes_connections:
+            self.runtime.sweeper.start(self._close_after_response)
         self._report_region()
         if self.primary_gate.leaders != old_leaders:
             self._leave_standbys()
@@ -402,6 +402,7 @@ class Proxy:
         runtime = self.runtime
         leaving = runtime.draining and not self._handover
         report = partial(self_report, runtime.balancer, world.status, leaving)
+        runtime.is_ready = not (leaving or world.status.is_withdrawn)
         runtime.self_report = report()
         runtime.full_self_report = report(with_pools=True) if world.status.pool_spillover else b""
 
@@ -552,8 +553,9 @@ class Proxy:
         self.guard.sweep(self.connections, now)
         self._choose_inspection()
 
-        if runtime.draining or self.failover.draining:
+        if self._closes_connections:
             runtime.sweeper.start(self._close_after_response)
+        if runtime.draining or self.failover.draining:
             self.used_sessions.sweep(now)
             runtime.sweeper.start(self._drain_tunnels, now)
         self._tunnel_drain.close_late(now)
@@ -721,9 +723,14 @@ class Proxy:
         self._report_region()
         self.runtime.sweeper.start(self._close_after_response)
 
+    @property
+    def _closes_connections(self) -> bool:
+        """Whether clients should connect again, to another worker, node or region."""
+        return self.runtime.draining or self._world.status.is_withdrawn or self.failover.draining
+
     def _close_after_response(self) -> Sweep:
         for connection in surviving(self.connections):
-            if not (self.runtime.draining or self.failover.draining):
+            if not self._closes_connections:
                 return  # the drain was cancelled
             self._drain_connection(connection)
             yield
@@ -737,7 +744,7 @@ class Proxy:
         """
         runtime = self.runtime
         request = connection.request
-        if not runtime.draining:
+        if not (runtime.draining or self._world.status.is_withdrawn):
             if request.private is not None:
                 return
 

@@ -215,10 +215,11 @@ class ResponseWriter:
             self.ending,
         )
 
-    def self_report(self, *, to_head: bool, padded: bool, is_probe: bool) -> None:
+    def self_report(self, status: int, *, to_head: bool, padded: bool, is_probe: bool) -> None:
         """Write the region's self-report.
 
         Args:
+            status: The status of the response.
             to_head: The request was a HEAD.
             padded: Make it as long as a web page. Some networks lose long responses although short
                 ones pass.
@@ -230,7 +231,9 @@ class ResponseWriter:
         if padded:
             report += PADDING
         self.respond(
-            self_report_response(report, runtime.date, close=self.closing, to_head=to_head)
+            self_report_response(
+                report, runtime.date, close=self.closing, to_head=to_head, status=status
+            )
         )
 
     @property

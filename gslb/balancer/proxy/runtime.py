@@ -52,6 +52,7 @@ class Runtime(HttpServer):
         self.sent = 0
         self.self_report = b""  # the body of the region's well-known URL
         self.full_self_report = b""  # the same for the cluster's own probes, if it has more
+        self.is_ready = True  # see READY_PATH
         self.failures = FailureTable()
         self.scheduler = get_scheduler()
         # The worker is short of CPU time or of connections. See `Connection._defer`.

@@ -271,8 +271,8 @@ class RulesSection(Section):
     node_missing: AlertRule = Field(
         AlertRule(for_s=300.0),
         description=(
-            "a configured edge or region has no running node: it never started, or has been "
-            "stopped for longer than a reboot takes. It pages if no edge is left"
+            "an edge or a node of a region isn't running: it never started, or has been stopped "
+            "for longer than a reboot takes. It pages if no edge is left"
         ),
     )
     name_server_unreachable: AlertRule = Field(

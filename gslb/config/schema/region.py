@@ -159,6 +159,9 @@ class BalancerSection(Section):
             "0: the whole node is one process"
         ),
     )
+    nodes: Annotated[int, Ge(1), Le(1000)] = Field(
+        1, description="how many nodes should be running; fewer cause the ticket `node_missing`"
+    )
     listen: Annotated[Listeners, MinLen(1)] = Field(description="where HTTP is served")
     admin: Listen = Field(
         "127.0.0.1:9471", description="the address of the admin API and `/metrics`"

@@ -623,6 +623,8 @@ class ServerMonitor(Component):
         if balancer is None:
             return
         threshold = snapshot.rules.capacity_short.below
+        if snapshot.status.is_withdrawn:
+            threshold = 0.0  # no client depends on the servers that this node reaches
         healthy = healthy_capacity(balancer, snapshot.status)
         yield from region_capacity_short(balancer.region, healthy, threshold)
         exempt = {*self._overrides, *self._roles}
@@ -689,6 +691,11 @@ class ServerMonitor(Component):
     def has_servers(self) -> bool:
         """Return whether this node could serve its region's clients, even while it drains."""
         return self._balancer is not None and has_servers(self._balancer, self._publisher.status)
+
+    def reaches(self, pool: Pool) -> bool:
+        """Return whether a server of a pool has passed its last check, or responded as a standby."""
+        checks = (self._watched.get(str(ServerKey(pool.name, one.id))) for one in pool.servers)
+        return any(one is None or (one.liveness or one.tracker).is_passing for one in checks)
 
     def by_health(self, key: str) -> tuple[State, str] | None:
         """Return a server's state and reason by its checks alone; None if it isn't checked."""

@@ -37,6 +37,7 @@ from gslb.control.plans.component import Plans
 from gslb.errors import ChangeRefused
 from gslb.health.overrides import (
     FAILBACK,
+    NODE_ACTIONS,
     PAUSE_REMOVED,
     STATES,
     TEXT_MAX,
@@ -45,7 +46,7 @@ from gslb.health.overrides import (
     Overrides,
     matches,
 )
-from gslb.model import Factor, OverrideTarget, RegionStatus, ServerKey, State
+from gslb.model import Factor, NodeId, OverrideTarget, RegionStatus, ServerKey, State
 from gslb.model.problems import Problem
 from gslb.model.steering import Claims
 from gslb.runtime.clock import has_rebooted
@@ -468,6 +469,20 @@ class OverrideControl(Component):
             return ""
         # The self-report "draining" would end the alert about a region that has no servers yet.
         return "" if override.is_hold and not has_servers else override.text
+
+    def of_node(self) -> Override | None:
+        """Return the override that drains this region node alone, or forces it up.
+
+        The name of a node has the form of a pool's. So a pattern such as `eu-west/*` means only
+        pools, and so does a name that both have.
+        """
+        node = self._context.node
+        balancer = self._plans.plan.balancer
+        override = self.overrides.entries.get((node, False))
+        if override is None or balancer is None or NodeId.parse(node).instance in balancer.pools:
+            return None
+        is_for_nodes = override.action in NODE_ACTIONS
+        return override if is_for_nodes and override.is_active(self._context.now_ms()) else None
 
     def sessions(self) -> tuple[float, float | None]:
         """Return how this region node treats its sticky sessions during a drain.

@@ -51,6 +51,7 @@ from gslb.errors import HttpError
 from gslb.http import region_hop
 from gslb.http.client_address import NOBODY, parse_address
 from gslb.http.listeners.client_connections import ClientConnections
+from gslb.http.own_responses import WELL_KNOWN
 from gslb.model import Balancer, BuiltinLimit, Forwarding, Plan, Server, State, Status, World
 from gslb.model.routes import ErrorPage
 
@@ -275,7 +276,8 @@ class ForwardingRules(Rules):
         return self._routes.get(Forwarding.pool_of(host.service), self._no_route)
 
     def serves_self_report(self, exchange: HttpExchange) -> bool:
-        return exchange.method in SAFE and self._service_of(exchange) is None
+        is_for_edge = exchange.method in SAFE and self._service_of(exchange) is None
+        return is_for_edge and exchange.target == WELL_KNOWN
 
     def error_page(self, regions: Iterable[str], status: int) -> ErrorPage | None:
         """Return the page of the first of these regions that has one for the status."""

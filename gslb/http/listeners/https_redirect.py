@@ -23,7 +23,7 @@ from gslb.errors import HttpError
 from gslb.http import region_hop
 from gslb.http.listeners.client_connections import ClientConnections
 from gslb.http.listeners.redirect_server import SAFE, RedirectConnection, RedirectServer
-from gslb.http.own_responses import WELL_KNOWN
+from gslb.http.own_responses import REGION_PATHS
 from gslb.http.request import host_name
 from gslb.http.request_head import RequestHead, bad_request
 from gslb.model import Address, Plan
@@ -127,7 +127,7 @@ class _Connection(RedirectConnection):
     runtime: HttpsRedirect
 
     def _accept(self, data: bytes, head: RequestHead) -> None:
-        if head.target == WELL_KNOWN or self._is_signed_for_https(head):
+        if head.target in REGION_PATHS or self._is_signed_for_https(head):
             fields_end = head.end - 2
             # Close afterwards, because the next request may be anybody's.
             last_request = data[:fields_end] + b"Connection: close\r\n" + data[fields_end:]

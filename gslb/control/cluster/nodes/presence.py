@@ -10,9 +10,9 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from gslb.control.cluster.members import ALIVE_S, STOPPED_BY, Members
-from gslb.control.cluster.nodes.problems import Absence, absent_nodes, lost_nodes
+from gslb.control.cluster.nodes.problems import Absence, absent_nodes, lost_nodes, missing_siblings
 from gslb.control.plans.component import Plans
-from gslb.model.identifiers import NodeId, is_region_node
+from gslb.model.identifiers import NodeId, is_region_node, region_of_node
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 
@@ -28,6 +28,13 @@ class _Site(NamedTuple):
 
 def _site_of(node: str) -> _Site:
     return _Site(NodeId.parse(node).name, is_edge=not is_region_node(node))
+
+
+def _by_region(nodes: Iterable[str]) -> dict[str, list[str]]:
+    by_region: dict[str, list[str]] = {}
+    for node in nodes:
+        by_region.setdefault(region_of_node(node), []).append(node)
+    return by_region
 
 
 class NodePresence(Component):
@@ -46,6 +53,10 @@ class NodePresence(Component):
         """Announce at once that this node is stopping at the request of `author`."""
         self._stopped_by = self._stopped_by or author
         self._members.own_changed.send()
+
+    @property
+    def is_leaving(self) -> bool:
+        return self._stopped_by is not None
 
     def report(self) -> Mapping[str, object]:
         return {} if self._stopped_by is None else {STOPPED_BY.name: self._stopped_by}
@@ -77,9 +88,20 @@ class NodePresence(Component):
                 unix_s=time.time(),
             )
         # A node that has failed or has a wrong key is another problem.
-        self._update_absences({*running, *failed, *self._members.rejected}, now)
+        present = {*running, *failed, *self._members.rejected}
+        self._update_absences(present, now)
         edges = [node for node in running if not is_region_node(node)]
         yield from absent_nodes(self._absences.values(), edges)
+        if self._members.connected_s(now) >= ALIVE_S:
+            yield from self._find_missing_siblings(present)
+
+    def _find_missing_siblings(self, present: Iterable[str]) -> Iterator[Problem]:
+        stopped = _by_region(one.node for one in self._members.known.values() if one.has_left)
+        balancers = self._plans.config.balancers
+        for region, nodes in _by_region(present).items():
+            if region in balancers:
+                expected = balancers[region].nodes
+                yield from missing_siblings(region, expected, nodes, stopped.get(region, ()))
 
     def _update_absences(self, nodes: Iterable[str], now: float) -> None:
         """Find the configured edges and regions that have none of these nodes."""

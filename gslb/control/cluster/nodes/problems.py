@@ -65,6 +65,27 @@ def absent_nodes(absent: Iterable[Absence], edges: Collection[str]) -> Iterator[
             yield Problem("node_missing", subject, headline, since=absence.since)
 
 
+def missing_siblings(
+    region: str, expected: int, present: Collection[str], stopped: Collection[str]
+) -> Iterator[Problem]:
+    """Report a region that has some of its nodes, but not all.
+
+    Args:
+        region: Its name.
+        expected: Its setting `nodes`. A region that has just lost its second node is reported anyway.
+        present: Its nodes that run, or are another problem.
+        stopped: Those that have recently announced their stop.
+    """
+    expected = max(expected, 2 if stopped else 1)
+    if 0 < len(present) < expected:
+        headline = f"{region} has only {len(present)} of its {expected} nodes"
+        details = [f"running: {some_names(present)}"]
+        if stopped:
+            details.append(f"stopped: {some_names(stopped)}")
+        subject = Subject(region=region, aspect="nodes")
+        yield Problem("node_missing", subject, headline, tuple(details))
+
+
 def lost_nodes(
     last_seen: Mapping[str, float],
     running: Collection[str],
