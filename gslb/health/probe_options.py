@@ -34,7 +34,10 @@ class ProbeOptions:
     rise_max: Annotated[int | None, Internal()] = None  # from a `check`
     hold_s: Annotated[
         LongTime,
-        doc("how long regions keep their state if all of them fail together"),
+        doc(
+            "how long regions keep their state if all of them fail together; it also limits the "
+            "10 s for which a region waits when one of its nodes fails"
+        ),
     ] = 30.0
     ca: Annotated[
         FilePath,

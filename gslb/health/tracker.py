@@ -44,6 +44,7 @@ class Tracker:
 
     __slots__ = (
         "_current_rise",
+        "_delayed_since",
         "_failures",
         "_fall",
         "_first_rise",
@@ -85,6 +86,7 @@ class Tracker:
         self._successes = 0
         # Whether there were successes between the failures, while the target is up.
         self._is_intermittent = False
+        self._delayed_since: float | None = None
 
     def _change_state(self, state: State, now: float) -> State:
         self.state = state
@@ -96,6 +98,7 @@ class Tracker:
         self._failures = 0
         self._successes = 0
         self._is_intermittent = False
+        self._delayed_since = None
 
     def observe(self, success: bool, now: float) -> State | None:
         """Count one result. If the state changes, return it, and set `since` to `now`."""
@@ -111,6 +114,20 @@ class Tracker:
         self._failures = 0
         needed = self._current_rise if self.state is State.DOWN else self._first_rise
         return self._change_state(State.UP, now) if self._successes >= needed else None
+
+    def delays(self, now: float, delay_max_s: float) -> float | None:
+        """Offer to hold back a failure that would take the target down.
+
+        Returns:
+            When the first such failure came. None if this one must be passed to `observe`, because
+            it isn't decisive, or comes more than `delay_max_s` after that.
+        """
+        if self.state is not State.UP or self._failures + 1 < self._fall:
+            return None
+        if self._delayed_since is None:
+            self._delayed_since = now
+            self._failures = max(self._failures, 1)  # so that successes are counted, and reset it
+        return self._delayed_since if now - self._delayed_since < delay_max_s else None
 
     def _observe_failure(self, now: float) -> State | None:
         if self.state is State.DOWN:
@@ -135,6 +152,11 @@ class Tracker:
         self._scored_at = now
         more = max(0.0, self._flap_score - 1.0) / FLAPS
         self._current_rise = min(self._rise_max, int(self._rise * (1.0 + more)))
+
+    @property
+    def is_passing(self) -> bool:
+        """Whether the target is up, and has passed its last check."""
+        return self.state is State.UP and (not self._failures or self._successes > 0)
 
     @property
     def recovering(self) -> bool:

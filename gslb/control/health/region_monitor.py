@@ -14,6 +14,7 @@ from dataclasses import replace
 from urllib.parse import urlsplit
 
 from gslb.common.events import emit
+from gslb.common.logs import is_repeat
 from gslb.common.nat import HAIRPIN_REMEDY, private_source
 from gslb.config.compile.certificate_names import automatic_regions
 from gslb.config.compile.region_names import direct_addresses
@@ -52,7 +53,9 @@ from gslb.health.quorum import SelfReportState
 from gslb.health.region_check import RegionCheck
 from gslb.health.region_reports import FAILURES, REGION_STATE, VIEW
 from gslb.health.region_view import RegionHealth
+from gslb.health.serving import HANDOVER_S, HEARTBEAT_DELAY_S, may_be_handover
 from gslb.health.targets import AddressSet, Reach, healthy_fraction, options_of
+from gslb.health.tracker import Tracker
 from gslb.health.uptimes import LostRegions
 from gslb.http.client_address import parse_address
 from gslb.model import (
@@ -237,6 +240,14 @@ class RegionMonitor(Component):
         """Record the result of a probe of a region, or of one of its addresses."""
         name = _region_of(key)
         address = self._address_of(key)
+        if not probe.ok:
+            # An address that has an alternative leaves the answers at once: that moves no client.
+            tracker: Tracker | None = self.health.observations[name].tracker
+            if address:
+                tracker = self.addresses.targets[name].tracker_if_last(address)
+            if tracker is not None and self.awaits_handover(name, tracker, HEARTBEAT_DELAY_S, now):
+                return
+
         if not address:
             self._record_result(name, probe, now)
             is_up = probe.ok and self.health.observations[name].tracker.state is State.UP
@@ -256,6 +267,24 @@ class RegionMonitor(Component):
         if result is not None:
             self.health.observations[name].abstains = targets.is_out_of_reach
             self._record_result(name, result, now)
+
+    def awaits_handover(self, region: str, tracker: Tracker, delay_s: float, now: float) -> bool:
+        """Return whether to ignore a failed check, because only one node may have failed.
+
+        Only the failure that would take the target down is ignored. So when the doubt ends, the
+        next one decides. See `may_be_handover` for `delay_s`.
+        """
+        nodes = [member for member in self._members.known.values() if member.region == region]
+        if len(nodes) < 2:
+            return False
+        since = tracker.delays(now, min(HANDOVER_S, self.health.options.hold_s))
+        if since is None or not may_be_handover(nodes, since, now, delay_s):
+            return False
+        if now - since > delay_s and not is_repeat("handover", region):
+            text = f"checks of {region} fail, but its failover waits for up to {HANDOVER_S:g} s"
+            reason = "a node still serves, and may take over from the one that doesn't"
+            emit(log, "handover", region, "awaited", text, reason=reason)
+        return True
 
     def _record_result(self, name: str, result: ProbeResult, now: float) -> None:
         """Record a result for a whole region, and announce it if this node's view has changed."""

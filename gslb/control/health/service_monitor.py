@@ -33,9 +33,17 @@ from gslb.health.check import ProbeResult
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.probing.runner import SendProbe
-from gslb.health.services.probes import Pair, ServiceProbe, listener_address, service_probe, shared
+from gslb.health.services.probes import (
+    NO_SERVER,
+    Pair,
+    ServiceProbe,
+    listener_address,
+    service_probe,
+    shared,
+)
 from gslb.health.services.reports import SERVICE_CHECKS
 from gslb.health.services.service_view import ServiceHealth
+from gslb.health.serving import HEARTBEAT_DELAY_S, SERVER_CHECK_DELAY_S
 from gslb.health.uptimes import LostRegions
 from gslb.model import Leadership, Plan, Region, RegionAddresses, RegionStatus, ServerTls, State
 from gslb.model.identifiers import OverrideTarget, service_key
@@ -188,7 +196,7 @@ class ServiceMonitor(Component):
             probe = result
         elif region in self._regions.health.observations:
             observation.abstains = self._regions.health.observations[region].abstains
-        if observation.abstains:
+        if observation.abstains or self._awaits_handover(pair, probe, now):
             return
         responded = probe.ok or probe.has_replied
         if self.health.record_probe(pair, probe.ok, probe.reason, now, responded=responded):
@@ -202,6 +210,16 @@ class ServiceMonitor(Component):
         _, region = pair
         services = (name for name in self.paused if name in self._regions.failover_services)
         return any(self.health.shared.get((name, region)) == pair for name in services)
+
+    def _awaits_handover(self, pair: Pair, probe: ProbeResult, now: float) -> bool:
+        """Return whether to ignore a failed check because of one node. That of a leader counts."""
+        service, region = pair
+        if probe.ok or service not in self._regions.failover_services:
+            return False
+        has_reached_server = probe.has_replied and probe.excerpt != NO_SERVER
+        delay_s = HEARTBEAT_DELAY_S if has_reached_server else SERVER_CHECK_DELAY_S
+        tracker = self.health.observations[pair].tracker
+        return self._regions.awaits_handover(region, tracker, delay_s, now)
 
     def recheck_leader(self, service: str, leader: Leadership, since: float) -> bool:
         """Probe a service now. Return whether the checks begun after `since` confirm `leader`."""

@@ -32,6 +32,7 @@ from gslb.steering.restrictions import follows_leader
 
 Pair = tuple[str, str]  # a service and a region
 LOOPBACK = {"0.0.0.0": "127.0.0.1", "::": "::1"}  # by wildcard address
+NO_SERVER = b"no server"  # the excerpt of a reply from a node that has reached none
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +48,9 @@ class ServiceHttpCheck(HttpCheck):
 
     def evaluate(self, reply: ProbeReply) -> Result:
         if reply.status == region_hop.MISDIRECTED:
-            return Result(False, f"status {reply.status}: the region has no server for it")
+            return Result(
+                False, f"status {reply.status}: the region has no server for it", NO_SERVER
+            )
         return HttpCheck.evaluate(self, reply)
 
 
