@@ -70,7 +70,7 @@ override_options = together(
 
 @click.command()
 @click.argument("target")
-@wait_option(help="Wait until the region or the server has no clients left, at most this long.")
+@wait_option(help="Wait until the region, node or server has no clients left, at most this long.")
 @click.option(
     "--sessions-until",
     metavar="TIME",
@@ -92,7 +92,7 @@ def drain(**options: Any) -> int:
     log in again. The override applies to all nodes of the cluster.
 
     TARGET is region, region/pool, region/pool/server or service@region, and may contain the
-    wildcards * and ?.
+    wildcards * and ?. It may also be one node of a region, as gslb status names it: region/host.
     """
     target, wait_s = options["target"], options["wait_s"]
     skips_check = options["break_glass"] or options["dry_run"]
@@ -110,7 +110,7 @@ def drain(**options: Any) -> int:
 @click.command()
 @click.argument("target")
 @wait_option(
-    help="Keep a server drained until it passes its checks, and wait until it is up, at most this long."
+    help="Keep a server or a node drained until it passes its checks, and wait until it is up, at most this long."
 )
 @node_options
 def undrain(wait_s: float | None, **options: Any) -> int:
@@ -122,7 +122,9 @@ def undrain(wait_s: float | None, **options: Any) -> int:
         return _override("auto", **options)
     target = options["target"]
     if not OverrideTarget.parse(target).pool:
-        raise click.UsageError("--wait is for a server or a pool, such as eu-west/web/web-1")
+        raise click.UsageError(
+            "--wait is for a node, a pool or a server, such as eu-west/web/web-1"
+        )
     urls = node_urls(options["directory"], options["node"])
     deadline = time.monotonic() + wait_s
     if not wait_for_servers(urls, target, "healthy", deadline):
@@ -198,7 +200,7 @@ def _override(
     """
     parsed_target = OverrideTarget.parse(target)
     if wait_s and parsed_target.service:
-        raise click.UsageError("--wait is for a region, a pool or a server")
+        raise click.UsageError("--wait is for a region, a node, a pool or a server")
     urls = node_urls(directory, node, as_json=as_json)
     if len(urls) > 1 and find_access(directory):
         urls = _responding_first(urls)

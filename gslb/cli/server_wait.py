@@ -1,4 +1,4 @@
-"""The option ``--wait`` for servers: polls until every node of their region confirms a condition.
+"""The option ``--wait`` for servers and nodes: polls until the region confirms a condition.
 
 If edge-1 has the confirmation of eu-west/a, and edge-2 also knows of eu-west/b, both are needed.
 """
@@ -39,8 +39,9 @@ def wait_for_servers(
             answers = _merge(responses.received.values())
             pending = _pending(answers)
             if not pending:
-                nodes = some_names(sorted(node for nodes in answers.values() for node in nodes))
-                _progress.print(escape(f"{target} is {until} at {nodes}"))
+                nodes = [node for nodes in answers.values() for node in nodes]
+                where = "" if nodes == [target] else f" at {some_names(nodes)}"
+                _progress.print(escape(f"{target} is {until}{where}"))
                 return True
             if not responses.received:
                 pending = [f"{name}: {one.message}" for name, one in responses.failures.items()]
@@ -81,4 +82,6 @@ def _pending(answers: Answers) -> list[str]:
                 reasons.append(f"{node}: {progress.pending}")
             else:
                 servers += progress.servers
-    return reasons if reasons or servers else ["no node uses such a server"]
+    return (
+        reasons if reasons or servers else ["no running node has this name, or uses such a server"]
+    )

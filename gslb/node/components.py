@@ -344,9 +344,18 @@ class Components:
             context, plans, members, self.overrides, self.regions.health
         )
         self._old_workers = OldWorkerFeed(context, publisher)
-        self.drain = DrainProgress(context, plans, publisher, members, self._old_workers)
+        self.drain = DrainProgress(
+            context, plans, publisher, members, self._old_workers, self.serving
+        )
         self._server_waits = ServerWaits(
-            context, plans, publisher, members, self.servers, self._server_stats, self._old_workers
+            context,
+            plans,
+            publisher,
+            members,
+            self.servers,
+            self._server_stats,
+            self._old_workers,
+            self.drain,
         )
         self.drills = DrillControl(context, publisher, members, self.overrides.overrides)
         self.pauses = PauseControl(
@@ -459,6 +468,7 @@ class Components:
             publisher,
             self.overrides,
             OverridePreviews(plans, self._client_map, self._cluster, self._drain_costs),
+            self.serving,
             leaders=self.leaders.known,
             remote_servers=self._server_tables.servers_elsewhere,
         )

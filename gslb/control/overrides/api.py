@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Mapping, Sequence
 
 from gslb.admin.handlers import Operations
 from gslb.config.compile.plan import safety_rules
+from gslb.control.health.serving_monitor import ServingMonitor
 from gslb.control.overrides.component import OverrideControl
 from gslb.control.overrides.models import OverrideList, OverrideRequest
 from gslb.control.overrides.previews import OverridePreview, OverridePreviews
-from gslb.control.overrides.safety import SafetyCheck
+from gslb.control.overrides.safety import SafetyCheck, last_node_violation
 from gslb.control.overrides.validation import OverrideValidator
 from gslb.control.plans.component import Plans
 from gslb.errors import ChangeRefused
@@ -28,6 +30,7 @@ class OverrideApi(Component):
         publisher: Provides the current Status.
         control: Stores the overrides.
         previews: Answers requests with `dry_run`.
+        serving: Knows the nodes of the regions.
         leaders: Returns the leader of each service that has one.
         remote_servers: Returns the servers of other regions as `region/pool/server`, or None if an
             override from this node wouldn't reach them.
@@ -40,6 +43,7 @@ class OverrideApi(Component):
         publisher: Publisher,
         control: OverrideControl,
         previews: OverridePreviews,
+        serving: ServingMonitor,
         *,
         leaders: Callable[[], Mapping[str, Leadership]],
         remote_servers: Callable[[], Sequence[str] | None],
@@ -49,12 +53,13 @@ class OverrideApi(Component):
         self._publisher = publisher
         self._control = control
         self._previews = previews
+        self._serving = serving
         self._leaders = leaders
         self._remote_servers = remote_servers
 
     def add_routes(self, api: Operations) -> None:
         api.get("/overrides", "List the active overrides", self._list_overrides)
-        summary = "Set or remove an override of a region, a service in a region, a pool or a server"
+        summary = "Set or remove an override of a region, a service in a region, a node, a pool or a server"
         api.change("POST", "/overrides", summary, self.apply, self._preview)
 
     def _list_overrides(self) -> OverrideList:
@@ -102,8 +107,12 @@ class OverrideApi(Component):
             active=overrides.active(now_ms),
             remote_servers=self._remote_servers(),
             claims=self._publisher.status.claims,
+            nodes=self._serving.nodes(),
         )
         target = validator.validate(body)
+        if str(target) in validator.nodes and body.action == "drain":
+            reports = self._serving.reports(target.region, time.monotonic())
+            return target, last_node_violation(str(target), reports, overrides.states(now_ms))
         safety = SafetyCheck(
             plan, self._publisher.status, safety_rules(config), self._leaders(), overrides, now_ms
         )

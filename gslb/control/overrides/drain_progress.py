@@ -13,8 +13,12 @@ from dataclasses import replace
 from gslb.common.telemetry import total
 from gslb.control.cluster.members import Members
 from gslb.control.cluster.nodes.old_worker_feed import OldWorkerFeed
+from gslb.control.health.serving_monitor import ServingMonitor
 from gslb.control.overrides.models import DRAINED, INTERNAL_CONNECTIONS, DrainReport, DrainStatus
+from gslb.control.overrides.node_wait import NodeEvidence
 from gslb.control.plans.component import Plans
+from gslb.health.address_view import REGION_ADDRESSES
+from gslb.health.targets import AddressState
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 from gslb.runtime.messages import UsedSessions
@@ -43,10 +47,13 @@ class DrainProgress(Component):
         publisher: Publisher,
         members: Members,
         old_workers: OldWorkerFeed,
+        serving: ServingMonitor,
     ) -> None:
         self._context = context
         self._scoreboard = context.scoreboard
         self._plans = plans
+        self._publisher = publisher
+        self._serving = serving
         self._members = members
         self._old_workers = old_workers
         # Maps the id of a session to the time when a worker last reported its use.
@@ -124,9 +131,8 @@ class DrainProgress(Component):
             sessions_known_in_s = max(0.0, SESSION_IDLE_S - elapsed_s)
         old_connections = self._old_workers.client_connections()
         clients = self._counter_total("gslb_http_active_connections") + old_connections
+        clients += self._tcp_clients()
         internal = self._tcp_total("gslb_tcp_internal_connections")
-        # A worker may update both gauges between the two reads.
-        clients += max(0, self._tcp_total("gslb_tcp_active_connections") - internal)
         requests = (
             self._counter_total("gslb_http_active_requests")
             + self._counter_total("gslb_http_tunnels")
@@ -152,6 +158,41 @@ class DrainProgress(Component):
             done=False,
         )
         return replace(progress, done=_is_node_drained(progress) and not busy_nodes)
+
+    def node_evidence(self, now: float) -> NodeEvidence:
+        """Return the state of this node for a command that waits for it alone."""
+        plan = self._plans.plan
+        region = plan.regions[self._context.region]
+        has_own_address = bool(region.names) or max(len(region.ipv4), len(region.ipv6)) > 1
+        report = self._serving.own_report
+        active = self._counter_total("gslb_http_active_requests") + self._tcp_clients()
+        return NodeEvidence(
+            is_withdrawn=self._publisher.status.is_withdrawn,
+            is_drained=report is not None and report.is_drained,
+            fault=self._serving.fault,
+            doubters=self._edges_without_address(now),
+            ttl_s=plan.ttls_by_region().get(region.name, 0.0) if has_own_address else 0.0,
+            active=active + self._old_workers.client_connections(),
+            finished=self._plans.series.total(
+                self._scoreboard.counters, "gslb_http_requests_total"
+            ),
+        )
+
+    def _edges_without_address(self, now: float) -> list[str]:
+        """Return the edges that vote on the addresses of this region, and see none of them up."""
+        edges = []
+        for edge in self._members.of_region("", now):
+            votes = edge.get(REGION_ADDRESSES)
+            states = {vote.state for vote in votes if vote.owner == self._context.region}
+            if states and AddressState.UP not in states:
+                edges.append(edge.node)
+        return edges
+
+    def _tcp_clients(self) -> int:
+        """Return the number of TCP connections, without the application's own."""
+        internal = self._tcp_total("gslb_tcp_internal_connections")
+        # A worker may update both gauges between the two reads.
+        return max(0, self._tcp_total("gslb_tcp_active_connections") - internal)
 
     def _failover_counts(self) -> dict[str, int]:
         return {

@@ -38,7 +38,7 @@ class OverrideRequest(StrictModel):
         str,
         MinLen(1),
         MaxLen(800),
-        doc("`eu-west`, `www.example.com@eu-west` or `eu-west/web/web-1`"),
+        doc("`eu-west`, `www.example.com@eu-west`, `eu-west/host-a` or `eu-west/web/web-1`"),
     ]
     action: Annotated[
         Literal["drain", "up", "down", "auto", "weight", "forward"],
@@ -90,7 +90,7 @@ class ServerWaitQuery(QueryModel):
     """The parameters of `GET /server-wait`."""
 
     id: Annotated[WaitId, doc("16 random hexadecimal digits, the same in each poll of one wait")]
-    target: Annotated[str, doc("`region/pool` or `region/pool/server`")]
+    target: Annotated[str, doc("`region/node`, `region/pool` or `region/pool/server`")]
     until: Annotated[
         Condition,
         doc(

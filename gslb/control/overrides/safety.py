@@ -15,12 +15,15 @@ from gslb.health.overrides import (
     WEIGHT,
     ExclusionReason,
     Exclusions,
+    Override,
     Overrides,
     SafetyRule,
     violated_rule,
 )
 from gslb.health.services.leadership import possible_leaders
+from gslb.health.serving import NodeReport, serving_nodes
 from gslb.model import Leadership, OverrideTarget, Plan, State, Status
+from gslb.model.identifiers import region_of_node
 from gslb.model.steering import ClaimReadiness, Claims, RegionClaim, Service
 from gslb.steering.restrictions import fenced_groups, follows_leader
 
@@ -229,6 +232,26 @@ class SafetyCheck:
         self, overrides: Exclusions, regions: Iterable[str], service: str
     ) -> bool:
         return all(self._is_taken_out(overrides, region, service) for region in regions)
+
+
+def last_node_violation(
+    node: str, reports: Mapping[str, NodeReport], active: Iterable[Override]
+) -> str | None:
+    """Return a message unless another node would serve the region after the drain of `node`.
+
+    Args:
+        node: The name of the node.
+        reports: Those of its region's nodes.
+        active: The overrides. The reports may not show the latest ones yet.
+    """
+    drained = {node, *(override.target for override in active if override.action == "drain")}
+    after = {name: replace(one, is_drained=name in drained) for name, one in reports.items()}
+    if serving_nodes(after) - drained:
+        return None
+    return (
+        f"no other node of {region_of_node(node)} is serving, so {node} would keep its clients: "
+        "bring one up, or drain the region"
+    )
 
 
 def _format_reasons(reasons: Mapping[str, ExclusionReason]) -> str:

@@ -1,9 +1,10 @@
-"""Serves `GET /server-wait`, which `gslb drain SERVER --wait` and `gslb undrain --wait` poll.
+"""Serves `GET /server-wait`, which `gslb drain --wait` and `gslb undrain --wait` poll.
 
 Each node of a region has its own requests and checks, and an operator may reach only an edge. So
 edge-1 names the command in its report, eu-west/a and eu-west/b answer in theirs, and edge-1 returns
 both answers. They carry the command's random id, so that one from an earlier deployment never
-counts. server_wait.py has the conditions.
+counts. server_wait.py has the conditions for servers. For a node, only that node answers, by
+node_wait.py.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from gslb.common.text import some_names
 from gslb.control.cluster.members import Members
 from gslb.control.cluster.nodes.old_worker_feed import OldWorkerFeed
 from gslb.control.health.server_monitor import ServerMonitor
-from gslb.control.overrides.drain_progress import SESSION_IDLE_S
+from gslb.control.overrides.drain_progress import SESSION_IDLE_S, DrainProgress
 from gslb.control.overrides.effects import server_keys
 from gslb.control.overrides.models import (
     SERVER_WAITS,
@@ -31,6 +32,7 @@ from gslb.control.overrides.models import (
     ServerWaitStatus,
     WaitRequest,
 )
+from gslb.control.overrides.node_wait import NodeWait
 from gslb.control.overrides.server_wait import ServerEvidence, ServerWait, WaitProgress
 from gslb.control.plans.component import Plans
 from gslb.errors import ChangeRefused
@@ -61,12 +63,14 @@ class ServerWaits(Component):
         monitor: ServerMonitor,
         stats_of: Callable[[ServerKey], ServerStats],
         old_workers: OldWorkerFeed,
+        drain: DrainProgress,
     ) -> None:
         self._context = context
         self._plans = plans
         self._publisher = publisher
         self._members = members
         self._old_workers = old_workers
+        self._drain = drain
         self._monitor = monitor
         self._stats_of = stats_of
         # The commands that poll this node, by id, each with the time of its last request.
@@ -87,7 +91,7 @@ class ServerWaits(Component):
     def add_routes(self, api: Operations) -> None:
         api.get(
             SERVER_WAIT,
-            "Whether servers are spare, idle, healthy or up at each node; it needs the scope `operate`",
+            "Whether servers or a node are spare, idle, healthy or up; it needs the scope `operate`",
             self._poll,
         )
 
@@ -109,7 +113,10 @@ class ServerWaits(Component):
         self._polling[query.id] = request, now
         self._has_requests.set()
         regions = [name for name in self._plans.config.balancers if matches(target.region, name)]
-        return ServerWaitStatus({name: self._answers(name, query.id, now) for name in regions})
+        answers = {name: self._answers(name, query.id, now) for name in regions}
+        if (node := request.target) in answers.get(target.region, ()):
+            answers = {target.region: {node: answers[target.region][node]}}
+        return ServerWaitStatus(answers)
 
     def _own_requests(self) -> list[WaitRequest]:
         now = time.monotonic()
@@ -139,11 +146,11 @@ class ServerWaits(Component):
     # The nodes of the region
 
     async def run(self) -> None:
-        waits: dict[WaitRequest, ServerWait] = {}
+        waits: dict[WaitRequest, ServerWait | NodeWait] = {}
         while self._context.region:
             await self._has_requests.wait()
             waits = {
-                request: waits.get(request) or ServerWait(request.until, time.monotonic())
+                request: waits.get(request) or self._begin(request)
                 for request in self._requests_for_region()
             }
             if not waits:
@@ -151,16 +158,28 @@ class ServerWaits(Component):
             progress = {}
             for request, wait in waits.items():
                 now = time.monotonic()
-                servers = self._servers(request)
-                are_current = self._are_workers_current({key.pool for key in servers})
-                progress[request.id] = wait.observe(servers, now, are_workers_current=are_current)
+                progress[request.id] = self._observe(request, wait, now)
                 await asyncio.sleep(PAUSE_FACTOR * (time.monotonic() - now))
-            # The polled node doesn't know those that fell silent before it started.
-            if silent := self._silent_nodes(self._context.region, time.monotonic()):
-                reason = f"doesn't hear {some_names(silent)}"
-                progress = {key: replace(one, pending=reason) for key, one in progress.items()}
             self._progress = progress
             await asyncio.sleep(INTERVAL_S)
+
+    def _begin(self, request: WaitRequest) -> ServerWait | NodeWait:
+        is_for_node = request.target == self._context.node and not self._servers(request)
+        kind = NodeWait if is_for_node else ServerWait
+        return kind(request.until, time.monotonic())
+
+    def _observe(
+        self, request: WaitRequest, wait: ServerWait | NodeWait, now: float
+    ) -> WaitProgress:
+        if isinstance(wait, NodeWait):
+            return wait.observe(self._drain.node_evidence(now), now)
+        servers = self._servers(request)
+        are_current = self._are_workers_current({key.pool for key in servers})
+        progress = wait.observe(servers, now, are_workers_current=are_current)
+        # The polled node doesn't know those that fell silent before it started.
+        if silent := self._silent_nodes(self._context.region, now):
+            return replace(progress, pending=f"doesn't hear {some_names(silent)}")
+        return progress
 
     def _requests_for_region(self) -> list[WaitRequest]:
         requests = self._own_requests()

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from gslb.control.overrides.effects import server_keys
 from gslb.control.overrides.models import OverrideRequest
 from gslb.errors import ChangeRefused
-from gslb.health.overrides import WEIGHT, Override, matches, parse_target
+from gslb.health.overrides import NODE_ACTIONS, WEIGHT, Override, matches, parse_target
 from gslb.model import OverrideTarget, Plan, service_key
+from gslb.model.identifiers import region_of_node
 from gslb.model.steering import Claims
 
 NAMES_SHOWN_MAX = 10  # valid targets that an error lists
@@ -29,6 +30,7 @@ class OverrideValidator:
         remote_servers: The servers of other regions, as `region/pool/server`; None if an override
             from this node wouldn't reach them.
         claims: The claims, by name.
+        nodes: The known nodes of regions.
     """
 
     node: str
@@ -38,6 +40,7 @@ class OverrideValidator:
     active: Sequence[Override]
     remote_servers: Sequence[str] | None
     claims: Mapping[str, Claims] = field(default_factory=dict)
+    nodes: Collection[str] = ()
 
     def validate(self, change: OverrideRequest) -> OverrideTarget:
         """Return the target in its normal form, with an alias replaced by its service.
@@ -60,6 +63,8 @@ class OverrideValidator:
             self._check_forward(change)
         if change.full_action.endswith("auto") and not change.lease:
             self._check_removal(target)
+        elif str(target) in self.nodes:
+            self._check_node(target, change)
         else:
             self._check_exists(target)
             _check_weight(target, change.full_action)
@@ -82,9 +87,21 @@ class OverrideValidator:
             message = "`forward` needs a lease, one region, and a percentage of at most 100"
             raise ChangeRefused(message, 400, "action")
 
+    def _check_node(self, target: OverrideTarget, change: OverrideRequest) -> None:
+        pools = {(server.region, server.pool) for server in self._servers(target.region)}
+        if (target.region, target.pool) in pools:
+            message = (
+                f"{target} is both a node and a pool: write {target}/* for the pool, or give the "
+                "node another --node-id"
+            )
+            raise ChangeRefused(message, 400, "target")
+        if change.action not in NODE_ACTIONS:
+            raise ChangeRefused(f"{target} is a node: drain it, or force it up", 400, "action")
+
     def _check_exists(self, target: OverrideTarget) -> None:
         """Raise ChangeRefused unless the target matches a known region, service, pool or server."""
         pools: set[str] = set()
+        nodes: list[str] = []  # only for the message, because no pattern matches them
         if target.service:
             names = [
                 service_key(name, region.name)
@@ -101,12 +118,15 @@ class OverrideValidator:
             servers = self._servers(target.region)
             names = [str(server) for server in servers]
             pools = {str(OverrideTarget(server.region, server.pool)) for server in servers}
+            if not target.server:
+                nodes = [node for node in self.nodes if region_of_node(node) == target.region]
         else:
             names = sorted(self.plan.regions)
         pattern = str(target)
         if any(matches(pattern, name) for name in (*names, *pools)):
             return
 
+        names = [*nodes, *names]
         shown = ", ".join(names[:NAMES_SHOWN_MAX])
         if len(names) > NAMES_SHOWN_MAX:
             shown += " …"
@@ -131,7 +151,7 @@ class OverrideValidator:
         An override can only be removed with exactly the target with which it was set.
         """
         text = str(target)
-        if any(override.target == text for override in self.active):
+        if text in self.nodes or any(override.target == text for override in self.active):
             return
         overlapping = [
             f"{override.action} {override.target}"

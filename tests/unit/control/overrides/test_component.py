@@ -6,6 +6,8 @@ from dataclasses import replace
 import pytest
 
 from gslb.common.json_documents import to_json
+from gslb.control.health.server_monitor import ServerMonitor
+from gslb.control.health.serving_monitor import ServingMonitor
 from gslb.control.overrides.api import OverrideApi
 from gslb.control.overrides.component import OverrideControl
 from gslb.errors import ChangeRefused
@@ -40,6 +42,7 @@ class Node:
             publisher,
             self.overrides,
             None,
+            ServingMonitor(self.members, ServerMonitor(publisher)),
             leaders=dict,
             remote_servers=lambda: self.remote_servers,
         )

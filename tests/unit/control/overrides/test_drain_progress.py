@@ -14,6 +14,8 @@ from gslb.cli import render
 from gslb.common.telemetry import SeriesTable
 from gslb.control.cluster.members import ALIVE_S
 from gslb.control.cluster.nodes.old_worker_feed import OldWorkerFeed
+from gslb.control.health.server_monitor import ServerMonitor
+from gslb.control.health.serving_monitor import ServingMonitor
 from gslb.control.overrides import drain_progress as module
 from gslb.control.overrides.drain_progress import SESSION_IDLE_S, DrainProgress
 from gslb.model import Sticky
@@ -33,8 +35,9 @@ class Drain:
         self.scoreboard, self.members = node.context.scoreboard, node.members
         self._publisher = node.publisher
         old_workers = OldWorkerFeed(node.context, node.publisher)
+        serving = ServingMonitor(node.members, ServerMonitor(node.publisher))
         self.progress = DrainProgress(
-            node.context, node.plans, node.publisher, node.members, old_workers
+            node.context, node.plans, node.publisher, node.members, old_workers, serving
         )
         self.progress.update("disks", time.monotonic() - for_s, end_in_s)
 
