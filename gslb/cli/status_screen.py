@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from datetime import datetime, tzinfo
 
 from gslb.common.text import NAMES_MAX, quoted, some_names
-from gslb.control.status.cluster_responses import ClusterRegion, ClusterResponse
+from gslb.control.status.cluster_responses import ClusterNode, ClusterRegion, ClusterResponse
 from gslb.control.status.history.entries import SHARED_KINDS
 from gslb.control.status.history.models import EventResponse
 from gslb.control.status.impact import percent
@@ -184,6 +184,11 @@ class StatusScreen:
         ]
         if region.weight < 1.0:
             notes.append(f"traffic weight {region.weight_text}")
+        nodes = [node for node in self._cluster.region_nodes if node.region == region.name]
+        nodes.sort(key=lambda node: node.condition == "serving")
+        notes += map(_describe_node, nodes[:ROWS_MAX])
+        if len(nodes) > ROWS_MAX:
+            notes.append(f"{len(nodes) - ROWS_MAX} more nodes")
         return "; ".join(notes)
 
     def _overrides(self) -> _Section:
@@ -275,6 +280,15 @@ class StatusScreen:
         return f"{at:%Y-%m-%d} {clock}"
 
 
+def _describe_node(node: ClusterNode) -> str:
+    rate = f", {_rate(node.requests_per_s)} req/s" if node.requests_per_s else ""
+    return f"{node.name}: {node.condition or node.state}{rate}"
+
+
+def _rate(per_s: float) -> str:
+    return f"{per_s:,.0f}" if per_s >= 10 else f"{per_s:.1f}"
+
+
 def _region_cells(region: ClusterRegion) -> tuple[str, ...]:
     def known(value: float | None, to_text: Callable[[float], str]) -> str:
         return "-" if value is None else to_text(value)
@@ -285,7 +299,7 @@ def _region_cells(region: ClusterRegion) -> tuple[str, ...]:
         known(region.servers, lambda total: f"{region.servers_up}/{total}"),
         known(region.received, percent),
         known(region.served, percent),
-        known(region.requests_per_s, lambda rate: f"{rate:,.0f}" if rate >= 10 else f"{rate:.1f}"),
+        known(region.requests_per_s, _rate),
         known(region.error_rate, percent),
         known(
             region.p95_s, lambda p95_s: f"{p95_s:.1f} s" if p95_s >= 1 else f"{1000 * p95_s:.0f} ms"
@@ -319,6 +333,7 @@ def change_key(cluster: ClusterResponse) -> Hashable:
         tuple(row.rule for row in cluster.silences),
         tuple((event.at, event.text) for event in cluster.events or ()),
         tuple(row.node for row in cluster.missing),
+        tuple((row.name, row.condition) for row in cluster.region_nodes),
     )
 
 

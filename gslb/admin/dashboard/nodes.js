@@ -11,7 +11,7 @@ const nameCell = (node) => [
 ];
 
 function stateCell(node) {
-  if (node.state === "up" || !node.last_seen_unix_s) return node.state;
+  if (node.state === "up" || !node.last_seen_unix_s) return node.condition ?? node.state;
   return `${node.state} since ${timestamp(node.last_seen_unix_s)}`;
 }
 

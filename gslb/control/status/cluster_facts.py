@@ -10,6 +10,7 @@ from gslb.control.rollout.models import ConfigurationState
 from gslb.control.status.cluster_responses import ClusterNodeState, ClusterOverride, ClusterSilence
 from gslb.control.status.history.models import EventResponse
 from gslb.control.traffic.models import TrafficReport
+from gslb.health.serving import NodeCondition
 from gslb.model import Region, Service, State, Status
 
 
@@ -22,6 +23,7 @@ class NodeFacts:
         at_s: The Unix time of its last report.
         state: Whether it is still reporting.
         configuration: Its revisions.
+        condition: See ClusterNode.
     """
 
     region: str
@@ -31,6 +33,7 @@ class NodeFacts:
     queries_per_s: float | None = None
     traffic: TrafficReport | None = None
     configuration: ConfigurationState | None = None
+    condition: NodeCondition | None = None
 
     @property
     def is_reporting(self) -> bool:

@@ -12,6 +12,7 @@ from typing import Annotated, Literal
 
 from gslb.control.problems.merge import ClusterProblem
 from gslb.control.status.history.models import EventResponse
+from gslb.health.serving import NodeCondition
 from gslb.model import State
 from gslb.model.keys import doc
 from gslb.model.problems import Subject
@@ -73,7 +74,9 @@ class ClusterRegion(RequestStats):
     weight: Annotated[float, doc("the share of its clients that it gets")] = 1.0
     weight_text: Annotated[str, doc("that share with the factors that lower it")] = ""
     condition: Annotated[str, doc("`state`, or else `spillover`, `degraded` or `held`")] = ""
-    servers_up: Annotated[int | None, doc("those in use, at the node that has the fewest")] = None
+    servers_up: Annotated[int | None, doc("those in use, at the serving node with the fewest")] = (
+        None
+    )
     servers: int | None = None
     received: Annotated[float | None, doc("the fraction of all requests that arrives here")] = None
     served: Annotated[float | None, doc("the fraction that it serves, after forwarding")] = None
@@ -164,6 +167,10 @@ class ClusterNode(RequestStats):
     last_seen_unix_s: float | None
     version: str | None
     queries_per_s: Annotated[float | None, doc("the DNS queries of an edge")]
+    condition: Annotated[
+        NodeCondition | None,
+        doc("in a region with several nodes: whether it takes clients, or why it doesn't"),
+    ] = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -213,6 +220,7 @@ class ClusterResponse:
     overrides: Sequence[ClusterOverride]
     silences: Sequence[ClusterSilence] = ()
     regions: Sequence[ClusterRegion]
+    region_nodes: Annotated[Sequence[ClusterNode], doc("those of regions with several")] = ()
     forwarded: Sequence[ForwardedTraffic] = ()
     totals: ClusterTotals
     busiest_services: Annotated[

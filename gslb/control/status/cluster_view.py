@@ -5,7 +5,7 @@ cluster_responses.py defines their types, and impact.py decides how clients are 
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from operator import attrgetter
 
@@ -74,6 +74,7 @@ def cluster_view(facts: ClusterFacts) -> ClusterResponse:
             _region_row(facts, name, region, fractions.get(name))
             for name, region in facts.regions.items()
         ],
+        region_nodes=_region_nodes(facts),
         forwarded=forwarded_traffic(facts),
         totals=ClusterTotals(**json_fields(stats), queries_per_s=_queries_per_s(facts)),
         busiest_services=_busiest_services(facts),
@@ -138,12 +139,17 @@ def _condition(facts: ClusterFacts, name: str, status: RegionStatus) -> str:
 def _region_row(
     facts: ClusterFacts, name: str, region: RegionFacts, fractions: TrafficFractions | None
 ) -> ClusterRegion:
-    reports = [
-        traffic for _, node_region, traffic in facts.traffic_reports() if node_region == name
-    ]
-    stats = _request_stats(reports)
+    reports = {
+        node: traffic
+        for node, node_region, traffic in facts.traffic_reports()
+        if node_region == name
+    }
+    stats = _request_stats(reports.values())
+    serving = (
+        reports[node] for node in reports if facts.nodes[node].condition in {None, "serving"}
+    )
     servers = min(
-        (one.servers for one in reports if one.servers), key=attrgetter("up"), default=None
+        (one.servers for one in serving if one.servers), key=attrgetter("up"), default=None
     )
     status = facts.status.regions.get(name) or RegionStatus(region.state)
     location = region.region.location
@@ -268,6 +274,12 @@ def node_table(facts: ClusterFacts) -> list[ClusterNode]:
     return sorted(rows, key=lambda row: (row.region, row.name))
 
 
+def _region_nodes(facts: ClusterFacts) -> list[ClusterNode]:
+    counts = Counter(node.region for node in facts.nodes.values() if node.region)
+    nodes = sorted(name for name, node in facts.nodes.items() if counts[node.region] > 1)
+    return [_node_row(name, facts.nodes[name]) for name in nodes]
+
+
 def _node_row(name: str, node: NodeFacts) -> ClusterNode:
     traffic = node.traffic if node.is_reporting else None
     stats = _request_stats([] if traffic is None else [traffic])
@@ -279,6 +291,7 @@ def _node_row(name: str, node: NodeFacts) -> ClusterNode:
         last_seen_unix_s=round(node.at_s, 3) or None,
         version=node.version,
         queries_per_s=node.queries_per_s if node.is_reporting else None,
+        condition=node.condition if node.is_reporting else None,
         **json_fields(stats),
     )
 

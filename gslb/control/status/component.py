@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 from gslb.admin.handlers import Operations
@@ -42,8 +43,9 @@ from gslb.control.traffic.models import TRAFFIC
 from gslb.health.overrides import Override, Overrides
 from gslb.health.quorum import SelfReportState
 from gslb.health.region_reports import REGION_STATE
+from gslb.health.serving import SERVING, fresh_reports, node_conditions
 from gslb.model import State
-from gslb.model.identifiers import OverrideTarget
+from gslb.model.identifiers import OverrideTarget, region_of_node
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
@@ -182,6 +184,14 @@ class ClusterMonitor(Component):
             ClusterNodeState.UP,
             lambda key: key.read(self._members.own),
         )
+
+        reports = fresh_reports(self._members.known.values(), now)
+        if own := SERVING.read(self._members.own):
+            reports[self._context.node] = own
+        for region in set(map(region_of_node, reports)):
+            siblings = {name: one for name, one in reports.items() if nodes[name].region == region}
+            for name, condition in node_conditions(siblings).items():
+                nodes[name] = replace(nodes[name], condition=condition)
         return nodes
 
     def _state_of(self, member: Member, now: float) -> ClusterNodeState:
