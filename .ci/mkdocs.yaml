@@ -54,6 +54,7 @@ nav:
           - Manage servers: howto/servers.md
           - Deploy your application: howto/rolling-deployment.md
           - Install and upgrade: howto/deploy.md
+          - Run several nodes in a region: howto/several-nodes.md
           - Run drills: howto/drills.md
           - Back up and restore: howto/backup.md
       - Set up:

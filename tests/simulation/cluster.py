@@ -13,6 +13,7 @@ import logging
 import shutil
 import traceback
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -38,6 +39,7 @@ from tests.simulation.processes import Host, Process, clock, current_process
 from tests.simulation.programs import (
     HTTP_PORT,
     REDIS_PORT,
+    FrontBalancer,
     Node,
     Program,
     Receiver,
@@ -119,6 +121,9 @@ class Cluster:
             **self.servers,
             **self.nodes,
         }
+        for region in topology.regions if topology.has_balancers else ():
+            behind = [hosts[name] for name in topology.nodes_of(region)]
+            self.add(*topology.published_by(region), partial(FrontBalancer, nodes=behind))
         current_process.set(Process(hosts[CLIENTS]))
         self._write_configuration()
         logging.getLogger().addHandler(_TraceHandler(self.trace))
@@ -445,7 +450,7 @@ def _cluster_settings(topology: Topology) -> dict[str, Any]:
 
 def _region_settings(topology: Topology, region: str) -> dict[str, Any]:
     latitude, longitude, country = LOCATIONS[region]
-    addresses = [address(node) for node in topology.nodes_of(region)]
+    addresses = [address(host) for host in topology.published_by(region)]
     listen = [f"0.0.0.0:{HTTP_PORT}"]
     if topology.is_dual_stack:
         addresses += map(ipv6_address, topology.nodes_of(region))

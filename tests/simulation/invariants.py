@@ -17,6 +17,7 @@ from tests.simulation import (
 )
 from tests.simulation.invariant_leader import standbys_get_no_requests
 from tests.simulation.invariant_limits import limits_spare_legitimate_clients
+from tests.simulation.invariant_nodes import one_lost_node_moves_no_client
 from tests.simulation.invariant_steering import RESTARTS, STEERING_INVARIANTS, Faults
 from tests.simulation.invariant_verdict import verdicts_are_true
 from tests.simulation.scenario import PLANNED, WARM_UP_S, WITH_BUNDLES, Scenario
@@ -63,6 +64,7 @@ INVARIANTS: tuple[Invariant, ...] = (
     no_exceptions,
     *STEERING_INVARIANTS,
     standbys_get_no_requests,
+    one_lost_node_moves_no_client,
     limits_spare_legitimate_clients,
     cluster_converges,
     verdicts_are_true,

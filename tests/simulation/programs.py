@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
+import itertools
 import math
 import random
 from abc import ABC, abstractmethod
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
@@ -19,6 +20,7 @@ from aiohttp import web
 
 from gslb.admin.operators import fingerprint
 from gslb.config.files.zone_cache import ZoneCache
+from gslb.http.own_responses import READY_PATH
 from gslb.model import Leadership
 from gslb.model.identifiers import NodeId
 from gslb.node.control import Control
@@ -37,6 +39,10 @@ HTTP_PORT = 80
 REDIS_PORT = 6379
 TOKEN = "gslb_simulated-operator"
 CLUSTER_KEY = "k" * 64
+
+# Of a FrontBalancer.
+CHECK_INTERVAL_S = 2.0
+CONNECT_TIMEOUT_S = 5.0
 
 # Of a FiniteServer.
 COST_S = 0.16  # how long a request takes a worker
@@ -327,6 +333,60 @@ class _ServerConnection(asyncio.Protocol):
         *heads, self._received = (self._received + data.decode()).split("\r\n\r\n")
         for head in heads:
             self._server.receive(head, self._transport)
+
+
+class FrontBalancer(Program):
+    """A TCP balancer that takes turns among a region's nodes, like HAProxy with `inter 2s`.
+
+    A node leaves after three failed checks, and returns after two good ones. A connection that a
+    node refuses goes to the next one.
+    """
+
+    def __init__(self, host: Host, nodes: Sequence[Host]) -> None:
+        super().__init__(host)
+        self._is_up = {node.address: True for node in nodes}
+        self._turns = itertools.count()
+
+    async def main(self) -> None:
+        await asyncio.start_server(self._relay, self.host.address, HTTP_PORT)
+        await asyncio.gather(*map(self._watch, self._is_up))
+
+    async def _watch(self, node: str) -> None:
+        contradictions = 0
+        while True:
+            next_check = asyncio.create_task(asyncio.sleep(CHECK_INTERVAL_S))
+            has_passed = await self._check(node)
+            contradictions = 0 if has_passed == self._is_up[node] else contradictions + 1
+            if contradictions >= (2 if has_passed else 3):
+                self._is_up[node] = has_passed
+                contradictions = 0
+            await next_check
+
+    async def _check(self, node: str) -> bool:
+        with contextlib.suppress(OSError):
+            async with asyncio.timeout(CHECK_INTERVAL_S):
+                reader, writer = await asyncio.open_connection(node, HTTP_PORT)
+                with contextlib.closing(writer):
+                    writer.write(b"GET %b HTTP/1.0\r\n\r\n" % READY_PATH)
+                    return b" 200 " in await reader.readline()
+        return False
+
+    async def _relay(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        nodes = deque(node for node, is_up in self._is_up.items() if is_up)
+        nodes.rotate(next(self._turns))
+        with contextlib.closing(writer), contextlib.suppress(OSError):
+            for node in nodes:
+                with contextlib.suppress(ConnectionRefusedError):
+                    connecting = asyncio.open_connection(node, HTTP_PORT)
+                    from_node, to_node = await asyncio.wait_for(connecting, CONNECT_TIMEOUT_S)
+                    await asyncio.gather(_copy(reader, to_node), _copy(from_node, writer))
+                    return
+
+
+async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    with contextlib.closing(writer), contextlib.suppress(OSError):
+        while (data := await reader.read(65_536)) and not writer.is_closing():
+            writer.write(data)
 
 
 class _StoreConnection(FakeRedisProtocol):

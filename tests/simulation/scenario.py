@@ -16,6 +16,7 @@ LARGE_EVERY = 50  # seeds that are multiples of this get LARGE, and take about a
 LOSSY_EVERY = 3  # seeds that are multiples of this lose notifications
 SHARED_HOSTS_SHARE = 0.25  # of random scenarios, and half of them have only two hosts
 DUAL_STACK_SHARE = 0.25  # of random scenarios
+BALANCER_SHARE = 0.5  # of those with several nodes in a region, and neither of the above
 MANUAL_EVERY = 4  # seeds that are one more than a multiple of this have a manual failback
 FEATURE_SHARE = 0.3  # of random scenarios have each feature
 OPERATION_SHARE = 0.4  # of random steps are operations
@@ -209,6 +210,8 @@ class Scenario:
                 candidates.append(replace(self, topology=better))
         if self.topology.is_dual_stack:
             candidates.append(replace(self, topology=replace(self.topology, is_dual_stack=False)))
+        if self.topology.has_balancers:
+            candidates.append(replace(self, topology=replace(self.topology, has_balancers=False)))
         if self.topology.shares_hosts:
             candidates.append(replace(self, topology=replace(self.topology, shares_hosts=False)))
         return (
@@ -250,6 +253,9 @@ def generate(seed: int) -> Scenario:
     of_families = random.Random(f"families {seed}")
     if topology != LARGE and of_families.random() < DUAL_STACK_SHARE:
         topology = replace(topology, is_dual_stack=True)
+    of_nodes = random.Random(f"nodes {seed}")
+    if topology.nodes_per_region > 1 and not (topology.shares_hosts or topology.is_dual_stack):
+        topology = replace(topology, has_balancers=of_nodes.random() < BALANCER_SHARE)
     drawn = _without(_without(tuple(Feature), Feature.LOST_NOTIFICATIONS), Feature.MANUAL_FAILBACK)
     features = tuple(feature for feature in drawn if chance.random() < FEATURE_SHARE)
     if seed % LOSSY_EVERY == 0:
@@ -274,6 +280,8 @@ def generate(seed: int) -> Scenario:
         steps += _random_machine_steps(of_machines, topology)
     if topology.is_dual_stack:
         steps.append(_random_ipv6_fault(of_families, topology))
+    if topology.nodes_per_region > 1:
+        steps += random_node_loss(of_nodes, topology)
     return replace(scenario, steps=tuple(sorted(steps, key=lambda step: step.at_s)))
 
 
@@ -333,6 +341,17 @@ def _random_ipv6_fault(chance: random.Random, topology: Topology) -> Step:
     host = chance.choice([*topology.regions[:2], chance.choice(topology.nodes)])
     variant = chance.choice(("", INBOUND))
     return Step(Action.BREAK_IPV6, host, at_s, round(chance.uniform(5, 45), 1), variant=variant)
+
+
+def random_node_loss(chance: random.Random, topology: Topology) -> list[Step]:
+    """Return the loss of one node of a region with clients, or of its paths to the servers."""
+    at_s = round(WARM_UP_S + chance.uniform(0, 10), 1)  # often the first: see invariant_nodes.py
+    for_s = round(chance.uniform(5, 45), 1)
+    region = chance.choice(topology.regions[:2])
+    node = chance.choice(topology.nodes_of(region))
+    action = chance.choice([*sorted(FATAL), Action.PARTITION, Action.PARTITION])
+    peers = topology.servers_of(region) if action is Action.PARTITION else [""]
+    return [Step(action, node, at_s, for_s, peer) for peer in peers]
 
 
 def _random_fault(chance: random.Random, topology: Topology, at_s: float, for_s: float) -> Step:

@@ -70,7 +70,10 @@ TWO_HOSTS = {"edge_count": 2, "store_count": 2, "shares_hosts": True}
 
 BROKEN_IPV6 = Step(Action.BREAK_IPV6, "dublin", at_s=20, for_s=30)
 
+KILL_NODE = Step(Action.KILL, "dublin-a", at_s=20, for_s=30)
+
 WRONG = {
+    "one_lost_node_moves_no_client": (KILL_NODE, Trace(answers=[USUAL, MOVED])),
     "ipv6_answers_leave_broken_regions": (
         BROKEN_IPV6,
         Trace(ipv6_answers=[replace(USUAL, at_s=35.0)]),
@@ -174,6 +177,8 @@ def violated(trace, *steps, **topology):
 def test_an_invariant_can_fail(name):
     *steps, trace = WRONG[name]
     topology = TWO_HOSTS if FIREWALL in steps else {}
+    if KILL_NODE in steps:
+        topology = {"nodes_per_region": 2}
     assert violated(trace, *steps, **topology) == [name]
 
 

@@ -158,3 +158,11 @@ def test_claims_keep_changing_while_an_edge_restarts_without_redis(new_cluster):
     )
     late = {answer.regions for answer in trace.claimed_answers if answer.at_s > 55}
     assert late == {("dublin",), ("virginia",)}
+
+
+@pytest.mark.rule(33)
+def test_a_region_keeps_its_clients_while_a_balancer_drops_a_dead_node(new_cluster):
+    loss = Step(Action.POWER_OFF, "dublin-a", at_s=20, for_s=20)
+    size = {"nodes_per_region": 2, "has_balancers": True}
+    trace = play(new_cluster, loss, features=(Feature.MANUAL_FAILBACK,), **size)
+    assert regions_of_berlin(trace) == regions_of_berlin(trace, MANUAL) == ["dublin"]

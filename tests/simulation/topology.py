@@ -39,6 +39,8 @@ class Topology:
             machine with its first node, as after `gslb init`. They keep their own addresses, so
             only their key tells gslb about it, as behind NAT.
         is_dual_stack: Whether the edges and the regions' nodes have IPv6 addresses, too.
+        has_balancers: Whether each region publishes only the address of a balancer in front of its
+            nodes, such as `dublin-lb`. No random fault hits that.
     """
 
     edge_count: int = 1
@@ -53,6 +55,7 @@ class Topology:
     region_sites: tuple[str, ...] = ()
     shares_hosts: bool = False
     is_dual_stack: bool = False
+    has_balancers: bool = False
 
     @property
     def edges(self) -> list[str]:
@@ -64,6 +67,10 @@ class Topology:
 
     def nodes_of(self, region: str) -> list[str]:
         return [f"{region}-{letter}" for letter in string.ascii_lowercase[: self.nodes_per_region]]
+
+    def published_by(self, region: str) -> list[str]:
+        """Return the hosts whose addresses are in DNS."""
+        return [f"{region}-lb"] if self.has_balancers else self.nodes_of(region)
 
     def servers_of(self, region: str) -> list[str]:
         return [f"{region}-web-{number}" for number in range(1, self.servers_per_region + 1)]

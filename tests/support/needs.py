@@ -43,6 +43,7 @@ PACKAGES = {  # Debian's package for each program
     "helm": "",  # like traefik
     "ip": "iproute2",
     "kdig": "knot-dnsutils",
+    "keepalived": "keepalived",
     "knot-geoip": "knot-module-geoip",
     "knotd": "knot",
     "knsupdate": "knot-dnsutils",

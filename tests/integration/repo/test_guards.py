@@ -509,6 +509,20 @@ GUARDS = [
         "keeps_session=False",
         "tests/simulation/test_drill_steps.py -k session_that_began",
     ),
+    Guard(
+        33,
+        "gslb/control/health/region_monitor.py",
+        "if len(nodes) < 2:",
+        "if True:",
+        "tests/simulation/test_several_nodes.py -k gets_ten_seconds",
+    ),
+    Guard(
+        33,
+        "gslb/control/health/service_monitor.py",
+        "HEARTBEAT_DELAY_S if has_reached_server else SERVER_CHECK_DELAY_S",
+        "0.0",
+        "tests/simulation/test_several_nodes.py -k leaves_its_clients",
+    ),
 ]
 
 

@@ -1,0 +1,280 @@
+"""A region with two nodes: docs/howto/several-nodes.md, and rule 33."""
+
+import contextlib
+import re
+from pathlib import Path
+
+import pytest
+
+from gslb.http.own_responses import READY_PATH
+from tests.simulation.applications import Shop
+from tests.simulation.cluster import address
+from tests.simulation.helpers import configure, query, start
+from tests.simulation.http_clients import Connection, SteadyClient, WebSocket
+from tests.simulation.processes import clock
+
+PAGE = (Path(__file__).parents[2] / "docs/howto/several-nodes.md").read_text()
+DRAIN, UNDRAIN = re.findall(r"^ *gslb ((?:un)?drain .+)", PAGE, re.MULTILINE)
+NODES = ("dublin-a", "dublin-b")
+SERVERS = ("dublin-web-1", "dublin-web-2")
+ACTIVE_PASSIVE = {
+    "steering": ["failover"],
+    "failback": "manual",
+    "check": {"type": "http", "path": "/health"},
+}
+
+
+def started(new_cluster, *, has_balancers=False, **service):
+    cluster = new_cluster(nodes_per_region=2, has_balancers=has_balancers)
+    configure(cluster, **service)
+    start(cluster)
+    cluster.wait(6)  # until all nodes hear each other
+    return cluster
+
+
+def ready(cluster):
+    """Return the status of the readiness path at each node of Dublin."""
+    return [cluster.get(node, READY_PATH.decode()).status for node in NODES]
+
+
+def in_dns():
+    addresses, _, _ = query()
+    return [node for node in NODES if address(node) in addresses]
+
+
+def run(cluster, command, node="dublin-a"):
+    return cluster.output(*re.sub(r"eu-west/\S+", node.replace("-", "/"), command).split())
+
+
+def keeps(cluster, condition, duration_s):
+    for _ in range(4 * duration_s):
+        assert condition(), f"not at {clock.elapsed_s:.2f} s"
+        cluster.wait(0.25)
+
+
+def seconds_until_failover(cluster):
+    began_s = clock.elapsed_s
+    cluster.until(lambda: cluster.resolve() == ["virginia"], within_s=20, poll_s=0.1)
+    return clock.elapsed_s - began_s
+
+
+# The loss of a node
+
+
+@contextlib.contextmanager
+def unreachable_address(cluster):
+    """As a floating address that is still at a dead node."""
+    cluster.kill("dublin-a")
+    with cluster.partition("dublin-lb"):
+        yield
+
+
+@pytest.mark.rule(33)
+def test_a_shared_address_gets_ten_seconds_to_move(new_cluster):
+    cluster = started(new_cluster, has_balancers=True, **ACTIVE_PASSIVE)
+    with unreachable_address(cluster):
+        keeps(cluster, lambda: cluster.resolve() == ["dublin"], 9)
+    keeps(cluster, lambda: cluster.resolve() == ["dublin"], 10)
+    assert not cluster.status().overrides
+    assert cluster.logged("edge-1", "its failover waits for up to 10 s")
+
+
+@pytest.mark.parametrize(("hold", "allowed_s"), [("30s", 14), ("10ms", 4)])
+def test_a_shared_address_that_never_moves_fails_over(new_cluster, hold, allowed_s):
+    cluster = new_cluster(nodes_per_region=2, has_balancers=True)
+    cluster.file("gslb.yaml").update("probe", hold=hold)
+    start(cluster)
+    cluster.wait(6)
+    with unreachable_address(cluster):
+        assert seconds_until_failover(cluster) < allowed_s
+
+
+def test_a_failed_balancer_is_not_waited_for_while_all_nodes_are_heard(new_cluster):
+    cluster = started(new_cluster, has_balancers=True)
+    with cluster.partition("dublin-lb"):
+        assert seconds_until_failover(cluster) < 5.5
+
+
+@pytest.mark.parametrize("has_balancers", [False, True])
+def test_the_loss_of_the_site_is_not_waited_for(new_cluster, has_balancers):
+    sites = {"edge_sites": ("virginia",), "store_sites": ("virginia",)}
+    cluster = new_cluster(nodes_per_region=2, has_balancers=has_balancers, **sites)
+    start(cluster)
+    cluster.wait(6)
+    with cluster.power_off("dublin"):
+        assert seconds_until_failover(cluster) < 3.5
+    assert not cluster.logged("edge-1", "its failover waits")
+
+
+# A node that can't reach the servers
+
+
+@pytest.mark.rule(33)
+@pytest.mark.parametrize("has_balancers", [False, True])
+def test_a_node_without_servers_leaves_its_clients_to_the_other(new_cluster, has_balancers):
+    cluster = started(new_cluster, has_balancers=has_balancers, **ACTIVE_PASSIVE)
+    with cluster.partition("dublin-a", *SERVERS):
+        keeps(cluster, lambda: cluster.resolve() == ["dublin"], 25)
+        assert ready(cluster) == [503, 200]
+        assert has_balancers or in_dns() == ["dublin-b"]
+        status = cluster.status()
+        assert not status.overrides
+        assert [(one.rule, one.level) for one in status.problems] == [("servers_down", "ticket")]
+        screen = cluster.output("status")
+        assert "dublin/a can't reach servers of web; dublin/b can" in screen
+        assert "dublin/a: no servers; dublin/b: serving" in screen
+        assert re.search(r"dublin +up +2/2", screen)
+    cluster.until(lambda: ready(cluster) == [200, 200], within_s=5)
+
+
+def test_a_node_without_servers_does_not_lower_the_traffic_weight(new_cluster):
+    cluster = started(new_cluster, spillover="always")
+
+    def weight():
+        return next(one.weight for one in cluster.status().regions if one.name == "dublin")
+
+    with cluster.partition("dublin-a", *SERVERS):
+        keeps(cluster, lambda: weight() == 1.0, 12)
+
+
+def test_no_node_is_withdrawn_when_the_servers_fail_and_return(new_cluster):
+    cluster = started(new_cluster)
+    for _ in range(3):
+        cluster.kill(*SERVERS)
+        keeps(cluster, lambda: ready(cluster) == [200, 200], 7)
+        assert cluster.resolve() == ["virginia"]
+        cluster.start(*SERVERS)
+        keeps(cluster, lambda: ready(cluster) == [200, 200], 8)
+
+
+def test_a_node_that_is_forced_up_is_not_withdrawn(new_cluster):
+    cluster = started(new_cluster)
+    cluster.output("override", "force", "up", "dublin/a")
+    with cluster.partition("dublin-a", *SERVERS):
+        keeps(cluster, lambda: ready(cluster) == [200, 200], 12)
+
+
+def test_the_nodes_of_a_drained_region_stay_ready_to_forward(new_cluster):
+    cluster = started(new_cluster)
+    cluster.output("drain", "dublin")
+    keeps(cluster, lambda: ready(cluster) == [200, 200], 8)
+
+
+# Draining a node
+
+
+@pytest.mark.rule(33)
+def test_a_rolling_reboot_behind_a_balancer_fails_no_request(new_cluster):
+    cluster = started(new_cluster, has_balancers=True, **ACTIVE_PASSIVE)
+    client = SteadyClient(cluster, "dublin-lb")
+    for node in NODES:
+        assert "is idle" in run(cluster, DRAIN, node)
+        with cluster.partition(node):
+            cluster.kill(node)
+            cluster.wait(15)
+        cluster.start(node)
+        assert "is up" in run(cluster, UNDRAIN, node)
+    assert client.failures == []
+    assert not cluster.status().overrides
+    assert all(" /health " in head for head in cluster.servers["virginia-web-1"].requests)
+
+
+def test_a_drained_node_is_idle_only_after_its_address_has_expired(new_cluster):
+    cluster = started(new_cluster, ttl={"max": "30s"})
+    began_s = clock.elapsed_s
+    cluster.output("drain", "dublin/a")
+    cluster.until(lambda: in_dns() == ["dublin-b"], within_s=3)
+    assert ready(cluster) == [503, 200]
+    assert "dublin/a: drained; dublin/b: serving" in cluster.output("status")
+    assert "dublin/a is idle" in run(cluster, DRAIN)
+    assert clock.elapsed_s - began_s > 33
+
+    run(cluster, UNDRAIN)
+    assert in_dns() == list(NODES)
+
+
+def test_a_drained_node_serves_late_clients_itself_and_is_not_idle(new_cluster):
+    cluster = started(new_cluster)
+    client = SteadyClient(cluster, "dublin-a")
+    output = cluster.output("drain", "dublin/a", "--wait", "30s", exit_code=1)
+    assert re.search("it has (had|active) requests", output)
+    assert (client.region, client.failures) == ("dublin", [])
+
+
+def test_a_drained_node_closes_connections_and_does_not_wait_for_websockets(new_cluster):
+    cluster = new_cluster(nodes_per_region=2)
+    configure(cluster)
+    for name in SERVERS:
+        cluster.add(name, Shop)
+    start(cluster)
+    cluster.wait(6)
+    websocket = WebSocket(cluster, "dublin-a")
+    connection = Connection(cluster, "dublin-a")
+    cluster.output("drain", "dublin/a")
+    cluster.wait(2)
+    connection.send_request("/health")
+    assert b"Connection: close" in connection.read_until(b"\r\n\r\n")
+    run(cluster, DRAIN)
+    assert websocket.exchange("hello")
+
+
+def test_the_last_serving_node_keeps_its_clients(new_cluster):
+    cluster = started(new_cluster)
+    cluster.output("drain", "dublin/a")
+    assert "no other node of dublin is serving" in cluster.output("drain", "dublin/b", exit_code=2)
+
+    cluster.kill("dublin-b")
+    cluster.until(lambda: cluster.get("dublin-a", READY_PATH.decode()).status == 200, within_s=4)
+    keeps(cluster, lambda: cluster.resolve() == ["dublin"], 6)
+    assert in_dns() == ["dublin-a"]
+    output = cluster.output("drain", "dublin/a", "--wait", "5s", exit_code=1)
+    assert "no other node of its region is serving" in output
+
+
+def test_a_node_stays_drained_until_it_runs_and_reaches_the_servers(new_cluster):
+    cluster = started(new_cluster)
+    cluster.output("drain", "dublin/a")
+    with cluster.partition("dublin-a", *SERVERS):
+        cluster.wait(4)
+        output = cluster.output("undrain", "dublin/a", "--wait", "5s", exit_code=1)
+        assert "can't reach any server of web" in output
+    cluster.stop("dublin-a")
+    cluster.output("undrain", "dublin/a", "--wait", "15s", exit_code=1)
+    assert [one.target for one in cluster.status().overrides] == ["dublin/a"]
+
+
+def test_only_its_exact_name_drains_a_node(new_cluster):
+    cluster = new_cluster(nodes_per_region=2)
+    file = cluster.file("dublin.yaml")
+    file.add("balancer/pools/b", file.get("balancer/pools/web"))
+    start(cluster)
+    cluster.wait(6)
+    assert "known: dublin/a, dublin/b" in cluster.output("drain", "dublin/c", exit_code=1)
+    assert "both a node and a pool" in cluster.output("drain", "dublin/b", exit_code=2)
+    assert "is a node" in cluster.output("override", "weight", "dublin/a", "50%", exit_code=2)
+    cluster.output("drain", "dublin/a*", exit_code=1)
+    cluster.output("drain", "dublin/*")
+    keeps(cluster, lambda: ready(cluster) == [200, 200], 3)
+
+
+# The status
+
+
+def test_a_stopped_standby_is_a_ticket(new_cluster):
+    cluster = started(new_cluster, has_balancers=True)
+    cluster.wait(6)
+    assert not cluster.problems()
+    cluster.stop("dublin-b")
+    [problem] = cluster.until(lambda: cluster.status().problems, within_s=5)
+    assert (problem.rule, problem.level) == ("node_missing", "ticket")
+    assert problem.text == "dublin has only 1 of its 2 nodes: running: dublin/a; stopped: dublin/b"
+    assert "dublin/b: stopped" in cluster.output("status")
+    cluster.start("dublin-b")
+    cluster.until(lambda: not cluster.problems(), within_s=5)
+
+
+def test_a_standby_that_never_started_is_a_ticket(new_cluster):
+    cluster = new_cluster()
+    cluster.file("dublin.yaml").update("balancer", nodes=2)
+    start(cluster)
+    cluster.until(lambda: cluster.problems() == {("node_missing", "dublin nodes")}, within_s=15)
