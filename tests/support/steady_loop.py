@@ -1,7 +1,8 @@
 """uvloop with a clock for tests: a busy machine can't make a timeout expire, and a test needn't wait for one.
 
 The clock advances by at most STEP_S, and then stands until the loop has made TURNS turns. So what happens within the
-loop, as between a client, a proxy and a server, takes little of its time even if the process stands still.
+loop, as between a client, a proxy and a server, takes little of its time even if the process stands still. The clock
+also stands while a thread reads or writes a temporary file.
 """
 
 from __future__ import annotations
@@ -12,12 +13,16 @@ import math
 import time
 import warnings
 from collections.abc import Callable
+from concurrent.futures import Executor
 from contextvars import Context
 
 import uvloop
 
+from gslb.common.tasks import SerialExecutor
+
 STEP_S = 0.02
 TURNS = 4
+DISK_WAIT_MAX_S = 1.0  # after this real time, a disk is taken to hang on purpose
 QUICK = 10.0  # a speed for tests that wait for no other thread or process
 
 
@@ -30,6 +35,7 @@ class SteadyLoop(uvloop.Loop):
         self._timers: list[asyncio.TimerHandle] = []
         self._begin = self._end = self._real_begin = time.monotonic()  # of the step
         self._step: asyncio.Handle | None = None
+        self._disk_jobs: dict[asyncio.Future[object], float] = {}  # with their real start
 
     def time(self) -> float:
         return min(self._end, self._begin + (time.monotonic() - self._real_begin) * self.speed)
@@ -47,6 +53,15 @@ class SteadyLoop(uvloop.Loop):
         if self._step is None or timer.when() < self._end:
             self._begin_step()
         return timer
+
+    def run_in_executor(
+        self, executor: Executor | None, function: Callable[..., object], *args: object
+    ) -> asyncio.Future[object]:
+        job = super().run_in_executor(executor, function, *args)
+        if isinstance(executor, SerialExecutor):
+            self._disk_jobs[job] = time.monotonic()
+            job.add_done_callback(self._disk_jobs.pop)
+        return job
 
     def close(self) -> None:
         """Warns of what was left open only afterwards: if the warning is an error, uvloop waits for it for ever."""
@@ -70,6 +85,9 @@ class SteadyLoop(uvloop.Loop):
     def _end_step(self, turns: int) -> None:
         if turns:
             self._step = self.call_soon(self._end_step, turns - 1)
+            return
+        if time.monotonic() - min(self._disk_jobs.values(), default=-math.inf) < DISK_WAIT_MAX_S:
+            self._step = super().call_later(0.001, self._end_step, TURNS)
             return
         self._begin = self._end
         while self._timers and self._timers[0].when() <= self._end:

@@ -84,8 +84,9 @@ async def test_a_server_that_reads_or_answers_too_slowly_is_to_blame(start, back
         await asyncio.sleep(10)
 
     for handler, size in ((reads_nothing, 20_000_000), (answers_late, 20)):
+        # The client is to blame if its upload takes half of the total time.
         running = await start(
-            plan_of(pool_of([await backend(handler)]), timeouts=Timeouts(total_s=0.6))
+            plan_of(pool_of([await backend(handler)]), timeouts=Timeouts(total_s=6.0))
         )
         reply = await talk(running.port, CLOSING % size + bytes(size))
         assert parsed(reply).status == 504
