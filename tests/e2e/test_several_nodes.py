@@ -43,12 +43,15 @@ web.run_app(application, port=8000)
 """
 
 
-def example(language):
-    return re.search(f"```{language}\n(.+?)```", PAGE, re.DOTALL)[1]
+def examples(language):
+    return re.findall(f"```{language}\n(.+?)```", PAGE, re.DOTALL)
 
 
 def start_region(network, folder):
-    region = example("yaml").replace("192.0.2.11, 192.0.2.12", SHARED)
+    region, behind_balancer = examples("yaml")
+    region = region.replace("192.0.2.11, 192.0.2.12", SHARED)
+    if "balancer" in network.addresses:
+        region = re.sub("  listen:.+", behind_balancer.splitlines()[1], region)
     (folder / "eu-west.yaml").write_text(region.replace("  nodes:", "  workers: 1\n  nodes:"))
     (folder / "gslb.yaml").write_text(CLUSTER)
     (folder / "cluster.key").write_text("ab" * 32)
@@ -61,7 +64,7 @@ def start_region(network, folder):
 
 
 def start_keepalived(network, folder):
-    (folder / "keepalived.conf").write_text(example("keepalived"))
+    (folder / "keepalived.conf").write_text(*examples("keepalived"))
     for host in NODES:
         pid_files = "-p", str(folder / f"{host}.pid"), "-r", str(folder / f"{host}-vrrp.pid")
         options = "--dont-fork", "--log-console", "--vrrp", "-f", str(folder / "keepalived.conf")
@@ -69,7 +72,7 @@ def start_keepalived(network, folder):
 
 
 def start_haproxy(network, folder):
-    (folder / "haproxy.conf").write_text(example("haproxy"))
+    (folder / "haproxy.conf").write_text(*examples("haproxy"))
     network.start("haproxy", "balancer", "haproxy", "-db", "-f", str(folder / "haproxy.conf"))
 
 

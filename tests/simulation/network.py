@@ -278,6 +278,10 @@ class SimulatedSocket:
             raise _error(errno.EADDRINUSE)
         network.bound[key] = self
 
+    def bind_transparently(self, host_address: str) -> None:
+        """Connect with the address of another host, as with IP_TRANSPARENT."""
+        self._address = host_address, self._address[1]
+
     def listen(self, _backlog: int = 0) -> None:
         pass
 

@@ -29,7 +29,7 @@ from gslb.node.supervisor.single_process import serve
 from gslb.runtime.context import CommandLineSettings, NodeContext, NodeOptions
 from gslb.runtime.handover import Inherited
 from gslb.tools.demo.embedded_store import FakeRedisProtocol
-from tests.simulation.network import network
+from tests.simulation.network import SimulatedSocket, network
 from tests.simulation.processes import Host, Process, clock
 from tests.simulation.trace import Notification, Trace
 
@@ -339,7 +339,7 @@ class FrontBalancer(Program):
     """A TCP balancer that takes turns among a region's nodes, like HAProxy with `inter 2s`.
 
     A node leaves after three failed checks, and returns after two good ones. A connection that a
-    node refuses goes to the next one.
+    node refuses goes to the next one. Nodes see the address of the client.
     """
 
     def __init__(self, host: Host, nodes: Sequence[Host]) -> None:
@@ -374,13 +374,23 @@ class FrontBalancer(Program):
     async def _relay(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         nodes = deque(node for node, is_up in self._is_up.items() if is_up)
         nodes.rotate(next(self._turns))
+        client, _ = writer.get_extra_info("peername")
         with contextlib.closing(writer), contextlib.suppress(OSError):
             for node in nodes:
                 with contextlib.suppress(ConnectionRefusedError):
-                    connecting = asyncio.open_connection(node, HTTP_PORT)
+                    connecting = _connect_as(client, node)
                     from_node, to_node = await asyncio.wait_for(connecting, CONNECT_TIMEOUT_S)
                     await asyncio.gather(_copy(reader, to_node), _copy(from_node, writer))
                     return
+
+
+async def _connect_as(client: str, node: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    with contextlib.ExitStack() as on_failure:
+        sock = on_failure.enter_context(SimulatedSocket())
+        sock.bind_transparently(client)
+        await asyncio.get_running_loop().sock_connect(sock, (node, HTTP_PORT))
+        on_failure.pop_all()
+    return await asyncio.open_connection(sock=sock)
 
 
 async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
