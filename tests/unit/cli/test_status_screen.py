@@ -103,6 +103,7 @@ def test_the_first_screen_says_what_is_wrong_and_what_to_do():
         "Regions (all services)",
         "  name     state  servers  sent by DNS  served  req/s  errors  p95",
         "  eu-west  up     -        -            -       -      -       -",
+        "    eu-west/a: up; eu-west/b: unreachable",
         "  us-east  up     -        -            -       100    0 %     -",
         "Active overrides",
         '  drain eu-west by ada: "new disks", since 02:10, for another 40 min; healthy',

@@ -7,7 +7,7 @@ from gslb.health.checks.grpc import GrpcCheck
 from gslb.health.checks.http import HttpCheck
 from gslb.health.checks.tcp import TcpCheck
 from gslb.health.probe_options import ProbeOptions
-from gslb.health.services.probes import listener_address, service_probe, shared
+from gslb.health.services.probes import NO_SERVER, listener_address, service_probe, shared
 from gslb.model import Listener, Location, Region, Service
 
 
@@ -105,7 +105,7 @@ def test_the_region_must_serve_the_check_itself():
         "x-gslb-hop": "check",
     }
     assert check.evaluate(ProbeReply(421)) == Result(
-        False, "status 421: the region has no server for it"
+        False, "status 421: the region has no server for it", NO_SERVER
     )
     assert check.evaluate(ProbeReply(204)).ok
 
