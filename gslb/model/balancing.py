@@ -18,7 +18,7 @@ from gslb.model.keys import IN_FILES, Hint, Internal, NullIs, WrittenAs, doc, re
 from gslb.model.limits import Limits
 from gslb.model.listeners import ServerTls
 from gslb.model.routes import SLOW_DOC, ErrorPage, HeadEdits, Route, RouteTimeouts
-from gslb.model.server_address import network_host
+from gslb.model.server_address import is_host_local, network_host
 from gslb.model.steering import Service, below, closest
 from gslb.model.types import (
     FAILBACK_DELAY,
@@ -77,6 +77,11 @@ class Server:
     epoch: int = 0
     lease: int = 0
     addresses: tuple[str, ...] = ()
+
+    @property
+    def is_host_local(self) -> bool:
+        """Whether it is on loopback or a Unix socket, so that no other node can use it."""
+        return is_host_local(self.host)
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,6 +6,8 @@ name one: the type `ServerHost` refuses it, and discovery yields only IP address
 
 from __future__ import annotations
 
+from ipaddress import ip_address
+
 from gslb.model.listeners import UNIX
 from gslb.model.units import host_port
 
@@ -18,6 +20,15 @@ def unix_path(host: str) -> str | None:
 def network_host(host: str) -> str:
     """Return the host for TLS, for a Host header, and for other ports of the server's machine."""
     return "localhost" if unix_path(host) else host
+
+
+def is_host_local(host: str) -> bool:
+    """Whether a server's `host` means another machine at each node: loopback or a Unix socket."""
+    name = network_host(host)
+    try:
+        return ip_address(name).is_loopback
+    except ValueError:
+        return name.rstrip(".").rpartition(".")[2] == "localhost"
 
 
 def server_address(host: str, port: int) -> str:

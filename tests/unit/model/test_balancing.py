@@ -20,3 +20,9 @@ def test_every_way_of_speaking_tls_is_known():
     pools = {"a": Pool("a", (OWN,), RoundRobin(), tls=TLS), "b": Pool("b", (SECURE,), RoundRobin())}
     assert Balancer("eu", (), pools).server_tls == {TLS, ServerTls()}
     assert Balancer("eu", (), {"b": Pool("b", (OWN, PLAIN), RoundRobin())}).server_tls == set()
+
+
+def test_servers_on_loopback_or_a_unix_socket_are_local_to_their_host():
+    local = ["127.0.0.1", "127.8.0.1", "::1", "localhost", "app.localhost", "unix:/run/app.sock"]
+    remote = ["10.0.0.1", "2001:db8::1", "localhost.example.com"]
+    assert [host for host in local + remote if Server("a", host, 80).is_host_local] == local
