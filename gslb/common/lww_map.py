@@ -1,8 +1,8 @@
 """A last-writer-wins map that nodes share, ordered by a hybrid logical clock.
 
-Overrides, silences and dynamic records use it. The clock (Kulkarni et al., OPODIS 2014) follows the
-host's, but never falls behind a received stamp. So an entry that is written after another was
-received is always newer, even if the other came from a clock that is years ahead.
+Overrides, silences, dynamic records and servers use it. The clock (Kulkarni et al., OPODIS 2014)
+follows the host's, but never falls behind a received stamp. So an entry that is written after
+another was received is always newer, even if the other came from a clock that is years ahead.
 
 An entry that was removed or has expired stays as a tombstone until its room is needed, however old
 it is. No age would be safe, because a host can be off for any time, and one that is restored from a
@@ -87,6 +87,7 @@ class LwwMap(Generic[T]):
         times: The fields of an entry that hold a time on the clock of the node that stores it, or
             0.
         group_of: Returns the group of an entry. In a full map, no group displaces a smaller one.
+        tombstones_max: The maximum number of tombstones; default: TOMBSTONES_PER_ENTRY for each entry.
     """
 
     def __init__(
@@ -96,8 +97,11 @@ class LwwMap(Generic[T]):
         read: Callable[[object], T | None],
         times: Iterable[str] = (),
         group_of: Callable[[T], Hashable] = lambda _: None,
+        *,
+        tombstones_max: int | None = None,
     ) -> None:
         self._capacity = capacity
+        self._tombstones_max = tombstones_max or capacity * TOMBSTONES_PER_ENTRY
         self._parse_row = read
         self._time_fields = tuple(times)
         self._group_of = group_of
@@ -135,9 +139,8 @@ class LwwMap(Generic[T]):
         entries = self.newest_first()
         active = [entry for entry in entries if entry.is_active(now_ms)]
         tombstones = [entry for entry in entries if not entry.is_active(now_ms)]
-        tombstones_max = self._capacity * TOMBSTONES_PER_ENTRY
         for entry in self._excess(active, self._capacity) + self._excess(
-            tombstones, tombstones_max
+            tombstones, self._tombstones_max
         ):
             del self.entries[entry.key]
 
@@ -178,7 +181,7 @@ class LwwMap(Generic[T]):
             then_ms: The same instant on the clock that the rows' times refer to, or None for ours.
         """
         entries = []
-        for row in list(rows)[: self._capacity * (TOMBSTONES_PER_ENTRY + 1)]:
+        for row in list(rows)[: self._capacity + self._tombstones_max]:
             entry = self._parse_row(row) if isinstance(row, Mapping) else None
             if entry is None:
                 self.refused += 1
