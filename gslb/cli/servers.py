@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+import time
+from collections.abc import Mapping, Sequence
+from http import HTTPStatus
 from pathlib import Path
 from urllib.parse import quote
 
@@ -19,13 +21,21 @@ from gslb.cli.cluster import region_urls
 from gslb.cli.options import config_option, has_subcommand, json_option, node_option, together
 from gslb.cli.server_history import history_urls, show_history
 from gslb.cli.terminal import escape
+from gslb.common.text import some_names
 from gslb.control.balancing.autoscaling.responses import PoolScaling, ScalingOverview
-from gslb.control.balancing.servers.responses import RemovedServer, ServerDetails, ServerList
+from gslb.control.balancing.servers.responses import (
+    RemovedServer,
+    ServerConfirmation,
+    ServerDetails,
+    ServerList,
+)
 from gslb.errors import GslbError
 from gslb.model import ServerKey
 from gslb.model.server_address import server_address
 
 USAGE_STATUSES = frozenset({400, 401, 403, 422})  # HTTP statuses that mean invalid input
+CONFIRMATION_S = 10.0  # a change and its confirmation take up to two seconds each
+POLL_S = 0.25
 SERVER_COLUMNS = (
     "  server",
     "health",
@@ -89,8 +99,8 @@ def servers(
     TIME is a time of day (16:20), a date and time (2026-12-24T16:20), or a duration before now
     (2h). The history covers all regions, unless you name one.
 
-    Changes are stored in the state directory and survive a restart. The configuration files are not
-    modified.
+    A change applies at all nodes of the region, and survives a restart. If a node doesn't confirm
+    it, the command names that node and exits with 1. The configuration files are not modified.
     """
     if has_subcommand():
         return None
@@ -221,7 +231,7 @@ def _send_change(
     *,
     as_json: bool,
 ) -> int:
-    """Send a change, print the resulting server, and return the exit code."""
+    """Send a change, print the resulting server, wait for the other nodes, and return the exit code."""
     try:
         document = client.request_json(url, path, method=method, body=body)
     except client.NodeRefused as error:
@@ -229,11 +239,38 @@ def _send_change(
             click.echo(json.dumps(error.body, indent=2))
         click.echo(f"gslb: {error}", err=True)
         return EXIT_ERROR if error.status in USAGE_STATUSES else EXIT_FAILURE
+    server: ServerDetails
     if method == "DELETE":
-        show(client.parse(RemovedServer, document, url), _print_removed_server, as_json=as_json)
+        server = client.parse(RemovedServer, document, url)
+        show(server, _print_removed_server, as_json=as_json)
     else:
-        show(client.parse(ServerDetails, document, url), _print_server, as_json=as_json)
+        server = client.parse(ServerDetails, document, url)
+        show(server, _print_server, as_json=as_json)
+    if nodes := _wait_for_nodes(url, server):
+        click.echo(
+            f"gslb: the change is saved, but not confirmed by {some_names(nodes)}. A node gets it "
+            "as soon as it runs and shares a Redis with this one: see gslb status",
+            err=True,
+        )
+        return EXIT_FAILURE
     return EXIT_OK
+
+
+def _wait_for_nodes(url: AdminUrl, server: ServerDetails) -> Sequence[str]:
+    """Wait until the region's other nodes have a server's change. Return those that don't."""
+    path = f"{_path(_name(server))}/confirmation"
+    deadline = time.monotonic() + CONFIRMATION_S
+    while True:
+        try:
+            document = client.request_json(url, path)
+        except client.NodeRefused as error:
+            if error.status == HTTPStatus.NOT_FOUND:
+                return ()  # the node still runs a version that doesn't share servers
+            raise
+        nodes = client.parse(ServerConfirmation, document, url).unconfirmed_nodes
+        if not nodes or time.monotonic() >= deadline:
+            return nodes
+        time.sleep(POLL_S)
 
 
 # Output

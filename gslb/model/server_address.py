@@ -6,6 +6,7 @@ name one: the type `ServerHost` refuses it, and discovery yields only IP address
 
 from __future__ import annotations
 
+from functools import lru_cache
 from ipaddress import ip_address
 
 from gslb.model.listeners import UNIX
@@ -22,6 +23,7 @@ def network_host(host: str) -> str:
     return "localhost" if unix_path(host) else host
 
 
+@lru_cache(maxsize=32_768)  # control asks this for all servers after each change
 def is_host_local(host: str) -> bool:
     """Whether a server's `host` means another machine at each node: loopback or a Unix socket."""
     name = network_host(host)

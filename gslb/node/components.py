@@ -234,7 +234,7 @@ class Components:
             SessionSync(context, plans, publisher),
             self.store,
             # Servers at a region node, zones at an edge
-            ServersApi(self._registry),
+            ServersApi(self._registry, self._scaler.peers if self._scaler else tuple),
             ScalingApi(self._scaler),
             *self._role_specific_components(),
         ]
@@ -403,7 +403,9 @@ class Components:
         self._scaler: Autoscaler | None = None
         if self._traffic is not None:
             self._discovery = ServerDiscovery(context, plans)
-            self._registry = ServerRegistry(context, plans, publisher, self.servers, self._traffic)
+            self._registry = ServerRegistry(
+                context, plans, publisher, self.servers, self._traffic, members
+            )
             views = PoolViews(
                 plans, publisher, self._registry, self._traffic, self.overrides.servers
             )

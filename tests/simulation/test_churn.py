@@ -23,6 +23,7 @@ from gslb.common import telemetry
 from gslb.common.events import EVENTS_MAX
 from gslb.common.lww_map import TOMBSTONES_PER_ENTRY
 from gslb.common.report_fields import DECLARED_FIELDS
+from gslb.control.balancing.servers import replication
 from gslb.control.dns.floods import resolvers
 from gslb.control.health.target_names import UNUSED_NAMES_MAX
 from gslb.control.plans import prefix_tables
@@ -64,11 +65,17 @@ HISTORIES = {
     "the table traffic": database.MOMENTS_MAX,
     "the table server_metrics": SIZE_MAX_BYTES,
     "Outbox.values": len(DECLARED_FIELDS),  # the node's own shared values, encoded
+    # Copies of what is measured elsewhere. Here, the counter of one failed check would look like growth.
+    "Publisher._for_supervisor": 10,
     # Age never discards these, because a node that was off could bring back something older.
     "Overrides.entries": TOMBSTONES_MAX,
     "OverrideControl._report_cache": 2,  # two copies of those entries
     "the value overrides": TOMBSTONES_MAX,
     "the file overrides: overrides": TOMBSTONES_MAX,
+    "RegistryCopy._map": replication.TOMBSTONES_MAX,
+    "ServerRegistry._report_cache": replication.TOMBSTONES_MAX,
+    "the value servers": replication.TOMBSTONES_MAX,
+    "the table removed_servers": replication.TOMBSTONES_MAX,
     "the value serials": ZONES_MAX,
     "the file dns-updates: serials": ZONES_MAX,
     "ReplayGuard._senders": NODES_MAX,
@@ -288,11 +295,12 @@ class Churn:
     def _operate(self):
         """Change the running cluster, as an operator or a deployment tool does."""
         cluster, tag = self.cluster, self.tag
-        location = "--host", address(f"lb-{tag}"), "--port", str(HTTP_PORT)
-        cluster.output("servers", "add", "web", "--id", f"added-{tag}", *location, on="dublin")
+        # The commands would wait for the node of the last generation, which was just killed.
+        server = {"server_id": f"added-{tag}", "host": address(f"lb-{tag}"), "port": HTTP_PORT}
+        cluster.api("/servers", on="dublin", method="POST", body={"pool": "web", **server})
         if self.number > 1:
-            previous = f"web/added-gen{self.number - 1:03}"
-            cluster.output("servers", "remove", previous, on="dublin")
+            previous = f"/servers/web/added-gen{self.number - 1:03}"
+            cluster.api(previous, on="dublin", method="DELETE")
         for target in (f"dublin/random/bad-{tag}", f"checked-{tag}.example.com@{tag}"):
             cluster.output("drain", target, "--for", "1m", "--break-glass")
 

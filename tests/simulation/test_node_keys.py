@@ -3,10 +3,14 @@
 import asyncio
 import time
 
+import pytest
+
 from gslb.cli.keys import generate_key_pair
+from gslb.control.balancing.servers.replication import ServerEntry
 from gslb.control.cluster.sync.store_sync import INTERVAL_S, LocalNode, StoreSync
 from gslb.edge.dns.updates.records import Change, DynamicRecords
 from gslb.edge.dns.wire import encode_name
+from gslb.model import Registration
 from gslb.store.signatures import Signer
 from tests.simulation.dynamic_updates import CHALLENGE, ZONE, allow_updates, txt_records
 from tests.simulation.programs import CLUSTER_KEY
@@ -178,6 +182,21 @@ def test_the_key_of_an_edge_speaks_only_for_that_edge(new_cluster):
     assert hosts.ignored_count("signature") > 2
     assert hosts.ignored_count("unlisted") > 2
     hosts.assert_dublin_is_unharmed()
+
+
+@pytest.mark.parametrize(
+    ("stolen", "added"), [("virginia", set()), ("edge-2", set()), ("dublin", {"dublin-x"})]
+)
+def test_only_the_key_of_a_region_adds_servers_to_it(new_cluster, stolen, added):
+    hosts = Hosts(new_cluster, uses_node_keys=True)
+    payloads = {}
+    for node in ("virginia/x", "edge-2", "dublin/x"):
+        row = Registration("web", node.replace("/", "-"), "192.0.2.66", 80)
+        payloads[node] = {"servers": [ServerEntry(row, (1, 0, "dublin/a")).to_json()]}
+    hosts.send_forged_reports(stolen, payloads)
+    hosts.cluster.wait(HEARD_S)
+    servers = hosts.cluster.api("/servers", on="dublin")["servers"]
+    assert {one["server_id"] for one in servers if one["origin"] == "registered"} == added
 
 
 def test_the_shared_key_alone_speaks_for_any_configured_node_but_for_no_other(new_cluster):

@@ -16,6 +16,7 @@ from gslb.control.traffic.history.models import (
 )
 from gslb.control.traffic.server_table import ServerRow
 from gslb.edge.dns.updates.records import DynamicRecord
+from gslb.model import Registration
 
 Path = tuple[str | int, ...]
 
@@ -79,6 +80,8 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
     record = DynamicRecord(
         "example.com", "x.example.com.", 16, "AXg=", 60, now_ms, False, 1, 1, tuple(stamp)
     ).row
+    settings = 2, 10, "/up", 500, "http", "ACTIVE"
+    registration = Registration("web", "m1", "10.0.0.9", 80, *settings, unix_s, unix_s, 1)
     addresses = {"ipv4": ["192.0.2.1"], "ipv6": ["2001:db8::1"], "ttl_s": 60, "lost": 0}
     return {
         "region": region,
@@ -214,6 +217,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
         "history_replies": [to_json(reply)],
         "wanted_tables": [regions[0]],
         "server_table": [1, [list(astuple(server))], {"web": 1}],
+        "servers": [[list(astuple(registration)), stamp, False, True]],
         "scaling": {
             "web": {
                 "load": [2.0, 30.0],

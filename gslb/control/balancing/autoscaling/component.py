@@ -11,7 +11,7 @@ import json
 import logging
 import time
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from gslb.admin.request_schema import read
@@ -82,7 +82,7 @@ class Autoscaler(Component):
         self._events = deque[ScalingEvent](maxlen=EVENTS_MAX)
 
         context.directory.restore("scaling", self._restore)
-        registry.removed.connect(self._on_server_removed)
+        registry.removed.connect(self._on_servers_removed)
 
     # Lifecycle
 
@@ -102,10 +102,11 @@ class Autoscaler(Component):
         """Scale the pools until it is cancelled. A slow driver delays only its own pool."""
         while True:
             await asyncio.sleep(TICK_S)
+            self._peers = self.peers()
             if self._balancer is None or not self._reconcilers:
+                self._save()  # changes of the registry need the peers, too
                 continue
             now = time.monotonic()
-            self._peers = remembered_peers(self._members, self._peers, now)
             self._partition = partition(self._members, self._peers, now)
             problem = self._partition or uncertainty(self._members, self._peers, now)
             for pool, view in self._views.measure(self._balancer, self._reconcilers):
@@ -154,6 +155,10 @@ class Autoscaler(Component):
             self._record_event(request.pool, "called", text)
 
     # The other nodes of the region
+
+    def peers(self) -> tuple[str, ...]:
+        """Return those that may be running, even if this node has restarted without Redis."""
+        return remembered_peers(self._members, self._peers, time.monotonic())
 
     def report(self) -> Mapping[str, object]:
         pools = {}
@@ -207,10 +212,11 @@ class Autoscaler(Component):
             with _logging_failure("remove", key):
                 await self._registry.remove(key)
 
-    def _on_server_removed(self, key: ServerKey) -> None:
-        if key.pool in self._reconcilers:
-            self._reconcilers[key.pool].dismiss(key.server)
-            self._save()
+    def _on_servers_removed(self, keys: Collection[ServerKey]) -> None:
+        for key in keys:
+            if key.pool in self._reconcilers:
+                self._reconcilers[key.pool].dismiss(key.server)
+        self._save()
 
     # State and events
 

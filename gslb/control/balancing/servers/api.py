@@ -5,6 +5,8 @@ Permissions are checked in admin/api.py.
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable
+
 from gslb.admin.handlers import Operations, Reply
 from gslb.admin.request_schema import ServersQuery
 from gslb.common.json_documents import json_fields
@@ -13,6 +15,7 @@ from gslb.control.balancing.servers.models import NewServer, ServerChange
 from gslb.control.balancing.servers.overlay import CHANGEABLE
 from gslb.control.balancing.servers.responses import (
     RemovedServer,
+    ServerConfirmation,
     ServerDetails,
     ServerList,
     ServerPreview,
@@ -27,10 +30,16 @@ SERVER_PATH = "/servers/{pool}/{server_id}"
 
 
 class ServersApi(Component):
-    """Serves the registry of a region node. An edge has no registry, and responds with 404."""
+    """Serves the registry of a region node. An edge has no registry, and responds with 404.
 
-    def __init__(self, registry: ServerRegistry | None) -> None:
+    Args:
+        registry: The registry; None at an edge.
+        peers: Returns the region's other nodes that may be running.
+    """
+
+    def __init__(self, registry: ServerRegistry | None, peers: Callable[[], Iterable[str]]) -> None:
         self._optional_registry = registry
+        self._peers = peers
 
     @property
     def _registry(self) -> ServerRegistry:
@@ -54,6 +63,11 @@ class ServersApi(Component):
             "/servers/{server_id}", "A server, if its id is unique among all pools", self._get_by_id
         )
         api.get(SERVER_PATH, "A server", self._get)
+        api.get(
+            f"{SERVER_PATH}/confirmation",
+            "The nodes of the region that haven't confirmed a server's last change",
+            self._confirmation,
+        )
         api.change(
             "PATCH",
             SERVER_PATH,
@@ -94,6 +108,10 @@ class ServersApi(Component):
 
     def _get(self, pool: str, server_id: str) -> ServerDetails:
         return self._registry.server(ServerKey(pool, server_id))
+
+    def _confirmation(self, pool: str, server_id: str) -> ServerConfirmation:
+        key = ServerKey(pool, server_id)
+        return ServerConfirmation(self._registry.unconfirmed(key, self._peers()))
 
     # Changes and their previews
 

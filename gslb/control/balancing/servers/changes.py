@@ -15,7 +15,7 @@ from gslb.control.plans.pools import Rows
 from gslb.errors import ChangeRefused
 from gslb.model import Pool, Registration, ServerKey
 
-ROWS_MAX = 10_000  # rows in one node's registry
+ROWS_MAX = 10_000  # rows in a region's registry
 
 
 def register_server(

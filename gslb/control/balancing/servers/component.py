@@ -1,10 +1,12 @@
 """The registry of servers that are added or changed at run time.
 
-Changes are saved in a database and merged into the Plan. changes.py computes the effect of a
-change, and plans/pools.py the resulting pools.
+Changes are saved in a database, merged into the Plan, and shared with the region's other nodes.
+changes.py computes the effect of a change, plans/pools.py the resulting pools, and replication.py
+what the nodes share.
 
 The database (database.py) is accessed from a dedicated thread. While it is unavailable, the rows in
 memory stay in use, changes are refused with the reason, and control tries to open it every second.
+The changes of other nodes still apply, and are saved later.
 """
 
 from __future__ import annotations
@@ -14,7 +16,7 @@ import contextlib
 import logging
 import time
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -22,6 +24,7 @@ from gslb.balancer.own_address import is_own_address
 from gslb.common.json_documents import json_fields
 from gslb.common.signals import Signal
 from gslb.common.tasks import SerialExecutor, run_once
+from gslb.common.text import some_names
 from gslb.control.balancing.servers.changes import (
     change_server,
     not_found,
@@ -36,6 +39,7 @@ from gslb.control.balancing.servers.overlay import (
     list_servers,
     preview_change,
 )
+from gslb.control.balancing.servers.replication import SERVERS, RegistryCopy, ServerEntry
 from gslb.control.balancing.servers.responses import (
     PartialSettings,
     RegistryEntry,
@@ -44,9 +48,11 @@ from gslb.control.balancing.servers.responses import (
     ServerDetails,
     ServerPreview,
 )
+from gslb.control.cluster.members import Member, Members
 from gslb.control.health.responses import MonitoredServer
 from gslb.control.health.server_monitor import ServerMonitor
 from gslb.control.plans.component import Plans
+from gslb.control.plans.pools import Rows
 from gslb.control.traffic.models import TrafficSummary
 from gslb.control.traffic.sampler import TrafficSampler
 from gslb.errors import ChangeRefused, DatabaseUnavailable
@@ -78,16 +84,15 @@ log = logging.getLogger("gslb.registry")
 
 
 class ServerRegistry(Component):
-    """Stores the servers that are added to a region node, or changed, at run time.
+    """Stores the servers that are added to a region, or changed, at run time.
 
     The admin API and the autoscaler call `register`, `change` and `remove`. A change is written to
     the database before it takes effect, and reaches the workers with the next Plan. For a dry run,
     pass the result of `registration`, `modification` or `removal` to `preview`.
 
     Attributes:
-        rows: The current rows. The mapping is replaced, never modified.
         reason: Why the database is unavailable; "" if it is available.
-        removed: A signal that is sent after a server has been removed.
+        removed: A signal that is sent after rows have been removed, at this node or another.
     """
 
     def __init__(
@@ -97,17 +102,21 @@ class ServerRegistry(Component):
         publisher: Publisher,
         monitor: ServerMonitor,
         traffic: TrafficSampler,
+        members: Members,
     ) -> None:
         self._context = context
         self._plans = plans
         self._publisher = publisher
         self._monitor = monitor
         self._traffic = traffic
+        self._members = members
 
         # Until the database is open, use the rows of the previous control process.
-        self.rows: Mapping[ServerKey, Registration] = plans.registry_rows
+        self._copy = RegistryCopy(context.node, plans.registry_rows, context.now_ms())
+        # The last result of `report`, with the inputs from which it was computed.
+        self._report_cache: tuple[object, list[object]] = None, []
         self.reason = "not open yet"
-        self.removed: Signal[[ServerKey]] = Signal()
+        self.removed: Signal[[Collection[ServerKey]]] = Signal()
 
         self._table = ServerTable(Path(context.directory.path) / FILE)
         self._executor = SerialExecutor("registry")
@@ -117,6 +126,12 @@ class ServerRegistry(Component):
         self._planned_at = 0.0
         self._check_at = time.monotonic()
         self._open_task: asyncio.Task[None] | None = None
+        members.watch(self._merge, SERVERS)
+
+    @property
+    def rows(self) -> Rows:
+        """The current rows. The mapping is replaced, never modified."""
+        return self._copy.rows
 
     # Lifecycle
 
@@ -129,13 +144,13 @@ class ServerRegistry(Component):
             self._plans.set_registry_rows(self.rows)
 
     async def run(self) -> None:
-        """Reopen the database after a failure, until it is cancelled."""
+        """Save the changes of other nodes, and reopen the database after a failure, until it is cancelled."""
         while True:
             if not self._table.is_open and (self._open_task is None or self._open_task.done()):
                 self._open_task = run_once("opening the registry", self._open())
 
-            if self._table.is_open and time.monotonic() >= self._check_at:
-                await self._check_file()
+            if self._table.is_open and (self._copy.unsaved or time.monotonic() >= self._check_at):
+                await self._save_unsaved()
 
             # The rows may have been replaced when the database was opened.
             if self.rows is not self._plans.registry_rows:
@@ -144,11 +159,14 @@ class ServerRegistry(Component):
             await asyncio.sleep(TICK_S)
 
     async def stop(self) -> None:
-        """Close the database after the current write, waiting at most CLOSE_TIMEOUT_S."""
+        """Save what is left, and close the database, waiting at most CLOSE_TIMEOUT_S."""
         if self._plan_timer is not None:
             self._plan_timer.cancel()
         with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(self._run_in_thread(self._table.close), CLOSE_TIMEOUT_S)
+            async with asyncio.timeout(CLOSE_TIMEOUT_S):
+                if self._table.is_open and self._copy.unsaved:
+                    await self._save_unsaved()
+                await self._run_in_thread(self._table.close)
         self._executor.shutdown(wait=False)
 
     @property
@@ -164,7 +182,7 @@ class ServerRegistry(Component):
         """Open the database and read its rows. A corrupt file is set aside and replaced."""
         async with self._lock:
             try:
-                rows = await self._run_in_thread(self._table.open)
+                entries = await self._run_in_thread(self._table.open)
             except DatabaseUnavailable as error:
                 self._mark_unavailable(error)
                 if error.corrupt:
@@ -174,11 +192,8 @@ class ServerRegistry(Component):
                 return
 
             self._mark_available()
-            usable = {row.key: row for row in rows if not self._is_invalid(row)}
-
-            # Keep the same mapping if nothing has changed, because a new one triggers a new Plan.
-            if usable != self.rows:
-                self.rows = usable
+            usable = [entry for entry in entries if not self._is_invalid(entry.row)]
+            self._copy.restore(usable, self._context.now_ms())
 
     def _is_invalid(self, row: Registration) -> bool:
         """Validate a row. An invalid row stays in the database, and is logged."""
@@ -197,11 +212,12 @@ class ServerRegistry(Component):
         Raises:
             DatabaseUnavailable: If that fails too.
         """
+        entries = {entry.key: entry for entry in self._copy.entries()}
 
         def replace() -> Path:
             renamed = self._table.set_aside()
             self._table.open()
-            self._table.put(self.rows.values())
+            self._table.save(entries)
             return renamed
 
         try:
@@ -236,16 +252,24 @@ class ServerRegistry(Component):
     # Changes
 
     async def register(
-        self, key: ServerKey, host: str, port: int, changes: PartialSettings
+        self,
+        key: ServerKey,
+        host: str,
+        port: int,
+        changes: PartialSettings,
+        *,
+        from_driver: bool = False,
     ) -> bool:
-        """Add or update a server, and return whether it is new.
+        """Add or update a server, and return whether it is new. See ServerEntry for `from_driver`.
 
         Raises:
             ChangeRefused: If the registration is invalid, or exceeds a limit.
             DatabaseUnavailable: If it can't be saved.
         """
         is_new = find_server(self._plans.declared_pools, self.rows, key) is None
-        await self._change(key, self.registration(key, host, port, changes))
+        await self._change(
+            key, self.registration(key, host, port, changes), from_driver=from_driver
+        )
         return is_new
 
     async def change(self, key: ServerKey, changes: PartialSettings) -> None:
@@ -265,7 +289,7 @@ class ServerRegistry(Component):
             DatabaseUnavailable: If the change can't be saved.
         """
         await self._change(key, self.removal(key))
-        self.removed.send(key)
+        self.removed.send([key])
 
     def registration(
         self, key: ServerKey, host: str, port: int, changes: PartialSettings
@@ -316,7 +340,9 @@ class ServerRegistry(Component):
         rows = {} if new is None else {key: new}
         return preview_change(find_server(pools, self.rows, key), find_server(pools, rows, key))
 
-    async def _change(self, key: ServerKey, change: PendingChange) -> None:
+    async def _change(
+        self, key: ServerKey, change: PendingChange, *, from_driver: bool = False
+    ) -> None:
         """Apply one change at a time. Cancelling the caller doesn't interrupt a commit."""
         try:
             async with asyncio.timeout(LOCK_TIMEOUT_S):
@@ -325,32 +351,36 @@ class ServerRegistry(Component):
             raise DatabaseUnavailable("other changes are in progress: try again") from None
 
         # Shield the commit, or else a cancellation could leave a row on disk that isn't in memory.
-        await asyncio.shield(asyncio.create_task(self._commit(key, change)))
+        await asyncio.shield(
+            asyncio.create_task(self._commit(key, change, from_driver=from_driver))
+        )
 
-    async def _commit(self, key: ServerKey, change: PendingChange) -> None:
+    async def _commit(self, key: ServerKey, change: PendingChange, *, from_driver: bool) -> None:
         """Compute, save and apply a change, and release the lock that the caller acquired."""
         try:
             new_row = change(self._context.unix_s())
 
             # Write to the database first, so that a failure leaves the rows in memory unchanged.
             if new_row is not self.rows.get(key):
-                await self._write(key, new_row)
-                rows = {other: row for other, row in self.rows.items() if other != key}
-                self.rows = rows if new_row is None else {**rows, key: new_row}
+                pools = self._plans.declared_pools
+                now_ms = self._context.now_ms()
+                entry = self._copy.new_entry(key, new_row, pools, now_ms, from_driver=from_driver)
+                await self._write(key, entry)
+                self._copy.put(key, entry, now_ms)
+                if entry is None:  # the local row may have hidden one of the other nodes
+                    for member in self._members.known.values():
+                        self._merge(member)
                 self._schedule_plan()
         finally:
             self._lock.release()
 
-    async def _write(self, key: ServerKey, row: Registration | None) -> None:
-        """Save or delete a row. If it raises DatabaseUnavailable, nothing has changed."""
+    async def _write(self, key: ServerKey, entry: ServerEntry | None) -> None:
+        """Save or delete an entry. If it raises DatabaseUnavailable, nothing has changed."""
         if not self._table.is_open:
             raise DatabaseUnavailable(self.reason)
 
         try:
-            if row is None:
-                await self._run_in_thread(self._table.drop, *key)
-            else:
-                await self._run_in_thread(self._table.put, (row,))
+            await self._run_in_thread(self._table.save, {key: entry})
         except DatabaseUnavailable as error:
             if not error.corrupt:
                 self._mark_unavailable(error)
@@ -381,12 +411,16 @@ class ServerRegistry(Component):
         self._plans.set_registry_rows(self.rows)
         log.info("the changes of the server registry are applied")
 
-    async def _check_file(self) -> None:
-        """Make an empty change, so that a lost file is replaced while its rows are in memory."""
+    async def _save_unsaved(self) -> None:
+        """Save the changes of other nodes.
+
+        Even without any, this replaces a lost file while its rows are in memory.
+        """
         self._check_at = time.monotonic() + CHECK_INTERVAL_S
         async with self._lock:
+            entries = {key: self._copy.get(key) for key in self._copy.unsaved}
             try:
-                await self._run_in_thread(self._table.put, ())
+                await self._run_in_thread(self._table.save, entries)
             except DatabaseUnavailable as error:
                 self._mark_unavailable(error)
                 if error.corrupt:
@@ -395,7 +429,47 @@ class ServerRegistry(Component):
                         await self._replace_file(error)
                 return
 
+            self._copy.mark_saved(entries)
             self._mark_available()
+
+    # The other nodes of the region
+
+    def report(self) -> Mapping[str, object]:
+        pools = self._plans.declared_pools
+        inputs = self._copy.version, pools
+        if inputs != self._report_cache[0]:
+            self._report_cache = inputs, [entry.to_json() for entry in self._copy.shared(pools)]
+        # An empty list is published, too: see `is_shared_by`.
+        return {SERVERS.name: self._report_cache[1]}
+
+    def _merge(self, member: Member) -> None:
+        before = self.rows
+        self._copy.merge(member.get(SERVERS), self._plans.declared_pools, self._context.now_ms())
+        keys = before.keys() | self.rows.keys()
+        if changed := [str(key) for key in keys if self.rows.get(key) != before.get(key)]:
+            log.info("%s has passed on changes of %s", member.node, some_names(changed))
+            self._schedule_plan()
+        if removed := before.keys() - self.rows.keys():
+            self.removed.send(removed)
+
+    def unconfirmed(self, key: ServerKey, nodes: Iterable[str]) -> list[str]:
+        """Return those of the region's other nodes that may lack the last change of a server."""
+        entry = self._copy.get(key)
+        if entry is None or entry not in self._copy.shared(self._plans.declared_pools):
+            return []
+        known = self._members.known
+        return [
+            node for node in nodes if node not in known or not entry.is_in(known[node].get(SERVERS))
+        ]
+
+    def is_shared_by(self, node: str) -> bool:
+        """Whether another node publishes its registry, which earlier versions don't."""
+        member = self._members.known.get(node)
+        return member is not None and SERVERS.name in member.values
+
+    def is_from_driver(self, key: ServerKey) -> bool:
+        entry = self._copy.get(key)
+        return entry is not None and entry.from_driver
 
     # Status and metrics
 

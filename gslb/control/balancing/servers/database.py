@@ -1,16 +1,20 @@
 """The registry's SQLite database: servers registered or changed at run time.
 
-`set_aside` renames a corrupt file, so that the node can start with a new one.
+It is the node's copy of the region's list: see replication.py. `set_aside` renames a corrupt file,
+so that the node can start with a new one.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from dataclasses import astuple, fields
+import sqlite3
+from collections.abc import Mapping
+from dataclasses import fields
+from typing import Any
 
 from gslb.common.sqlite_file import SqliteFile
+from gslb.control.balancing.servers.replication import ServerEntry, row_values
 from gslb.errors import DatabaseUnavailable
-from gslb.model import Registration
+from gslb.model import Registration, ServerKey
 
 FILE = "registry.db"
 SCHEMA_VERSION = 2
@@ -34,16 +38,31 @@ CREATE TABLE servers (
 ) WITHOUT ROWID;
 """
 
+# These are added to new and existing files, without a new SCHEMA_VERSION. So a node can be rolled
+# back to a version that doesn't share servers, which ignores them.
+_SCHEMA_FOR_SHARING = """
+ALTER TABLE servers ADD COLUMN stamp_ms INTEGER;
+ALTER TABLE servers ADD COLUMN stamp_count INTEGER NOT NULL DEFAULT 0;
+ALTER TABLE servers ADD COLUMN stamp_node TEXT NOT NULL DEFAULT '';
+ALTER TABLE servers ADD COLUMN from_driver INTEGER NOT NULL DEFAULT 0;
+CREATE TABLE removed_servers (
+    pool TEXT NOT NULL,
+    server_id TEXT NOT NULL,
+    stamp_ms INTEGER NOT NULL,
+    stamp_count INTEGER NOT NULL,
+    stamp_node TEXT NOT NULL,
+    PRIMARY KEY (pool, server_id)
+) WITHOUT ROWID;
+"""
 
-_SERVER_COLUMNS = tuple(field.name for field in fields(Registration))
+_ROW_COLUMNS = tuple(field.name for field in fields(Registration))
+# A row that such a version has written has no stamp, and counts as a change at `updated_at`.
 _SELECT = (
-    f"SELECT {', '.join(_SERVER_COLUMNS)} FROM servers "  # noqa: S608 - constant names
-    "ORDER BY created_at, pool, server_id"
+    "SELECT CAST(coalesce(stamp_ms, updated_at * 1000) AS INTEGER), stamp_count, stamp_node, "  # noqa: S608 - constant names
+    f"from_driver, {', '.join(_ROW_COLUMNS)} FROM servers"
 )
-_PUT = (
-    f"INSERT OR REPLACE INTO servers ({', '.join(_SERVER_COLUMNS)}) "  # noqa: S608 - constant names
-    f"VALUES ({', '.join('?' * len(_SERVER_COLUMNS))})"
-)
+_COLUMNS = ("stamp_ms", "stamp_count", "stamp_node", "from_driver", *_ROW_COLUMNS)
+_INSERT = f"INSERT INTO servers ({', '.join(_COLUMNS)}) VALUES ({', '.join('?' * len(_COLUMNS))})"  # noqa: S608 - constant names
 
 
 class ServerTable(SqliteFile):
@@ -52,8 +71,13 @@ class ServerTable(SqliteFile):
     schema = _SCHEMA
     version = SCHEMA_VERSION
 
-    def open(self) -> tuple[Registration, ...]:
-        """Open or create the file, and return all rows.
+    def _initialize(self, connection: sqlite3.Connection) -> None:
+        super()._initialize(connection)
+        if not connection.execute("PRAGMA table_info(removed_servers)").fetchall():
+            connection.executescript(f"BEGIN IMMEDIATE;{_SCHEMA_FOR_SHARING}COMMIT;")
+
+    def open(self) -> list[ServerEntry]:
+        """Open or create the file, and return all entries.
 
         Raises:
             DatabaseUnavailable: If that fails. Its `corrupt` is set if the file is damaged.
@@ -61,19 +85,38 @@ class ServerTable(SqliteFile):
         self.connect()
         try:
             with self._reading() as connection:
-                return tuple(Registration(*row) for row in connection.execute(_SELECT))
+                servers = connection.execute(_SELECT).fetchall()
+                removed = connection.execute("SELECT * FROM removed_servers").fetchall()
         except DatabaseUnavailable:
             self.close()
             raise
+        return [*map(_entry, servers), *map(_tombstone, removed)]
 
-    def put(self, rows: Iterable[Registration]) -> None:
-        """Insert rows, or replace those with the same keys, in one transaction."""
+    def save(self, entries: Mapping[ServerKey, ServerEntry | None]) -> None:
+        """Replace the entries of these servers in one transaction. None deletes an entry."""
         with self._changing() as connection:
-            connection.executemany(_PUT, map(astuple, rows))
+            for key, entry in entries.items():
+                connection.execute("DELETE FROM servers WHERE pool = ? AND server_id = ?", key)
+                connection.execute(
+                    "DELETE FROM removed_servers WHERE pool = ? AND server_id = ?", key
+                )
+                if entry is not None:
+                    _insert(connection, entry)
 
-    def drop(self, pool: str, server_id: str) -> None:
-        """Delete the row of a server, if it has one."""
-        with self._changing() as connection:
-            connection.execute(
-                "DELETE FROM servers WHERE pool = ? AND server_id = ?", (pool, server_id)
-            )
+
+def _insert(connection: sqlite3.Connection, entry: ServerEntry) -> None:
+    if entry.is_removed:
+        values = (*entry.key, *entry.stamp)
+        connection.execute("INSERT INTO removed_servers VALUES (?, ?, ?, ?, ?)", values)
+    else:
+        connection.execute(_INSERT, (*entry.stamp, entry.from_driver, *row_values(entry.row)))
+
+
+def _entry(values: tuple[Any, ...]) -> ServerEntry:
+    at_ms, count, node, from_driver, *row = values
+    return ServerEntry(Registration(*row), (at_ms, count, node), from_driver=bool(from_driver))
+
+
+def _tombstone(values: tuple[Any, ...]) -> ServerEntry:
+    pool, server_id, at_ms, count, node = values
+    return ServerEntry(Registration(pool, server_id), (at_ms, count, node), is_removed=True)

@@ -8,6 +8,8 @@ from annotated_types import Ge, Le
 from pydantic import AfterValidator, ValidationError
 
 from gslb.admin.request_schema import first_problem
+from gslb.common.lww_map import TIME_MAX_MS
+from gslb.common.report_fields import NAME_MAX
 from gslb.config.schema.pool import WEIGHT_MAX, ServerSection
 from gslb.control.balancing.servers.overlay import CHANGEABLE
 from gslb.control.balancing.servers.responses import PartialSettings
@@ -75,6 +77,13 @@ class NewServer(ServerChange):
 
 def validation_error(row: Registration) -> str:
     """Return why a row of the registry is invalid; "" if it is valid."""
+    if not all(0 < len(name) <= NAME_MAX and name.isprintable() for name in row.key):
+        return "its pool or its id is not a name"
+    times = row.created_at, row.updated_at
+    if not all(isinstance(at, int | float) and 0 <= at <= TIME_MAX_MS // 1000 for at in times):
+        return "its times are not in Unix seconds"
+    if (row.host is None) != (row.port is None):
+        return "it has only a host or a port"
     settings = {name: getattr(row, name) for name in CHANGEABLE}
     model = ServerChange if row.host is None else NewServer
     if row.host is not None:

@@ -76,6 +76,13 @@ class ServerList:
 
 
 @dataclass(frozen=True, slots=True)
+class ServerConfirmation:
+    """Whether the region's other nodes have the last change of a server, such as its removal."""
+
+    unconfirmed_nodes: Annotated[Sequence[str], doc("those that haven't confirmed it yet")]
+
+
+@dataclass(frozen=True, slots=True)
 class ServerPreview:
     """The affected settings before and after a change. Null means that there is no such server."""
 

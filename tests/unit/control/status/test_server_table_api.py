@@ -43,7 +43,7 @@ class Edge:
             traffic = TrafficSampler(context.scoreboard, self.plans)
             traffic.configure(self.plans.plan)
             self.registry = ServerRegistry(
-                context, self.plans, publisher, ServerMonitor(publisher), traffic
+                context, self.plans, publisher, ServerMonitor(publisher), traffic, self.members
             )
         self.tables = ServerTables(
             context,

@@ -12,11 +12,13 @@ import pytest
 from gslb.common import sqlite_file
 from gslb.control.balancing.servers import database as server_registry
 from gslb.control.balancing.servers.database import ServerTable
+from gslb.control.balancing.servers.replication import ServerEntry
 from gslb.errors import DatabaseUnavailable
 from gslb.model import MAINTENANCE, Registration
 
 ROW = Registration("web", "a", "10.0.0.1", 80, 3, 10, "/up", 250, "tcp", MAINTENANCE, 1.0, 2.0)
 BARE = Registration("web", "b", weight=1, created_at=3.0, updated_at=3.0)
+STAMP = (9000, 1, "eu/a")
 
 
 @pytest.fixture
@@ -27,18 +29,40 @@ def table(tmp_path):
     server_table.close()
 
 
-def again(table):
+def put(table, rows):
+    table.save({row.key: ServerEntry(row, STAMP) for row in rows})
+
+
+def entries(table):
     with contextlib.closing(ServerTable(table.path)) as other:
         return other.open()
 
 
+def again(table):
+    return tuple(entry.row for entry in entries(table))
+
+
 def test_rows_survive_and_are_replaced_by_key(table):
-    table.put([ROW, BARE])
-    table.put([replace(ROW, weight=9)])
+    put(table, [ROW, BARE])
+    put(table, [replace(ROW, weight=9)])
     assert again(table) == (replace(ROW, weight=9), BARE)
-    table.drop("web", "a")
-    table.drop("web", "nobody")
+    table.save({("web", "a"): None, ("web", "nobody"): None})
     assert again(table) == (BARE,)
+
+
+def test_a_tombstone_and_a_row_replace_each_other(table):
+    registered = ServerEntry(ROW, STAMP, from_driver=True)
+    removed = ServerEntry(Registration(*ROW.key), STAMP, is_removed=True)
+    for entry in (registered, removed, registered):
+        table.save({ROW.key: entry})
+        assert entries(table) == [entry]
+
+
+def test_a_row_from_a_version_without_stamps_counts_from_its_last_update(table):
+    with contextlib.closing(sqlite3.connect(table.path, isolation_level=None)) as other:
+        columns = "pool, server_id, weight, created_at, updated_at"
+        other.execute(f"INSERT INTO servers ({columns}) VALUES ('web', 'b', 1, 3.0, 3.0)")  # noqa: S608 - constant names
+    assert entries(table) == [ServerEntry(BARE, (3000, 0, ""))]
 
 
 def test_only_its_owner_may_read_it(table):
@@ -64,10 +88,14 @@ def test_the_schema_of_the_file(table):
         "created_at",
         "updated_at",
         "priority",
+        "stamp_ms",
+        "stamp_count",
+        "stamp_node",
+        "from_driver",
     }
     for invalid in ({"status": "GONE"}, {"protocol": "udp"}):
         with pytest.raises(DatabaseUnavailable, match="CHECK"):
-            table.put([replace(ROW, **invalid)])
+            put(table, [replace(ROW, **invalid)])
 
 
 # What goes wrong
@@ -97,7 +125,7 @@ def locked(path):
 
 
 def test_another_process_holds_it(table, monkeypatch):
-    table.put([ROW])
+    put(table, [ROW])
     table.close()
     monkeypatch.setattr(sqlite_file, "LOCK_WAIT_S", 0.05)
     with locked(table.path):
@@ -105,19 +133,19 @@ def test_another_process_holds_it(table, monkeypatch):
             table.open()
         assert not refused.value.corrupt and not table.is_open
         with pytest.raises(DatabaseUnavailable, match="not open"):
-            table.put([BARE])
-    assert table.open() == (ROW,)
+            put(table, [BARE])
+    assert [entry.row for entry in table.open()] == [ROW]
     with contextlib.closing(sqlite3.connect(table.path, isolation_level=None)) as other:
         other.execute("BEGIN IMMEDIATE")
         with pytest.raises(DatabaseUnavailable, match="locked by another process"):
-            table.put([BARE])
-    table.put([BARE])
+            put(table, [BARE])
+    put(table, [BARE])
     assert again(table) == (ROW, BARE)
 
 
 @pytest.mark.parametrize("damage", ["junk", "torn", "page"])
 def test_a_corrupt_file_is_reported_and_renamed(table, damage):
-    table.put([replace(ROW, server_id=f"s{number}") for number in range(500)])
+    put(table, [replace(ROW, server_id=f"s{number}") for number in range(500)])
     table.close()
     whole = table.path.read_bytes()
     broken = {
@@ -132,38 +160,38 @@ def test_a_corrupt_file_is_reported_and_renamed(table, damage):
     aside = table.set_aside()
     assert aside.name.startswith("registry.db.broken-2")
     assert aside.read_bytes()[4096:] == broken[4096:]
-    assert table.open() == ()
-    table.put([ROW])
+    assert table.open() == []
+    put(table, [ROW])
     assert again(table) == (ROW,)
 
 
 def test_a_file_that_was_removed_or_replaced_is_not_written_into_the_void(table):
-    table.put([ROW])
+    put(table, [ROW])
     table.path.unlink()
     with pytest.raises(DatabaseUnavailable, match="removed or replaced") as refused:
-        table.put([BARE])
+        put(table, [BARE])
     assert refused.value.corrupt
     table.set_aside()
-    assert table.open() == ()
+    assert table.open() == []
 
 
 def test_a_full_disk_keeps_what_was_there(table):
     """Here SQLite's own bound on pages; tests/e2e/test_registry.py fills a real file system."""
-    table.put([ROW])
+    put(table, [ROW])
     pages = table._connection.execute("PRAGMA page_count").fetchone()[0]
     table._connection.execute(f"PRAGMA max_page_count = {pages}")
     with pytest.raises(DatabaseUnavailable, match="free some space on its disk") as refused:
-        table.put([replace(ROW, server_id=f"s{number}") for number in range(2000)])
+        put(table, [replace(ROW, server_id=f"s{number}") for number in range(2000)])
     assert not refused.value.corrupt
     assert again(table) == (ROW,)
     table._connection.execute("PRAGMA max_page_count = 100000")
-    table.put([BARE])
+    put(table, [BARE])
     assert again(table) == (ROW, BARE)
 
 
 @pytest.mark.parametrize("version", [1, 3])
 def test_a_file_with_an_unknown_schema_is_left_alone(table, version):
-    table.put([ROW])
+    put(table, [ROW])
     table.close()
     with contextlib.closing(sqlite3.connect(table.path)) as other:
         other.execute(f"PRAGMA user_version = {version}")

@@ -85,6 +85,9 @@ def test_a_body_that_is_no_object_is_refused(body):
         (Registration("web", "a", weight=-1), "weight"),
         (Registration("web", "a/b", "h", 1), "server_id"),
         (Registration("web", "a", health_check_url="x"), "health_check_url"),
+        (Registration("web", "a\n", weight=1), "not a name"),
+        (Registration("web", "a", weight=1, created_at=float("nan")), "times"),
+        (Registration("web", "a", port=10**30), "only a host or a port"),
     ],
 )
 def test_a_row_is_validated_like_a_request(row, message):
