@@ -89,6 +89,7 @@ class Cloud(Application):
     Attributes:
         servers: Its running servers by name, as it lists them.
         garbage: If set, it replaces the body of each response.
+        callers: The addresses from which it was called.
         may_start: A call to start a server waits for this event.
     """
 
@@ -98,11 +99,13 @@ class Cloud(Application):
         self._numbers = itertools.count(1)
         self.servers = {}
         self.garbage = None
+        self.callers = set()
         self.may_start = asyncio.Event()
         self.may_start.set()
 
     async def respond(self, request):
         call = await request.json()
+        self.callers.add(request.remote)
         for name in call["drained"]:
             if self.servers.pop(name, None):
                 self._cluster.kill(name)

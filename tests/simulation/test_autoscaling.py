@@ -1,5 +1,7 @@
 """Autoscaling with a webhook as the driver. The pool has three servers, and needs a fourth."""
 
+from gslb.control.balancing.autoscaling.reconciler import CALL_INTERVAL_S
+from gslb.control.balancing.servers.component import ServerRegistry
 from tests.simulation.applications import Cloud
 from tests.simulation.cluster import address
 from tests.simulation.config_edits import remove_redis
@@ -129,8 +131,32 @@ def test_two_nodes_share_one_new_server_and_the_second_takes_over_from_the_first
         wait_until_used(cluster, "extra-1", within_s=30, node=node)
     assert list(cloud.servers) == ["extra-1"]
     assert pool_state(cluster, "dublin-b")["leader"] == "dublin/a"
+    cloud.callers.clear()
+    cluster.wait(CALL_INTERVAL_S + 2)
+    assert cloud.callers == {address("dublin-a")}
+
+    # The driver no longer lists it, so only the registry says that it was the driver's.
     cluster.kill("dublin-a", "extra-1")
+    del cloud.servers["extra-1"]
     cluster.until(lambda: list(cloud.servers) == ["extra-2"], within_s=60)
+    cluster.until(lambda: "extra-1" not in str(cluster.api("/servers", on="dublin-b")), 5, 1)
+
+
+def test_a_server_that_is_removed_at_the_second_node_is_terminated(new_cluster):
+    cluster, cloud = prepare(new_cluster, nodes_per_region=2)
+    start_without_edge(cluster)
+    wait_until_used(cluster, "extra-1", within_s=30, node="dublin-b")
+    cluster.output("servers", "remove", "web/extra-1", on="dublin-b")
+    cluster.until(lambda: "extra-1" not in cloud.servers, within_s=20)
+
+
+def test_a_node_calls_the_driver_itself_if_the_leader_does_not_share_its_servers(
+    new_cluster, monkeypatch
+):
+    monkeypatch.setattr(ServerRegistry, "report", lambda _: {})  # like an earlier version
+    cluster, _ = prepare(new_cluster, nodes_per_region=2)
+    start_without_edge(cluster)
+    wait_until_used(cluster, "extra-1", within_s=30, node="dublin-b")
 
 
 def test_the_command_says_why_a_node_without_redis_does_not_scale(new_cluster):

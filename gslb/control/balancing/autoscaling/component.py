@@ -115,7 +115,8 @@ class Autoscaler(Component):
             # Save first. After a crash, a draining server would look like an operator's change.
             self._save()
             for pool, reconciler in self._reconcilers.items():
-                await self._update_registry(pool, reconciler, now)
+                if not reconciler.is_following:
+                    await self._update_registry(pool, reconciler, now)
 
     async def stop(self) -> None:
         for task in tuple(self._calls):
@@ -123,7 +124,11 @@ class Autoscaler(Component):
 
     def _scale(self, pool: str, view: PoolView, now: float) -> None:
         reconciler = self._reconcilers[pool]
-        view = replace(view, has_old_workers=self._old_workers.may_use(pool))
+        view = replace(
+            view,
+            has_old_workers=self._old_workers.may_use(pool),
+            is_following=self._registry.is_shared_by(view.leader),
+        )
         if decision := reconciler.decide(view, now):
             text = f"from {decision.servers} to {decision.desired} servers: {decision.reason}"
             self._record_event(pool, decision.action, text, decision.trace)
@@ -201,7 +206,9 @@ class Autoscaler(Component):
         for server in reconciler.to_register():
             key = ServerKey(pool, server.server_id)
             with _logging_failure("register", key):
-                if await self._registry.register(key, *server.address, server.settings):
+                if await self._registry.register(
+                    key, *server.address, server.settings, from_driver=True
+                ):
                     emit(log, "server", str(key), "registered", level=logging.INFO)
         for server_id in reconciler.to_drain():
             key = ServerKey(pool, server_id)

@@ -61,8 +61,11 @@ class PoolViews:
             for server in pool.servers
         }
         registered: dict[str, set[str]] = {}
-        for pool_name, server_id in self._registry.rows:
-            registered.setdefault(pool_name, set()).add(server_id)
+        from_driver: dict[str, set[str]] = {}
+        for key in self._registry.rows:
+            registered.setdefault(key.pool, set()).add(key.server)
+            if self._registry.is_from_driver(key):
+                from_driver.setdefault(key.pool, set()).add(key.server)
         problem = (
             f"the registry is unavailable: {self._registry.reason}" if self._registry.reason else ""
         )
@@ -80,6 +83,7 @@ class PoolViews:
                 load=_compute_load(in_use, active_counts.get(name, 0), finished, new.at - old.at),
                 problem=problem,
                 registered=registered.get(name, set()),
+                from_driver=from_driver.get(name, set()),
                 addresses=addresses,
                 discovered=len(declared.servers) if pool.discovery is not None else 0,
             )

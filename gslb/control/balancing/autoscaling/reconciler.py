@@ -3,6 +3,9 @@
 The driver knows which servers exist. A call has an absolute count, and the names of drained
 servers, so it is safe to repeat after a lost response or a restart, or from another node.
 
+Only the node that decides calls the driver and changes the registry. The others follow it: they get
+its servers through the registry, and report when they have drained one.
+
 Missing information (a locked registry, an incomplete DNS answer or list of the driver) never counts
 as a lack of servers.
 """
@@ -45,29 +48,33 @@ class PoolView:
         load: The load on these servers.
         problem: Why the view may be incomplete; "" if it is complete.
         registered: The ids of the pool's rows in the registry, including those that aren't in use.
+        from_driver: Those of them that any node has registered for the driver.
         addresses: The addresses of the servers of all pools.
         discovered: The number of servers that were found through DNS.
         has_old_workers: Whether workers from before a restart still have uncounted requests.
         peers: The reports of the region's other nodes that scale this pool.
         leader: The one of them that decides; "" if this node does.
+        is_following: Whether the leader's servers arrive through the registry.
     """
 
     servers: Mapping[str, PoolServer]
     load: Load
     problem: str = ""
     registered: Collection[str] = ()
+    from_driver: Collection[str] = ()
     addresses: Collection[Address] = ()
     discovered: int = 0
     has_old_workers: bool = False
     peers: Mapping[str, PeerPool] = field(default_factory=dict)
     leader: str = ""
+    is_following: bool = False
 
 
 class Reconciler:
     """Scales one pool. In all methods, `now` is the time in seconds on a monotonic clock.
 
     Once a second, call `decide`. Then apply `to_register`, `to_drain` and `to_remove` to the
-    registry, and make the call that `begin_call` returns.
+    registry, unless it `is_following`, and make the call that `begin_call` returns.
 
     Attributes:
         own_load: This node's active requests and requests per second. The owner sets them.
@@ -113,8 +120,13 @@ class Reconciler:
             self._wanted = 0
             self._next_call_at = -math.inf
 
+    @property
+    def is_following(self) -> bool:
+        return self._view.is_following
+
     def saved(self) -> SavedPool:
-        booting = self._booting_since if self._has_response else self._owned - self._booted_before
+        has_list = self._has_response or self._listed
+        booting = self._booting_since if has_list else self._owned - self._booted_before
         return SavedPool(frozenset(self._owned), frozenset(self._draining), frozenset(booting))
 
     def dismiss(self, server_id: str) -> None:
@@ -149,7 +161,9 @@ class Reconciler:
         self._view = view
         servers = view.servers.values()
 
-        if self._has_response:
+        if view.is_following:
+            self._follow(view, now)
+        elif self._has_response:
             self._owned = self._owned.intersection(view.registered).union(self._listed)
         # An operator who configures a server wants to keep it, whatever the driver calls it.
         configured = {server.address for server in servers if server.is_configured}
@@ -173,6 +187,20 @@ class Reconciler:
             elif self._listed[key].address in up:
                 del self._booting_since[key]
                 self._last_boot_at = now
+
+    def _follow(self, view: PoolView, now: float) -> None:
+        """Take the registry for the driver's list, so that this node is ready to take over."""
+        # A server that an operator has removed is no longer registered, but must still be stopped.
+        leaving = {key for key, is_drained in self.draining(now).items() if not is_drained}
+        leaving.update(view.peers[view.leader].draining)
+        self._owned = self._owned.intersection(view.registered).union(view.from_driver, leaving)
+        in_pool = (view.servers[key] for key in sorted(self._owned & view.servers.keys()))
+        self._record_list([ListedServer(one.server_id, one.address) for one in in_pool], now)
+
+        # After a takeover, it calls the driver at once, and decides nothing before the response.
+        self._has_response = False
+        self._next_call_at = -math.inf
+        self._failures = 0
 
     def _may_act(self) -> bool:
         return self._has_response and not self._suspended_reason and not self._view.leader
@@ -202,8 +230,12 @@ class Reconciler:
         """Return what the last start lacks. Further servers would probably fare no better."""
         if now < self._ordered_at + PROVISION_S:
             return "the driver lists none of the requested servers"
-        newest = [key for key, since in self._booting_since.items() if since > self._last_boot_at]
+        newest = {key for key, since in self._booting_since.items() if since > self._last_boot_at}
+        newest -= self._inactive()  # these aren't checked
         return f"no new server has passed a health check: {some_names(newest)}" if newest else ""
+
+    def _inactive(self) -> set[str]:
+        return set(self._view.registered) - self._view.servers.keys()
 
     def _unlisted(self) -> set[str]:
         return self._owned - self._listed.keys() if self._has_response else set()
@@ -257,13 +289,11 @@ class Reconciler:
 
     def to_register(self) -> list[ListedServer]:
         """Return the listed servers that are new, or have a new address."""
-        view = self._view
-        inactive = set(view.registered) - view.servers.keys()
-        needed = self._owned - self._draining - inactive
+        needed = self._owned - self._draining - self._inactive()
         return [
             server
             for key, server in self._listed.items()
-            if key in needed and server.address not in view.addresses
+            if key in needed and server.address not in self._view.addresses
         ]
 
     def to_drain(self) -> list[str]:
@@ -290,6 +320,8 @@ class Reconciler:
 
     def begin_call(self, region: str, pool: str, now: float) -> DriverCall | None:
         """Return the call that is due. It must end with `record_response` or `record_failure`."""
+        if self.is_following:
+            return None
         drained = self._drained_everywhere(now) if self._may_act() else []
         desired = self._desired(len(drained), now)
         call = DriverCall(region=region, pool=pool, drained=drained, desired=desired)
@@ -318,12 +350,22 @@ class Reconciler:
     def record_response(
         self, call: DriverCall, servers: Iterable[ListedServer], now: float
     ) -> None:
-        listed = {server.server_id: server for server in servers}
         # The count is repeated until the driver lists as many servers: it may lack capacity now.
         if call.desired is not None and self._ordered_at == -math.inf:
             self._ordered_at = now
-        if len(listed.keys() - self._draining) >= self._wanted:
+        self._record_list(servers, now)
+        if len(self._listed.keys() - self._draining) >= self._wanted:
             self._wanted = 0
+        # An earlier leader may have registered servers that have stopped since.
+        self._owned.update(self._view.from_driver)
+        self._has_response = True
+        self._is_calling = False
+        self._failures = 0
+        self._retry_s = CALL_INTERVAL_S
+        self._next_call_at = now + CALL_INTERVAL_S
+
+    def _record_list(self, servers: Iterable[ListedServer], now: float) -> None:
+        listed = {server.server_id: server for server in servers}
         if new := listed.keys() - self._listed.keys():
             self._ordered_at = -math.inf
             self._booting_since |= dict.fromkeys(new - self._booted_before, now)
@@ -331,11 +373,6 @@ class Reconciler:
             self._scaler.begin("up", now)
         self._listed = listed
         self._booted_before = frozenset()
-        self._has_response = True
-        self._is_calling = False
-        self._failures = 0
-        self._retry_s = CALL_INTERVAL_S
-        self._next_call_at = now + CALL_INTERVAL_S
 
     def record_failure(self, error: str, now: float) -> None:
         self._is_calling = False

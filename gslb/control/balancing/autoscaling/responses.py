@@ -48,7 +48,7 @@ class PoolLoad:
 class PoolScaling(PoolLoad):
     """The autoscaling state of one pool."""
 
-    listed: Annotated[Sequence[str], doc("the ids of the servers in the driver's last response")]
+    listed: Annotated[Sequence[str], doc("the ids of the driver's servers")]
     draining: Annotated[Sequence[str], doc("the ids of the servers that are being removed")]
     suspended_reason: Annotated[str, doc("why scaling is suspended; empty if it isn't")]
     leader: Annotated[str, doc("the node that decides; empty if it is this node")]

@@ -46,6 +46,7 @@ class Region:
         self.boot_s = 0
         self.quota = RULE.max
         self.dead = set()
+        self.inactive = set()
         self.calls = []
         self.respond = list
         self.view_changes = {}
@@ -54,14 +55,15 @@ class Region:
         for _ in range(int(seconds)):
             self.now += 1
             for name, node in self.nodes.items():
-                node.core.decide(self._view(name, node, cpu), self.now)
+                node.core.decide(self.view(name, node, cpu), self.now)
                 call = node.core.begin_call("eu", "web", self.now)
-                self._update_registry(node)
+                if not node.core.is_following:
+                    self._update_registry(node.core)
                 node.report = PeerPool(draining=node.core.draining(self.now))
                 if call:
                     self._call(node.core, call)
 
-    def _view(self, name, node, cpu):
+    def view(self, name, node, cpu):
         for key, server in node.servers.items():
             has_booted = key in CONFIGURED or self.machines.get(key, 1e9) <= self.now
             is_up = has_booted and key not in self.dead
@@ -71,25 +73,32 @@ class Region:
             state = State.UP if is_up else State.DOWN
             node.servers[key] = replace(server, state=state, active=active)
         return PoolView(
-            dict(node.servers),
+            {key: server for key, server in node.servers.items() if key not in self.inactive},
             Load(len(node.servers), len(node.servers), cpu),
             registered=node.servers.keys() - CONFIGURED,
+            from_driver=node.servers.keys() - CONFIGURED,
             addresses={server.address for server in node.servers.values()},
             peers={key: peer.report for key, peer in self.nodes.items() if key != name},
             leader="" if name == min(self.nodes) else min(self.nodes),
+            is_following=name != min(self.nodes),
             **self.view_changes,
         )
 
-    def _update_registry(self, node):
-        for new in node.core.to_register():
-            node.servers[new.server_id] = PoolServer(
-                new.server_id, *new.address, created_at=self.now
-            )
-        for key in node.core.to_drain():
-            node.servers[key] = replace(node.servers[key], draining=True)
-        for key in node.core.to_remove(self.now):
-            del node.servers[key]
-            node.core.dismiss(key)
+    def _update_registry(self, core):
+        """The changes reach all running nodes at once."""
+        new_servers = core.to_register()
+        to_drain = core.to_drain()
+        to_remove = core.to_remove(self.now)
+        for node in self.nodes.values():
+            for new in new_servers:
+                node.servers[new.server_id] = PoolServer(
+                    new.server_id, *new.address, created_at=self.now
+                )
+            for key in to_drain:
+                node.servers[key] = replace(node.servers[key], draining=True)
+            for key in to_remove:
+                del node.servers[key]
+                node.core.dismiss(key)
 
     def _call(self, core, call):
         self.calls.append(call)
@@ -135,6 +144,7 @@ def test_random_faults_stop_no_busy_server_exceed_no_limit_and_leave_no_orphan(s
             node.core = Reconciler(RULE, node.core.saved())
         elif fault == "takeover" and not region.nodes.pop("a", None):
             first.core = Reconciler(RULE, first.core.saved())
+            first.servers = dict(region.nodes["b"].servers)
             region.nodes["a"] = first
         elif fault == "death" and region.machines:
             del region.machines[chance.choice(list(region.machines))]
@@ -227,6 +237,37 @@ def test_request_at_another_node_delays_the_stop_until_the_drain_time_is_over():
     assert len(region.machines) == 4
     region.run(60, LOW)
     assert not region.machines
+
+
+def test_takeover_during_a_mass_failure_replaces_no_server():
+    region = at_max("ab")
+    region.dead = set(region.machines)
+    node = region.nodes["b"]
+    node.core = Reconciler(RULE, node.core.saved())
+    region.run(5)
+    del region.nodes["a"]
+    region.run(2 * PROVISION_S)
+    assert region.machines.keys() == region.dead
+
+
+def test_inactive_server_does_not_suspend_scaling_after_a_takeover():
+    region = at_max("ab")
+    region.inactive = {"m1"}
+    region.run(5)
+    del region.nodes["a"]
+    region.run(120, LOW)
+    assert list(region.machines) == ["m1"]
+
+
+def test_removed_server_is_stopped_although_the_leader_dies_before_it_hears_of_that():
+    region = at_max("ab")
+    node = region.nodes["b"]
+    del node.servers["m1"]
+    node.core.dismiss("m1")
+    node.core.decide(region.view("b", node, NORMAL), region.now)
+    del region.nodes["a"]
+    region.run(RULE.drain_s + 5)
+    assert "m1" not in region.machines
 
 
 def test_configured_server_is_never_stopped_although_the_driver_lists_it():
