@@ -167,11 +167,17 @@ def rollback(as_json: bool, **options: Any) -> int:
 # For the recovery from a compromise
 
 
-def apply_at_once(directory: Path, accept: Sequence[str], tokens: Sequence[str]) -> None:
+def apply_at_once(
+    directory: Path, accept: Sequence[str], tokens: Sequence[str], without: Sequence[str]
+) -> None:
     """Do what ``gslb apply --skip-canary --yes`` does, with no way back. Raises `GslbError`."""
     session = RolloutSession(as_json=False, other_tokens=tokens)
     options = _Options(
-        directory=directory, urgency=Urgency.RECOVERY, accept=[*accept, f"{LOCKOUT}/own"], yes=True
+        directory=directory,
+        urgency=Urgency.RECOVERY,
+        accept=[*accept, f"{LOCKOUT}/own"],
+        yes=True,
+        without=without,
     )
     session.say(_apply(session, options))
 

@@ -5,13 +5,22 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator, Sequence
 from pathlib import Path
+from typing import Any
 
 import click
 
 from gslb.admin.config_responses import AdminUrls
 from gslb.cli.answers import EXIT_OK, request_first
 from gslb.cli.cluster import find_access
-from gslb.cli.init import add_hosts, format_ports, host_instructions, host_options, redis_notes
+from gslb.cli.init import (
+    HostOptions,
+    add_hosts,
+    format_ports,
+    host_instructions,
+    host_options,
+    redis_notes,
+    shared_address_note,
+)
 from gslb.cli.options import DIRECTORY, accept_findings_option, exit_on_signals
 from gslb.cli.recovery import recover
 from gslb.config.schema.config import Config
@@ -25,6 +34,7 @@ from gslb.tools.init.changes import (
     expected_findings,
 )
 from gslb.tools.init.host_folders import CONFIG, HOSTS, ClusterFolder, write_host_folder
+from gslb.tools.init.layout import Host, NewRegion
 from gslb.tools.init.remote import install_hosts
 
 _user_option = click.option(
@@ -34,9 +44,10 @@ _user_option = click.option(
 
 @click.group()
 def hosts() -> None:
-    """Add, install and remove edges and regions.
+    """Add, install and remove edges, regions and their hosts.
 
-    Run these commands in the folder that gslb init has written. NAME is an edge or a region.
+    Run these commands in the folder that gslb init has written. NAME is an edge, a region with all
+    its hosts, or the address of one host.
     """
 
 
@@ -66,7 +77,9 @@ def install(names: Sequence[str], user: str | None, accept: Sequence[str]) -> No
     all hosts in turn. A running host loses no request.
     """
     with _cluster_folder() as folder:
-        chosen = dict.fromkeys(map(folder.host_of, names)) or folder.hosts
+        chosen = {
+            key: host for name in names for key, host in folder.hosts_of(name).items()
+        } or folder.hosts
         failed = install_hosts(folder, chosen, user, click.echo, accept)
         if not names and (skipped := _nodes_without_host(folder)):
             click.echo(
@@ -96,25 +109,27 @@ def export(name: str, directory: Path) -> None:
     This is for hosts that you set up in another way, such as with Ansible or in a container.
     """
     with _cluster_folder() as folder:
-        write_host_folder(directory, folder.files_for(folder.host_of(name)))
+        found = folder.hosts_of(name)
+        if len(found) > 1:
+            names = " or ".join(host.name for host in found.values())
+            raise GslbError(f"{name} has several hosts, each with its own keys: name {names}")
+        [host] = found
+        write_host_folder(directory, folder.files_for(host))
 
 
 @hosts.command()
 @host_options
-def add(
-    edges: Sequence[str],
-    regions: Sequence[tuple[str, str, str]],
-    balancers: Sequence[tuple[str, str]],
-) -> None:
-    """Add edges and regions to the files, and print the next steps.
+def add(**host_values: Any) -> None:
+    """Add edges, regions and hosts to the files, and print the next steps.
 
     The options are those of gslb init. A region joins the services that have all other regions.
     """
-    if not (edges or regions or balancers):
-        raise click.UsageError("missing: --edge, --region or --balancer")
+    options = HostOptions(**host_values)
+    if options.is_empty:
+        raise click.UsageError("missing: --edge, --region, --balancer or --host")
     with _cluster_folder() as folder:
         layout = current_layout(folder)
-        add_hosts(layout, edges, regions, balancers)
+        add_hosts(layout, options)
         change = ClusterChange(folder)
         added = change.add(layout)
         config = change.check()
@@ -125,7 +140,9 @@ def add(
         click.echo(
             f"{CONFIG}/{name}.yaml is new, and serves {', '.join(services) or 'nothing yet'}."
         )
-    if regions and any(balancer.routes for balancer in folder.config.balancers.values()):
+        if layout.regions[name].has_shared_address:
+            click.echo(f"note: {shared_address_note(layout.regions[name])}")
+    if options.regions and any(balancer.routes for balancer in folder.config.balancers.values()):
         click.echo("note: other regions have `routes`. Copy them and their pools before you apply")
     for note in redis_notes([*folder.hosts.values(), *added]):
         click.echo(f"note: {note}")
@@ -139,7 +156,21 @@ def add(
             *steps,
             f"Run `sudo deploy/install` on each new host, at an edge with --redis. Then:\n  gslb hosts install {names}",
         ]
+    for host in added:
+        if host.region in folder.config.regions:
+            steps.append(_traffic_step(layout.regions[host.region], host))
     _print_steps([*steps, *delegation_steps("add", config, folder.config)])
+
+
+def _traffic_step(region: NewRegion, host: Host) -> str:
+    """Return the step that sends clients to a further host. Any earlier, their requests would fail."""
+    addresses = ", ".join(host.region_addresses)
+    if region.has_shared_address:
+        return f"Add {addresses} to keepalived, or to the load balancer in front of {host.region}."
+    return (
+        f"Make sure that `addresses` in the file of {host.region} has {addresses}, or else an "
+        f"address that its hosts share. Then:\n  gslb apply {CONFIG}"
+    )
 
 
 @hosts.command()
@@ -155,9 +186,10 @@ def add(
 def remove(
     names: Sequence[str], yes: bool, compromised: bool, user: str | None, accept: Sequence[str]
 ) -> int:
-    """Remove an edge or a region from the files, and print the next steps.
+    """Remove an edge, a region or one of its hosts from the files, and print the next steps.
 
-    This deletes the region's file, and the keys of the host. The cluster doesn't change yet.
+    This deletes the keys of the hosts, and the file of a whole region. The cluster doesn't change
+    yet.
 
     With --compromised, it removes all nodes of the named hosts from the running cluster, without a
     canary, and replaces tokens, shared secrets and certificates. It never contacts these hosts. If
@@ -175,28 +207,63 @@ def remove(
 def _remove(name: str, *, yes: bool) -> None:
     with _cluster_folder() as folder:
         before = folder.config
-        if name not in before.edges and name not in before.regions:
-            raise UnknownName("edge or region", name, [*before.edges, *before.regions])
         change = ClusterChange(folder)
-        change.remove(name)
+        if name in before.edges or name in before.regions:
+            host = None
+            change.remove(name)
+        else:
+            host = _one_of_several(folder, name)
+            change.remove_host(host)
         config = change.check()
         if change.removed and not yes:
             deleted = ", ".join(change.removed)
             click.confirm(f"Delete {deleted}? Git can't restore keys.", abort=True, err=True)
         change.commit()
 
+    if host is None:
+        steps = _node_removal_steps(folder, name, config)
+    else:
+        steps = _host_removal_steps(folder.hosts[host], before)
+    _print_steps([*steps, _apply_step(before, config)])
+
+
+def _one_of_several(folder: ClusterFolder, address: str) -> str:
+    """Return the folder of the host with this address, if its region has others."""
+    for name, host in folder.hosts.items():
+        if address in host.region_addresses:
+            if not host.has_siblings:
+                raise GslbError(
+                    f"{address} is the only host of {host.region}: add another one first, or "
+                    f"remove the whole region with `gslb hosts remove {host.region}`"
+                )
+            return name
+    known = [*folder.config.edges, *folder.config.regions]
+    known += [host.region_addresses[0] for host in folder.hosts.values() if host.has_siblings]
+    raise UnknownName("edge or region", address, known)
+
+
+def _host_removal_steps(host: Host, before: Config) -> list[str]:
+    node = f"{host.region}/$(ssh {host.addresses[0]} hostname)"
+    steps = [f"Move its clients to the other hosts:\n  gslb drain {node} --for 1d --wait 5m"]
+    if set(host.region_addresses).isdisjoint(before.regions[host.region].addresses):
+        steps.append("Take it out of keepalived, or of the load balancer in front.")
+    return [*steps, _stop_step(host, f"gslb-region@{host.region}")]
+
+
+def _node_removal_steps(folder: ClusterFolder, name: str, config: Config) -> list[str]:
+    before = folder.config
     if name in before.edges:
         steps = [*delegation_steps("delete", before, config), "Wait for the TTL of these records."]
         units = f"gslb-edge@{name} gslb-redis"
     else:
         steps = [f"Move its clients:\n  gslb drain {name} --for 1d --wait 5m"]
         units = f"gslb-region@{name}"
-    # A node that still ran after the apply would be ignored by the others, and send alerts.
-    for host in folder.hosts.values():
-        if name in host.nodes:
-            command = f"ssh -t {host.addresses[0]} sudo systemctl disable --now {units}"
-            steps.append(f"Stop it:\n  {command}")
-    _print_steps([*steps, _apply_step(before, config)])
+    return steps + [_stop_step(host, units) for host in folder.hosts.values() if name in host.nodes]
+
+
+def _stop_step(host: Host, units: str) -> str:
+    """A node that still ran after the apply would be ignored by the others, and send alerts."""
+    return f"Stop it:\n  ssh -t {host.addresses[0]} sudo systemctl disable --now {units}"
 
 
 def _apply_step(before: Config, after: Config) -> str:

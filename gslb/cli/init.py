@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import astuple, dataclass
 from pathlib import Path
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import click
 
@@ -76,6 +76,21 @@ class InitSummary:
     notes: Sequence[str]
 
 
+@dataclass(frozen=True, slots=True)
+class HostOptions:
+    """The values of the `host_options`."""
+
+    edges: Sequence[str]
+    regions: Sequence[tuple[str, str, str]]
+    balancers: Sequence[tuple[str, str]]
+    further_hosts: Sequence[tuple[str, str]]
+    shared_addresses: Sequence[tuple[str, str]]
+
+    @property
+    def is_empty(self) -> bool:
+        return not any(astuple(self))
+
+
 host_options = together(
     click.option(
         "--edge",
@@ -100,6 +115,23 @@ host_options = together(
         nargs=2,
         metavar="CITY ADDRESS",
         help="A region with an existing load balancer, by address or host name; repeatable.",
+    ),
+    click.option(
+        "--host",
+        "further_hosts",
+        multiple=True,
+        nargs=2,
+        metavar="REGION ADDRESS",
+        help="A further host of a region, with its own address; repeatable.",
+    ),
+    click.option(
+        "--shared-address",
+        "shared_addresses",
+        multiple=True,
+        nargs=2,
+        metavar="REGION ADDRESS",
+        help="The floating address of a new region's hosts, or that of a load balancer in front of "
+        "them. DNS answers with it instead of theirs; repeatable.",
     ),
 )
 
@@ -158,13 +190,10 @@ host_options = together(
     help="The certificate authority [default: Let's Encrypt].",
 )
 @json_option
-def init(  # noqa: PLR0913 - the options of the command
+def init(
     *,
     directory: Path,
     domain: str | None,
-    edges: Sequence[str],
-    regions: Sequence[tuple[str, str, str]],
-    balancers: Sequence[tuple[str, str]],
     health_path: str,
     concurrency: str,
     spillover: str,
@@ -173,6 +202,7 @@ def init(  # noqa: PLR0913 - the options of the command
     email: str,
     acme_directory: str,
     as_json: bool,
+    **host_values: Any,
 ) -> None:
     """Create the configuration and the secrets of a new cluster.
 
@@ -194,10 +224,11 @@ def init(  # noqa: PLR0913 - the options of the command
         acme_directory=parse_acme_directory(acme_directory),
         receiver=parse_receiver(alerts),
     )
-    if domain is None and not (edges or regions or balancers):
+    options = HostOptions(**host_values)
+    if domain is None and options.is_empty:
         _ask_questions(layout, has_agreed=agree_to_terms)
     else:
-        _read_options(layout, domain, edges, regions, balancers)
+        _read_options(layout, domain, options)
         if layout.needs_certificates and not agree_to_terms:
             raise GslbError(
                 f"to get certificates, you must agree to {_terms(layout)}: add --agree-to-terms"
@@ -208,36 +239,44 @@ def init(  # noqa: PLR0913 - the options of the command
     show(summary, lambda _: click.echo("\n".join(_format_summary(summary))), as_json=as_json)
 
 
-def _read_options(
-    layout: ClusterLayout,
-    domain: str | None,
-    edges: Sequence[str],
-    regions: Sequence[tuple[str, str, str]],
-    balancers: Sequence[tuple[str, str]],
-) -> None:
-    given = {"--domain": domain, "--edge": edges, "--region or --balancer": regions or balancers}
+def _read_options(layout: ClusterLayout, domain: str | None, options: HostOptions) -> None:
+    given = {
+        "--domain": domain,
+        "--edge": options.edges,
+        "--region or --balancer": options.regions or options.balancers,
+    }
     if missing := [option for option, value in given.items() if not value]:
         raise click.UsageError(
             f"missing: {', '.join(missing)}. Without options, init asks for them"
         )
     layout.domain = parse_domain(domain or "")
-    add_hosts(layout, edges, regions, balancers)
+    add_hosts(layout, options)
 
 
-def add_hosts(
-    layout: ClusterLayout,
-    edges: Sequence[str],
-    regions: Sequence[tuple[str, str, str]],
-    balancers: Sequence[tuple[str, str]],
-) -> None:
-    """Add the values of the `host_options` to a layout."""
-    for addresses in edges:
+def add_hosts(layout: ClusterLayout, options: HostOptions) -> None:
+    """Add the values of the `host_options` to a layout. Only new regions get addresses in DNS."""
+    for addresses in options.edges:
         layout.add_edge(parse_addresses(addresses))
-    for city, address, servers in regions:
+    shared: dict[str, tuple[str, ...] | None] = {}  # for each new region that has hosts
+    for city, address, servers in options.regions:
         site = parse_site(city)
-        layout.add_region(NewRegion(site, parse_addresses(address), parse_servers(servers)))
-    for city, targets in balancers:
+        host = parse_addresses(address)
+        layout.add_region(NewRegion(site, host, parse_servers(servers), hosts=(host,)))
+        shared[site.name] = None
+    for city, targets in options.balancers:
         layout.add_region(NewRegion(parse_site(city), parse_targets(targets)))
+    for name, address in options.further_hosts:
+        layout.add_host(name, parse_addresses(address))
+
+    for name, address in options.shared_addresses:
+        if name not in shared:
+            raise GslbError(
+                f"--shared-address: no --region is named {name}. For an existing region, change "
+                "`addresses` in its file"
+            )
+        shared[name] = (*(shared[name] or ()), *parse_addresses(address))
+    for name, published in shared.items():
+        layout.publish(name, published)
 
 
 def _terms(layout: ClusterLayout) -> str:
@@ -329,7 +368,7 @@ def _ask_for_region(layout: ClusterLayout) -> bool:
     else:
         addresses = _ask("  Public address of the host that will run gslb", parse_addresses)
         servers = _ask("  Servers, such as 10.0.0.1:8000 10.0.0.2:8000", parse_servers)
-        region = NewRegion(site, addresses, servers)
+        region = NewRegion(site, addresses, servers, hosts=(addresses,))
     try:
         layout.add_region(region)
     except GslbError as error:
@@ -403,6 +442,14 @@ def redis_notes(hosts: Sequence[Host]) -> Iterator[str]:
             )
 
 
+def shared_address_note(region: NewRegion) -> str:
+    """Say what a region with a shared address still needs."""
+    return (
+        f"{region.site.name} is down until keepalived or your load balancer leads "
+        f"{', '.join(region.addresses)} to its hosts"
+    )
+
+
 def _layout_notes(layout: ClusterLayout) -> Iterator[str]:
     domain = layout.domain
     if len(layout.edges) == 1:
@@ -414,6 +461,8 @@ def _layout_notes(layout: ClusterLayout) -> Iterator[str]:
             "for mail, add them before you change its name servers: see docs/howto/migration.md"
         )
     for name, region in layout.regions.items():
+        if region.has_shared_address:
+            yield shared_address_note(region)
         if not region.servers:
             yield (
                 f"{name} is down until its load balancer serves HTTPS with a certificate for "

@@ -60,7 +60,8 @@ def keys(names: tuple[str, ...], deploy: bool, directory: Path, as_json: bool) -
         click.echo("\n".join(_steps(generated, listed)))
         click.echo(
             "In a cluster from `gslb init`, send gslb.yaml with `gslb apply`. Write each key to "
-            "hosts/NAME/node.key, and send it with `gslb hosts install`."
+            "hosts/NAME/node.key, and send it with `gslb hosts install`. If a region has several "
+            "hosts, do this for one at a time, because each needs its own key."
         )
 
 

@@ -42,14 +42,13 @@ def recover(names: Sequence[str], *, yes: bool, user: str | None, accept: Sequen
     """Begin or continue a recovery, and return the exit code. Raises `GslbError` and `OSError`."""
     directory = Path()
     recovery = Recovery.read(directory)
-    if new_names := [name for name in names if name not in recovery.nodes]:
+    if new_names := [name for name in names if name not in recovery.compromised]:
         if not yes:
             question = f"Remove all nodes on the hosts of {', '.join(new_names)} for good?"
             click.confirm(question, abort=True, err=True)
-        if not recovery.nodes:
+        if not recovery.tokens:  # this is the first run
             _set_edits_aside(directory, new_names)
-        folder = ClusterFolder(directory)
-        files.revoke(folder, recovery, sorted({folder.host_of(name) for name in new_names}))
+        files.revoke(ClusterFolder(directory), recovery, new_names)
 
     steps = _steps(user, accept)
     try:
@@ -64,11 +63,13 @@ def recover(names: Sequence[str], *, yes: bool, user: str | None, accept: Sequen
                 files.save(folder, recovery)
     except GslbError as error:
         _print_tasks([*recovery.delegation, *recovery.tasks])
-        command = f"gslb hosts remove {' '.join(recovery.nodes)} --compromised"
+        command = f"gslb hosts remove {' '.join(recovery.compromised)} --compromised"
         click.echo(f"\nThe recovery isn't finished: {error}\nTo continue, run: {command}", err=True)
         return EXIT_FAILURE
     _print_tasks(recovery.tasks)
-    click.echo(f"\nThe cluster has recovered from the compromise of {', '.join(recovery.nodes)}.")
+    click.echo(
+        f"\nThe cluster has recovered from the compromise of {', '.join(recovery.compromised)}."
+    )
     (directory / RECOVERY_FILE).unlink()
     return EXIT_OK
 
@@ -103,7 +104,9 @@ def _steps(user: str | None, accept: Sequence[str]) -> list[tuple[str, Step]]:
 
 
 def _apply(accept: Sequence[str], _: ClusterFolder, recovery: Recovery) -> None:
-    apply_at_once(CONFIG_DIRECTORY, [*recovery.accepted, *accept], recovery.tokens)
+    # The attacker can report under any node's name in a region, and must not be able to object.
+    without = list(recovery.addresses)
+    apply_at_once(CONFIG_DIRECTORY, [*recovery.accepted, *accept], recovery.tokens, without)
 
 
 def _remove_nodes(folder: ClusterFolder, recovery: Recovery) -> None:

@@ -1,13 +1,15 @@
-"""Adds edges and regions to the folder of a cluster, and removes them: all files change, or none."""
+"""Adds edges, regions and hosts to a cluster's folder, and removes them: all files change, or none."""
 
 from __future__ import annotations
 
+import copy
 import os
 import shutil
 import tempfile
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
+from ipaddress import ip_address
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -29,7 +31,7 @@ from gslb.steering.geo.locate import Locator
 from gslb.tools.credentials import public_key_of
 from gslb.tools.delegation.parent_records import delegation_records, parent_zone, zone_file
 from gslb.tools.init import redis_files, yaml_files
-from gslb.tools.init.folder import admin_url, below, new_host_files, write_files
+from gslb.tools.init.folder import admin_url, below, needs_listing, new_host_files, write_files
 from gslb.tools.init.host_folders import (
     ADMIN_CERTIFICATE,
     CONFIG,
@@ -38,6 +40,7 @@ from gslb.tools.init.host_folders import (
     ClusterFolder,
     load_without_secrets,
 )
+from gslb.tools.init.host_list import HOST_LIST, host_list_text
 from gslb.tools.init.layout import ClusterLayout, Host, NewRegion, Site, nameserver_of
 from gslb.tools.init.yaml_edit import YamlText
 from gslb.tools.yaml_values import flow
@@ -51,7 +54,8 @@ def current_layout(folder: ClusterFolder) -> ClusterLayout:
         layout.edges[edge] = folder.edge_addresses(edge)
     for name, region in config.regions.items():
         site = Site(name, region.location)
-        layout.regions[name] = NewRegion(site, region.addresses or region.targets)
+        hosts = tuple(one.region_addresses for one in folder.hosts.values() if one.region == name)
+        layout.regions[name] = NewRegion(site, region.addresses or region.targets, hosts=hosts)
 
     pools = [pool for balancer in config.balancers.values() for pool in balancer.pools.values()]
     checks = [pool.health.check for pool in pools if pool.health]
@@ -105,7 +109,10 @@ class ClusterChange:
         self._main = YamlText(f"{CONFIG}/{MAIN_FILE}", self._texts[MAIN_FILE].decode())
         self._access = Access.read(folder.path / ACCESS_FILE)
         self._admin_urls = dict(self._access.nodes)
+        self._keys = dict(folder.config.node_keys)
+        self._listed = copy.deepcopy(folder.listed)
         self._added: dict[str, str] = {}  # by path in the folder
+        self._edited: dict[str, str] = {}  # likewise
         self.removed: list[str] = []
 
     # Adding
@@ -113,20 +120,35 @@ class ClusterChange:
     def add(self, layout: ClusterLayout) -> list[Host]:
         """Add what `layout` has beyond the `current_layout`. Return the hosts with their new nodes."""
         config = self._folder.config
-        added = replace(
-            layout,
-            edges={name: one for name, one in layout.edges.items() if name not in config.edges},
-            regions={
-                name: one for name, one in layout.regions.items() if name not in config.regions
-            },
-        )
-        for name, addresses in added.edges.items():
-            self._add_edge(name, addresses)
-        for name, region in added.regions.items():
-            self._add_region(name, yaml_files.region_file(layout, region))
-        for host in added.hosts:
-            self._add_host(host)
-        return added.hosts
+        for name, addresses in layout.edges.items():
+            if name not in config.edges:
+                self._add_edge(name, addresses)
+        for name, region in layout.regions.items():
+            if name not in config.regions:
+                self._add_region(name, yaml_files.region_file(layout, region))
+
+        added = []
+        known = {host.region_addresses for host in self._folder.hosts.values()}
+        for host in layout.hosts:
+            name = self._folder_of(host)
+            if needs_listing(layout, host):
+                self._listed.setdefault(host.region, {})[name] = host.region_addresses
+            new = replace(
+                host,
+                edge="" if host.edge in config.edges else host.edge,
+                region="" if host.region_addresses in known else host.region,
+            )
+            if new.nodes:
+                self._add_host(name, new)
+                added.append(new)
+        return added
+
+    def _folder_of(self, host: Host) -> str:
+        """Return the name of a host's folder. A second node on a host shares the keys in it."""
+        for name, other in self._folder.hosts.items():
+            if set(other.addresses) & {*host.addresses, *host.region_addresses}:
+                return name
+        return host.new_folder
 
     def _add_edge(self, name: str, addresses: tuple[str, ...]) -> None:
         config = self._folder.config
@@ -155,29 +177,31 @@ class ClusterChange:
         if name not in self._main.names(*path):  # with an alias, several paths lead to one list
             self._main.append(path, entry)
 
-    def _add_host(self, host: Host) -> None:
+    def _add_host(self, name: str, host: Host) -> None:
         folder = self._folder
         files = new_host_files(host, (folder.path / redis_files.AUTHORITY_KEY_FILE).read_text())
         existing = {}
-        own = f"{HOSTS}/{host.name}"
-        for name, other in folder.hosts.items():
-            if set(other.addresses) & set(host.addresses):  # its second node shares the keys
-                own = f"{HOSTS}/{name}"
-                paths = (folder.path / own / file for file in files)
-                existing = {path.name: path.read_text("utf-8") for path in paths if path.exists()}
-        self._added |= below(own, {name: files[name] for name in files if name not in existing})
+        own = f"{HOSTS}/{name}"
+        if name in folder.hosts:
+            paths = (folder.path / own / file for file in files)
+            existing = {path.name: path.read_text("utf-8") for path in paths if path.exists()}
+        self._added |= below(own, {file: files[file] for file in files if file not in existing})
 
         files |= existing
         for node in host.nodes:
-            entry = yaml_files.key_entry(node, public_key_of(files[NODE_KEY].strip()))
-            self._main.append(["node_keys"], entry)
+            key = public_key_of(files[NODE_KEY].strip())
+            self._set_keys(node, [*self._keys.get(node, ()), key])
         if host.edge:
             self._admin_urls |= admin_url(host, files[ADMIN_CERTIFICATE])
+
+    def _set_keys(self, node: str, keys: Sequence[str]) -> None:
+        self._keys[node] = tuple(keys)
+        self._main.put(["node_keys"], node, yaml_files.keys_value(keys))
 
     # Removing
 
     def remove(self, node: str) -> None:
-        """Remove an edge or a region, and its host unless that runs another node."""
+        """Remove an edge or a region, and its hosts unless they run another node."""
         if node in self._folder.config.edges:
             self._remove_edge(node)
         else:
@@ -188,6 +212,33 @@ class ClusterChange:
                 self.removed.append(f"{HOSTS}/{name}")
             elif host.edge == node:
                 self.removed += [f"{HOSTS}/{name}/{file}" for file in redis_files.SERVER_FILES]
+
+    def remove_host(self, name: str) -> None:
+        """Remove one of several hosts from its region. An edge on it stays."""
+        host = self._folder.hosts[name]
+        key = self._folder.public_keys[name]
+        self._set_keys(host.region, [one for one in self._keys[host.region] if one != key])
+        del self._listed[host.region][name]
+        self.unpublish(host.region, host.region_addresses)
+        if not host.edge:
+            self.removed.append(f"{HOSTS}/{name}")
+
+    def unpublish(self, region: str, addresses: Collection[str]) -> None:
+        """Take these addresses out of the DNS answers for a region, if they are in them."""
+        for file in self._files_of(region):
+            text = YamlText(f"{CONFIG}/{file}", self._texts[file].decode())
+            for written in text.names("addresses"):
+                if str(ip_address(written)) in addresses:
+                    text.remove(["addresses"], written.__eq__)
+                    self._texts[file] = text.text.encode()
+                    self._edited[f"{CONFIG}/{file}"] = text.text
+
+    def _files_of(self, region: str) -> list[str]:
+        return [
+            file
+            for file, data in self._texts.items()
+            if file.endswith(".yaml") and yaml_reader.read(file, data).tree.get("region") == region
+        ]
 
     def _remove_edge(self, name: str) -> None:
         if len(self._folder.config.edges) == 1:
@@ -206,10 +257,10 @@ class ClusterChange:
                 del self._admin_urls[url]
 
     def _remove_region(self, name: str) -> None:
-        for file, data in self._folder.texts.contents.items():
-            if file.endswith(".yaml") and yaml_reader.read(file, data).tree.get("region") == name:
-                del self._texts[file]
-                self.removed.append(f"{CONFIG}/{file}")
+        for file in self._files_of(name):
+            del self._texts[file]
+            self.removed.append(f"{CONFIG}/{file}")
+        self._listed.pop(name, None)
         # Policies that name it need a decision, so the check reports them.
         for service in self._main.names("services"):
             for key in ("regions", "urls", "addresses"):
@@ -234,9 +285,13 @@ class ClusterChange:
 
     def revoke_host(self, name: str) -> None:
         """Leave the nodes of a host without a key. No command reaches the host any more."""
-        host = self._folder.hosts[name]
+        folder = self._folder
+        host = folder.hosts[name]
+        # A listed key that no folder has may be an earlier one of this host.
+        others = {key for other, key in folder.public_keys.items() if other != name}
         for node in host.nodes:
-            self._main.put(["node_keys"], node, "[]")
+            self._set_keys(node, [key for key in self._keys[node] if key in others])
+        self._listed.get(host.region, {}).pop(name, None)
         self._forget_admin_urls(host.addresses)
         self.removed.append(f"{HOSTS}/{name}")
         if not self._admin_urls:
@@ -280,8 +335,11 @@ class ClusterChange:
         changed = {
             ACCESS_FILE: replace(self._access, nodes=self._admin_urls).text,
             f"{CONFIG}/{MAIN_FILE}": self._main.text,
+            **self._edited,
             **(others or {}),
         }
+        if self._listed != self._folder.listed:
+            changed[HOST_LIST] = host_list_text(self._listed)
         replace_files(self._folder.path, self._added | changed, self.removed)
 
 

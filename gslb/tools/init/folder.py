@@ -39,12 +39,13 @@ from gslb.tools.init.host_folders import (
     ClusterFolder,
     write_host_folder,
 )
+from gslb.tools.init.host_list import HOST_LIST, HostList, host_list_text
 from gslb.tools.init.layout import ClusterLayout, Host
 from gslb.tools.init.yaml_files import ADMIN_PORT, ALERTS_FILE, yaml_files
 
 SCHEMA = "schema"
 SECRET_ENTRIES = (PRIVATE_FILE, redis_files.AUTHORITY_KEY_FILE, ACCESS_FILE, SECRETS, HOSTS)
-ENTRIES = (CONFIG, SCHEMA, GITIGNORE, PUBLIC_FILE, *SECRET_ENTRIES)
+ENTRIES = (CONFIG, SCHEMA, GITIGNORE, PUBLIC_FILE, HOST_LIST, *SECRET_ENTRIES)
 
 
 def refuse_existing(directory: Path) -> None:
@@ -75,7 +76,8 @@ def create_cluster(directory: Path, layout: ClusterLayout) -> Config:
                 write_files(Path(staging), files)
                 config = _check(Path(staging))
                 for name in ENTRIES:
-                    _move(Path(staging, name), directory / name, undo)
+                    if Path(staging, name).exists():
+                        _move(Path(staging, name), directory / name, undo)
             undo.pop_all()
     except OSError as error:
         raise GslbError(f"nothing was written to {directory}: {error.strerror}") from None
@@ -90,14 +92,20 @@ def _generate_files(layout: ClusterLayout) -> dict[str, str]:
         shared[ALERTS_FILE] = f"{layout.receiver.secret}\n"
     files = below(SECRETS, shared)
 
-    public_keys: dict[str, str] = {}
+    public_keys: dict[str, list[str]] = {}
+    listed: HostList = {}
     admin_urls: dict[str, str] = {}
     for host in layout.hosts:
         own = new_host_files(host, authority_key)
-        files |= below(f"{HOSTS}/{host.name}", own)
-        public_keys |= dict.fromkeys(host.nodes, public_key_of(own[NODE_KEY].strip()))
+        files |= below(f"{HOSTS}/{host.new_folder}", own)
+        for node in host.nodes:
+            public_keys.setdefault(node, []).append(public_key_of(own[NODE_KEY].strip()))
         if host.edge:
             admin_urls |= admin_url(host, own[ADMIN_CERTIFICATE])
+        if needs_listing(layout, host):
+            listed.setdefault(host.region, {})[host.new_folder] = host.region_addresses
+    if listed:
+        files[HOST_LIST] = host_list_text(listed)
 
     deploy_key = DeployKey.generate()
     token = new_token()
@@ -110,6 +118,13 @@ def _generate_files(layout: ClusterLayout) -> dict[str, str]:
         **below(CONFIG, yaml_files(layout, public_keys, fingerprint(token))),
         **{f"{SCHEMA}/{kind}.json": json.dumps(json_schema(kind), indent=2) for kind in FILES},
     }
+
+
+def needs_listing(layout: ClusterLayout, host: Host) -> bool:
+    """Return whether the addresses of a region's host don't follow from the configuration."""
+    if not host.region:
+        return False
+    return host.has_siblings or layout.regions[host.region].has_shared_address
 
 
 def new_host_files(host: Host, authority_key: str) -> dict[str, str]:

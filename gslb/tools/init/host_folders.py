@@ -13,8 +13,10 @@ from gslb.config.files.source import KeyChecks
 from gslb.config.files.texts import ConfigTexts
 from gslb.config.load import load
 from gslb.config.schema.config import MAIN_FILE, Config
+from gslb.config.schema.region import by_family
 from gslb.errors import GslbError, UnknownName
 from gslb.tools.credentials import public_key_of
+from gslb.tools.init.host_list import HOST_LIST, read_host_list
 from gslb.tools.init.layout import Host, nameserver_of
 
 CONFIG = "config"
@@ -39,6 +41,8 @@ class ClusterFolder:
 
     Attributes:
         hosts: The hosts by the name of their folder. Its key tells which nodes a host runs.
+        public_keys: The key of each host, by the name of its folder.
+        listed: The content of hosts.yaml.
     """
 
     def __init__(self, path: Path) -> None:
@@ -50,26 +54,37 @@ class ClusterFolder:
         self.path = path
         self.texts = ConfigTexts(path / CONFIG)
         self.config = load_without_secrets(self.texts)
-        keys = sorted(path.glob(f"{HOSTS}/*/{NODE_KEY}"))
-        self.hosts = {key.parent.name: self._host_with(key) for key in keys}
+        self.listed = read_host_list(path)
+        self.public_keys = _read_public_keys(path)
+        self.hosts = {name: self._host(name) for name in self.public_keys}
 
-    def _host_with(self, key_file: Path) -> Host:
+    def _host(self, name: str) -> Host:
         config = self.config
-        try:
-            key = public_key_of(key_file.read_text().strip())
-        except ValueError:
-            raise GslbError(f"{key_file} is damaged: restore it from your backup") from None
-        nodes = [name for name, keys in config.node_keys.items() if key in keys]
-        edge = next((name for name in nodes if name in config.edges), "")
-        region = next((name for name in nodes if name in config.balancers), "")
-        if edge:
-            return Host(self.edge_addresses(edge), edge, region)
-        if region:
-            return Host(config.regions[region].addresses, region=region)
-        raise GslbError(
-            f"`node_keys` doesn't list the key in {key_file}: add {key} for the host's edge or "
-            f"region, or remove {key_file.parent}"
-        )
+        key = self.public_keys[name]
+        nodes = [node for node, keys in config.node_keys.items() if key in keys]
+        edge = next((node for node in nodes if node in config.edges), "")
+        region = next((node for node in nodes if node in config.balancers), "")
+        if not edge and not region:
+            folder = self.path / HOSTS / name
+            raise GslbError(
+                f"`node_keys` doesn't list the key in {folder / NODE_KEY}: add {key} for the host's "
+                f"edge or region, or remove {folder}"
+            )
+        if not region:
+            return Host(self.edge_addresses(edge), edge)
+
+        has_siblings = len({*config.node_keys[region]} & {*self.public_keys.values()}) > 1
+        if name in self.listed.get(region, {}):
+            own = self.listed[region][name]
+        elif has_siblings or region in self.listed:
+            raise GslbError(
+                f"the address of the host in {HOSTS}/{name} is unknown: in {HOST_LIST}, write "
+                f"`{name}: [ADDRESS]` below `{region}:`"
+            )
+        else:  # any further address of a family may be another host's
+            ipv4, ipv6 = by_family(config.regions[region].addresses)
+            own = (*ipv4[:1], *ipv6[:1])
+        return Host(self.edge_addresses(edge) if edge else own, edge, region, own, has_siblings)
 
     @property
     def domain(self) -> str:
@@ -85,12 +100,17 @@ class ClusterFolder:
     def edge_addresses(self, edge: str) -> tuple[str, ...]:
         return self.config.zones[self.domain].nameservers[nameserver_of(edge)]
 
-    def host_of(self, node: str) -> str:
-        """Return the name of the host that runs an edge or a region."""
-        hosts = {node: name for name, host in self.hosts.items() for node in host.nodes}
-        if node not in hosts:
-            raise UnknownName("host", node, hosts)
-        return hosts[node]
+    def hosts_of(self, name: str) -> dict[str, Host]:
+        """Return all hosts of an edge or a region, or the host with an address, by folder."""
+        found = {
+            folder: host
+            for folder, host in self.hosts.items()
+            if name in {*host.nodes, *host.addresses, *host.region_addresses}
+        }
+        if not found:
+            known = {one for host in self.hosts.values() for one in (*host.nodes, host.name)}
+            raise UnknownName("host", name, known)
+        return found
 
     def files_for(self, host: str) -> dict[str, bytes]:
         """Return the files of a host's /etc/gslb. Its own replace shared ones of the same name."""
@@ -101,6 +121,23 @@ class ClusterFolder:
             return files
         dnssec = os.path.relpath(self.config.secrets.dnssec, self.path / CONFIG)
         return {name: data for name, data in files.items() if not Path(name).is_relative_to(dnssec)}
+
+
+def _read_public_keys(directory: Path) -> dict[str, str]:
+    """Return the public key of each host, by the name of its folder."""
+    owners: dict[str, str] = {}
+    for file in sorted(directory.glob(f"{HOSTS}/*/{NODE_KEY}")):
+        try:
+            key = public_key_of(file.read_text().strip())
+        except ValueError:
+            raise GslbError(f"{file} is damaged: restore it from your backup") from None
+        if key in owners:  # neither host could be removed without the other
+            raise GslbError(
+                f"{file} is also the key of {HOSTS}/{owners[key]}: give each host its own, with "
+                "`gslb generate keys`, or remove the copied folder"
+            )
+        owners[key] = file.parent.name
+    return {name: key for key, name in owners.items()}
 
 
 def _read_tree(directory: Path) -> dict[str, bytes]:

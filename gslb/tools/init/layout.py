@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import ipaddress
 import re
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from pydantic import ValidationError
@@ -17,7 +17,7 @@ from gslb.config.schema.acme import AcmeSection
 from gslb.config.schema.alerts import Mailbox
 from gslb.config.schema.cluster import NAMESERVERS_MAX
 from gslb.config.schema.plugins import validate
-from gslb.errors import GslbError
+from gslb.errors import GslbError, UnknownName
 from gslb.health.checks.http import HttpCheck
 from gslb.model import Location, Spillover
 from gslb.model.balancing import max_connections_for
@@ -50,20 +50,43 @@ class Site:
 
 @dataclass(frozen=True, slots=True)
 class NewRegion:
-    """A region. Without ``servers``, the addresses are those of an existing load balancer."""
+    """A region.
+
+    Attributes:
+        addresses: Those in DNS answers. Without ``hosts``, they are an existing load balancer's.
+        hosts: The addresses of each host that runs gslb.
+    """
 
     site: Site
     addresses: tuple[str, ...]
     servers: tuple[tuple[str, int], ...] = ()
+    hosts: tuple[tuple[str, ...], ...] = ()
+
+    @property
+    def host_addresses(self) -> tuple[str, ...]:
+        return tuple(address for host in self.hosts for address in host)
+
+    @property
+    def has_shared_address(self) -> bool:
+        """Whether clients reach its hosts through a floating address or a load balancer."""
+        return bool(self.hosts) and set(self.addresses).isdisjoint(self.host_addresses)
 
 
 @dataclass(frozen=True, slots=True)
 class Host:
-    """A machine that runs an edge, a region's node, or both. A missing one is ""."""
+    """A machine that runs an edge, a region's node, or both. A missing one is "".
+
+    Attributes:
+        addresses: Those of its edge, or else of its region's node. ssh uses the first.
+        region_addresses: Those of its region's node.
+        has_siblings: Whether its region has other hosts.
+    """
 
     addresses: tuple[str, ...]
     edge: str = ""
     region: str = ""
+    region_addresses: tuple[str, ...] = ()
+    has_siblings: bool = False
 
     @property
     def nodes(self) -> tuple[str, ...]:
@@ -71,7 +94,13 @@ class Host:
 
     @property
     def name(self) -> str:
-        return self.nodes[0]
+        """The name that selects only this host in a command."""
+        return self.edge or (self.addresses[0] if self.has_siblings else self.region)
+
+    @property
+    def new_folder(self) -> str:
+        """The name for its folder, if it has none yet."""
+        return self.name if self.name in self.nodes else f"{self.region}-{self.name}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,10 +155,36 @@ class ClusterLayout:
             raise GslbError(
                 f"there already is a region {name}: name the second one, as in {name}-2={name}"
             )
-        for other in self.regions.values():
-            _refuse_shared(region.addresses, other.addresses, other.site.name)
+        self._put_region(region)
+
+    def add_host(self, name: str, addresses: tuple[str, ...]) -> None:
+        """Add a further host to a region, or raise `GslbError`. DNS doesn't get its addresses."""
+        region = self._region_with_hosts(name)
+        _refuse_shared(addresses, region.host_addresses, f"a host of {name}")
+        if region.has_shared_address:
+            _refuse_shared(addresses, region.addresses, f"all hosts of {name}")
+        self._put_region(replace(region, hosts=(*region.hosts, addresses)))
+
+    def publish(self, name: str, shared: tuple[str, ...] | None) -> None:
+        """Choose what DNS answers for a region: this shared address, or else those of all hosts."""
+        region = self._region_with_hosts(name)
+        _refuse_shared(shared or (), region.host_addresses, f"a host of {name}")
+        self._put_region(replace(region, addresses=shared or region.host_addresses))
+
+    def _region_with_hosts(self, name: str) -> NewRegion:
+        regions = {key: region for key, region in self.regions.items() if region.hosts}
+        if name not in regions:
+            raise UnknownName("region with hosts", name, regions)
+        return regions[name]
+
+    def _put_region(self, region: NewRegion) -> None:
+        name = region.site.name
+        own = (*region.addresses, *region.host_addresses)
+        for key, other in self.regions.items():
+            if key != name:
+                _refuse_shared(own, (*other.addresses, *other.host_addresses), key)
         for host, port in region.servers:
-            if port in HTTP_PORTS and host in {"127.0.0.1", "::1", "localhost", *region.addresses}:
+            if port in HTTP_PORTS and host in {"127.0.0.1", "::1", "localhost", *own}:
                 raise GslbError(
                     f"gslb needs port {port} on the region's host: move the server at "
                     f"{host_port(host, port)} to another port, such as 8000"
@@ -154,13 +209,20 @@ class ClusterLayout:
     @property
     def hosts(self) -> list[Host]:
         """The machines. An edge and a region with a common address share one."""
-        regions = {name: one.addresses for name, one in self.regions.items() if one.servers}
-        hosts = []
+        others = [
+            Host(addresses, "", name, addresses, has_siblings=len(region.hosts) > 1)
+            for name, region in self.regions.items()
+            for addresses in region.hosts
+        ]
+        edges = []
         for edge, addresses in self.edges.items():
-            region = next((name for name in regions if set(regions[name]) & set(addresses)), "")
-            regions.pop(region, None)
-            hosts.append(Host(addresses, edge, region))
-        return [*hosts, *(Host(addresses, region=name) for name, addresses in regions.items())]
+            host = next((one for one in others if set(one.addresses) & set(addresses)), None)
+            if host is None:
+                edges.append(Host(addresses, edge))
+            else:
+                others.remove(host)
+                edges.append(replace(host, addresses=addresses, edge=edge))
+        return [*edges, *others]
 
 
 def nameserver_of(edge: str) -> str:

@@ -40,6 +40,7 @@ from gslb.tools.init.host_folders import (
     SECRETS,
     ClusterFolder,
 )
+from gslb.tools.init.host_list import listed_folders, read_host_list
 
 RECOVERY_FILE = f"{HOSTS}/recovery.json"  # Git ignores that folder
 UNAPPLIED = f"{CONFIG}.unapplied"
@@ -60,7 +61,9 @@ class Recovery:
 
     Attributes:
         steps_done: The number of finished steps.
-        nodes: The edges and regions on the compromised hosts.
+        names: What the operator has called the compromised hosts.
+        nodes: The edges and regions that have no other host.
+        addresses: Those of the compromised hosts, for each region that has others.
         tokens: The operator's new token, and those that nodes accept until they get the first change.
         edge_keys: The `secrets.node` of the compromised edges, which leads to their ACME accounts.
         certificates: The names whose automatic certificates these hosts had.
@@ -70,7 +73,9 @@ class Recovery:
     """
 
     steps_done: int = 0
+    names: Sequence[str] = ()
     nodes: Sequence[str] = ()
+    addresses: Mapping[str, Sequence[str]] = field(default_factory=dict)
     tokens: Sequence[str] = field(default=(), repr=False)
     edge_keys: Sequence[str] = field(default=(), repr=False)
     certificates: Sequence[str] = ()
@@ -91,20 +96,30 @@ class Recovery:
             raise GslbError(f"{RECOVERY_FILE} is damaged") from None
 
     @property
+    def compromised(self) -> list[str]:
+        """The names with which the command continues this recovery."""
+        return list(dict.fromkeys([*self.nodes, *self.names]))
+
+    @property
     def file(self) -> dict[str, str]:
         return {RECOVERY_FILE: json_documents.dumps(self, indent=2)}
 
 
-def other_edges(directory: Path, nodes: Collection[str]) -> list[str]:
-    """Return the admin URLs of the edges that share no host with these nodes.
+def other_edges(directory: Path, names: Collection[str]) -> list[str]:
+    """Return the admin URLs of the edges that are on none of the hosts with these names.
 
     Their certificates identify them, because `config/` may have edits with which it doesn't load.
     """
     hosts = directory / HOSTS
-    excluded = {
-        node if (hosts / node).is_dir() else ClusterFolder(directory).host_of(node)
-        for node in nodes
-    }
+    listed = read_host_list(directory)
+    excluded: set[str] = set()
+    for name in names:
+        if folders := listed_folders(listed, name):
+            excluded.update(folders)
+        elif (hosts / name).is_dir():
+            excluded.add(name)
+        else:
+            excluded.update(ClusterFolder(directory).hosts_of(name))
     fingerprints = set()
     for path in hosts.glob(f"*/{ADMIN_CERTIFICATE}"):
         if path.parent.name not in excluded:
@@ -133,17 +148,22 @@ def set_edits_aside(directory: Path, confirmed: Mapping[str, bytes]) -> Path | N
     return copy
 
 
-def revoke(folder: ClusterFolder, recovery: Recovery, hosts: Collection[str]) -> None:
-    """Revoke the keys of these hosts, and the tokens that they may know.
+def revoke(folder: ClusterFolder, recovery: Recovery, named: Sequence[str]) -> None:
+    """Revoke the keys of the named hosts, and the tokens that they may know.
 
     An unfinished recovery begins again, because these hosts may have got its new secrets.
     """
     config = folder.config
+    hosts = sorted({host for name in named for host in folder.hosts_of(name)})
     change = ClusterChange(folder)
     for host in hosts:
         change.revoke_host(host)
     nodes = [node for host in hosts for node in folder.hosts[host].nodes]
     edges = [host for host in hosts if folder.hosts[host].edge]
+    surviving = {host.region for name, host in folder.hosts.items() if name not in hosts} - {""}
+    addresses = dict(recovery.addresses)
+    for lost in (folder.hosts[host] for host in hosts):
+        addresses[lost.region] = [*addresses.get(lost.region, ()), *lost.region_addresses]
 
     # Commands and the dashboard send their tokens to the edges.
     token = Access.read(folder.path / ACCESS_FILE).token or os.environ.get("GSLB_ADMIN_TOKEN", "")
@@ -158,7 +178,9 @@ def revoke(folder: ClusterFolder, recovery: Recovery, hosts: Collection[str]) ->
     recovery = replace(
         recovery,
         steps_done=0,
-        nodes=[*recovery.nodes, *nodes],
+        names=[*recovery.names, *named],
+        nodes=[*recovery.nodes, *(node for node in dict.fromkeys(nodes) if node not in surviving)],
+        addresses={name: one for name, one in addresses.items() if name in surviving},
         tokens=tokens,
         accepted=sorted({*recovery.accepted, *(finding.name for finding in findings)}),
         edge_keys=[*recovery.edge_keys, *(keys if names else ())],
@@ -173,6 +195,11 @@ def _tasks(
 ) -> Iterator[str]:
     config = folder.config
     yield "Shut down the compromised hosts, and remove their access to your servers and networks."
+    if any(folder.hosts[host].has_siblings for host in hosts):
+        yield (
+            "Take them out of any load balancer in front, and keep them from claiming a floating "
+            "address. Remove the servers in `gslb servers` that you haven't added."
+        )
     yield "Remove the overrides and silences in `gslb status` that you haven't set."
     yield f"Your token in {ACCESS_FILE} is new. Replace all copies and backups of this folder."
     if holders:
@@ -202,12 +229,14 @@ def _tasks(
 
 
 def remove_nodes(folder: ClusterFolder, recovery: Recovery) -> None:
-    """Remove the compromised edges and regions, as `gslb hosts remove` does."""
+    """Remove the compromised edges, regions and addresses, as `gslb hosts remove` does."""
     before = folder.config
     change = ClusterChange(folder)
     for node in recovery.nodes:
         if node in before.edges or node in before.regions:
             change.remove(node)
+    for region, addresses in recovery.addresses.items():
+        change.unpublish(region, addresses)
     after = change.check()
     accepted = {finding.name for finding in expected_findings(before, after)}
     # Clients inside a fence are better off without an answer than with the attacker.

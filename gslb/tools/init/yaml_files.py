@@ -23,13 +23,13 @@ ALERTS_FILE = "alerts.key"
 
 
 def yaml_files(
-    layout: ClusterLayout, public_keys: Mapping[str, str], token_hash: str
+    layout: ClusterLayout, public_keys: Mapping[str, Sequence[str]], token_hash: str
 ) -> dict[str, str]:
     """Return the configuration by file name.
 
     Args:
         layout: The cluster.
-        public_keys: The public key of each edge and region.
+        public_keys: The public keys of the hosts of each edge and region.
         token_hash: The fingerprint of the operator's token.
     """
     files = {MAIN_FILE: _join(_cluster_file(layout, public_keys, token_hash))}
@@ -44,7 +44,7 @@ def region_file(layout: ClusterLayout, region: NewRegion) -> str:
 
 
 def _cluster_file(
-    layout: ClusterLayout, public_keys: Mapping[str, str], token_hash: str
+    layout: ClusterLayout, public_keys: Mapping[str, Sequence[str]], token_hash: str
 ) -> list[str]:
     addresses = [address for edge in layout.edges.values() for address in edge]
     dns = _dns_listen(addresses)
@@ -77,7 +77,7 @@ def _cluster_file(
         "  operators:\t# the token is in access.json; `gslb generate token` makes more",
         f"    owner: {{token: {flow(token_hash)}, scope: operate}}",
         "node_keys:\t# public keys, so that no host can impersonate another",
-        *(f"  {key_entry(name, key)}" for name, key in public_keys.items()),
+        *(f"  {flow(name)}: {keys_value(keys)}" for name, keys in public_keys.items()),
         "",
         "zones:",
         f"  {flow(layout.domain)}:",
@@ -104,9 +104,9 @@ def edge_entry(name: str, addresses: Sequence[str], admin: str, dns: Sequence[st
     return f"{name}: {flow(own)}"
 
 
-def key_entry(node: str, public_key: str) -> str:
-    """Return an entry of `node_keys`."""
-    return f"{flow(node)}: {json.dumps(public_key)}"
+def keys_value(public_keys: Sequence[str]) -> str:
+    """Return the value of an entry of `node_keys`."""
+    return json.dumps(public_keys[0] if len(public_keys) == 1 else public_keys)
 
 
 def _admin_listen(address: str) -> str:
@@ -163,7 +163,7 @@ def _region_lines(layout: ClusterLayout, region: NewRegion) -> list[str]:
         "balancer:",
         "  listen:",
     ]
-    for host in _wildcards(region.addresses):
+    for host in _wildcards([*region.addresses, *region.host_addresses]):
         lines += [
             f'    - {{address: "{host}:443", tls: {{certificates: auto}}, http2: true}}',
             f'    - {{address: "{host}:80", redirect_to_https: true}}',

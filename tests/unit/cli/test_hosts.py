@@ -115,12 +115,81 @@ def test_two_nodes_share_a_host_and_leave_it_separately():
     assert "gslb hosts install edge-4" in gslb("hosts add --edge 203.0.113.53")
 
 
+def published(region):
+    return ClusterFolder(Path()).config.regions[region].addresses
+
+
+def test_a_further_host_has_its_own_key_and_gets_clients_only_after_its_installation():
+    output = gslb("hosts add --host oslo 192.0.2.81")
+    steps = "trust/node-key/oslo.*gslb hosts install 192.0.2.81.*`addresses` .* has 192.0.2.81"
+    assert re.search(steps, output, re.DOTALL)
+    assert published("oslo") == ("192.0.2.80",)
+    assert units("192.0.2.81") == ["gslb-region@oslo"]
+    assert len({(export(f"192.0.2.{n}") / "node.key").read_text() for n in (80, 81)}) == 2
+    assert "name 192.0.2.80 or 192.0.2.81" in gslb("hosts export oslo out", exit_code=2)
+
+
+def test_removing_the_first_host_leaves_the_region_to_the_other():
+    gslb("hosts add --host oslo 2001:db8::81,192.0.2.81")
+    ConfigFile(Path("config/oslo.yaml")).replace_text("[192.0.2.80]", "[192.0.2.80, 192.0.2.81]")
+    key = ClusterFolder(Path()).public_keys["oslo"]
+    output = gslb("hosts remove 192.0.2.80")
+    assert "gslb drain oslo/$(ssh 192.0.2.80 hostname)" in output
+    assert published("oslo") == ("192.0.2.81",)
+    assert key not in MAIN.read_text()
+    assert units("oslo") == ["gslb-region@oslo"]
+    assert "is the only host of oslo" in gslb("hosts remove 192.0.2.81", exit_code=2)
+
+
+def test_a_shared_address_outlasts_a_host_and_an_edge_outlasts_its_region_node():
+    gslb(f"hosts add {PARIS} --shared-address paris 203.0.113.100")
+    assert "Add 192.0.2.53 to keepalived" in gslb("hosts add --host paris 192.0.2.53")
+    assert units("edge-1") == ["gslb-redis", "gslb-edge@edge-1", "gslb-region@paris"]
+    assert "Take it out of keepalived" in gslb("hosts remove 192.0.2.53")
+    assert units("edge-1") == ["gslb-redis", "gslb-edge@edge-1"]
+    assert published("paris") == ("203.0.113.100",)
+
+
+def test_removing_a_region_removes_all_its_hosts():
+    before = snapshot()
+    gslb(f"hosts add {PARIS} --host paris 203.0.113.81")
+    assert published("paris") == ("203.0.113.80", "203.0.113.81")
+    assert re.findall(r"ssh -t (\S+)", gslb("hosts remove paris")) == [
+        "203.0.113.80",
+        "203.0.113.81",
+    ]
+    assert "paris" not in Path("hosts.yaml").read_text()
+    gslb("hosts export oslo ../out")  # the empty list is valid
+    Path("hosts.yaml").unlink()
+    assert snapshot() == before
+
+
+@pytest.mark.parametrize(
+    ("damage", "message"),
+    [
+        (lambda: Path("hosts.yaml").unlink(), "the address of the host in hosts/oslo is unknown"),
+        (lambda: Path("hosts.yaml").write_text("oslo: {oslo: [-oX]}"), "oslo.oslo.0 is invalid"),
+        (lambda: shutil.copytree("hosts/rome", "hosts/rome-2"), "is also the key of hosts/rome"),
+    ],
+    ids=["no list", "no address", "copied folder"],
+)
+def test_hosts_that_cannot_be_told_apart_are_an_error(damage, message):
+    gslb("hosts add --host oslo 192.0.2.81")
+    damage()
+    assert message in gslb("hosts export edge-1 out", exit_code=2)
+
+
 @pytest.mark.parametrize(
     ("command", "message"),
     [
         ("add --edge 192.0.2.53", "is the address of edge-1"),
         ("add --region Rome 203.0.113.80 a:1", "there already is a region rome"),
         (f"add {PARIS} --balancer Bern app.example.com", "bern.yaml:5"),
+        ("add --host oslo 192.0.2.80", "is the address of a host of oslo"),
+        ("add --host oslo 198.51.100.80", "is the address of rome"),
+        ("add --host olso 192.0.2.81", "did you mean 'oslo'"),
+        ("add --shared-address oslo 192.0.2.100", "For an existing region, change `addresses`"),
+        (f"add {PARIS} --shared-address paris 203.0.113.80", "is the address of a host of paris"),
         ("remove oslo", "c.app.example.com"),
         ("remove olso", "unknown edge or region"),
         ("export oslo config", "config: File exists"),

@@ -215,6 +215,22 @@ def test_ipv6_coordinates_and_a_host_with_two_nodes(here):
 
 
 @pytest.mark.parametrize(
+    ("option", "published"),
+    [
+        ("", ("192.0.2.80", "192.0.2.81")),
+        ("--shared-address frankfurt 192.0.2.100", ("192.0.2.100",)),
+    ],
+)
+def test_each_host_of_a_region_gets_a_key_and_firewall_rules(here, option, published):
+    output = gslb(f"init {OPTIONS} --host frankfurt 192.0.2.81 {option}").output
+    assert re.findall(r"(\S+) +80/tcp", output) == ["192.0.2.80", "192.0.2.81"]
+    assert ("until keepalived or your load balancer" in output) == bool(option)
+    config = load(exported(here, "192.0.2.81"), environment={})
+    assert config.regions["frankfurt"].addresses == published
+    assert len(set(config.node_keys["frankfurt"])) == 2
+
+
+@pytest.mark.parametrize(
     ("tamper", "error"),
     [
         (lambda folder: (folder / "x.pem").symlink_to(folder / "node.key"), "not a regular file"),

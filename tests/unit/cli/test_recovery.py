@@ -31,6 +31,7 @@ class Nodes:
         self.calls = []
         self.asked = []
         self.applied = []
+        self.without = []
         self.installed = []
         self.confirmed = None
         self.fails_at = None
@@ -45,7 +46,8 @@ class Nodes:
         self.asked = urls
         return self.confirmed
 
-    def apply(self, directory, accept, tokens):
+    def apply(self, directory, accept, tokens, without):
+        self.without.append(without)
         self._call("apply", *Access.read(Path("access.json")).nodes)
         self.applied.append(ClusterFolder(Path()).config)
 
@@ -126,6 +128,31 @@ def test_a_region_needs_no_pause_and_leaves_the_tokens_of_others(nodes):
     assert "has recovered" in gslb("hosts remove rome --compromised")
     assert set(nodes.applied[0].admin.operators) == {"ada", "owner"}
     assert "/certificates/deactivate-account" not in str(nodes.calls)
+
+
+def test_a_region_keeps_its_other_host_and_has_no_say_meanwhile(nodes):
+    gslb("hosts add --host rome 198.51.100.81")
+    ConfigFile(Path("config/rome.yaml")).replace_text(".80]", ".80, 198.51.100.81]")
+    other_key = ClusterFolder(Path()).public_keys["rome-198.51.100.81"]
+    nodes.fails_at = 1
+    recover = "hosts remove 198.51.100.80 --compromised"
+    assert f"To continue, run: gslb {recover}" in gslb(recover, exit_code=1)
+    assert "has recovered" in gslb(recover)
+
+    revoked, removed = nodes.applied
+    assert revoked.node_keys["rome"] == (other_key,)
+    assert removed.regions["rome"].addresses == ("198.51.100.81",)
+    assert nodes.without == 3 * [["rome"]]
+    assert ("install", "198.51.100.81") in nodes.calls
+    assert "198.51.100.80" not in str(nodes.calls)
+    assert "rome.app.example.com" in str(nodes.calls)  # the attacker has its certificate
+
+
+def test_the_name_of_a_region_stands_for_all_its_hosts(nodes):
+    gslb("hosts add --host rome 198.51.100.81 --edge 198.51.100.81")
+    gslb("hosts remove rome --compromised", exit_code=1)  # it pauses for the parent zone
+    assert "rome" not in nodes.applied[-1].regions
+    assert "198.51.100.8" not in str([nodes.calls, nodes.asked])
 
 
 @pytest.mark.slow
