@@ -9,9 +9,7 @@ from typing import Any
 
 import click
 
-from gslb.admin.config_responses import AdminUrls
-from gslb.cli.answers import EXIT_OK, request_first
-from gslb.cli.cluster import find_access
+from gslb.cli.answers import EXIT_OK
 from gslb.cli.init import (
     HostOptions,
     add_hosts,
@@ -23,6 +21,7 @@ from gslb.cli.init import (
 )
 from gslb.cli.options import DIRECTORY, accept_findings_option, exit_on_signals
 from gslb.cli.recovery import recover
+from gslb.cli.skipped_hosts import skipped_hosts
 from gslb.config.schema.config import Config
 from gslb.errors import GslbError, UnknownName
 from gslb.model.findings import accept_option, unaccepted
@@ -33,7 +32,7 @@ from gslb.tools.init.changes import (
     delegation_steps,
     expected_findings,
 )
-from gslb.tools.init.host_folders import CONFIG, HOSTS, ClusterFolder, write_host_folder
+from gslb.tools.init.host_folders import CONFIG, ClusterFolder, write_host_folder
 from gslb.tools.init.layout import Host, NewRegion
 from gslb.tools.init.remote import install_hosts
 
@@ -74,30 +73,19 @@ def install(names: Sequence[str], user: str | None, accept: Sequence[str]) -> No
     """Set up hosts with ssh, or update their secrets.
 
     Sends each host its files, and runs `sudo gslb install` there. Without NAME, it does this for
-    all hosts in turn. A running host loses no request.
+    all hosts in turn. A running host loses no request. It fails if the cluster has a host for which
+    it has no files.
     """
     with _cluster_folder() as folder:
-        chosen = {
-            key: host for name in names for key, host in folder.hosts_of(name).items()
-        } or folder.hosts
+        named = [host for name in names for host in folder.hosts_of(name)]
+        chosen = dict.fromkeys(named) or folder.hosts
+        skipped = skipped_hosts(folder, accept, names)
         failed = install_hosts(folder, chosen, user, click.echo, accept)
-        if not names and (skipped := _nodes_without_host(folder)):
-            click.echo(
-                f"warning: skipped {', '.join(skipped)}: part of the cluster, but missing in {HOSTS}/. "
-                "Such a host keeps its old secrets: finish removing it, or restore its files",
-                err=True,
-            )
+    errors = [skipped] if skipped else []
     if failed:
-        raise GslbError(f"not all hosts are done: repeat `gslb hosts install {' '.join(failed)}`")
-
-
-def _nodes_without_host(folder: ClusterFolder) -> list[str]:
-    """Return the edges and regions of the files or of the running cluster that have no folder."""
-    nodes = {*folder.config.edges, *folder.config.balancers}
-    if access := find_access(folder.path / CONFIG):
-        for active in request_first(access.urls, "/admin-urls", AdminUrls).received.values():
-            nodes |= {node.name for node in active.nodes}
-    return sorted(nodes - {node for host in folder.hosts.values() for node in host.nodes})
+        errors.append(f"not all hosts are done: repeat `gslb hosts install {' '.join(failed)}`")
+    if errors:
+        raise GslbError("\n".join(errors))
 
 
 @hosts.command()

@@ -21,7 +21,9 @@ from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, request_all
 from gslb.cli.apply import apply_at_once, confirmed_texts
 from gslb.cli.certificates import CertificateList, post_to_edge, request_renewal
 from gslb.cli.cluster import edge_urls, node_urls
+from gslb.cli.skipped_hosts import skipped_hosts
 from gslb.control.certificates.acme.models import DeactivationResponse
+from gslb.control.cluster.members import ALIVE_S
 from gslb.errors import GslbError
 from gslb.tools.init import recovery as files
 from gslb.tools.init.host_folders import CONFIG, ClusterFolder
@@ -122,8 +124,14 @@ def _install(
     user: str | None, accept: Sequence[str], folder: ClusterFolder, recovery: Recovery
 ) -> None:
     accepted = [NEW_SECRETS, *recovery.accepted, *accept]
+    if skipped := skipped_hosts(folder, accept):
+        time.sleep(ALIVE_S)  # the edges count the attacker's nodes as running for this long
+        skipped = skipped_hosts(folder, accept)
+    errors = [skipped] if skipped else []
     if failed := install_hosts(folder, folder.hosts, user, click.echo, accepted):
-        raise GslbError(f"repair or remove {', '.join(failed)}: each host needs the new secrets")
+        errors.append(f"repair or remove {', '.join(failed)}: each host needs the new secrets")
+    if errors:
+        raise GslbError("\n".join(errors))
 
 
 def _deactivate_accounts(_: ClusterFolder, recovery: Recovery) -> None:

@@ -7,6 +7,8 @@ from pathlib import Path
 from click.testing import CliRunner
 
 from gslb.cli.main import cli
+from gslb.common.json_documents import to_json
+from gslb.control.rollout.models import ConfigurationState, RolloutOverview
 
 MAIN = Path("config/gslb.yaml")
 
@@ -20,6 +22,13 @@ def gslb(line, exit_code=0, answer="y\n"):
 def snapshot(directory="."):
     paths = Path(directory).rglob("*")
     return {str(one.relative_to(directory)): one.is_dir() or one.read_text() for one in paths}
+
+
+def rollout_overview(nodes):
+    """The response of edge-2 to `GET /rollout` while it hears these nodes."""
+    state = ConfigurationState()
+    others = dict.fromkeys(nodes, state)
+    return to_json(RolloutOverview(node="edge-2", cluster="", own=state, others=others))
 
 
 def export(name):

@@ -10,15 +10,13 @@ import pytest
 
 from gslb.admin import client
 from gslb.admin.access_file import Access
-from gslb.admin.config_responses import AdminUrls, configured_nodes
-from gslb.common.json_documents import to_json
 from gslb.config.files.deploy_keys import read_public_keys
 from gslb.config.load import load
 from gslb.errors import ConfigError
 from gslb.tools import installation
 from gslb.tools.init.host_folders import ClusterFolder
 from gslb.tools.init.yaml_edit import YamlText
-from tests.support.cluster_folder import MAIN, export, gslb, snapshot
+from tests.support.cluster_folder import MAIN, export, gslb, rollout_overview, snapshot
 from tests.support.config_file import ConfigFile
 
 PARIS = "--region Paris 203.0.113.80 10.0.0.1:8000"
@@ -254,27 +252,57 @@ def test_git_picks_up_no_key_that_a_command_writes(monkeypatch):
 
 @pytest.fixture
 def remote_hosts(tmp_path, monkeypatch):
-    """The first edge is dead. The other one has the nodes of `gslb init` in its configuration."""
+    """The first edge is dead. Returns the nodes that the other one hears."""
     ssh = tmp_path / "ssh"
     ssh.write_text('#!/bin/sh\n[ "$1" != -t ] || echo "$2" >> done\n[ "$1" != me@192.0.2.53 ]\n')
     ssh.chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path))
-    nodes = configured_nodes(ClusterFolder(Path()).config)
+    nodes = ["oslo/a", "rome/a"]
 
     def request_json(url, _path):
         if "192.0.2.53" in str(url):
             raise client.NodeUnreachable("no response")
-        return to_json(AdminUrls("edge-2", nodes))
+        return rollout_overview(nodes)
 
     monkeypatch.setattr(client, "request_json", request_json)
+    return nodes
+
+
+def test_install_reaches_each_host_behind_a_shared_address(remote_hosts):
+    gslb(f"hosts add {PARIS} --host paris 203.0.113.81 --shared-address paris 203.0.113.100")
+    remote_hosts += ["paris/a", "paris/b"]
+    gslb("hosts install paris")
+    gslb("hosts install 203.0.113.81")
+    assert Path("done").read_text().split() == ["203.0.113.80", "203.0.113.81", "203.0.113.81"]
 
 
 @pytest.mark.usefixtures("remote_hosts")
-def test_install_names_the_hosts_that_it_has_no_files_for():
-    assert "skipped" not in gslb("hosts install")
-    gslb("hosts remove rome")  # but nobody has applied this
-    shutil.rmtree("hosts/oslo")
-    assert "warning: skipped oslo, rome: " in gslb("hosts install")
+def test_install_fails_for_hosts_that_it_has_no_files_for():
+    gslb("hosts add --host oslo 192.0.2.81")
+    gslb("hosts remove rome")  # but it is still running
+    shutil.rmtree("hosts/oslo-192.0.2.81")
+    shutil.rmtree("hosts/edge-1")
+    output = gslb("hosts install", exit_code=2)
+    assert "edge-1: no folder in hosts/ has its key" in output
+    assert "oslo: hosts.yaml lists hosts/oslo-192.0.2.81, which is missing" in output
+    assert "rome: the edges hear rome/a, but hosts/ has the keys of none" in output
+    assert Path("done").read_text().split() == ["198.51.100.53", "192.0.2.80"]
+    gslb("hosts install edge-2")
+    gslb(f"hosts install {re.search('--accept .*', output)[0]}")
+
+
+@pytest.mark.usefixtures("remote_hosts")
+def test_install_fails_for_a_published_address_without_a_host():
+    ConfigFile(Path("config/oslo.yaml")).replace_text("[192.0.2.80]", "[192.0.2.80, 192.0.2.81]")
+    assert "oslo: 192.0.2.81 is in its `addresses`" in gslb("hosts install", exit_code=2)
+    gslb("hosts add --host oslo 192.0.2.81")
+    gslb("hosts install")
+    assert "192.0.2.81" in Path("done").read_text()
+
+
+def test_install_fails_for_a_node_that_only_the_edges_know(remote_hosts):
+    remote_hosts.append("oslo/b")
+    assert "the edges hear oslo/a, oslo/b, but" in gslb("hosts install oslo", exit_code=2)
 
 
 @pytest.mark.usefixtures("remote_hosts")

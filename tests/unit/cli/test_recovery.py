@@ -16,7 +16,7 @@ from gslb.control.rollout.models import ConfigurationState, RolloutOverview
 from gslb.errors import GslbError
 from gslb.tools.init import remote
 from gslb.tools.init.host_folders import ClusterFolder
-from tests.support.cluster_folder import MAIN, export, gslb, snapshot
+from tests.support.cluster_folder import MAIN, export, gslb, rollout_overview, snapshot
 from tests.support.config_file import ConfigFile
 
 RECOVER = "hosts remove oslo --compromised"
@@ -33,6 +33,7 @@ class Nodes:
         self.applied = []
         self.without = []
         self.installed = []
+        self.running = iter(())  # the nodes that an edge hears, for each request
         self.confirmed = None
         self.fails_at = None
         self._numbers = itertools.count()
@@ -58,6 +59,8 @@ class Nodes:
     def request(self, url, path, **options):
         if path == "/status":
             return {}
+        if path == "/rollout":
+            return rollout_overview(next(self.running, ()))
         body = options["body"]
         self._call(path, str(url), body.get("name") or body["node_key"])
         return {"name": body.get("name", ""), "will_revoke": True, "had_account": True}
@@ -153,6 +156,18 @@ def test_the_name_of_a_region_stands_for_all_its_hosts(nodes):
     gslb("hosts remove rome --compromised", exit_code=1)  # it pauses for the parent zone
     assert "rome" not in nodes.applied[-1].regions
     assert "198.51.100.8" not in str([nodes.calls, nodes.asked])
+
+
+def test_an_unknown_host_stops_the_recovery_but_the_attackers_last_report_does_not(
+    nodes, monkeypatch
+):
+    monkeypatch.setattr(recovery, "ALIVE_S", 0)
+    recover = "hosts remove rome --compromised"
+    nodes.running = itertools.repeat(["paris/a", "paris/b"])
+    assert "paris: the edges hear paris/a, paris/b" in gslb(recover, exit_code=1)
+    assert len(nodes.installed) == 3
+    nodes.running = iter([["rome/a"]])
+    assert "has recovered" in gslb(recover)
 
 
 @pytest.mark.slow
