@@ -197,7 +197,8 @@ def main() -> int:
     options = parse_options()
     with contextlib.ExitStack() as stack:
         folder = stack.enter_context(working_folder())
-        sites = sites_named(options.sites, shared_hosts=options.two_hosts)
+        is_full = not (options.short or options.two_hosts) and options.routine is None
+        sites = sites_named(options.sites, shared_hosts=options.two_hosts, second_host=is_full)
         source = older_checkout(options.upgrade_from, folder / "old") if options.upgrades else ROOT
         deployment = Deployment(
             folder,

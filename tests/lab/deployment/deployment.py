@@ -132,7 +132,7 @@ class Deployment:
         self._site_of = {LAPTOP: sites[0], PROVIDER: sites[-1]}
         for site in sites:
             addresses[site.edge] = site.edge_address
-            addresses[site.region_host] = site.region_address
+            addresses |= site.region_hosts
             addresses[site.client] = site.client_address
             for host in (*site.hosts, site.client):
                 resolvers[host] = site.client_address
@@ -195,16 +195,19 @@ class Deployment:
         """Starts application.py in a region. It has no unit, so it doesn't start at boot."""
         self.set_application_fault(site)
         command = [sys.executable, application.__file__, site.city, str(self._fault_file(site))]
-        self.network.start(f"{site.region_host}.www", site.region_host, *command)
+        for host in site.region_hosts:
+            self.network.start(f"{host}.www", host, *command)
 
     def replace_tutorial_servers(self) -> None:
         """Starts application.py wherever the tutorial's web server still runs, which has no limit or faults."""
         listener = f"ss -Hltnp sport = :{application.PORT} | grep -oP 'pid=\\K[0-9]+'"
         for site in self.sites:
-            host = site.region_host
-            if site not in self.powered_off and f"{host}.www" not in self.network.running:
+            if site in self.powered_off or f"{site.region_host}.www" in self.network.running:
+                continue
+            for host in site.region_hosts:
                 self.run(f"{listener} | xargs -r kill", host=host)
-                self.start_application(site)
+            self.start_application(site)
+            for host in site.region_hosts:
                 self.wait_for(f"curl -s 127.0.0.1:{application.PORT}", [site.city], host=host)
 
     def set_application_fault(
@@ -295,13 +298,15 @@ class Deployment:
         self._update_links()
 
     def block(self, site: Site, traffic: str) -> None:
-        """Drops one kind of FIREWALL_RULES in front of a region's host, in place of any other."""
-        self.network.set_firewall(site.region_host, [FIREWALL_RULES[traffic]])
+        """Drops one kind of FIREWALL_RULES in front of a region's hosts, in place of any other."""
+        for host in site.region_hosts:
+            self.network.set_firewall(host, [FIREWALL_RULES[traffic]])
 
     def heal(self) -> None:
         """Ends all cuts, blocks and the loss."""
         for site in self.sites:
-            self.network.set_firewall(site.region_host, [])
+            for host in site.region_hosts:
+                self.network.set_firewall(host, [])
         self._cuts.clear()
         self.set_loss(0)
 

@@ -57,7 +57,11 @@ class Monitor:
         self.alerts: list[Alert] = []
         self._answers: list[Answer] = []
         self._latest: dict[tuple[Site, Site, str], Answer] = {}
-        self._region_at = {site.region_address: site.name for site in deployment.sites}
+        self._region_at = {
+            address: site.name
+            for site in deployment.sites
+            for address in site.region_hosts.values()
+        }
         self._region_at |= {ipv6_of(site.region_address): site.name for site in deployment.sites}
         # The edge, the client and the type of each query. The index is the ID of the query.
         types = ("A", "AAAA") if deployment.dual_stack else ("A",)

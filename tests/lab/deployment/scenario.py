@@ -483,12 +483,16 @@ class Scenario:
 
     def _wait_for_service(self, name: str, site: Site) -> None:
         self._deployment.wait_for(f"{CURL} https://{name}", [site.city], host=site.client)
+        if site.second_address:  # DNS may have led to either host
+            for address in site.region_hosts.values():
+                command = f"{CURL} --resolve {name}:443:{address} https://{name}"
+                self._deployment.wait_for(command, [site.city], host=site.client)
 
     def _wait_until_healthy(self) -> None:
         self._wait_for_answers(lambda answer: answer.is_nearest, "answer with the nearest region")
         for site in self._sites:
             self._wait_for_service(DOMAIN, site)
-        nodes = 2 * len(self._sites)
+        nodes = sum(1 + len(site.region_hosts) for site in self._sites)
         self._deployment.wait_for("gslb status", [f"{nodes} of {nodes} nodes reporting"])
 
     def _wait_until_quiet(self) -> None:

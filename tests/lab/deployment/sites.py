@@ -30,6 +30,7 @@ class Site:
     edge_address: str
     region_address: str
     client_address: str
+    second_address: str = ""  # of a second host of the region, if it has one
 
     @property
     def city(self) -> str:
@@ -56,11 +57,20 @@ class Site:
         return self.edge if self.edge_address == self.region_address else self.name
 
     @property
+    def region_hosts(self) -> dict[str, str]:
+        """The address of each host of the region, by name."""
+        second = {f"{self.name}-b": self.second_address} if self.second_address else {}
+        return {self.region_host: self.region_address, **second}
+
+    @property
     def hosts(self) -> tuple[str, ...]:
-        return tuple(dict.fromkeys((self.edge, self.region_host)))
+        return tuple(dict.fromkeys((self.edge, *self.region_hosts)))
 
 
-def sites_named(names: Collection[str], *, shared_hosts: bool = False) -> list[Site]:
+def sites_named(
+    names: Collection[str], *, shared_hosts: bool = False, second_host: bool = False
+) -> list[Site]:
+    """With `second_host`, Sydney gets one. The checks under load rely on the capacity of the others."""
     sites: list[Site] = []
     for name, network, client_address in _PLACES:
         if name in names:
@@ -70,6 +80,7 @@ def sites_named(names: Collection[str], *, shared_hosts: bool = False) -> list[S
                 edge_address=f"{network}.{80 if shared_hosts else 53}",
                 region_address=f"{network}.80",
                 client_address=client_address,
+                second_address=f"{network}.81" if second_host and name == "sydney" else "",
             )
             sites.append(site)
     return sites

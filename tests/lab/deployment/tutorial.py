@@ -28,10 +28,10 @@ class Step:
     shown: tuple[str, ...] = ()
 
     def at(self, site: Site) -> "Step":
-        """The same for another site than Frankfurt."""
-        command = self.command.replace("192.0.2.80", site.region_address)
-        command = command.replace("frankfurt", site.name)
-        return Step(command.replace("Frankfurt", site.city))
+        """The same for each host of another region than Frankfurt."""
+        command = self.command.replace("frankfurt", site.name).replace("Frankfurt", site.city)
+        addresses = site.region_hosts.values()
+        return Step(" && ".join(command.replace("192.0.2.80", one) for one in addresses))
 
 
 def steps(text: str) -> list[Step]:
@@ -92,6 +92,8 @@ class Reader:
             options.append(f"--edge {edge}")
             if site in regions:
                 options.append(f'--region "{site.city}" {region} 127.0.0.1:8000')
+            if site.second_address:
+                options.append(f"--host {site.name} {site.second_address}")
         init = HOST_OPTIONS.sub(" ".join(options), step_with("gslb init").command)
         init = ALERTS.sub(f"--alerts {webhook_url}", init)
         self.follow([Step(init), step_with("cd ")])
