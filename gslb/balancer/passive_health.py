@@ -66,14 +66,15 @@ class ClusterEvidence:
         status: Has the states and traffic weights of the other regions, and of its own servers.
         reports: What each other region reports about its pools.
         round_trips_s: To each region that it probes.
-        nodes: How many nodes its own region has.
+        sibling_rates: The `served_per_s` of each other node of its own region; None for a node
+            whose version doesn't report it.
         saturated: Its own pools in which no server can begin another request now.
     """
 
     status: Status
     reports: RegionReports = field(default_factory=dict)
     round_trips_s: Mapping[str, float] = field(default_factory=dict)
-    nodes: int = 1
+    sibling_rates: Collection[float | None] = ()
     saturated: Collection[str] = ()
 
 
@@ -241,19 +242,23 @@ class PassiveHealth:
         names = self._services.by_pool.get(pool, ())
         return Spillover.strictest(self._plan.services[name] for name in names)
 
+    def served_per_s(self, now: float) -> float:
+        """Return this node's rate of the requests that count towards the region's `capacity`."""
+        return sum(
+            sum(load for _, load, _ in recent) / sum(seconds for _, _, seconds in recent)
+            for recent in self._loads.values()
+            if now - recent[-1][0] <= LOAD_FRESH_S
+        )
+
     def _load(self, cluster: ClusterEvidence, now: float) -> float:
         """Return the region's load as a share of its `capacity`; 0 if it has none."""
         capacity = self._plan.regions[self._balancer.region].capacity
         if not capacity:
             return 0.0
-        requests_per_s = sum(
-            sum(load for _, load, _ in recent) / sum(seconds for _, _, seconds in recent)
-            for recent in self._loads.values()
-            if now - recent[-1][0] <= LOAD_FRESH_S
-        )
+        own = self.served_per_s(now)
+        others = sum(own if rate is None else rate for rate in cluster.sibling_rates)
         capacity *= checked_capacity(self._balancer, cluster.status)
-        # The nodes of a region get equal parts of its clients.
-        return cluster.nodes * requests_per_s / capacity if capacity else 0.0
+        return (own + others) / capacity if capacity else 0.0
 
     # Spillover
 

@@ -73,6 +73,10 @@ POOLS: ReportField[tuple[PoolReport, ...]] = declare_field(
     default=(),
     from_any_region=True,
 )
+# The sender's part of its region's load: `PassiveHealth.served_per_s`. It is 0 without a `capacity`.
+SERVED_PER_S: ReportField[float | None] = declare_field(
+    "served_per_s", Quantity, default=None, from_any_region=False, readers="region", is_urgent=False
+)
 # The sender's votes: the state of each region by its probes.
 VIEW: ReportField[Mapping[str, State]] = declare_field(
     "regions",

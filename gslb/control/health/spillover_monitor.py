@@ -24,7 +24,7 @@ from gslb.control.health.responses import SpilloverRow, SpilloverSection
 from gslb.control.health.server_monitor import ServerMonitor
 from gslb.control.plans.component import Plans
 from gslb.health.client_errors import DeliveredVotes
-from gslb.health.region_reports import POOLS, pool_reports
+from gslb.health.region_reports import FRESH_S, POOLS, SERVED_PER_S, pool_reports
 from gslb.health.spillover_controller import Phase
 from gslb.model import Plan, PoolSpillover, ServicePool, Status
 from gslb.model.problems import Problem
@@ -66,6 +66,7 @@ class SpilloverMonitor(Component):
         self.delivered = DeliveredVotes()
         self._pool_spillover: Mapping[ServicePool, PoolSpillover] = {}
         self._updated_at = 0.0
+        self._served_per_s = 0.0  # it stays 0 at a region's only node, to save traffic
         # The phase and the share for DNS that were last logged, unless all clients are kept.
         self._logged: dict[ServicePool, tuple[Phase, float]] = {}
         self._has_spillover = False
@@ -93,26 +94,36 @@ class SpilloverMonitor(Component):
         """Add the spillover of this node's pools to an almost complete Status."""
         if self._region and now - self._updated_at >= INTERVAL_S:
             self._updated_at = now
-            nodes = self._members.of_region(self._region, now)
-            serving = 1 + sum(not node.has_left for node in nodes)
+            rates = self._sibling_rates(now)
+            self._served_per_s = round(self.passive_health.served_per_s(now), 1) if rates else 0.0
             reports = self._regions.health.pool_reports
             round_trips_s = self._regions.round_trips_s()
             saturated = self._servers.saturated_pools(status)
-            cluster = ClusterEvidence(status, reports, round_trips_s, serving, saturated)
-            old = self.report()
+            cluster = ClusterEvidence(status, reports, round_trips_s, rates, saturated)
+            old = pool_reports(self._pool_spillover)
             self._pool_spillover = self.passive_health.update(cluster, now)
             self._log_changes()
             self._log_spillover()
             self._log_full_pools()
             self._log_fast_returns()
-            if self.report() != old:
+            if pool_reports(self._pool_spillover) != old:
                 self._members.own_changed.send()
         full_regions = self.passive_health.full_regions
         return replace(status, pool_spillover=self._pool_spillover, full_regions=full_regions)
 
+    def _sibling_rates(self, now: float) -> list[float | None]:
+        """Leave out the nodes that have just stopped or failed, or their clients would count twice."""
+        return [
+            node.get(SERVED_PER_S) if node.has_values else 0.0
+            for node in self._members.of_region(self._region, now)
+            if not node.has_left and now - node.heard_at <= FRESH_S
+        ]
+
     def report(self) -> Mapping[str, object]:
-        reports = pool_reports(self._pool_spillover)
-        return {POOLS.name: [list(report) for report in reports]} if reports else {}
+        values: dict[str, object] = {SERVED_PER_S.name: self._served_per_s} if self._region else {}
+        if reports := pool_reports(self._pool_spillover):
+            values[POOLS.name] = [list(report) for report in reports]
+        return values
 
     # For operators
 
