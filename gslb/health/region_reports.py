@@ -31,6 +31,7 @@ LAST_REPORT_S = 2.0
 POOLS_MAX = 500  # a node reports this many of its pools, the worst first
 # A probe's response has only as many as fit into this size, which is about 30.
 POOLS_BYTES_MAX = 3000
+FULL_NODES_SHARE = 0.5  # a pool is full if it is at nodes with this share of the region's requests
 
 T = TypeVar("T")
 
@@ -127,29 +128,40 @@ def for_probes(reports: Iterable[PoolReport]) -> list[PoolReport]:
     return fitting
 
 
-def mean_of_nodes(by_node: Sequence[Iterable[PoolReport]]) -> dict[str, list[PoolReport]]:
+def traffic_shares(rates: Sequence[float | None]) -> list[float]:
+    """Return each node's share of its region's requests; equal ones if a rate is unknown."""
+    known = [rate for rate in rates if rate is not None]
+    total = sum(known)
+    if len(known) < len(rates) or not total:
+        return [1 / len(rates) for _ in rates]
+    return [rate / total for rate in known]
+
+
+def mean_of_nodes(
+    by_node: Sequence[Iterable[PoolReport]], rates: Sequence[float | None]
+) -> dict[str, list[PoolReport]]:
     """Combine the reports of a region's nodes, by service.
 
-    A node doesn't list its healthy pools. So if only one of two nodes lists a pool, with the score
-    0.4 and the weight 0.5, the region has the score 0.2 and the weight 0.75.
+    A node doesn't list its healthy pools. So if only one of two equally busy nodes lists a pool, with
+    the score 0.4 and the weight 0.5, the region has the score 0.2 and the weight 0.75. Each node
+    counts by its rate of requests, or an idle standby would hide half of the active node's trouble.
     """
-    by_pool: dict[ServicePool, list[PoolReport]] = {}
-    for reports in by_node:
+    by_pool: dict[ServicePool, list[tuple[float, PoolReport]]] = {}
+    for share, reports in zip(traffic_shares(rates), by_node, strict=True):
         for key, report in {ServicePool(row.service, row.pool): row for row in reports}.items():
-            by_pool.setdefault(key, []).append(report)
+            by_pool.setdefault(key, []).append((share, report))
 
-    count = len(by_node)
     by_service: dict[str, list[PoolReport]] = {}
     for key, rows in by_pool.items():
         mean = PoolReport(
             *key,
-            score=sum(row.score for row in rows) / count,
-            weight=1.0 - sum(1.0 - row.weight for row in rows) / count,
-            dns_weight=round(1.0 - sum(1.0 - row.dns_weight for row in rows) / count, 2),
-            cause=min(rows, key=lambda row: row.weight).cause,
-            failed=sum(row.failed for row in rows) / count,
-            is_outage=any(row.is_outage for row in rows),
-            is_full=2 * sum(row.is_full for row in rows) >= count,
+            score=sum(share * row.score for share, row in rows),
+            weight=max(0.0, 1.0 - sum(share * (1.0 - row.weight) for share, row in rows)),
+            dns_weight=round(1.0 - sum(share * (1.0 - row.dns_weight) for share, row in rows), 2),
+            cause=min((row for _, row in rows), key=lambda row: row.weight).cause,
+            failed=sum(share * row.failed for share, row in rows),
+            is_outage=any(row.is_outage for _, row in rows),
+            is_full=sum(share for share, row in rows if row.is_full) >= FULL_NODES_SHARE,
         )
         by_service.setdefault(key.service, []).append(mean)
     return by_service

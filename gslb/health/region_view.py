@@ -27,7 +27,7 @@ from __future__ import annotations
 import json
 import math
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from statistics import fmean
@@ -134,6 +134,7 @@ class SelfReport:
     at: float
     healthy: float = 1.0  # the healthy fraction of its servers
     pools: tuple[PoolReport, ...] = ()
+    requests_per_s: float | None = None
     is_withdrawn: bool = False
 
 
@@ -149,6 +150,7 @@ class RegionHealth:
         node: This observer's name.
         region: The region that this observer belongs to and doesn't probe, or None at an edge.
         peers: The table of the other nodes, which has their views and self-reports.
+        rate_of: Returns the rate of requests that a peer reports, if it does.
         names: The regions that get a status.
         observations: The results of this observer's probes, for those of them that it probes.
         last_good: The last known state of each region, which counts while there is no evidence.
@@ -174,6 +176,7 @@ class RegionHealth:
     options: ProbeOptions
     region: str | None = None
     peers: Mapping[str, Voter] = field(default_factory=dict)
+    rate_of: Callable[[Voter], float | None] = lambda _: None
     names: Sequence[str] = ()
     observations: dict[str, RegionObservation] = field(default_factory=dict)
     last_good: dict[str, State] = field(default_factory=dict)
@@ -304,7 +307,9 @@ class RegionHealth:
                 # A Redis that passes heartbeats but withholds values must not keep clients away.
                 is_current = peer.heard_at - peer.current_at(POOLS) <= FRESH_S
                 pools = peer.get(POOLS) if is_current else ()
-                report = SelfReport(state, peer.heard_at, peer.get(HEALTHY), pools)
+                report = SelfReport(
+                    state, peer.heard_at, peer.get(HEALTHY), pools, self.rate_of(peer)
+                )
                 reports[peer.region][peer.node] = report
         return reports
 
@@ -389,7 +394,9 @@ class RegionHealth:
             for name, fresh in of_nodes.items()
         }
         self.pool_reports = {
-            name: mean_of_nodes([report.pools for report in fresh])
+            name: mean_of_nodes(
+                [report.pools for report in fresh], [report.requests_per_s for report in fresh]
+            )
             for name, fresh in of_nodes.items()
         }
         reported = {name: self._best_state(name, reports[name], now) for name in self.names}
@@ -755,7 +762,7 @@ def parse_self_report(body: bytes, now: float = 0.0) -> SelfReport | None:
     try:
         document = json.loads(body[:BODY_MAX_BYTES])
         state = SelfReportState(document["state"])
-        healthy = HEALTHY.read(document)
-        return SelfReport(state, now, healthy, POOLS.read(document), WITHDRAWN.read(document))
+        healthy, pools = HEALTHY.read(document), POOLS.read(document)
+        return SelfReport(state, now, healthy, pools, is_withdrawn=WITHDRAWN.read(document))
     except (ValueError, KeyError, TypeError, RecursionError):
         return None

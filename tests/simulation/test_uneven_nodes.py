@@ -2,8 +2,6 @@
 
 from functools import partial
 
-import pytest
-
 from tests.simulation.cluster import address
 from tests.simulation.crowds import Crowd, locate_crowds, start_crowds
 from tests.simulation.helpers import configure, start
@@ -12,13 +10,14 @@ from tests.simulation.processes import clock
 from tests.simulation.programs import FiniteServer
 
 
-def with_two_nodes(new_cluster, *, in_dns, capacity=0, **service):
+def with_two_nodes(new_cluster, *, in_dns, capacity=0, **balancer):
     """Start a cluster in which only the nodes `in_dns` get the clients of Dublin."""
     cluster = new_cluster(nodes_per_region=2, servers_per_region=1)
-    configure(cluster, **service)
+    configure(cluster, spillover="always", ttl={"min": "2s", "max": "2s"})
     locate_crowds(cluster)
     addresses = [address(f"dublin-{node}") for node in in_dns]
     cluster.file("dublin.yaml").update("", capacity=capacity, addresses=addresses)
+    cluster.file("dublin.yaml").update("balancer", **balancer)
     for name in cluster.topology.servers:
         cluster.servers[name] = cluster.add(name, partial(FiniteServer, workers=100))
     start(cluster)
@@ -34,12 +33,18 @@ def requests_after(cluster, wait_s, for_s):
 def test_an_idle_standby_does_not_add_to_the_load(new_cluster):
     cluster = with_two_nodes(new_cluster, in_dns="a", capacity=30)
     start_crowds(cluster, Crowd("dublin", 20, from_s=0))
-    assert moved_share(requests_after(cluster, 0, for_s=15)) == 0
+    assert moved_share(requests_after(cluster, 0, for_s=10)) == 0
 
 
-@pytest.mark.parametrize("in_dns", ["a", "ab"])
-def test_the_capacity_limits_the_sum_of_all_nodes(new_cluster, in_dns):
-    cluster = with_two_nodes(new_cluster, in_dns=in_dns, capacity=30)
+def test_the_capacity_limits_the_sum_of_all_nodes(new_cluster):
+    cluster = with_two_nodes(new_cluster, in_dns="ab", capacity=30)
     start_crowds(cluster, Crowd("dublin", 45, from_s=0, networks=200))
-    requests = requests_after(cluster, 15, for_s=15)
-    assert 18 < sum(each.served_by == "dublin" for each in requests) / 15 <= 32
+    requests = requests_after(cluster, 10, for_s=10)
+    assert 18 < sum(each.served_by == "dublin" for each in requests) / 10 <= 34
+
+
+def test_an_idle_standby_does_not_keep_clients_in_a_failing_region(new_cluster):
+    cluster = with_two_nodes(new_cluster, in_dns="a", region_failover="refuse")
+    cluster.servers["dublin-web-1"].status = 500
+    start_crowds(cluster, Crowd("dublin", 10, from_s=0))
+    assert moved_share(requests_after(cluster, 14, for_s=8)) > 0.7

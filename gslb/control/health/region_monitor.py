@@ -41,6 +41,7 @@ from gslb.control.health.problems.state_changes import StateChanges, flapping_re
 from gslb.control.health.responses import MonitoredRegion, RegionHealthSection
 from gslb.control.health.target_names import TargetNames
 from gslb.control.plans.component import Plans
+from gslb.control.traffic.models import reported_rate
 from gslb.health.address_view import REGION_ADDRESSES
 from gslb.health.check import CheckRule, ProbeResult
 from gslb.health.evidence import OWN_PROBE, Evidence
@@ -121,7 +122,7 @@ class RegionMonitor(Component):
         members.watch(self._on_self_report, REGION_STATE)
         self._context = context
         self.health = RegionHealth(
-            context.node, ProbeOptions(), context.region or None, members.known
+            context.node, ProbeOptions(), context.region or None, members.known, reported_rate
         )
         self.probes = Probes(self.record_probe, self._is_changing, probe=probe)
         self._outages = LostRegions()

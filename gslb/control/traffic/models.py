@@ -23,6 +23,7 @@ from gslb.common.report_fields import (
     declare_field,
 )
 from gslb.control.traffic.latency import BUCKETS, is_histogram
+from gslb.health.region_reports import Voter
 from gslb.model import SpilloverCause
 from gslb.model.keys import FromText, doc
 
@@ -170,6 +171,11 @@ class TrafficReport:
     servers: OrDefault[Row[ServersInUse] | None] = None
     failing_open: OrDefault[Annotated[tuple[Name, ...], Entries(ROWS_MAX)]] = ()
 
+    @property
+    def handled_per_s(self) -> float:
+        """About how many requests come to this node, from clients or from other regions."""
+        return max(self.received_per_s or 0.0, self.requests_per_s or 0.0)
+
     def to_payload(self) -> dict[str, object]:
         """Return the JSON that is sent to other nodes, with each row as an array."""
         return {name: _as_arrays(value) for name, value in json_fields(self).items()}
@@ -185,3 +191,9 @@ def _as_arrays(value: object) -> object:
 TRAFFIC: ReportField[TrafficReport | None] = declare_field(
     "traffic", TrafficReport, default=None, from_any_region=True, is_urgent=False
 )
+
+
+def reported_rate(node: Voter) -> float | None:
+    """Return the `handled_per_s` of another node, or None if it has no report."""
+    report = node.get(TRAFFIC)
+    return None if report is None else report.handled_per_s
