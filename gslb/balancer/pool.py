@@ -31,7 +31,16 @@ from gslb.balancer.selection.hashed import KeyedPicker
 from gslb.balancer.selection.inflight import ALONE, InflightCounters
 from gslb.balancer.slow_start import SlowStarts
 from gslb.health.load_report import LoadReport
-from gslb.model import BreakerPhase, BreakerState, Pool, Server, SlowStart, State
+from gslb.model import (
+    WHOLE_LIMIT,
+    BreakerPhase,
+    BreakerState,
+    LimitShare,
+    Pool,
+    Server,
+    SlowStart,
+    State,
+)
 
 _DOWN = State.DOWN  # in Python 3.11, looking up a member of an enum takes as long as a call
 _NOT_READY = (State.DOWN, State.UNKNOWN)
@@ -62,7 +71,7 @@ class PoolState:
     unhealthy, full or recently unreachable, and sends a reduced share to those in slow start.
 
     `availability.py` decides which servers are usable. `max_connections` applies to all workers of
-    the node together.
+    the node together, which may have only a share of it.
 
     Args:
         pool: The pool's configuration.
@@ -75,6 +84,7 @@ class PoolState:
         report: Like `observe`.
         holds_back: The pool fails open: it has only servers whose checks fail. They are a last
             resort, so sessions must not find them. See `ProxyPool.failing_open`.
+        limit_share: See `set_limit_share`.
         has_slots: Whether any server has `max_connections`.
         has_queue: Whether requests wait for full servers. That needs slots.
     """
@@ -107,6 +117,7 @@ class PoolState:
         self._eligible = EligibleServers({}, 0, 0, panic=False)
         self._active: dict[str, int] = {}
         self._slotless = Counter[str]()  # see `count_slotless`
+        self.set_limit_share(WHOLE_LIMIT)
 
         # Each usable server is either in `_full_servers`, if it has reached `max_connections` or
         # is overloaded, or in `_free_servers`.
@@ -158,6 +169,14 @@ class PoolState:
 
         self._begin_slow_starts(pool, states, own_breakers, now)
         self._apply(pool, states, own_breakers)
+
+    def set_limit_share(self, share: LimitShare) -> None:
+        """Use only this share of the servers' `max_connections`.
+
+        It may change every second. So it doesn't affect `_full_servers`, and only `_is_full` knows it.
+        """
+        self.limit_share = share
+        self._share_lower_bound = share.lower_bound
 
     def _begin_slow_starts(
         self,
@@ -372,25 +391,26 @@ class PoolState:
         """Return `server` or another one that has a free slot, counting all workers' requests."""
         skip = set(tried) | self._full_servers.keys()
         for _ in range(PICK_TRIES_MAX):
-            if server is None or not self._is_full(server):
+            if server is None or not (server.max_connections and self._is_full(server)):
                 return server
             skip.add(server.id)
             server = self._picker.pick(key, now, skip)
 
         # The algorithm keeps choosing full servers, so fall back to a linear search.
         for candidate in self._free_servers.values():
-            if candidate.id not in skip and not self._is_full(candidate):
+            if candidate.id in skip:
+                continue
+            if not (candidate.max_connections and self._is_full(candidate)):
                 return candidate
         return None
 
     def _is_full(self, server: Server) -> bool:
-        """Whether the requests of all workers together have reached `max_connections`."""
-        if not server.max_connections:
-            return False
+        """Whether all workers together have reached the node's limit for a server that has one."""
         return (
             self._active.get(server.id, 0) + self.inflight.others(server.id)
-            >= server.max_connections  # this quicker test is usually enough
-            and self.slots_in_use(server.id) >= server.max_connections
+            >= server.max_connections
+            * self._share_lower_bound  # this quicker test is usually enough
+            and self.slots_in_use(server.id) >= self.limit_share.limit_of(server)
         )
 
     def _own_slots(self, server_id: str) -> int:
@@ -546,9 +566,9 @@ class PoolState:
         Returns None if the server is full, not usable, or a suspect.
         """
         server = self._free_servers.get(server_id)
-        if server is None or server_id in self._suspects or self._is_full(server):
+        if server is None or server_id in self._suspects:
             return None
-        return server
+        return None if server.max_connections and self._is_full(server) else server
 
     @property
     def has_free_slot(self) -> bool:

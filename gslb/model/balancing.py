@@ -251,6 +251,35 @@ class SessionCookie:
     ttl_s: float
 
 
+@dataclass(frozen=True, slots=True)
+class LimitShare:
+    """The part of a pool's `max_connections` that this node may use: see balancer/limit_shares.py.
+
+    Attributes:
+        typical: The percentage for the servers that aren't in `by_server`.
+        streams_elsewhere: The streams that hold a slot at the region's other nodes.
+    """
+
+    typical: int = 100
+    by_server: Mapping[str, int] = field(default_factory=dict)
+    streams_elsewhere: int = 0
+
+    def limit_of(self, server: Server) -> int:
+        """Return this node's limit for a server; 0 for none. Each node gets at least one slot."""
+        percent = self.by_server.get(server.id, self.typical)
+        if percent == 100 or not server.max_connections or server.is_host_local:
+            return server.max_connections
+        return max(1, math.ceil(server.max_connections * percent / 100))
+
+    @property
+    def lower_bound(self) -> float:
+        """A fraction that is below the share of every server, despite rounding errors."""
+        return (min([self.typical, *self.by_server.values()]) - 0.001) / 100
+
+
+WHOLE_LIMIT = LimitShare()
+
+
 def max_connections_for(concurrency: float) -> int:
     """Return the limit for a server that handles this many requests at once.
 

@@ -12,6 +12,8 @@ from ipaddress import ip_address
 from gslb.model.listeners import UNIX
 from gslb.model.units import host_port
 
+HOSTS_MAX = 8192  # size of the cache of `is_host_local`
+
 
 def unix_path(host: str) -> str | None:
     """Return the path of a Unix socket, or None for any other host."""
@@ -23,7 +25,7 @@ def network_host(host: str) -> str:
     return "localhost" if unix_path(host) else host
 
 
-@lru_cache(maxsize=32_768)  # control asks this for all servers after each change
+@lru_cache(HOSTS_MAX)  # control asks this for all servers, and a worker for each that seems full
 def is_host_local(host: str) -> bool:
     """Whether a server's `host` means another machine at each node: loopback or a Unix socket."""
     name = network_host(host)

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from operator import itemgetter
 
-from gslb.model.balancing import Balancer, SessionCookie
+from gslb.model.balancing import Balancer, LimitShare, SessionCookie
 from gslb.model.breakers import BreakerState
 from gslb.model.dnssec import DynamicSignatures, StaticSignatures
 from gslb.model.drills import DrillStep
@@ -228,6 +228,7 @@ class Status:
         overloaded: The servers that count as full (health/load_shedding.py), in the same form.
         keep_open: The servers that are down, but exempt from `close_on_down`, in the same form.
         drill: The step of a live drill of any region; always None at an edge.
+        limit_shares: The pools whose slots the region's other nodes are using, too.
     """
 
     generation: int = 0
@@ -258,6 +259,7 @@ class Status:
     keep_open: Mapping[str, bool] = field(default_factory=dict)
     drill: DrillStep | None = None
     is_withdrawn: bool = False
+    limit_shares: Mapping[str, LimitShare] = field(default_factory=dict)
 
     def claims_for(self, name: str, service: str) -> Claims:
         """Return the claims for a name of a service, or else those for the service's own name."""

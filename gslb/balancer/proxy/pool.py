@@ -36,7 +36,7 @@ from gslb.common.metrics import CLASSES, CLIENT_CLOSED, LOAD_REPORTS, TIMES, UPS
 from gslb.common.telemetry import MICROSECONDS, TIME_SUM, Counters
 from gslb.health.load_report import LoadReport, parse_report
 from gslb.http.sweeper import Sweep
-from gslb.model import BuiltinLimit, Plan, Pool, Server, Status
+from gslb.model import WHOLE_LIMIT, BuiltinLimit, Plan, Pool, Server, Status
 
 # A server's load report is published for this long. One from a health check also lasts until the
 # next check is due.
@@ -239,6 +239,7 @@ class ProxyPool:
         self.state.update(
             pool, status.servers, status.breakers, now, status.fail_open, status.overloaded
         )
+        self.state.set_limit_share(status.limit_shares.get(pool.name, WHOLE_LIMIT))
         self.keep_open = of_pool(pool.name, status.keep_open)
         self.timing_out = of_pool(pool.name, status.timing_out)
         lacks_primary = pool.role == "primary" and not self.state.usable
@@ -276,11 +277,11 @@ class ProxyPool:
 
     @property
     def free_slots(self) -> int:
-        """The number of `slots` that no request of any worker occupies."""
+        """The number of `slots` that this node may still use."""
         free = 0
         for server in self.state.usable_servers:
             in_use = self.state.slots_in_use(server.id)
-            free += max(0, server.max_connections - in_use)
+            free += max(0, self.state.limit_share.limit_of(server) - in_use)
         return free
 
     @property

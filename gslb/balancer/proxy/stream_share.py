@@ -1,7 +1,7 @@
 """Counts the streams of a pool, so that they leave a quarter of its slots to other requests.
 
-streams.py decides what a stream is. Of 10 slots, streams get 7, in all workers together. As in
-`selection/inflight.py`, workers that check at the same moment may each admit the last one.
+streams.py decides what a stream is. Of 10 slots, streams get 7, in all workers and nodes together.
+As in `selection/inflight.py`, workers that check at the same moment may each admit the last one.
 """
 
 from __future__ import annotations
@@ -48,6 +48,7 @@ class StreamShare:
     def has_room(self) -> bool:
         """Whether another stream may hold a slot."""
         others = 0 if self._cell is None else self._state.inflight.sum_others(self._cell)
+        others += self._state.limit_share.streams_elsewhere
         return not self._slots() or len(self._with_slot) + others < self.size
 
     def has_released_slot(self, request: object) -> bool:

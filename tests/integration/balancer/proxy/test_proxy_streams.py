@@ -9,7 +9,7 @@ from gslb.balancer.proxy.streams import report_blocking_streams
 from gslb.balancer.selection.algorithm import ALGORITHMS
 from gslb.balancer.server_stats import stats_of
 from gslb.control.cluster.nodes.worker_monitor import LIMIT_REACHED
-from gslb.model import BuiltinLimit, Queue, Status, World
+from gslb.model import BuiltinLimit, LimitShare, Queue, Status, World
 from gslb.tools.init.layout import limit_for_concurrency
 from tests.support.proxy_harness import (
     OK,
@@ -268,3 +268,11 @@ async def test_streams_are_reported_if_the_check_of_their_server_times_out(
     list(report_blocking_streams(worker.proxy.connections))
     limit = BuiltinLimit.BLOCKING_STREAMS
     assert worker.count(LIMIT_REACHED, limit=limit.label, key=limit.region_key) == reports
+
+
+async def test_the_streams_of_other_nodes_count_towards_the_share(node_with):
+    node = await node_with(10)
+    status = Status(limit_shares={"web": LimitShare(streams_elsewhere=5)})
+    for worker in node.workers:
+        worker.proxy.swap(World(worker.plan, status))
+    assert await node.ask(EVENTS, 3) == [200, 200, "streams_full"]
