@@ -63,7 +63,7 @@ server_options = together(
     click.option(
         "--max-connections",
         type=int,
-        help="The maximum number of concurrent requests per node; 0 for no limit.",
+        help="The maximum number of concurrent requests from all nodes; 0 for no limit.",
     ),
     click.option(
         "--priority",

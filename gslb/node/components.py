@@ -15,6 +15,7 @@ from gslb.control.balancing.autoscaling.api import ScalingApi
 from gslb.control.balancing.autoscaling.component import Autoscaler
 from gslb.control.balancing.autoscaling.pool_views import PoolViews
 from gslb.control.balancing.limits.component import SharedLimits
+from gslb.control.balancing.limits.server_limits import ServerLimits
 from gslb.control.balancing.servers.api import ServersApi
 from gslb.control.balancing.servers.component import ServerRegistry
 from gslb.control.balancing.servers.discovery import ServerDiscovery
@@ -231,6 +232,7 @@ class Components:
             # State that workers and nodes share
             self._old_workers,
             SharedLimits(context, plans, publisher, self.members),
+            self.server_limits,
             SessionSync(context, plans, publisher),
             self.store,
             # Servers at a region node, zones at an edge
@@ -308,6 +310,9 @@ class Components:
         self.capacity = CapacityMonitor(plans)
         self.spillover = SpilloverMonitor(
             context, plans, publisher, self.regions, self.servers, self.members
+        )
+        self.server_limits = ServerLimits(
+            context, plans, self.members, self.spillover.passive_health
         )
         self.breakers = BreakerControl(restarts, publisher, self.evidence_changed.send)
         self._name_servers = NameServerMonitor(

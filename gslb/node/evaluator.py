@@ -178,6 +178,7 @@ class StatusEvaluator:
         status = with_traffic_weights(status, plan, evidence, overrides.region_weights())
         status = components.failback.evaluate(status, now)
         status = replace(status, healthy=components.capacity.measure(plan, status, now))
+        status = replace(status, limit_shares=components.server_limits.evaluate(status, now))
         status = components.spillover.evaluate(status, now)
         status = replace(
             status,

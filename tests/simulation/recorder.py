@@ -32,6 +32,7 @@ from gslb.common.report_fields import DECLARED_FIELDS
 from gslb.control.certificates.acme.envelopes import new_key
 from gslb.control.cluster.sync.outbox import Outbox
 from gslb.edge.dns.updates import reports as updates
+from gslb.model import NodeId
 from gslb.runtime import clock as node_clock
 from gslb.store.directory import StateFileName
 from gslb.tools.drill.report import evaluate
@@ -49,7 +50,7 @@ from tests.simulation.helpers import (
 )
 from tests.simulation.http_clients import request
 from tests.simulation.processes import UNIX_TIME_AT_START_S
-from tests.simulation.programs import HTTP_PORT
+from tests.simulation.programs import HTTP_PORT, Node
 from tests.simulation.topology import Topology
 from tests.simulation.trace import APPS, IN_BOTH, NEAREST
 from tests.simulation.watchers import add_watcher, claim
@@ -122,7 +123,7 @@ def prepare(cluster: Cluster) -> None:
     file.add("balancer/limits", {"users": limit})
 
     file = cluster.file("virginia.yaml")
-    server = {"host": address("virginia-web-1"), "port": HTTP_PORT}
+    server = {"host": address("virginia-web-1"), "port": HTTP_PORT, "max_connections": 2}
     file.add("balancer/pools/cache", {"servers": [server]})
     listener = {"address": f"0.0.0.0:{CACHE_PORT}", "tcp": "cache"}
     file.update("balancer", listen=[*file.get("balancer/listen"), listener])
@@ -173,6 +174,7 @@ class Recorder:
         self._set_up()
         self._change()
         self._fail()
+        self._add_node()
         self._stop()
 
         recording = self._recording
@@ -297,6 +299,16 @@ class Recorder:
         self._run("servers --since", "1h")
         during_commands(lambda: None)
         self._run("pause", f"shop.{ZONE} --without virginia true")
+
+    def _add_node(self) -> None:
+        """Give a region two nodes, because only these share some values."""
+        cluster = self._cluster
+        node = partial(Node, node_id=NodeId("virginia", "b"), folder=self._folder / "virginia-b")
+        cluster.nodes["virginia-b"] = cluster.add("virginia-b", node)
+        cluster.start("virginia-a", "virginia-b")
+        cluster.wait(3)
+        hold_connection(cluster, "virginia-web-1", "virginia-a", CACHE_PORT)
+        cluster.wait(2)
 
     def _look(self) -> None:
         for command in ("status", "history", "alerts", "zone claims"):

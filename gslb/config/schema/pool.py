@@ -100,7 +100,7 @@ class ServerSection(Section):
     max_connections: Annotated[int, Ge(0), Le(1_000_000)] = Field(
         0,
         description=(
-            "the maximum number of concurrent requests, over all workers of the node; 0: no limit"
+            "the maximum number of concurrent requests, from all nodes of the region; 0: no limit"
         ),
     )
     priority: Annotated[int, Ge(0), Le(100)] = Field(

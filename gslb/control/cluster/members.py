@@ -87,6 +87,7 @@ class Members:
         hears_all: Whether it reaches every Redis, so that a silent member reaches none.
         connected_at: Since when this node has been exchanging heartbeats; None while it isn't.
         connected_until: When that ends without another exchange, as in a frozen process.
+        last_heard_at: When a new heartbeat of any member last arrived.
         known: The members that were heard within FORGET_S, by name.
         rejected: The nodes whose current heartbeats are ignored because of their signatures.
         own: The values that this node has last published, as JSON, even if no Redis has them.
@@ -99,6 +100,7 @@ class Members:
         self.has_store = has_store
         self.hears_all = False
         self.connected_at: float | None = None
+        self.last_heard_at = -math.inf
         self.known: dict[str, Member] = {}
         self.rejected: set[str] = set()
         self.own: Mapping[str, object] = {}
@@ -176,7 +178,7 @@ class Members:
         member = self.known.pop(node, None) or Member(node, now, now)
         if not member.is_alive(now):
             member.since = now
-        member.heard_at = now
+        member.heard_at = self.last_heard_at = now
         member.ahead_ms = ahead_ms
         member.is_signed = is_signed
         self.known[node] = member  # the longest silent member comes first

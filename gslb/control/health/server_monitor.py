@@ -53,7 +53,18 @@ from gslb.health.probing.runner import SendProbe
 from gslb.health.region_reports import HEALTHY, REGION, REGION_STATE
 from gslb.health.tracker import Tracker, server_state
 from gslb.http.request import host_name
-from gslb.model import Balancer, HealthCheck, Plan, Pool, Server, Spillover, State, Status
+from gslb.model import (
+    WHOLE_LIMIT,
+    Balancer,
+    HealthCheck,
+    LimitShare,
+    Plan,
+    Pool,
+    Server,
+    Spillover,
+    State,
+    Status,
+)
 from gslb.model.identifiers import ServerKey
 from gslb.model.problems import Problem
 from gslb.model.server_address import network_host, unix_path
@@ -498,17 +509,18 @@ class ServerMonitor(Component):
         for name, pool in self._balancer.pools.items() if self._balancer else ():
             states, breakers = of_pool(name, status.servers), of_pool(name, status.breakers)
             servers = eligible(pool, states, breakers).servers
-            if servers and not any(self._has_room(pool, server) for server in servers):
+            share = status.limit_shares.get(name, WHOLE_LIMIT)
+            if servers and not any(self._has_room(pool, server, share) for server in servers):
                 saturated.append(name)
         return saturated
 
-    def _has_room(self, pool: Pool, server: Server) -> bool:
+    def _has_room(self, pool: Pool, server: Server, share: LimitShare) -> bool:
         key = ServerKey(pool.name, server.id)
         # Without a limit, the queue is inside the server, and only a check that waits there shows it.
         watched = self._watched.get(str(key))
         if watched is not None and (watched.has_timed_out or watched.was_refused):
             return False
-        return not 0 < server.max_connections <= self._stats_of(key).slots_in_use
+        return not 0 < share.limit_of(server) <= self._stats_of(key).slots_in_use
 
     def primaries(self, pool: Pool) -> Primaries:
         """Return how many primaries a pool with a role has, by its checks and the overrides."""

@@ -1,1 +1,1 @@
-"""Shares rate limits among the nodes of a region."""
+"""Shares rate limits and the limits of servers among the nodes of a region."""

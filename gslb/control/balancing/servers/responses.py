@@ -28,7 +28,7 @@ class ServerSettings:
     host: str
     port: int
     weight: int
-    max_connections: Annotated[int, doc("concurrent requests per node; 0 for no limit")]
+    max_connections: Annotated[int, doc("concurrent requests from all nodes; 0 for no limit")]
     status: Annotated[str, doc("ACTIVE, INACTIVE (not used) or MAINTENANCE (no new requests)")]
     health_check_url: str | None
     timeout_ms: Annotated[int | None, doc("the timeout of its health check")]
