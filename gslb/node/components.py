@@ -428,7 +428,7 @@ class Components:
         registry = self._registry
 
         self._traffic_monitor = TrafficMonitor(
-            context, plans, publisher, self.spillover.passive_health, self._traffic
+            context, plans, publisher, self.spillover.passive_health, self._traffic, members
         )
         self._problems = ProblemList(
             context,

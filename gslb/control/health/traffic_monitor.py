@@ -18,6 +18,7 @@ from gslb.balancer.availability import eligible, of_pool
 from gslb.balancer.failed_requests import NEARLY_ALL, FailedRequest, common_path
 from gslb.balancer.passive_health import MEASURED_S, PassiveHealth, summed_by
 from gslb.balancer.routing.pool_services import internal_pools, services_of_pools
+from gslb.control.cluster.members import Members
 from gslb.control.health.problems.overload import LoadStep, PoolOverload
 from gslb.control.health.problems.pools import (
     FAILING_MIN,
@@ -52,6 +53,7 @@ from gslb.control.traffic.models import (
     ServiceRate,
     TrafficReport,
     WaitingService,
+    reported_rate,
 )
 from gslb.control.traffic.sampler import SAMPLE_INTERVAL_S, TrafficSampler
 from gslb.control.traffic.summary import (
@@ -61,9 +63,10 @@ from gslb.control.traffic.summary import (
 )
 from gslb.health import passive_checks
 from gslb.health.passive_checks import RequestCounts, RequestGroup, Served
+from gslb.health.region_reports import traffic_shares
 from gslb.http.client_address import parse_address
 from gslb.http.request import host_name
-from gslb.model import BreakerPhase, Plan, ServicePool, State
+from gslb.model import WHOLE_LIMIT, BreakerPhase, Plan, ServicePool, State
 from gslb.model.identifiers import ServerKey
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
@@ -101,6 +104,7 @@ class TrafficMonitor(Component):
         publisher: Publisher,
         passive_health: PassiveHealth,
         traffic: TrafficSampler | None,
+        members: Members,
     ) -> None:
         """Create the monitor.
 
@@ -110,12 +114,14 @@ class TrafficMonitor(Component):
             publisher: Provides the current Status, and the workers' reports of failed requests.
             passive_health: What the clients of the node have got.
             traffic: Provides the samples; None at an edge.
+            members: Provides the traffic of the region's other nodes.
         """
         self._context = context
         self._plans = plans
         self._publisher = publisher
         self._passive_health = passive_health
         self._traffic = traffic
+        self._members = members
         # The time of the worker's message, the kind of request, and the count.
         self._failures = deque[tuple[float, FailedRequest, int]](maxlen=KINDS_MAX)
         self._faults: dict[tuple[str, str], ServerFault] = {}
@@ -200,6 +206,7 @@ class TrafficMonitor(Component):
         assert balancer is not None
         status = self._publisher.status
         http_pools = balancer.pools.keys() - balancer.tcp_pools
+        traffic_share = self._traffic_share(now)
         for name, counts in self._passive_health.delivered_by_pool(now - COMPARE_S).items():
             counters = [sample.servers[name] for sample in samples if name in sample.servers]
             if name not in http_pools or len(counters) <= 1:
@@ -213,8 +220,16 @@ class TrafficMonitor(Component):
                 servers=eligible(balancer.pools[name], states, {}, (), fail_open).servers,
                 timing_out=of_pool(name, status.timing_out),
                 overloaded=of_pool(name, status.overloaded).keys() - states.keys(),
+                traffic_share=traffic_share,
+                limit_share=status.limit_shares.get(name, WHOLE_LIMIT),
             )
             yield name, load
+
+    def _traffic_share(self, now: float) -> float:
+        """Return this node's share of its region's requests. Its own last report is as old as theirs."""
+        own = self._report.handled_per_s if self._report else None
+        siblings = self._members.of_region(self._context.region, now)
+        return traffic_shares([own, *map(reported_rate, siblings)])[0]
 
     def _find_faults(
         self, step: int, samples: Sequence[TrafficSample], now: float

@@ -180,7 +180,7 @@ class RegionNode:
         sampler = TrafficSampler(context.scoreboard, self.plans)
         sampler.summary = self.summary
         self.traffic = TrafficMonitor(
-            context, self.plans, self.publisher, self.passive_health, sampler
+            context, self.plans, self.publisher, self.passive_health, sampler, node.members
         )
         self.servers = ServerMonitor(self.publisher)
         self.configure(replaced=False)

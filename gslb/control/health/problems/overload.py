@@ -5,8 +5,8 @@ time. Only an overload shows the highest throughput, and only the time before it
 time without a queue. Two servers that took 0.4 s, and now answer 10 requests a second together, each
 work on 5 × 0.4 = 2. With some headroom, the limit is 3.
 
-All figures are those of one node, and so is the limit. Each of two nodes sees half of the throughput,
-and suggests half as much.
+A node counts only its own requests, but the limit applies to all nodes of the region. So one that has
+half of the requests doubles the throughput that it sees.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from operator import sub
 from gslb.balancer.server_stats import PoolCounters
 from gslb.common.telemetry import MICROSECONDS
 from gslb.common.text import counted
-from gslb.model import Server
+from gslb.model import WHOLE_LIMIT, LimitShare, Server
 from gslb.model.balancing import max_connections_for
 from gslb.model.problems import Problem, Subject
 
@@ -27,6 +27,7 @@ STEPS_MIN = 2  # a burst, or the beginning of a hang, lasts for only one step
 REQUESTS_MIN = 10  # fewer are no evidence of an excess, or of a response time
 FULL_SHARE = 0.75  # of the slots; without a queue, some are free even in an overload
 USUAL_SHARE = 0.9  # of the earlier throughput; with less, the servers have become slower
+SHARE_MIN = 0.1  # a node with less of the servers' throughput can't estimate all of it
 CALM_STEPS = 4  # the problem must outlast its symptoms, or they would page a second time
 FORGET_STEPS = 7  # by then, the counters of the last minute have nothing of the overload
 
@@ -41,6 +42,8 @@ class LoadStep:
         servers: Those that may get requests, also by failing open.
         timing_out: The ids in `Status.timing_out`.
         overloaded: The ids in `Status.overloaded`, without servers that are down, and may just hang.
+        traffic_share: This node's share of the region's requests.
+        limit_share: Its share of the servers' limits.
     """
 
     counters: Sequence[PoolCounters]
@@ -49,6 +52,15 @@ class LoadStep:
     servers: Sequence[Server]
     timing_out: Collection[str] = ()
     overloaded: Collection[str] = ()
+    traffic_share: float = 1.0
+    limit_share: LimitShare = WHOLE_LIMIT
+
+    @property
+    def answered_share(self) -> float:
+        """About how much of the servers' throughput this node gets."""
+        if all(server.is_host_local for server in self.servers):
+            return 1.0
+        return min(self.traffic_share, self.limit_share.typical / 100)
 
     @property
     def has_limit(self) -> bool:
@@ -63,7 +75,7 @@ class LoadStep:
     @property
     def is_saturated(self) -> bool:
         """Whether the servers answer as many requests as they can, or as their limits allow."""
-        slots = sum(server.max_connections for server in self.servers)
+        slots = sum(map(self.limit_share.limit_of, self.servers))
         is_full = self.has_limit and self.counters[-1].slots_in_use >= FULL_SHARE * slots > 0
         return is_full or self.has_backlog
 
@@ -150,9 +162,10 @@ class PoolOverload:
         return "add servers"
 
     def _suggested_limit(self) -> int | None:
-        if self._response_s is None or not self._steps_at_capacity:
+        share = self._load.answered_share
+        if self._response_s is None or not self._steps_at_capacity or share < SHARE_MIN:
             return None
-        throughput = self._answers_per_server / self._load.step_s
+        throughput = self._answers_per_server / self._load.step_s / share
         return max_connections_for(throughput * self._response_s)
 
 

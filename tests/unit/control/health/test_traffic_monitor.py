@@ -51,7 +51,7 @@ class Node:
         self.samples = []
         self.passive_health = PassiveHealth()
         self.monitor = TrafficMonitor(
-            node.context, node.plans, self.publisher, self.passive_health, None
+            node.context, node.plans, self.publisher, self.passive_health, None, node.members
         )
         self.monitor.configure(plan)
 

@@ -4,7 +4,7 @@ import pytest
 
 from gslb.balancer.server_stats import PoolCounters
 from gslb.control.health.problems.overload import LoadStep, PoolOverload
-from gslb.model import Server
+from gslb.model import LimitShare, Server
 
 BOTH = ("a", "b")
 
@@ -87,3 +87,17 @@ def test_a_burst_a_hang_slow_checks_or_new_long_polls_are_no_overload():
     assert calm(3).play(1, 6, 3, active=6).play(1, 6, 0, active=6, timing_out=BOTH).text is None
     assert calm().play(3, 6, 6, timing_out=BOTH).text is None
     assert calm().play(3, 20, 6, active=400).text is None
+
+
+@pytest.mark.parametrize(
+    ("traffic_share", "percent", "remedy"),
+    [(0.5, 100, "to about 5, or"), (0.9, 50, "to about 5, or"), (0.0, 100, "; add servers")],
+)
+def test_the_suggested_limit_is_for_all_nodes_of_the_region(traffic_share, percent, remedy):
+    shares = {"traffic_share": traffic_share, "limit_share": LimitShare(percent)}
+    assert remedy in calm(100).play(2, 20, 10, timing_out=BOTH, **shares).text
+
+
+def test_a_pool_is_overloaded_at_a_node_that_has_used_up_its_share():
+    assert calm(6).play(2, 20, 10, active=6).text is None
+    assert "add servers" in calm(6).play(2, 20, 10, active=6, limit_share=LimitShare(50)).text
