@@ -414,7 +414,9 @@ class Components:
             views = PoolViews(
                 plans, publisher, self._registry, self._traffic, self.overrides.servers
             )
-            self._scaler = Autoscaler(context, self._registry, views, members, self._old_workers)
+            self._scaler = Autoscaler(
+                context, self._registry, views, members, self.serving, self._old_workers
+            )
 
     def _zone_updates(self) -> Mapping[str, ZoneUpdates]:
         return self.updates.zones()

@@ -142,6 +142,25 @@ def test_two_nodes_share_one_new_server_and_the_second_takes_over_from_the_first
     cluster.until(lambda: "extra-1" not in str(cluster.api("/servers", on="dublin-b")), 5, 1)
 
 
+def test_a_node_that_reaches_no_server_leaves_scaling_to_the_other(new_cluster):
+    cluster, cloud = prepare(new_cluster, nodes_per_region=2)
+    with cluster.partition("dublin-a", *cluster.servers):
+        cluster.start(*(name for name in cluster.programs if name != "edge-1"))
+        cluster.until(lambda: list(cloud.servers) == ["extra-1"], within_s=30)
+        assert pool_state(cluster, "dublin-a")["leader"] == "dublin/b"
+
+
+def test_a_server_is_replaced_only_if_all_serving_nodes_see_it_down(new_cluster):
+    cluster, cloud = prepare(new_cluster, nodes_per_region=2)
+    start_without_edge(cluster)
+    wait_until_used(cluster, "extra-1", within_s=30, node="dublin-b")
+    with cluster.partition("dublin-a", "extra-1"):
+        cluster.wait(20)
+        assert list(cloud.servers) == ["extra-1"]
+        cluster.kill("extra-1")
+        cluster.until(lambda: list(cloud.servers) == ["extra-2"], within_s=30)
+
+
 def test_a_server_that_is_removed_at_the_second_node_is_terminated(new_cluster):
     cluster, cloud = prepare(new_cluster, nodes_per_region=2)
     start_without_edge(cluster)

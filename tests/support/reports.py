@@ -224,6 +224,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
             "web": {
                 "load": [2.0, 30.0],
                 "draining": {"m1": True},
+                "down": ["m2"],
             }
         },
         "updates": [to_json(record)],

@@ -23,7 +23,6 @@ from gslb.common.text import counted, some_names
 from gslb.control.balancing.autoscaling.models import (
     SCALING,
     ListedServer,
-    PeerPool,
     SavedPool,
     SavedScaling,
 )
@@ -35,8 +34,10 @@ from gslb.control.balancing.servers.component import ServerRegistry
 from gslb.control.balancing.servers.models import NewServer
 from gslb.control.cluster.members import Members, ranked
 from gslb.control.cluster.nodes.old_worker_feed import OldWorkerFeed
+from gslb.control.health.serving_monitor import ServingMonitor
 from gslb.control.hooks import HookFailed, call
 from gslb.errors import ChangeRefused, GslbError
+from gslb.health.serving import serving_nodes
 from gslb.model import MAINTENANCE, Balancer, Plan, ServerKey
 from gslb.model.problems import Problem, Subject
 from gslb.model.units import iso_time
@@ -57,6 +58,7 @@ class Autoscaler(Component):
         registry: The registry to which new servers are added.
         views: Measures the pools.
         members: The other nodes.
+        serving: Knows which of them reach a pool.
         old_workers: The workers from before a restart.
     """
 
@@ -66,12 +68,14 @@ class Autoscaler(Component):
         registry: ServerRegistry,
         views: PoolViews,
         members: Members,
+        serving: ServingMonitor,
         old_workers: OldWorkerFeed,
     ) -> None:
         self._context = context
         self._registry = registry
         self._views = views
         self._members = members
+        self._serving = serving
         self._old_workers = old_workers
         self._peers: tuple[str, ...] = ()  # see SavedScaling
         self._partition = ""
@@ -166,10 +170,8 @@ class Autoscaler(Component):
         return remembered_peers(self._members, self._peers, time.monotonic())
 
     def report(self) -> Mapping[str, object]:
-        pools = {}
-        for name, reconciler in self._reconcilers.items():
-            draining = reconciler.draining(time.monotonic())
-            pools[name] = json_fields(PeerPool(reconciler.own_load, draining))
+        now = time.monotonic()
+        pools = {name: json_fields(one.report(now)) for name, one in self._reconcilers.items()}
         return {SCALING.name: pools} if pools else {}
 
     def _with_peers(self, name: str, view: PoolView, problem: str, now: float) -> PoolView:
@@ -186,7 +188,8 @@ class Autoscaler(Component):
             for member in self._members.of_region(self._context.region, now)
             if name in member.get(SCALING)
         }
-        leader = ranked([self._context.node, *peers])[0]
+        serving = serving_nodes(self._serving.reports(self._context.region, now), name)
+        leader = ranked([self._context.node, *peers], prefer=lambda node: node not in serving)[0]
         for peer in peers.values():
             peer_connections, peer_requests = peer.load
             connections += peer_connections / active
@@ -196,6 +199,7 @@ class Autoscaler(Component):
             view,
             load=replace(view.load, connections=connections, requests=requests),
             peers=peers,
+            serving_peers=peers.keys() & serving,
             leader=leader if leader in peers else "",
             problem=view.problem or problem,
         )

@@ -59,12 +59,14 @@ class PeerPool:
     Attributes:
         load: Its active requests, and its requests per second.
         draining: The servers that are being removed, and whether this node has drained each.
+        down: The servers that fail its checks.
     """
 
     load: OrDefault[tuple[Quantity, Quantity]] = (0.0, 0.0)
     draining: Annotated[Mapping[Name, bool], Entries(POOL_SERVERS_MAX)] = field(
         default_factory=dict
     )
+    down: Annotated[tuple[Name, ...], Entries(POOL_SERVERS_MAX)] = ()
 
 
 SCALING: ReportField[Mapping[str, PeerPool]] = declare_field(

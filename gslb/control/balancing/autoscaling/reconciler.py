@@ -29,6 +29,7 @@ from gslb.control.balancing.autoscaling.models import (
 )
 from gslb.control.balancing.autoscaling.responses import DriverCall, PoolScaling
 from gslb.model import ScalingRule, State
+from gslb.model.server_address import is_host_local
 
 # After this time, no worker sends requests to a draining server, and all requests are counted.
 SETTLE_S = 2.0
@@ -53,6 +54,7 @@ class PoolView:
         discovered: The number of servers that were found through DNS.
         has_old_workers: Whether workers from before a restart still have uncounted requests.
         peers: The reports of the region's other nodes that scale this pool.
+        serving_peers: Those of them that serve the pool: see health/serving.py.
         leader: The one of them that decides; "" if this node does.
         is_following: Whether the leader's servers arrive through the registry.
     """
@@ -66,8 +68,24 @@ class PoolView:
     discovered: int = 0
     has_old_workers: bool = False
     peers: Mapping[str, PeerPool] = field(default_factory=dict)
+    serving_peers: Collection[str] = ()
     leader: str = ""
     is_following: bool = False
+
+    @property
+    def down_here(self) -> list[str]:
+        """The ids of the servers that fail this node's checks."""
+        return [key for key, server in self.servers.items() if server.state is State.DOWN]
+
+    @property
+    def down_everywhere(self) -> list[str]:
+        """Those of them that no serving node reaches. One on loopback is another at each node."""
+        elsewhere = [set(self.peers[node].down) for node in self.serving_peers]
+        return [
+            key
+            for key in self.down_here
+            if is_host_local(self.servers[key].host) or all(key in down for down in elsewhere)
+        ]
 
 
 class Reconciler:
@@ -124,6 +142,10 @@ class Reconciler:
     def is_following(self) -> bool:
         return self._view.is_following
 
+    def report(self, now: float) -> PeerPool:
+        """Return what the region's other nodes need to know."""
+        return PeerPool(self.own_load, self.draining(now), tuple(self._view.down_here))
+
     def saved(self) -> SavedPool:
         has_list = self._has_response or self._listed
         booting = self._booting_since if has_list else self._owned - self._booted_before
@@ -176,8 +198,7 @@ class Reconciler:
         unused = self._draining.difference(self.to_drain())
         self._unused_since = {key: self._unused_since.get(key, now) for key in unused}
 
-        down = [server.server_id for server in servers if server.state is State.DOWN]
-        self._down_since = {key: self._down_since.get(key, now) for key in down}
+        self._down_since = {key: self._down_since.get(key, now) for key in view.down_everywhere}
 
         up = {server.address for server in servers if server.state is State.UP}
         for key in list(self._booting_since):
