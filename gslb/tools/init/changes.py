@@ -141,6 +141,8 @@ class ClusterChange:
             if new.nodes:
                 self._add_host(name, new)
                 added.append(new)
+            if new.region in config.regions:
+                self.count_nodes(new.region)
         return added
 
     def _folder_of(self, host: Host) -> str:
@@ -220,6 +222,7 @@ class ClusterChange:
         self._set_keys(host.region, [one for one in self._keys[host.region] if one != key])
         del self._listed[host.region][name]
         self.unpublish(host.region, host.region_addresses)
+        self.count_nodes(host.region)
         if not host.edge:
             self.removed.append(f"{HOSTS}/{name}")
 
@@ -230,8 +233,18 @@ class ClusterChange:
             for written in text.names("addresses"):
                 if str(ip_address(written)) in addresses:
                     text.remove(["addresses"], written.__eq__)
-                    self._texts[file] = text.text.encode()
-                    self._edited[f"{CONFIG}/{file}"] = text.text
+                    self._replace_text(file, text)
+
+    def count_nodes(self, region: str) -> None:
+        """Set the `nodes` of a region to the number of its listed hosts."""
+        for file in self._files_of(region):
+            text = YamlText(f"{CONFIG}/{file}", self._texts[file].decode())
+            text.put(["balancer"], "nodes", str(len(self._listed[region])))
+            self._replace_text(file, text)
+
+    def _replace_text(self, file: str, text: YamlText) -> None:
+        self._texts[file] = text.text.encode()
+        self._edited[f"{CONFIG}/{file}"] = text.text
 
     def _files_of(self, region: str) -> list[str]:
         return [

@@ -161,6 +161,11 @@ def _region_lines(layout: ClusterLayout, region: NewRegion) -> list[str]:
         f"addresses: {flow(region.addresses)}\t# in DNS answers",
         "",
         "balancer:",
+        *(
+            [f"  nodes: {len(region.hosts)}\t# fewer cause a ticket"]
+            if len(region.hosts) > 1
+            else ()
+        ),
         "  listen:",
     ]
     for host in _wildcards([*region.addresses, *region.host_addresses]):

@@ -123,6 +123,7 @@ def test_a_further_host_has_its_own_key_and_gets_clients_only_after_its_installa
     assert re.search(steps, output, re.DOTALL)
     assert published("oslo") == ("192.0.2.80",)
     assert units("192.0.2.81") == ["gslb-region@oslo"]
+    assert ClusterFolder(Path()).config.balancers["oslo"].nodes == 2
     assert len({(export(f"192.0.2.{n}") / "node.key").read_text() for n in (80, 81)}) == 2
     assert "name 192.0.2.80 or 192.0.2.81" in gslb("hosts export oslo out", exit_code=2)
 
@@ -135,6 +136,7 @@ def test_removing_the_first_host_leaves_the_region_to_the_other():
     assert "gslb drain oslo/$(ssh 192.0.2.80 hostname)" in output
     assert published("oslo") == ("192.0.2.81",)
     assert key not in MAIN.read_text()
+    assert ClusterFolder(Path()).config.balancers["oslo"].nodes == 1
     assert units("oslo") == ["gslb-region@oslo"]
     assert "is the only host of oslo" in gslb("hosts remove 192.0.2.81", exit_code=2)
 
