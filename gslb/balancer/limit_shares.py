@@ -114,7 +114,7 @@ def _share(own: _Slots, others: Sequence[_Slots]) -> int:
     return own.held + free // nodes
 
 
-def left_to_others(arrivals_before: int, arrivals: int) -> float:
+def stale_usage_factor(arrivals_before: int, arrivals: int) -> float:
     """Return the factor for the last known usage of the other nodes, while none can be heard.
 
     More requests at this node may be those of a node that has failed. At twice as many, it takes all.

@@ -3,7 +3,7 @@
 import pytest
 
 from gslb.balancer.algorithms.round_robin import RoundRobin
-from gslb.balancer.limit_shares import LISTED_MAX, SlotUsage, divide, left_to_others, summarize
+from gslb.balancer.limit_shares import LISTED_MAX, SlotUsage, divide, stale_usage_factor, summarize
 from gslb.balancer.pool import PoolState
 from gslb.model import WHOLE_LIMIT, LimitShare, Pool, Server
 
@@ -51,7 +51,7 @@ def test_the_usage_of_a_large_pool_stays_small_and_is_that_of_the_servers_in_use
     [(0, 0, 1), (100, 40, 1), (100, 150, 0.5), (100, 300, 0), (0, 9, 0)],
 )
 def test_only_more_arrivals_take_slots_from_nodes_that_are_not_heard(before, now, expected):
-    assert left_to_others(before, now) == expected
+    assert stale_usage_factor(before, now) == expected
 
 
 def count_slots(pool):

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from typing import Annotated
 
 from gslb.balancer.availability import eligible, of_pool
-from gslb.balancer.limit_shares import SlotUsage, divide, left_to_others, summarize
+from gslb.balancer.limit_shares import SlotUsage, divide, stale_usage_factor, summarize
 from gslb.balancer.passive_health import PassiveHealth
 from gslb.balancer.server_stats import ACTIVE, SLOTLESS
 from gslb.common.report_fields import Entries, Name, ReportField, Row, declare_field
@@ -110,7 +110,7 @@ class ServerLimits(Component):
 
             others = [sibling.get(SLOT_USAGE).get(name, SlotUsage()) for sibling in siblings]
             if now - self._heard_at > FRESH_S:
-                factor = left_to_others(self._arrivals_when_heard[name], arrivals[name])
+                factor = stale_usage_factor(self._arrivals_when_heard[name], arrivals[name])
                 others = [usage.scaled(factor) for usage in others]
             slots = sum(limits[server] for server in in_use)
             share = divide(own, others, slots, is_tcp=name in balancer.tcp_pools)
