@@ -57,7 +57,10 @@ def _missing_in_files(folder: ClusterFolder) -> Iterator[tuple[str, str]]:
     for node in (*config.edges, *config.balancers):
         if not any(node in host.nodes for host in hosts):
             yield node, f"no folder in {HOSTS}/ has its key"
-    for region in config.balancers:
+    for region, balancer in config.balancers.items():
+        count = sum(host.region == region for host in hosts)
+        if balancer.nodes and 0 < count < balancer.nodes:
+            yield region, f"its `nodes` is {balancer.nodes}, but {HOSTS}/ has the keys of {count}"
         published = set(config.regions[region].addresses)
         own = {one for host in hosts if host.region == region for one in host.region_addresses}
         is_shared = published.isdisjoint(own)

@@ -159,8 +159,12 @@ class BalancerSection(Section):
             "0: the whole node is one process"
         ),
     )
-    nodes: Annotated[int, Ge(1), Le(1000)] = Field(
-        1, description="how many nodes should be running; fewer cause the ticket `node_missing`"
+    nodes: Annotated[int, Ge(1), Le(1000)] | None = Field(
+        None,
+        description=(
+            "how many nodes should be running; fewer cause the ticket `node_missing`. Default: 1, "
+            "but 2 for an hour after one of several has stopped"
+        ),
     )
     listen: Annotated[Listeners, MinLen(1)] = Field(description="where HTTP is served")
     admin: Listen = Field(

@@ -142,7 +142,7 @@ class ClusterChange:
                 self._add_host(name, new)
                 added.append(new)
             if new.region in config.regions:
-                self.count_nodes(new.region)
+                self.set_node_count(new.region)
         return added
 
     def _folder_of(self, host: Host) -> str:
@@ -222,7 +222,7 @@ class ClusterChange:
         self._set_keys(host.region, [one for one in self._keys[host.region] if one != key])
         del self._listed[host.region][name]
         self.unpublish(host.region, host.region_addresses)
-        self.count_nodes(host.region)
+        self.set_node_count(host.region)
         if not host.edge:
             self.removed.append(f"{HOSTS}/{name}")
 
@@ -235,7 +235,7 @@ class ClusterChange:
                     text.remove(["addresses"], written.__eq__)
                     self._replace_text(file, text)
 
-    def count_nodes(self, region: str) -> None:
+    def set_node_count(self, region: str) -> None:
         """Set the `nodes` of a region to the number of its listed hosts."""
         for file in self._files_of(region):
             text = YamlText(f"{CONFIG}/{file}", self._texts[file].decode())

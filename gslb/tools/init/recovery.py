@@ -237,7 +237,7 @@ def remove_nodes(folder: ClusterFolder, recovery: Recovery) -> None:
             change.remove(node)
     for region, addresses in recovery.addresses.items():
         change.unpublish(region, addresses)
-        change.count_nodes(region)
+        change.set_node_count(region)
     after = change.check()
     accepted = {finding.name for finding in expected_findings(before, after)}
     # Clients inside a fence are better off without an answer than with the attacker.

@@ -294,6 +294,12 @@ def test_install_fails_for_hosts_that_it_has_no_files_for():
 
 
 @pytest.mark.usefixtures("remote_hosts")
+def test_install_fails_if_a_region_has_more_nodes_than_hosts():
+    ConfigFile(Path("config/oslo.yaml")).update("balancer", nodes=2)
+    assert "oslo: its `nodes` is 2" in gslb("hosts install oslo", exit_code=2)
+
+
+@pytest.mark.usefixtures("remote_hosts")
 def test_install_fails_for_a_published_address_without_a_host():
     ConfigFile(Path("config/oslo.yaml")).replace_text("[192.0.2.80]", "[192.0.2.80, 192.0.2.81]")
     assert "oslo: 192.0.2.81 is in its `addresses`" in gslb("hosts install", exit_code=2)

@@ -66,17 +66,17 @@ def absent_nodes(absent: Iterable[Absence], edges: Collection[str]) -> Iterator[
 
 
 def missing_siblings(
-    region: str, expected: int, present: Collection[str], stopped: Collection[str]
+    region: str, expected: int | None, present: Collection[str], stopped: Collection[str]
 ) -> Iterator[Problem]:
     """Report a region that has some of its nodes, but not all.
 
     Args:
         region: Its name.
-        expected: Its setting `nodes`. A region that has just lost its second node is reported anyway.
+        expected: Its setting `nodes`. Without it, only a stopped node shows that it had a second one.
         present: Its nodes that run, or are another problem.
         stopped: Those that have recently announced their stop.
     """
-    expected = max(expected, 2 if stopped else 1)
+    expected = expected or (2 if stopped else 1)
     if 0 < len(present) < expected:
         headline = f"{region} has only {len(present)} of its {expected} nodes"
         details = [f"running: {some_names(present)}"]
