@@ -75,6 +75,7 @@ POOLS: ReportField[tuple[PoolReport, ...]] = declare_field(
     from_any_region=True,
 )
 # The sender's part of its region's load: `PassiveHealth.served_per_s`. It is 0 without a `capacity`.
+# The rates in the traffic report are for operators, and too old to steer by.
 SERVED_PER_S: ReportField[float | None] = declare_field(
     "served_per_s", Quantity, default=None, from_any_region=False, readers="region", is_urgent=False
 )

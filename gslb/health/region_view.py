@@ -63,7 +63,7 @@ from gslb.health.region_reports import (
     Voter,
     mean_of_nodes,
 )
-from gslb.health.serving import fresh_reports, serving_nodes
+from gslb.health.serving import by_last_checks, fresh_reports, unserving_nodes
 from gslb.health.tracker import Tracker
 from gslb.health.uptimes import Uptimes
 from gslb.model import RegionStatus, State
@@ -481,8 +481,8 @@ class RegionHealth:
         """Return the fresh reports of a region's serving nodes, or else that of the last probe."""
         fresh = {source: one for source, one in reports.items() if now - one.at <= FRESH_S}
         nodes = [self.peers[source] for source in fresh if source != OWN_PROBE]
-        serving = serving_nodes(fresh_reports(nodes, now)) or {node.node for node in nodes}
-        return [fresh[source] for source in fresh if source in serving] or [*fresh.values()]
+        unserving = unserving_nodes(by_last_checks(fresh_reports(nodes, now)))
+        return [fresh[one.node] for one in nodes if one.node not in unserving] or [*fresh.values()]
 
     def _with_failure(self, name: str, status: RegionStatus) -> RegionStatus:
         """Add the result of the last probe to the reason.

@@ -21,8 +21,9 @@ that address fail until it has been handed over. See `may_be_handover`.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Annotated, Literal
 
 from pydantic import Strict
@@ -38,6 +39,8 @@ HANDOVER_S = 10.0
 HEARTBEAT_DELAY_S = 1.0
 # A node that has lost its path to the servers reports this within this time, by the default check.
 SERVER_CHECK_DELAY_S = 3.0
+REPORT_MARGIN_S = 2.0  # see PoolPath
+BLIP_S = 1.0  # after a shorter failure, no sibling can have taken a pool to be unreached
 
 NodeCondition = Literal["serving", "drained", "no servers"]
 _Pools = Annotated[tuple[Name, ...], Entries(POOLS_MAX)]
@@ -51,18 +54,51 @@ class NodeReport:
 
     Attributes:
         is_drained: Whether an operator has drained this node.
-        reached: The pools in which a server has passed its last check.
-        unreached: The other pools that have clients.
+        reached: The pools whose servers respond to its checks: see PoolPath.
+        unreached: Those whose servers haven't responded for some seconds.
+        failing: Those in which no server has responded to the last check, however recently.
+        has_handed_over: Whether it has been withdrawn for HANDOVER_S.
     """
 
     is_drained: Annotated[bool, Strict()] = False
     reached: _Pools = ()
     unreached: _Pools = ()
+    failing: _Pools = ()
+    has_handed_over: Annotated[bool, Strict()] = False
 
 
 SERVING: ReportField[NodeReport | None] = declare_field(
     "serving", NodeReport, default=None, from_any_region=True
 )
+
+
+class PoolPath:
+    """Follows whether this node reaches the servers of one pool.
+
+    When the servers themselves fail or return, the nodes notice that up to one check interval apart,
+    and their reports take a moment. Neither must look like a difference between the nodes. So for
+    that long after a change, the pool is neither reached nor unreached.
+    """
+
+    def __init__(self) -> None:
+        self.is_reached = False
+        self.is_unreached = False
+        self._failing_since: float | None = None
+        self._returned_at = -math.inf
+
+    @property
+    def is_failing(self) -> bool:
+        return self._failing_since is not None
+
+    def observe(self, now: float, interval_s: float, *, responds: bool) -> None:
+        """Record whether any server has responded to its last check, which runs every `interval_s`."""
+        failing_since = now if self._failing_since is None else self._failing_since
+        self._failing_since = None if responds else failing_since
+        if responds and now - failing_since >= BLIP_S:
+            self._returned_at = now
+        delay_s = interval_s + REPORT_MARGIN_S
+        self.is_reached = responds and now - self._returned_at >= delay_s
+        self.is_unreached = not responds and now - failing_since >= delay_s
 
 
 def fresh_reports(
@@ -74,6 +110,11 @@ def fresh_reports(
         for node in nodes
         if (report := node.get(SERVING)) is not None and now - node.current_at(SERVING) <= fresh_s
     }
+
+
+def by_last_checks(reports: Mapping[str, NodeReport]) -> dict[str, NodeReport]:
+    """Return the reports as if every failure had lasted. This is for decisions not to act."""
+    return {node: replace(report, unreached=report.failing) for node, report in reports.items()}
 
 
 def missed_pools(report: NodeReport, reports: Mapping[str, NodeReport]) -> set[str]:
@@ -95,6 +136,11 @@ def serving_nodes(reports: Mapping[str, NodeReport], pool: str | None = None) ->
     able = {node for node, pools in missed.items() if not (pool in pools if pool else pools)}
     able = able or set(reports)
     return {node for node in able if not reports[node].is_drained} or able
+
+
+def unserving_nodes(reports: Mapping[str, NodeReport], pool: str | None = None) -> set[str]:
+    """Return the nodes that are known not to serve. One of an earlier version sends no report."""
+    return reports.keys() - serving_nodes(reports, pool)
 
 
 def node_conditions(reports: Mapping[str, NodeReport]) -> dict[str, NodeCondition]:
@@ -119,8 +165,11 @@ def may_be_handover(nodes: Collection[Voter], since: float, now: float, delay_s:
         now: The time on the monotonic clock.
         delay_s: A report shows the state at `since` only if it arrives this much later.
     """
-    recent = [node for node in nodes if node.heard_at >= since - HANDOVER_S]
-    serving = serving_nodes(fresh_reports(recent, now, LAST_REPORT_S))
+    reports = by_last_checks(fresh_reports(nodes, now, LAST_REPORT_S))
+    serving = serving_nodes(reports)
+    # A node that had left long before the failure began can't be its cause.
+    gone = {name for name, report in reports.items() if report.has_handed_over}
+    recent = [one for one in nodes if one.heard_at >= since - HANDOVER_S and one.node not in gone]
     if len(recent) < 2 or not serving:
         return False
     return any(node.node not in serving or node.heard_at < since + delay_s for node in recent)

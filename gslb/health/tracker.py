@@ -115,8 +115,8 @@ class Tracker:
         needed = self._current_rise if self.state is State.DOWN else self._first_rise
         return self._change_state(State.UP, now) if self._successes >= needed else None
 
-    def delays(self, now: float, delay_max_s: float) -> float | None:
-        """Offer to hold back a failure that would take the target down.
+    def hold_back_failure(self, now: float, delay_max_s: float) -> float | None:
+        """Record a failure that the caller may ignore, if it would take the target down.
 
         Returns:
             When the first such failure came. None if this one must be passed to `observe`, because
@@ -152,11 +152,6 @@ class Tracker:
         self._scored_at = now
         more = max(0.0, self._flap_score - 1.0) / FLAPS
         self._current_rise = min(self._rise_max, int(self._rise * (1.0 + more)))
-
-    @property
-    def is_passing(self) -> bool:
-        """Whether the target is up, and has passed its last check."""
-        return self.state is State.UP and (not self._failures or self._successes > 0)
 
     @property
     def recovering(self) -> bool:

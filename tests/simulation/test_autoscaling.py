@@ -2,11 +2,13 @@
 
 from gslb.control.balancing.autoscaling.reconciler import CALL_INTERVAL_S
 from gslb.control.balancing.servers.component import ServerRegistry
+from gslb.control.health.serving_monitor import ServingMonitor
 from tests.simulation.applications import Cloud
 from tests.simulation.cluster import address
 from tests.simulation.config_edits import remove_redis
 from tests.simulation.helpers import alert_at_once, configure, start_without_edge
 from tests.simulation.http_clients import responding_servers
+from tests.simulation.processes import current_process
 
 WINDOW_S = 2  # a server is replaced after it has been down for this time
 
@@ -159,6 +161,30 @@ def test_a_server_is_replaced_only_if_all_serving_nodes_see_it_down(new_cluster)
         assert list(cloud.servers) == ["extra-1"]
         cluster.kill("extra-1")
         cluster.until(lambda: list(cloud.servers) == ["extra-2"], within_s=30)
+
+
+def test_a_node_of_an_earlier_version_keeps_deciding(new_cluster, monkeypatch):
+    report = ServingMonitor.report
+    cluster, _ = prepare(new_cluster, nodes_per_region=2)
+
+    def report_unless_old(monitor):
+        return {} if current_process.get().host.name == "dublin-a" else report(monitor)
+
+    monkeypatch.setattr(ServingMonitor, "report", report_unless_old)
+    start_without_edge(cluster)
+    cluster.wait(10)
+    assert pool_state(cluster, "dublin-b")["leader"] == "dublin/a"
+
+
+def test_each_node_asks_the_driver_for_servers_on_loopback(new_cluster):
+    cluster, cloud = prepare(new_cluster, nodes_per_region=2)
+    cloud.servers["local"] = {"server_id": "local", "host": "127.0.0.1", "port": 9000}
+    start_without_edge(cluster)
+    cluster.wait(20)
+    cloud.callers.clear()
+    cluster.wait(CALL_INTERVAL_S + 2)
+    assert cloud.callers == {address("dublin-a"), address("dublin-b")}
+    assert "local" in str(cluster.api("/servers", on="dublin-b"))
 
 
 def test_a_server_that_is_removed_at_the_second_node_is_terminated(new_cluster):

@@ -1,5 +1,6 @@
 """A region with two nodes: docs/howto/several-nodes.md, and rule 33."""
 
+import asyncio
 import contextlib
 import re
 from pathlib import Path
@@ -12,6 +13,7 @@ from tests.simulation.cluster import address
 from tests.simulation.helpers import configure, query, start
 from tests.simulation.http_clients import Connection, SteadyClient, WebSocket
 from tests.simulation.processes import clock
+from tests.simulation.programs import Server
 
 PAGE = (Path(__file__).parents[2] / "docs/howto/several-nodes.md").read_text()
 DRAIN, UNDRAIN = re.findall(r"^ *gslb ((?:un)?drain .+)", PAGE, re.MULTILINE)
@@ -30,6 +32,13 @@ def started(new_cluster, *, has_balancers=False, **service):
     start(cluster)
     cluster.wait(6)  # until all nodes hear each other
     return cluster
+
+
+class LocalServer(Server):
+    port = 8000
+
+    async def _listen(self, protocol, port):
+        await asyncio.get_running_loop().create_server(protocol, "127.0.0.1", port)
 
 
 def ready(cluster):
@@ -89,8 +98,13 @@ def test_a_shared_address_that_never_moves_fails_over(new_cluster, hold, allowed
         assert seconds_until_failover(cluster) < allowed_s
 
 
-def test_a_failed_balancer_is_not_waited_for_while_all_nodes_are_heard(new_cluster):
+@pytest.mark.parametrize("has_drained_node", [False, True])
+def test_a_failed_balancer_is_not_waited_for_while_all_nodes_are_heard(
+    new_cluster, has_drained_node
+):
     cluster = started(new_cluster, has_balancers=True)
+    if has_drained_node:
+        run(cluster, DRAIN)
     with cluster.partition("dublin-lb"):
         assert seconds_until_failover(cluster) < 5.5
 
@@ -145,6 +159,28 @@ def test_no_node_is_withdrawn_when_the_servers_fail_and_return(new_cluster):
         assert cluster.resolve() == ["virginia"]
         cluster.start(*SERVERS)
         keeps(cluster, lambda: ready(cluster) == [200, 200], 8)
+
+
+def test_a_lost_check_does_not_end_the_drain_of_the_other_node(new_cluster):
+    cluster = started(new_cluster)
+    cluster.output("drain", "dublin/a")
+    cluster.wait(2)
+    with cluster.partition("dublin-b", *SERVERS):
+        keeps(cluster, lambda: ready(cluster) == [503, 200], 3)
+    keeps(cluster, lambda: ready(cluster) == [503, 200], 6)
+
+
+def test_a_node_whose_own_server_fails_is_withdrawn(new_cluster):
+    cluster = new_cluster(nodes_per_region=2)
+    local = [{"host": "127.0.0.1", "port": LocalServer.port}]
+    cluster.file("dublin.yaml").set("balancer/pools/web/servers", local)
+    servers = [LocalServer(cluster.nodes[node].host) for node in NODES]
+    for server in servers:
+        server.start()
+    start(cluster)
+    cluster.wait(6)
+    servers[0].statuses["/health"] = 500
+    cluster.until(lambda: ready(cluster) == [503, 200], within_s=10)
 
 
 def test_a_node_that_is_forced_up_is_not_withdrawn(new_cluster):
@@ -271,6 +307,16 @@ def test_a_stopped_standby_is_a_ticket(new_cluster):
     assert "dublin/b: stopped" in cluster.output("status")
     cluster.start("dublin-b")
     cluster.until(lambda: not cluster.problems(), within_s=5)
+
+
+def test_a_node_that_was_removed_on_purpose_is_no_ticket(new_cluster):
+    cluster = new_cluster(nodes_per_region=2, has_balancers=True)
+    cluster.file("dublin.yaml").update("balancer", nodes=1)
+    start(cluster)
+    cluster.wait(12)
+    cluster.stop("dublin-b")
+    cluster.wait(5)
+    assert not cluster.problems()
 
 
 def test_a_standby_that_never_started_is_a_ticket(new_cluster):

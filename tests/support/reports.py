@@ -111,7 +111,13 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
         },
         "summary": {"version": "0.3.0", "configuration": "0a1b2c"},
         "stopped_by": "ada",
-        "serving": {"is_drained": True, "reached": ["web"], "unreached": ["api"]},
+        "serving": {
+            "is_drained": True,
+            "reached": ["web"],
+            "unreached": ["api"],
+            "failing": ["api"],
+            "has_handed_over": True,
+        },
         "drained": False,
         "internal_connections": 2,
         "pauses": {
@@ -225,6 +231,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
                 "load": [2.0, 30.0],
                 "draining": {"m1": True},
                 "down": ["m2"],
+                "has_local_servers": True,
             }
         },
         "updates": [to_json(record)],

@@ -278,7 +278,7 @@ class RegionMonitor(Component):
         nodes = [member for member in self._members.known.values() if member.region == region]
         if len(nodes) < 2:
             return False
-        since = tracker.delays(now, min(HANDOVER_S, self.health.options.hold_s))
+        since = tracker.hold_back_failure(now, min(HANDOVER_S, self.health.options.hold_s))
         if since is None or not may_be_handover(nodes, since, now, delay_s):
             return False
         if now - since > delay_s and not is_repeat("handover", region):

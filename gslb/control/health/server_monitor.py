@@ -108,6 +108,7 @@ class WatchedServer:
         shedder: Decides whether it is overloaded.
         is_timing_out: See `Status.timing_out`.
         has_timed_out: Whether its last check has timed out.
+        is_reachable: Whether its last check has shown that this node has a path to it.
     """
 
     tracker: Tracker
@@ -128,6 +129,7 @@ class WatchedServer:
     shedder: LoadShedder = field(default_factory=LoadShedder)
     is_timing_out: bool = False
     has_timed_out: bool = False
+    is_reachable: bool = False
 
     @property
     def liveness(self) -> Tracker | None:
@@ -339,6 +341,7 @@ class ServerMonitor(Component):
         if probe.load is not None and probe.load.has_utilisation:
             self._on_load(ServerKey.parse(str(key)), probe.load)
         watched.has_passed |= probe.ok
+        watched.is_reachable = probe.ok or probe.failed_while_running
         watched.is_redirected = probe.excerpt == HTTPS_REDIRECT
         watched.passed_at = now - probe.took_s if probe.ok else None
         has_connected = probe.round_trip_s is not None
@@ -705,9 +708,16 @@ class ServerMonitor(Component):
         return self._balancer is not None and has_servers(self._balancer, self._publisher.status)
 
     def reaches(self, pool: Pool) -> bool:
-        """Return whether a server of a pool has passed its last check, or responded as a standby."""
-        checks = (self._watched.get(str(ServerKey(pool.name, one.id))) for one in pool.servers)
-        return any(one is None or (one.liveness or one.tracker).is_passing for one in checks)
+        """Return whether this node reaches any server of a pool, by its last check."""
+        return any(self._reaches_server(pool, server) for server in pool.servers)
+
+    def _reaches_server(self, pool: Pool, server: Server) -> bool:
+        """A shared server that fails does so for all nodes. One on loopback is this node's own."""
+        watched = self._watched.get(str(ServerKey(pool.name, server.id)))
+        if watched is None:
+            return True
+        is_own_failure = server.is_host_local and watched.displayed_state is State.DOWN
+        return watched.is_reachable and not is_own_failure
 
     def by_health(self, key: str) -> tuple[State, str] | None:
         """Return a server's state and reason by its checks alone; None if it isn't checked."""

@@ -12,14 +12,19 @@ from gslb.common.text import some_names
 from gslb.control.cluster.members import Members
 from gslb.control.health.server_monitor import ServerMonitor
 from gslb.health.overrides import Override
-from gslb.health.serving import SERVING, NodeReport, fresh_reports, missed_pools, serving_nodes
+from gslb.health.serving import (
+    HANDOVER_S,
+    SERVING,
+    NodeReport,
+    PoolPath,
+    by_last_checks,
+    fresh_reports,
+    missed_pools,
+    serving_nodes,
+)
 from gslb.model import Plan, Pool
 from gslb.model.identifiers import is_region_node, region_of_node
 from gslb.runtime.component import Component
-
-# When the servers of a pool fail or return, the nodes notice that up to one check interval apart.
-# This is added to it, for the report of the last one to arrive.
-REPORT_MARGIN_S = 2.0
 
 log = logging.getLogger("gslb.control")
 
@@ -37,16 +42,20 @@ class ServingMonitor(Component):
         self._servers = servers
         self._node = members.node
         self._region = region_of_node(members.node)
-        self._pools: dict[str, Pool] = {}  # those that have clients
-        self._missed_since: dict[str, float] = {}  # by pool: see `missed_pools`
+        self._pools: dict[
+            str, tuple[Pool, float]
+        ] = {}  # those with clients, and their check interval
+        self._paths: dict[str, PoolPath] = {}
         self.own_report: NodeReport | None = None
         self.fault: str | None = None
-        self._is_withdrawn = False
+        self._withdrawn_since: float | None = None
 
     def configure(self, plan: Plan) -> None:
         if (balancer := plan.balancer) is not None:
             tcp_pools = (balancer.pools[name] for name in sorted(balancer.tcp_pools))
-            self._pools = {pool.name: pool for pool in (*routed_pools(balancer), *tcp_pools)}
+            pools = (*routed_pools(balancer), *tcp_pools)
+            self._pools = {pool.name: (pool, _check_interval_s(pool)) for pool in pools}
+            self._paths = {name: self._paths.get(name) or PoolPath() for name in self._pools}
 
     def reports(self, region: str, now: float) -> dict[str, NodeReport]:
         """Return the fresh reports of a region's nodes, including this one."""
@@ -68,46 +77,47 @@ class ServingMonitor(Component):
             now: The time on the monotonic clock.
         """
         published = self.report()
-        self.own_report = None if fault else self._measure(override)
+        self._observe_pools(now)
+        self.own_report = None if fault else self._describe_node(override, now)
         if self.report() != published:
             self._members.own_changed.send()
 
         reports = self.reports(self._region, now)
-        missed = self._lasting_misses(reports, now)
+        latest = by_last_checks(reports)
+        self.fault = fault or _describe_misses(missed_pools(latest[self._node], latest))
         serving = serving_nodes(reports)
         is_forced_up = override is not None and override.action == "up"
-        reason = None
-        if serving and self._node not in serving and not is_forced_up:
-            reason = fault or _describe(missed, override)
-        self._log_change(reason, serving)
-        self._is_withdrawn = reason is not None
-        self.fault = fault or _describe(self._missed_since, None)
-        return self._is_withdrawn
+        is_withdrawn = bool(serving) and self._node not in serving and not is_forced_up
+        self._record(serving, override, now, is_withdrawn=is_withdrawn)
+        return is_withdrawn
 
-    def _measure(self, override: Override | None) -> NodeReport:
-        is_reached = {name: self._servers.reaches(pool) for name, pool in self._pools.items()}
+    def _observe_pools(self, now: float) -> None:
+        for name, (pool, interval_s) in self._pools.items():
+            self._paths[name].observe(now, interval_s, responds=self._servers.reaches(pool))
+
+    def _describe_node(self, override: Override | None, now: float) -> NodeReport:
+        paths = self._paths.items()
+        since = self._withdrawn_since
         return NodeReport(
             is_drained=override is not None and override.action == "drain",
-            reached=tuple(name for name in is_reached if is_reached[name]),
-            unreached=tuple(name for name in is_reached if not is_reached[name]),
+            reached=tuple(pool for pool, path in paths if path.is_reached),
+            unreached=tuple(pool for pool, path in paths if path.is_unreached),
+            failing=tuple(pool for pool, path in paths if path.is_failing),
+            has_handed_over=since is not None and now - since >= HANDOVER_S,
         )
 
-    def _lasting_misses(self, reports: Mapping[str, NodeReport], now: float) -> list[str]:
-        """Return the `missed_pools` of this node that a later check of a sibling can't explain."""
-        missed = missed_pools(self.own_report, reports) if self.own_report else ()
-        self._missed_since = {pool: self._missed_since.get(pool, now) for pool in missed}
-        return [
-            pool
-            for pool, since in sorted(self._missed_since.items())
-            if now - since >= _check_interval_s(self._pools[pool]) + REPORT_MARGIN_S
-        ]
-
-    def _log_change(self, reason: str | None, serving: set[str]) -> None:
+    def _record(
+        self, serving: set[str], override: Override | None, now: float, *, is_withdrawn: bool
+    ) -> None:
+        """Note since when this node is withdrawn, and log each change."""
         node = self._node
-        if reason and not self._is_withdrawn:
-            text = f"{node} leaves its clients to {some_names(sorted(serving))}"
+        if is_withdrawn and self._withdrawn_since is None:
+            self._withdrawn_since = now
+            text = f"{node} leaves its clients to {some_names(serving)}"
+            reason = self.fault if override is None else f"it is drained: {override.text}"
             emit(log, "node", node, "withdrawn", text, reason=reason)
-        elif self._is_withdrawn and not reason:
+        elif not is_withdrawn and self._withdrawn_since is not None:
+            self._withdrawn_since = None
             emit(log, "node", node, "serving", f"{node} takes clients again", level=logging.INFO)
 
     def report(self) -> Mapping[str, object]:
@@ -118,10 +128,8 @@ class ServingMonitor(Component):
         return {SERVING.name: json_fields(self.own_report)}
 
 
-def _describe(missed: Collection[str], override: Override | None) -> str | None:
-    if missed:
-        return f"it can't reach any server of {some_names(missed)}"
-    return None if override is None else f"it is drained: {override.text}"
+def _describe_misses(pools: Collection[str]) -> str | None:
+    return f"it can't reach any server of {some_names(pools)}" if pools else None
 
 
 def _check_interval_s(pool: Pool) -> float:

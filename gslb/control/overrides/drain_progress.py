@@ -170,7 +170,7 @@ class DrainProgress(Component):
             is_withdrawn=self._publisher.status.is_withdrawn,
             is_drained=report is not None and report.is_drained,
             fault=self._serving.fault,
-            doubters=self._edges_without_address(now),
+            edges_without_alternative=self._edges_without_address(now),
             ttl_s=plan.ttls_by_region().get(region.name, 0.0) if has_own_address else 0.0,
             active=active + self._old_workers.client_connections(),
             finished=self._plans.series.total(

@@ -24,7 +24,7 @@ class NodeEvidence:
         is_withdrawn: See Status.
         is_drained: Whether an operator has drained it.
         fault: Why it couldn't take its share of the clients; None if it could.
-        doubters: The observers that see no address of the region up. DNS then keeps this node's.
+        edges_without_alternative: Those that see no other address of the region up, and keep this one.
         ttl_s: How long resolvers may cache an address that only this node has.
         active: Its active requests and TCP clients. WebSockets don't count: they never end, and a
             node that stops asks them to connect again.
@@ -34,7 +34,7 @@ class NodeEvidence:
     is_withdrawn: bool
     is_drained: bool
     fault: str | None
-    doubters: Collection[str]
+    edges_without_alternative: Collection[str]
     ttl_s: float
     active: int
     finished: int
@@ -94,8 +94,6 @@ def _why_it_keeps_clients(node: NodeEvidence) -> str | None:
         return "it is not drained"
     if not node.is_withdrawn:
         return "it keeps its clients, because no other node of its region is serving"
-    if node.doubters:
-        return (
-            f"it stays in DNS: no other address of its region is up for {some_names(node.doubters)}"
-        )
+    if edges := node.edges_without_alternative:
+        return f"it stays in DNS: no other address of its region is up for {some_names(edges)}"
     return None

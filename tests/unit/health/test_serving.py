@@ -6,6 +6,7 @@ from gslb.control.cluster.members import Member
 from gslb.health.serving import (
     SERVING,
     NodeReport,
+    PoolPath,
     fresh_reports,
     may_be_handover,
     node_conditions,
@@ -14,7 +15,7 @@ from gslb.health.serving import (
 
 FINE = NodeReport(reached=("api", "web"))
 DRAINED = NodeReport(is_drained=True, reached=("api", "web"))
-WITHOUT_WEB = NodeReport(reached=("api",), unreached=("web",))
+WITHOUT_WEB = NodeReport(reached=("api",), unreached=("web",), failing=("web",))
 WITHOUT_API = NodeReport(reached=("web",), unreached=("api",))
 
 
@@ -46,6 +47,20 @@ def test_the_condition_says_why_a_node_does_not_serve():
     assert conditions == {"a": "serving", "b": "drained", "c": "no servers"}
 
 
+def states(responses):
+    """Return the state of a path in each second: r for reached, u for unreached, - for neither."""
+    path = PoolPath()
+    letters = ""
+    for now, response in enumerate(responses):
+        path.observe(now, interval_s=2, responds=response == "+")
+        letters += "r" if path.is_reached else "u" if path.is_unreached else "-"
+    return letters
+
+
+def test_a_change_of_a_path_counts_only_when_the_other_nodes_could_have_seen_it():
+    assert states("++......++++++") == "rr----uu----rr"
+
+
 def node(name, heard_at, report=FINE):
     return Member(f"eu/{name}", 0.0, heard_at, values={SERVING.name: report} if report else {})
 
@@ -63,6 +78,8 @@ def test_a_report_that_redis_withholds_is_not_fresh():
         (node("a", 98), node("b", 103), True),
         (node("a", 103, None), node("b", 103), True),  # a is stopping
         (node("a", 103, WITHOUT_WEB), node("b", 103), True),
+        (node("a", 103, NodeReport(failing=("web",))), node("b", 103), True),
+        (node("a", 103, NodeReport(is_drained=True, has_handed_over=True)), node("b", 103), False),
         (node("a", 98), node("b", 98), False),  # the site is lost
         (node("a", 103), node("b", 103), False),  # the fault is in front of both
         (node("a", 80), node("b", 103), False),  # a has been gone for too long to be the cause

@@ -37,7 +37,7 @@ from gslb.control.cluster.nodes.old_worker_feed import OldWorkerFeed
 from gslb.control.health.serving_monitor import ServingMonitor
 from gslb.control.hooks import HookFailed, call
 from gslb.errors import ChangeRefused, GslbError
-from gslb.health.serving import serving_nodes
+from gslb.health.serving import unserving_nodes
 from gslb.model import MAINTENANCE, Balancer, Plan, ServerKey
 from gslb.model.problems import Problem, Subject
 from gslb.model.units import iso_time
@@ -128,10 +128,11 @@ class Autoscaler(Component):
 
     def _scale(self, pool: str, view: PoolView, now: float) -> None:
         reconciler = self._reconcilers[pool]
+        is_shared = self._registry.is_shared_by(view.leader)
         view = replace(
             view,
             has_old_workers=self._old_workers.may_use(pool),
-            is_following=self._registry.is_shared_by(view.leader),
+            is_following=is_shared and not view.peers[view.leader].has_local_servers,
         )
         if decision := reconciler.decide(view, now):
             text = f"from {decision.servers} to {decision.desired} servers: {decision.reason}"
@@ -188,8 +189,8 @@ class Autoscaler(Component):
             for member in self._members.of_region(self._context.region, now)
             if name in member.get(SCALING)
         }
-        serving = serving_nodes(self._serving.reports(self._context.region, now), name)
-        leader = ranked([self._context.node, *peers], prefer=lambda node: node not in serving)[0]
+        unserving = unserving_nodes(self._serving.reports(self._context.region, now), name)
+        leader = ranked([self._context.node, *peers], prefer=lambda node: node in unserving)[0]
         for peer in peers.values():
             peer_connections, peer_requests = peer.load
             connections += peer_connections / active
@@ -199,7 +200,7 @@ class Autoscaler(Component):
             view,
             load=replace(view.load, connections=connections, requests=requests),
             peers=peers,
-            serving_peers=peers.keys() & serving,
+            serving_peers=peers.keys() - unserving,
             leader=leader if leader in peers else "",
             problem=view.problem or problem,
         )

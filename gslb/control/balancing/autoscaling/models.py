@@ -6,6 +6,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Annotated
 
+from pydantic import Strict
+
 from gslb.common.report_fields import Entries, Name, OrDefault, Quantity, ReportField, declare_field
 from gslb.control.balancing.servers.responses import PartialSettings
 from gslb.model import State
@@ -60,6 +62,7 @@ class PeerPool:
         load: Its active requests, and its requests per second.
         draining: The servers that are being removed, and whether this node has drained each.
         down: The servers that fail its checks.
+        has_local_servers: Whether its driver lists servers on loopback, which the registry doesn't share.
     """
 
     load: OrDefault[tuple[Quantity, Quantity]] = (0.0, 0.0)
@@ -67,6 +70,7 @@ class PeerPool:
         default_factory=dict
     )
     down: Annotated[tuple[Name, ...], Entries(POOL_SERVERS_MAX)] = ()
+    has_local_servers: Annotated[bool, Strict()] = False
 
 
 SCALING: ReportField[Mapping[str, PeerPool]] = declare_field(

@@ -144,7 +144,10 @@ class Reconciler:
 
     def report(self, now: float) -> PeerPool:
         """Return what the region's other nodes need to know."""
-        return PeerPool(self.own_load, self.draining(now), tuple(self._view.down_here))
+        is_local = any(
+            is_host_local(host) for host, _ in (one.address for one in self._listed.values())
+        )
+        return PeerPool(self.own_load, self.draining(now), tuple(self._view.down_here), is_local)
 
     def saved(self) -> SavedPool:
         has_list = self._has_response or self._listed

@@ -7,7 +7,13 @@ import pytest
 from gslb.control.overrides.node_wait import NodeEvidence, NodeWait
 
 DRAINED = NodeEvidence(
-    is_withdrawn=True, is_drained=True, fault=None, doubters=(), ttl_s=30, active=0, finished=7
+    is_withdrawn=True,
+    is_drained=True,
+    fault=None,
+    edges_without_alternative=(),
+    ttl_s=30,
+    active=0,
+    finished=7,
 )
 
 
@@ -16,7 +22,8 @@ def is_done(wait, now, **changes):
 
 
 @pytest.mark.parametrize(
-    "at_first", [{"is_drained": False}, {"is_withdrawn": False}, {"doubters": ["edge-1"]}]
+    "at_first",
+    [{"is_drained": False}, {"is_withdrawn": False}, {"edges_without_alternative": ["edge-1"]}],
 )
 def test_the_ttl_begins_when_the_node_can_leave_dns(at_first):
     wait = NodeWait("idle", 0)
