@@ -124,6 +124,7 @@ class Tracker:
         """
         if self.state is not State.UP or self._failures + 1 < self._fall:
             return None
+        self._successes = 0
         if self._delayed_since is None:
             self._delayed_since = now
             self._failures = max(self._failures, 1)  # so that successes are counted, and reset it
