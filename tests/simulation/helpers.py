@@ -11,7 +11,9 @@ from collections.abc import Callable
 from typing import Any
 
 import dns.message
+import pytest
 
+from gslb.control.cluster.sync.inbox import Inbox
 from gslb.tools.demo.clients import get, query_dns
 from tests.simulation.cluster import Cluster, address, admin_url
 from tests.simulation.network import DNS_PORT
@@ -216,6 +218,17 @@ def region_status(cluster: Cluster, region: str, on: str = "edge-1") -> Any:
 
 def region_states(cluster: Cluster, on: str = "edge-1") -> dict[str, str]:
     return {name: region["state"] for name, region in node_status(cluster, on)["regions"].items()}
+
+
+def withhold(monkeypatch: pytest.MonkeyPatch, node: str, name: str) -> None:
+    """Act as a Redis that delivers a node's heartbeats, but no new version of one of its values."""
+    receive = Inbox.receive_value
+
+    def receive_others(inbox: Inbox, key: Any, data: bytes, now: float) -> None:
+        if (key.node, key.name) != (node, name):
+            receive(inbox, key, data, now)
+
+    monkeypatch.setattr(Inbox, "receive_value", receive_others)
 
 
 def skip_time(cluster: Cluster, duration_s: float) -> None:

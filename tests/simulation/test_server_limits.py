@@ -7,7 +7,7 @@ import random
 import pytest
 
 from tests.simulation.cluster import address
-from tests.simulation.helpers import configure, hold_connection, start
+from tests.simulation.helpers import configure, hold_connection, start, withhold
 from tests.simulation.programs import HTTP_PORT, Server
 from tests.simulation.trace import NEAREST
 
@@ -127,3 +127,15 @@ def test_tcp_connections_keep_their_slots_and_leave_the_rest_to_another_node(new
     assert count_accepted("dublin-b", 5) == 2
     cluster.wait(SETTLE_S)
     assert count_accepted("dublin-a", 1) == 0
+
+
+def test_a_withheld_usage_does_not_reserve_slots(new_cluster, monkeypatch):
+    cluster = with_limit(new_cluster, limit=5, is_tcp=True)
+    for holder in ("edge-1", *["webhook"] * 4):
+        hold_connection(cluster, holder, "dublin-b", TCP_PORT)
+    cluster.wait(SETTLE_S)
+    withhold(monkeypatch, "dublin/b", "slot_usage")
+    cluster.kill("webhook")
+    cluster.wait(2 * SETTLE_S)
+    closed = [hold_connection(cluster, "edge-1", "dublin-a", TCP_PORT) for _ in range(4)]
+    assert not any(each.is_set() for each in closed)

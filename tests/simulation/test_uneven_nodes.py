@@ -4,7 +4,7 @@ from functools import partial
 
 from tests.simulation.cluster import address
 from tests.simulation.crowds import Crowd, locate_crowds, start_crowds
-from tests.simulation.helpers import configure, start
+from tests.simulation.helpers import configure, start, withhold
 from tests.simulation.outcomes import between, moved_share
 from tests.simulation.processes import clock
 from tests.simulation.programs import FiniteServer
@@ -41,6 +41,16 @@ def test_the_capacity_limits_the_sum_of_all_nodes(new_cluster):
     start_crowds(cluster, Crowd("dublin", 45, from_s=0, networks=200))
     requests = requests_after(cluster, 10, for_s=10)
     assert 18 < sum(each.served_by == "dublin" for each in requests) / 10 <= 34
+
+
+def test_a_withheld_rate_does_not_keep_a_region_at_its_capacity(new_cluster, monkeypatch):
+    cluster = with_two_nodes(new_cluster, in_dns="ab", capacity=12)
+    cluster.wait(5)
+    peak = Crowd("dublin", 70, from_s=0, until_s=clock.elapsed_s + 4, networks=200)
+    start_crowds(cluster, Crowd("dublin", 5, from_s=0), peak)
+    cluster.wait(3.5)
+    withhold(monkeypatch, "dublin/b", "served_per_s")
+    assert moved_share(requests_after(cluster, 100, for_s=10)) < 0.3
 
 
 def test_an_idle_standby_does_not_keep_clients_in_a_failing_region(new_cluster):

@@ -116,7 +116,7 @@ class SpilloverMonitor(Component):
         return [
             node.get(SERVED_PER_S) if node.has_values else 0.0
             for node in self._members.of_region(self._region, now)
-            if not node.has_left and now - node.heard_at <= FRESH_S
+            if not node.has_left and now - node.current_at(SERVED_PER_S) <= FRESH_S
         ]
 
     def report(self) -> Mapping[str, object]:

@@ -81,13 +81,14 @@ class ServerLimits(Component):
         """Return the region's other nodes that may be using its servers.
 
         A silent one has failed only if others are heard meanwhile. Otherwise Redis may be down.
+        One whose usage Redis withholds is left out too, or its last usage would hold slots forever.
         """
         members = self._members
         return [
             member
             for member in members.known.values()
             if member.region == self._context.region
-            and members.last_heard_at - member.heard_at <= FRESH_S
+            and members.last_heard_at - member.current_at(SLOT_USAGE) <= FRESH_S
             and not (member.has_left or members.has_failed(member, now))
         ]
 
