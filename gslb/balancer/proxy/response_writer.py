@@ -69,9 +69,8 @@ class ResponseWriter:
         # An HTTP/2 stream takes the head and the body separately.
         self._write_to_stream = getattr(transport, "write_response", None)
         self.minor = 1  # the client's version: HTTP/1.minor
-        self.closing = (
-            runtime.draining
-        )  # the current response gets "Connection: close" and is the last one
+        # Whether the current response gets "Connection: close", and is the last one.
+        self.closing = runtime.draining or not runtime.is_ready
         self.sent_bytes = 0  # the size of the last response, for the access log
         self._encoder: ChunkedEncoder | None = None  # if the current body gets new chunks
         self.backlog: Backlog | None = None
