@@ -18,7 +18,9 @@ from gslb.control.overrides.models import DRAINED, INTERNAL_CONNECTIONS, DrainRe
 from gslb.control.overrides.node_wait import NodeEvidence
 from gslb.control.plans.component import Plans
 from gslb.health.address_view import REGION_ADDRESSES
+from gslb.health.region_reports import VIEW
 from gslb.health.targets import AddressState
+from gslb.model import State
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 from gslb.runtime.messages import UsedSessions
@@ -179,12 +181,13 @@ class DrainProgress(Component):
         )
 
     def _edges_without_address(self, now: float) -> list[str]:
-        """Return the edges that vote on the addresses of this region, and see none of them up."""
+        """Return the edges that see this region down, or vote on its addresses and see none up."""
         edges = []
         for edge in self._members.of_region("", now):
             votes = edge.get(REGION_ADDRESSES)
             states = {vote.state for vote in votes if vote.owner == self._context.region}
-            if states and AddressState.UP not in states:
+            is_down = edge.get(VIEW).get(self._context.region) is State.DOWN
+            if is_down or (states and AddressState.UP not in states):
                 edges.append(edge.node)
         return edges
 

@@ -24,7 +24,7 @@ class NodeEvidence:
         is_withdrawn: See Status.
         is_drained: Whether an operator has drained it.
         fault: Why it couldn't take its share of the clients; None if it could.
-        edges_without_alternative: Those that see no other address of the region up, and keep this one.
+        edges_without_alternative: Those that see no other address of the region up, or the region down.
         ttl_s: How long resolvers may cache an address that only this node has.
         active: Its active requests and TCP clients. WebSockets don't count: they never end, and a
             node that stops asks them to connect again.
@@ -70,6 +70,9 @@ class NodeWait:
         cached_s = self._since + FRESH_S + node.ttl_s - now
         if cached_s > 0:
             return f"resolvers may send it clients for another {cached_s:.0f} s"
+        # If no node takes over a shared address, the edges report the region down only after this.
+        if now - self._since < HANDOVER_S + FRESH_S:
+            return "the edges may still be waiting for another node to take over"
         if node.active:
             return f"it has active requests or TCP clients: {node.active}"
         if now - self._finished_at < HANDOVER_S:
@@ -95,5 +98,5 @@ def _why_it_keeps_clients(node: NodeEvidence) -> str | None:
     if not node.is_withdrawn:
         return "it keeps its clients, because no other node of its region is serving"
     if edges := node.edges_without_alternative:
-        return f"it stays in DNS: no other address of its region is up for {some_names(edges)}"
+        return f"no other node or address of its region is up for {some_names(edges)}"
     return None
