@@ -141,6 +141,27 @@ def test_a_node_without_servers_leaves_its_clients_to_the_other(new_cluster, has
     cluster.until(lambda: ready(cluster) == [200, 200], within_s=5)
 
 
+@pytest.mark.rule(33)
+@pytest.mark.parametrize(("service", "status"), [(ACTIVE_PASSIVE, 503), ({}, 200)])
+def test_a_node_without_servers_forwards_nothing_to_a_passive_region(new_cluster, service, status):
+    cluster = started(new_cluster, **service)
+    with cluster.partition("dublin-a", *SERVERS):
+        cluster.until(lambda: ready(cluster) == [503, 200], within_s=10)
+        cluster.wait(5)
+        assert cluster.get("dublin-a").status == status
+
+
+def test_nodes_forward_to_the_passive_region_when_neither_has_servers(new_cluster):
+    cluster = started(new_cluster, **ACTIVE_PASSIVE)
+    clients = [SteadyClient(cluster, node) for node in NODES]
+    cluster.kill(*SERVERS)
+    cluster.wait(3)
+    for client in clients:
+        client.failures.clear()
+    cluster.wait(5)
+    assert [(one.region, one.failures) for one in clients] == [("virginia", [])] * 2
+
+
 def test_a_node_without_servers_does_not_lower_the_traffic_weight(new_cluster):
     cluster = started(new_cluster, spillover="always")
 
@@ -248,10 +269,20 @@ def test_a_drained_node_closes_connections_and_does_not_wait_for_websockets(new_
     connection = Connection(cluster, "dublin-a")
     cluster.output("drain", "dublin/a")
     cluster.wait(2)
-    connection.send_request("/health")
-    assert b"Connection: close" in connection.read_until(b"\r\n\r\n")
+    for each in (connection, Connection(cluster, "dublin-a")):
+        each.send_request("/health")
+        assert b"Connection: close" in each.read_until(b"\r\n\r\n")
     run(cluster, DRAIN)
     assert websocket.exchange("hello")
+
+
+def test_a_drain_fails_if_no_other_node_takes_the_address(new_cluster):
+    cluster = started(new_cluster, has_balancers=True)
+    cluster.output("drain", "dublin/a")
+    cluster.wait(2)
+    with cluster.partition("dublin-lb"):  # as if keepalived didn't run at the other node
+        output = cluster.output("drain", "dublin/a", "--wait", "30s", exit_code=1)
+    assert "no other node or address of its region is up" in output
 
 
 def test_the_last_serving_node_keeps_its_clients(new_cluster):

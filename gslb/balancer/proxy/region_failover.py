@@ -550,7 +550,7 @@ class RegionFailover:
             return None
 
         site = self._forwardable_site(exchange)
-        if site is None:
+        if site is None or (is_unserved and self._would_split(exchange, site.service)):
             self._count("no_region", is_check=is_check)
             return None
         client = self._identify_client(exchange)
@@ -576,6 +576,17 @@ class RegionFailover:
         # In a drain, the servers here can still take what the other region hands back.
         may_turn_back = site.is_by_route and not (is_unserved or is_excluded)
         return Forward(pool, server, self._sign(exchange, client, site), may_turn_back)
+
+    def _would_split(self, exchange: HttpExchange, service: str) -> bool:
+        """Whether a passive region would serve a request while another node serves this region.
+
+        No failover would follow, so nobody would learn that the passive region has taken writes.
+        """
+        assert self._world is not None
+        plan, status = self._world.plan, self._world.status
+        if self.draining or exchange.pool.state.pool.name not in status.missed_pools:
+            return False
+        return plan.services[service].is_active_passive
 
     def _may_redirect(self, exchange: HttpExchange, site: _Site) -> bool:
         """Whether a request would still work at the URL of another region."""

@@ -34,6 +34,7 @@ class ServingMonitor(Component):
 
     Attributes:
         own_report: What this node can do; None at an edge, and while it can't serve.
+        missed_pools: See Status.
         fault: Why it can't take its share of the clients; None if it can.
     """
 
@@ -42,11 +43,11 @@ class ServingMonitor(Component):
         self._servers = servers
         self._node = members.node
         self._region = region_of_node(members.node)
-        self._pools: dict[
-            str, tuple[Pool, float]
-        ] = {}  # those with clients, and their check interval
+        # The pools with clients, and their check interval.
+        self._pools: dict[str, tuple[Pool, float]] = {}
         self._paths: dict[str, PoolPath] = {}
         self.own_report: NodeReport | None = None
+        self.missed_pools = frozenset[str]()
         self.fault: str | None = None
         self._withdrawn_since: float | None = None
 
@@ -84,7 +85,8 @@ class ServingMonitor(Component):
 
         reports = self.reports(self._region, now)
         latest = by_last_checks(reports)
-        self.fault = fault or _describe_misses(missed_pools(latest[self._node], latest))
+        self.missed_pools = frozenset(() if fault else missed_pools(latest[self._node], latest))
+        self.fault = fault or _describe_misses(self.missed_pools)
         serving = serving_nodes(reports)
         is_forced_up = override is not None and override.action == "up"
         is_withdrawn = bool(serving) and self._node not in serving and not is_forced_up
