@@ -200,7 +200,7 @@ class Status:
         draining: Whether this node is draining.
         is_withdrawn: Whether it leaves its clients to the other nodes of its region
             (health/serving.py). Unlike with `draining`, it forwards none to another region.
-        missed_pools: The pools whose servers respond to another node of its region, but not to it.
+        sibling_pools: The pools that another node of its region serves, even if this one can't.
         stale: Whether these are only the last known states.
         breakers: The servers whose breaker has ever opened, by ``pool/server
             id``. A closed breaker stays, since its epoch tells late results from new ones.
@@ -260,7 +260,7 @@ class Status:
     keep_open: Mapping[str, bool] = field(default_factory=dict)
     drill: DrillStep | None = None
     is_withdrawn: bool = False
-    missed_pools: frozenset[str] = frozenset()
+    sibling_pools: frozenset[str] = frozenset()
     limit_shares: Mapping[str, LimitShare] = field(default_factory=dict)
 
     def claims_for(self, name: str, service: str) -> Claims:

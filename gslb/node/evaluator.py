@@ -171,8 +171,8 @@ class StatusEvaluator:
         if self._context.role == "region":
             unable_because = "it is stopping" if components.presence.is_leaving else fault
             is_withdrawn = components.serving.evaluate(overrides.of_node(), unable_because, now)
-            missed_pools = components.serving.missed_pools
-            status = replace(status, is_withdrawn=is_withdrawn, missed_pools=missed_pools)
+            sibling_pools = components.serving.sibling_pools
+            status = replace(status, is_withdrawn=is_withdrawn, sibling_pools=sibling_pools)
 
         # Each of the following steps needs the results of those before it.
         evidence = components.regions.share_evidence(regions, now)

@@ -191,8 +191,9 @@ def test_a_lost_check_does_not_end_the_drain_of_the_other_node(new_cluster):
     keeps(cluster, lambda: ready(cluster) == [503, 200], 6)
 
 
-def test_a_node_whose_own_server_fails_is_withdrawn(new_cluster):
+def with_local_servers(new_cluster, **service):
     cluster = new_cluster(nodes_per_region=2)
+    configure(cluster, **service)
     local = [{"host": "127.0.0.1", "port": LocalServer.port}]
     cluster.file("dublin.yaml").set("balancer/pools/web/servers", local)
     servers = [LocalServer(cluster.nodes[node].host) for node in NODES]
@@ -200,8 +201,22 @@ def test_a_node_whose_own_server_fails_is_withdrawn(new_cluster):
         server.start()
     start(cluster)
     cluster.wait(6)
+    return cluster, servers
+
+
+def test_a_node_whose_own_server_fails_is_withdrawn(new_cluster):
+    cluster, servers = with_local_servers(new_cluster)
     servers[0].statuses["/health"] = 500
     cluster.until(lambda: ready(cluster) == [503, 200], within_s=10)
+
+
+@pytest.mark.rule(33)
+def test_the_passive_region_gets_requests_only_when_both_local_servers_stop(new_cluster):
+    cluster, servers = with_local_servers(new_cluster, **ACTIVE_PASSIVE)
+    servers[0].kill()
+    keeps(cluster, lambda: cluster.get("dublin-a").status in (502, 503), 5)
+    servers[1].kill()
+    cluster.until(lambda: cluster.get("dublin-a").body.startswith(b"virginia"), within_s=3)
 
 
 def test_a_node_that_is_forced_up_is_not_withdrawn(new_cluster):

@@ -584,7 +584,7 @@ class RegionFailover:
         """
         assert self._world is not None
         plan, status = self._world.plan, self._world.status
-        if self.draining or exchange.pool.state.pool.name not in status.missed_pools:
+        if self.draining or exchange.pool.state.pool.name not in status.sibling_pools:
             return False
         return plan.services[service].is_active_passive
 
