@@ -353,10 +353,11 @@ def test_a_database_connection_outlives_a_restart_a_pause_and_drains_but_not_its
         assert restarted(small).exit_code == 0
         until(lambda: small.status("9471")["old_workers"], 20, "the old worker")
         wait_for_nodes(3, small.admin)
-        paused = small.gslb("pause", "www.example.com", "true")
-        assert paused.returncode == 0, paused.stdout + paused.stderr
+        # The drain waits until the edge knows all nodes. Before that, a pause is refused.
         drained = small.gslb("drain", "eu-west/web/web-1", "--wait", "20s")
         assert drained.returncode == 0, drained.stdout + drained.stderr
+        paused = small.gslb("pause", "www.example.com", "true")
+        assert paused.returncode == 0, paused.stdout + paused.stderr
         assert small.gslb("drain", "eu-west").returncode == 0
         until(lambda: small.status("9471")["drain"], 20, "the drain")
         until(lambda: small.status("9471")["drain"]["clients_left"] == 0, 20, "no clients")
