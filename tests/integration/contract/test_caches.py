@@ -33,6 +33,7 @@ SMALL = {"gslb.cli", "gslb.tools.init", "gslb.tools.demo", "gslb.tools.drill"}
 # `lru_cache` whose keys come from the configuration alone, or are a clock's
 CONFIGURED = {
     "gslb.model.keys._fields_of",
+    "gslb.model.server_address.is_host_local",  # or from the server registry
     "gslb.common.json_documents.adapter_of",
     "gslb.common.outbound._load_context",
     "gslb.common.patterns.wildcard_matcher",
