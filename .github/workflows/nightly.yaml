@@ -36,6 +36,7 @@ jobs:
         run: python3 -m tests.support.needs | xargs .ci/apt
       - uses: mamba-org/setup-micromamba@v2
       - run: .ci/run
+      - run: make -C tests/lab combinations
       - run: make -C tests/lab guards
       - run: make simulate SIMULATE=--load
       - run: make -C tests/lab primary
