@@ -406,12 +406,10 @@ class PoolState:
 
     def _is_full(self, server: Server) -> bool:
         """Whether all workers together have reached the node's limit for a server that has one."""
-        return (
-            self._active.get(server.id, 0) + self.inflight.others(server.id)
-            >= server.max_connections
-            * self._share_lower_bound  # this quicker test is usually enough
-            and self.slots_in_use(server.id) >= self.limit_share.limit_of(server)
-        )
+        active = self._active.get(server.id, 0) + self.inflight.others(server.id)
+        if active < server.max_connections * self._share_lower_bound:
+            return False  # this quicker test is usually enough
+        return self.slots_in_use(server.id) >= self.limit_share.limit_of(server)
 
     def _own_slots(self, server_id: str) -> int:
         return self._active.get(server_id, 0) - self._slotless.get(server_id, 0)

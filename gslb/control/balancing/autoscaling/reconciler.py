@@ -144,9 +144,7 @@ class Reconciler:
 
     def report(self, now: float) -> PeerPool:
         """Return what the region's other nodes need to know."""
-        is_local = any(
-            is_host_local(host) for host, _ in (one.address for one in self._listed.values())
-        )
+        is_local = any(is_host_local(one.address[0]) for one in self._listed.values())
         return PeerPool(self.own_load, self.draining(now), tuple(self._view.down_here), is_local)
 
     def saved(self) -> SavedPool:
