@@ -69,7 +69,8 @@ def test_a_server_stays_drained_until_every_node_finds_it_healthy(cluster):
     with cluster.partition("dublin-b", SERVER):
         assert f"dublin/b: web/{SERVER} has yet to pass" in timed_out(cluster, "undrain")
     assert SERVER not in responding_servers(cluster, "dublin-a")
-    assert "or uses such a server" in timed_out(cluster, "undrain", "dublin/web/typo")
+    output = timed_out(cluster, "undrain", "dublin/web/typo")
+    assert "no running node has this name, or uses such a server" in output
 
 
 def test_a_node_without_redis_blocks_the_wait_and_a_stopped_one_does_not(cluster):
