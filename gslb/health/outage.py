@@ -27,6 +27,7 @@ from gslb.health.passive_checks import (
 # some seconds costs less than that, and so does an error rate below this one.
 OUTAGE_ERROR_RATE = 0.2
 OUTAGE_S = 10.0
+TOTAL_ERROR_RATE = 0.9  # not 1, because a request that times out is counted before it fails
 # If a region fails again so soon after its clients have returned, their load may be the cause.
 RELAPSE_S = 120.0
 

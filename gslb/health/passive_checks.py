@@ -352,6 +352,7 @@ class Score:
         failed_networks: How many had a failure.
         spread: The standard deviation of the networks' rates.
         failed_spread: The same if only failures count.
+        requests: How many the networks have sent.
     """
 
     bad: float = 0.0
@@ -362,6 +363,7 @@ class Score:
     failed_networks: int = 0
     spread: float = 0.0
     failed_spread: float = 0.0
+    requests: int = 0
 
     @classmethod
     def of(cls, votes: Iterable[Vote]) -> Score:
@@ -389,6 +391,7 @@ class Score:
             failed_networks=len(failures) if failed else 0,
             spread=_spread(shares, bad),
             failed_spread=_spread(failures, failed),
+            requests=sum(vote.requests for vote in voters),
         )
 
     @property

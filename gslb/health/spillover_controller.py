@@ -61,7 +61,7 @@ from enum import Enum, auto
 from functools import partial
 from itertools import chain
 
-from gslb.health.outage import RELAPSE_S, OutageDetector
+from gslb.health.outage import RELAPSE_S, TOTAL_ERROR_RATE, OutageDetector
 from gslb.health.passive_checks import (
     NETWORKS_MIN,
     PRECISE_VOTES,
@@ -87,11 +87,14 @@ FAILURE_SIGMAS = 1.0  # for FAILURE_MARGIN
 START_S = 3.0  # the wait before a trial, in which other regions can report the same fault
 
 TRIAL_NETWORKS = 12  # a trial takes more only if a low error rate couldn't be told from chance
-TRIAL_SHARE_MAX = 0.5
+TRIAL_SHARE_MAX = 0.5  # at its start; see `_resize_trial`
+WIDEN_S = 5.0
 TRIED_NETWORKS_MIN = 3  # fewer say nothing about another region
+TRIED_REQUESTS_MIN = 3
 AS_BAD = 0.75  # a trial fails early if the score there exceeds this fraction of ours
 SETTLE_S = 10.0  # until then, a request that is slow in a trial may yet fail
 TRIAL_S = 30.0  # a difference that takes longer to show isn't worth a move
+TRIAL_MAX_S = 60.0  # a trial ends now, even if too few requests have been forwarded to judge it
 PAUSE_MIN_S = 60.0  # before a region is tried again; it doubles each time
 PAUSE_MAX_S = 600.0
 
@@ -141,6 +144,8 @@ DNS_ONLY_STEP = 0.1  # also the lowest weight: some clients must stay, or no rec
 
 _NO_ROOM = Score(bad=1.0, failed=1.0)  # in a full region, each further request is one too many
 _RECOVERED = "it is no longer worse than the other regions"
+_NOT_FORWARDED = "no request could be forwarded"
+_NO_BETTER = "the forwarded requests were no more successful"
 
 
 class Phase(Enum):
@@ -226,7 +231,7 @@ class SpilloverController:
         trial_size: About how many client networks the last trial set out to forward.
         trial_networks: The networks to which a trial is limited; empty while it needs more.
         cannot_forward: No request of the last trial has reached another region, for example because
-            its route needs the client's certificate. Only DNS is left, until all is well again.
+            its route needs the client's certificate. Only DNS is left, until the outage is over.
     """
 
     def __init__(self) -> None:
@@ -372,13 +377,22 @@ class SpilloverController:
 
         precise = evidence.against_us(evidence.here.score(now, since, PRECISE_VOTES))
         for score in (recent, precise):
-            # Late in a move, fewer than NETWORKS_MIN networks may be left here. Half of them are
-            # enough then, or they could never leave.
-            most = max(LAST_NETWORKS_MIN, score.networks / 2)
-            networks_min = min(NETWORKS_MIN, most) if self.phase is Phase.MOVING else NETWORKS_MIN
+            networks_min = self._bad_networks_min(evidence, score, now)
             if _is_worse_than_expected(score, best, sigmas, networks_min):
                 return None if _is_over(score, evidence) else score
         return None
+
+    def _bad_networks_min(self, evidence: PoolEvidence, score: Score, now: float) -> float:
+        """Return in how many networks a score of this pool must have bad requests to count."""
+        if self.phase is not Phase.MOVING:
+            return NETWORKS_MIN
+        # Late in a move, only a few networks are left here. Half of them are enough then, or they
+        # could never leave. The very last one is believed while nobody at all is served here.
+        if self.is_outage and score.bad_networks < LAST_NETWORKS_MIN:
+            since_start = evidence.here.score(now, self._began_at, PRECISE_VOTES)
+            if since_start.failed >= TOTAL_ERROR_RATE:
+                return 1
+        return min(NETWORKS_MIN, max(LAST_NETWORKS_MIN, score.networks / 2))
 
     def _explain(self, score: Score, expected: Mapping[str, Score]) -> None:
         """Set `cause` and `reason`, by a comparison with the best other region."""
@@ -395,6 +409,8 @@ class SpilloverController:
 
     def _watch(self, evidence: PoolEvidence, precise: Score, now: float) -> None:
         """Begin a trial once the pool has been worse than elsewhere for START_S."""
+        if not self.is_outage and self.score.failed < FAILED_MIN_FOR_DNS:
+            self.cannot_forward = False
         expected = self._expected(evidence, now)
         score = evidence.against_us(self.score)
         if not any(_stands_out(score, other) for other in expected.values()):
@@ -451,23 +467,44 @@ class SpilloverController:
             and self.score.failed >= FAILED_MIN_FOR_DNS
         ):
             self.cannot_forward = True
-            self._keep_all("no request could be forwarded")
+            self._keep_all(_NOT_FORWARDED)
             return
 
         # It takes longer than SETTLE_S to see that the requests hang in another region, too.
         settle_s = TRIAL_S if evidence.here.is_hanging else SETTLE_S
-        # In a quiet pool, a trial waits for requests for as long as the fault lasts.
-        for name in self.destinations.keys() & votes.keys():
-            moved = Score.of(votes[name])
-            if moved.networks >= TRIED_NETWORKS_MIN:
+        must_end = _has_passed(TRIAL_MAX_S, self._began_at, now)
+        for name in self.destinations:
+            moved = Score.of(votes.get(name, ()))
+            has_networks = moved.networks >= TRIED_NETWORKS_MIN or must_end
+            if has_networks and moved.requests >= TRIED_REQUESTS_MIN:
                 self._judge_destination(name, moved, settle_s, now, was_reached=name in reached)
-        if not self.destinations:
-            self._keep_all("the forwarded requests were no more successful")
+
+        if self.phase is Phase.MOVING:
             return
+        if must_end or not self.destinations:
+            # A full region is tried again as soon as it has room.
+            for name in self.destinations.keys() - evidence.full:
+                self._others[name].pause(self._before, now)
+            self._keep_all(_NO_BETTER if reached else _NOT_FORWARDED)
+        else:
+            networks = {vote.network for name in self.destinations for vote in votes.get(name, ())}
+            self._resize_trial(evidence, networks, now)
+
+    def _resize_trial(self, evidence: PoolEvidence, networks: Collection[int], now: float) -> None:
+        """Let more or no more networks join the trial, given those that it has."""
+        # A trial takes a share of the hash space, and the cluster's key decides who is in it. Of
+        # five networks, that may be none. Or those in it are fenced, or have left. An outage can't
+        # wait for others to turn up, so the share doubles until the trial has enough.
+        has_room = bool(self.destinations.keys() - evidence.full)
+        is_short = len(networks) < TRIED_NETWORKS_MIN
+        is_due = _has_passed(WIDEN_S, max(self._began_at, self._cut_at), now)
+        if self.is_outage and has_room and is_short and is_due:
+            self.weight = max(0.0, 1.0 - 2 * (1.0 - self.weight))
+            self._cut_at = now
 
         # Close the trial to further networks once it has enough. Open it again if it has no result
         # after TRIAL_S, because those networks may have stopped sending requests.
-        networks = {vote.network for name in self.destinations for vote in votes.get(name, ())}
+        is_overdue = _has_passed(TRIAL_S, self._began_at, now)
         if is_overdue or len(networks) < _trial_size(self._before):
             self.trial_networks = frozenset()
         elif not self.trial_networks:
@@ -486,7 +523,8 @@ class SpilloverController:
         good_networks = moved.networks - moved.bad_networks
         hits_most = 2 * before.failed_networks > before.networks
         if is_overdue and hits_most and moved.bad_networks < NETWORKS_MIN <= good_networks:
-            moved = Score(networks=good_networks)
+            requests = moved.requests * good_networks // moved.networks
+            moved = Score(networks=good_networks, requests=requests)
 
         sigmas = CUT_SIGMAS if is_overdue else TRIAL_SIGMAS
         is_better = _exceeds(before, moved, sigmas) and not _fails_more(moved, before)
@@ -642,12 +680,24 @@ def _exceeds(score: Score, other: Score, sigmas: float, margin: float = MARGIN) 
 
     This is a two-sample z-test, in which each network is one observation. A few networks may all
     have the same rate by chance, so the larger standard deviation is used for both scores. A score
-    that a region has reported has no count of networks, and borrows that of the other.
+    that a region has reported has no counts, and borrows those of the other.
+
+    The rates of a few networks hardly differ, and that of a single one not at all. Three good requests
+    in a row would then prove a region better than one with 30 % errors, where they are just as
+    common. So the test must also pass with each request as one observation.
     """
     spread = max(score.spread, other.spread)
-    counts = score.networks or other.networks or 1, other.networks or score.networks or 1
-    error = spread * math.sqrt(sum(1 / count for count in counts))
-    return score.bad - other.bad >= max(margin, sigmas * error)
+    by_networks = _standard_error(spread, score.networks, other.networks)
+    measured = [one.bad for one in (score, other) if one.requests]
+    variance = max((rate * (1.0 - rate) for rate in measured), default=0.0)
+    requests = (max(one.requests, one.networks) for one in (score, other))
+    by_requests = _standard_error(math.sqrt(variance), *requests)
+    return score.bad - other.bad >= max(margin, sigmas * max(by_networks, by_requests))
+
+
+def _standard_error(spread: float, count: int, other_count: int) -> float:
+    counts = count or other_count or 1, other_count or count or 1
+    return spread * math.sqrt(sum(1 / one for one in counts))
 
 
 def _fails_more(there: Score, here: Score) -> bool:

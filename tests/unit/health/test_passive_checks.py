@@ -48,7 +48,7 @@ def test_a_slow_request_that_fails_later_is_one_bad_outcome():
     assert window.counts(0.0) == RequestCounts(requests=1, slow=1, failed=1)
     assert window.counts(1.0).error_rate == 1.0
     assert window.score(2.0) == Score(
-        bad=1.0, slow=1.0, failed=1.0, networks=1, bad_networks=1, failed_networks=1
+        bad=1.0, slow=1.0, failed=1.0, networks=1, bad_networks=1, failed_networks=1, requests=1
     )
 
 
@@ -78,6 +78,7 @@ def test_a_score_is_the_mean_of_the_shares_of_the_networks():
         bad_networks=1,
         failed_networks=1,
         failed_spread=0.125,
+        requests=12,
     )
     assert [vote.refused for vote in votes] == [0, 2]
 

@@ -21,7 +21,9 @@ from gslb.health.spillover_controller import (
     PAUSE_MAX_S,
     RETURN_S,
     SETTLE_S,
+    TRIAL_MAX_S,
     TRIAL_S,
+    WIDEN_S,
     Phase,
     PoolEvidence,
     SpilloverController,
@@ -310,7 +312,7 @@ def test_a_trial_is_open_to_other_networks_once_their_region_has_lost_it():
 
 def test_a_trial_that_rules_have_kept_empty_gets_its_time_when_an_outage_begins():
     script = Script()
-    script.run(60, SLOW)
+    script.run(50, SLOW)
     controller = script.run(20, FAILED)
     assert (controller.phase, controller.is_outage) == (Phase.TRYING, True)
 
@@ -395,6 +397,52 @@ def test_a_trial_in_which_nothing_can_be_forwarded_leaves_the_fault_to_dns_until
     controller = script.run(int(OUTAGE_S) + 1, FAILED)
     assert (controller.cannot_forward, controller.weight) == (True, 1.0)
     assert not script.run(1, GOOD).cannot_forward
+
+
+def test_forwarding_is_tried_again_although_the_usual_errors_go_on():
+    script = Script()
+    assert script.run(41, FAILED).cannot_forward
+    assert not script.run(1, votes(2)).cannot_forward
+
+
+@pytest.mark.parametrize(
+    ("here", "evidence"),
+    [(FAILED, {"full": {"b"}}), (votes(25, of=100), {}), (SLOW, {})],
+    ids=["the destination is full", "too few errors for DNS", "no outage"],
+)
+def test_a_trial_without_requests_ends(here, evidence):
+    script = Script()
+    assert script.run(14, here).phase is Phase.TRYING
+    assert script.run(int(TRIAL_MAX_S), here, **evidence).phase is Phase.KEEPING
+
+
+@pytest.mark.parametrize(
+    ("here", "moved", "evidence", "weight"),
+    [
+        pytest.param(FAILED, votes(0, of=2), {}, 0.4, id="too few networks"),
+        pytest.param(FAILED, votes(4, of=4), {}, 0.7, id="enough"),
+        pytest.param(FAILED, (), {"full": {"b"}}, 0.7, id="no room"),
+        pytest.param(SLOW, (), {}, 0.7, id="no outage"),
+    ],
+)
+def test_in_an_outage_a_trial_grows_until_it_can_be_judged(here, moved, evidence, weight):
+    script = Script()
+    script.run(12, here)
+    controller = script.run(int(WIDEN_S), here, {"b": moved}, **evidence)
+    assert controller.weight == pytest.approx(weight)
+
+
+@pytest.mark.parametrize(("requests", "phase"), [(1, Phase.TRYING), (10, Phase.MOVING)])
+def test_a_few_good_requests_do_not_win_a_trial_against_occasional_errors(requests, phase):
+    here = tuple(Vote(network, 10, 3, 0, 3) for network in range(6))
+    moved = tuple(Vote(network, requests, 0, 0, 0) for network in range(3))
+    assert Script().run(5, here, {"b": moved}).phase is phase
+
+
+def test_the_last_network_leaves_an_outage_in_which_nobody_is_served():
+    script = Script().move(FAILED)
+    before = script.run(10, FAILED, {"b": GOOD}).weight
+    assert script.run(2, votes(1, of=1), {"b": GOOD}).weight < before
 
 
 def test_a_trial_ends_with_its_fault():
