@@ -15,6 +15,7 @@ from gslb.balancer.routing.pool_services import PoolServices
 from gslb.balancer.self_report import checked_capacity, has_servers
 from gslb.health.full_pool import NOTICED_S, is_full
 from gslb.health.hang import HangDetector
+from gslb.health.outage import RecentClients
 from gslb.health.passive_checks import (
     COUNTED_S,
     NETWORKS_MIN,
@@ -34,6 +35,7 @@ from gslb.health.region_reports import PoolReport, RegionReports
 from gslb.health.spillover_controller import MARGIN, Phase, PoolEvidence, SpilloverController
 from gslb.model import (
     Destination,
+    OutageRule,
     Plan,
     PoolSpillover,
     ServicePool,
@@ -42,6 +44,7 @@ from gslb.model import (
     State,
     Status,
 )
+from gslb.model.steering import DEFAULT_OUTAGE_RULE
 from gslb.steering.spillover import zero_weight_regions
 
 LOAD_SAMPLES = 2  # the load of a worker is that of its last messages, which come once a second
@@ -110,6 +113,7 @@ class _Scope(NamedTuple):
     can_forward: bool = False
     ttl_s: float | None = None
     is_tcp: bool = False
+    outage: OutageRule = DEFAULT_OUTAGE_RULE
 
 
 class PassiveHealth:
@@ -132,6 +136,7 @@ class PassiveHealth:
         self._has_servers = True
         self._paths = defaultdict[ServicePool, PathHistory](PathHistory)
         self._hangs = defaultdict[ServicePool, HangDetector](HangDetector)
+        self._clients = defaultdict[ServicePool, RecentClients](RecentClients)
         # By worker: when its last messages came, with their load and duration.
         self._loads: dict[int, deque[tuple[float, int, float]]] = {}
         # By service and pool, and when they were counted: see `_is_major`.
@@ -161,6 +166,8 @@ class PassiveHealth:
                 load += sample.load
             if sample.group.served is Served.HERE:
                 self._paths[sample.group.key].add(sample.votes)
+            if sample.group.served in {Served.HERE, Served.MOVED}:
+                self._clients[sample.group.key].add(sample.votes, now)
         self._loads.setdefault(worker, deque(maxlen=LOAD_SAMPLES)).append((now, load, duration_s))
 
     def counts(self, since: float) -> dict[RequestGroup, RequestCounts]:
@@ -242,6 +249,11 @@ class PassiveHealth:
         names = self._services.by_pool.get(pool, ())
         return Spillover.strictest(self._plan.services[name] for name in names)
 
+    def min_networks_of(self, pool: str) -> int:
+        """Return how many networks must have errors for an alert: the fewest of a pool's services."""
+        rules = (self._plan.services[name].outage for name in self._services.by_pool.get(pool, ()))
+        return min((rule.min_networks for rule in rules), default=NETWORKS_MIN)
+
     def served_per_s(self, now: float) -> float:
         """Return this node's rate of the requests that count towards the region's `capacity`."""
         return sum(
@@ -282,6 +294,10 @@ class PassiveHealth:
         for key in self._paths.keys() - self.controllers.keys():
             del self._paths[key]
             self._hangs.pop(key, None)
+        for key in self._clients.keys() - self.controllers.keys():
+            is_known_service = not key.service or key.service in self._plan.services
+            if not is_known_service or key.pool not in self._balancer.pools:
+                del self._clients[key]
 
         load = self._load(cluster, now)
         pool_spillover = {}
@@ -303,6 +319,8 @@ class PassiveHealth:
                 load=load,
                 dns_ttl_s=None if _forwards(scope, controller) else scope.ttl_s,
                 needs_outage=scope.spillover is not Spillover.ALWAYS,
+                rule=scope.outage,
+                clients=self._clients[key],
             )
             controller.update(evidence, now)
 
@@ -423,7 +441,7 @@ class PassiveHealth:
             cause=controller.cause,
             is_outage=controller.is_outage,
             is_trial=is_trial,
-            trial_networks=controller.trial_networks,
+            only_networks=controller.only_networks,
             destinations=destinations,
         )
 
@@ -490,7 +508,8 @@ class PassiveHealth:
             chains = service.chain, *service.chains_by_location.values()
             regions -= frozenset.intersection(*map(zero_weight_regions, chains))
         ttl_s = max(1.0, *(self._plan.services[name].ttl_max_s for name in names))
-        return _Scope(names, spillover, sorted(regions), can_forward, ttl_s, is_tcp)
+        outage = OutageRule.strictest(self._plan.services[name] for name in names)
+        return _Scope(names, spillover, sorted(regions), can_forward, ttl_s, is_tcp, outage)
 
 
 def summed_by(

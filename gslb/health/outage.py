@@ -3,70 +3,233 @@
 With `spillover: outage`, only an outage moves clients. In every mode, only an outage takes them away
 from the regions of their `geo`, `cidr` or `asn` rule.
 
-An *outage* is an error rate of at least 20 % for 10 s, in at least five client networks. The rate
-is that of a score (passive_checks.py). For example, with clients in 100 networks:
+By default, an *outage* is an error rate of at least 20 % for 10 s, in at least five client networks.
+A service's `OutageRule` sets these numbers. The rate is that of a score (passive_checks.py). For
+example, with clients in 100 networks:
 
 - 30 % of the requests fail. That is an outage after 11 s, because the score lags by a second.
 - A deployment fails all requests for 5 s. That is too short.
 - 10 % fail for a minute. That is too few.
+
+An internal service may never have five networks. So a *small outage* is one in which fewer fail, but
+they are all the pool's clients. Anybody can be the only client of an idle standby, and provoke errors
+there. That is why a small outage moves only the networks that fail, and why neither DNS nor other
+regions learn of it. For example, with clients in three offices:
+
+- All three fail for 10 s. That is a small outage.
+- Two fail, and the third is served. That is none.
+- Two fail, and the third has sent its last request five minutes ago. That is a small outage after
+  30 s in which nobody was served. Otherwise each passing crawler would prevent it for ten minutes.
 """
 
 from __future__ import annotations
 
 import math
+from collections.abc import Iterable
+from typing import NamedTuple, TypeVar
 
 from gslb.health.passive_checks import (
     NETWORKS_MIN,
+    PATHS_MAX,
     PRECISE_VOTES,
+    RECENT_S,
     RECENT_VOTES,
     SampleWindow,
     Score,
+    Vote,
+    by_network,
 )
+from gslb.model import OutageRule
 
-# A move may log users out, or send their writes to a read-only copy. A deployment that answers 502 for
-# some seconds costs less than that, and so does an error rate below this one.
-OUTAGE_ERROR_RATE = 0.2
-OUTAGE_S = 10.0
+SCANNER_S = 10.0  # the networks that fail in this time may be scanners, if they are few
+CLIENT_S = 600.0  # a network that has been served is a client until it is silent for so long
+CLIENTS_MAX = 32  # more than the highest `min_networks`
+FAILURES_MIN = 5  # five networks have at least so many, and fewer networks need them, too
+FAILURE_SIGMAS = 3.5  # standard deviations of a Poisson count
 TOTAL_ERROR_RATE = 0.9  # not 1, because a request that times out is counted before it fails
+TOTAL_S = 30.0
 # If a region fails again so soon after its clients have returned, their load may be the cause.
 RELAPSE_S = 120.0
 
+_Key = TypeVar("_Key")
 
-class OutageDetector:
-    """Watches the failures of one service and pool. Call `update` once a second.
+
+class Outage(NamedTuple):
+    """An outage of one service and pool.
+
+    Attributes:
+        began_at: Its evidence is the votes after this time.
+        clients: The networks that it affects, if it is a small outage.
+    """
+
+    began_at: float
+    clients: frozenset[int] | None = None
+
+
+class RecentClients:
+    """Remembers the last networks that one service and pool has served, and the paths.
+
+    Only newer entries replace them, so that an application that breaks at night is still known to
+    have worked when its users return in the morning.
+    """
+
+    def __init__(self) -> None:
+        self._seen_at: dict[int, float] = {}
+        self._paths: dict[bytes, float] = {}
+
+    def add(self, votes: Iterable[Vote], now: float) -> None:
+        for vote in votes:
+            if vote.was_served:
+                _remember(self._seen_at, vote.network, now, CLIENTS_MAX)
+                _remember(self._paths, vote.good_path or vote.slow_path, now, PATHS_MAX)
+            elif vote.network in self._seen_at:
+                self._seen_at[vote.network] = now
+
+    def networks(self, now: float) -> frozenset[int]:
+        """Return those that have sent a request within CLIENT_S."""
+        return frozenset(one for one, at in self._seen_at.items() if now - at < CLIENT_S)
+
+    def has_served(self, path: bytes) -> bool:
+        return path in self._paths
+
+
+def _remember(entries: dict[_Key, float], key: _Key, now: float, limit: int) -> None:
+    entries.pop(key, None)
+    entries[key] = now
+    if len(entries) > limit:
+        del entries[next(iter(entries))]
+
+
+class _FailureTimer:
+    """Measures how long too many requests have been failing.
 
     A second with too many failures counts for an outage, and any other second against it. Starting
     anew after each good second would miss a real error rate of 25 %, whose samples are often below 20 %.
     """
 
     def __init__(self) -> None:
+        self.began_at = math.inf
         self._failing_s = 0.0
-        self._began_at = math.inf
+
+    def update(self, score: Score, rule: OutageRule, elapsed_s: float, now: float) -> bool:
+        """Return whether the failures have lasted long enough, and still do."""
+        is_failing = score.failed >= rule.error_rate
+        if not self._failing_s:
+            self.began_at = now
+        change_s = elapsed_s if is_failing else -elapsed_s
+        self._failing_s = min(rule.for_s, max(0.0, self._failing_s + change_s))
+        return is_failing and self._failing_s >= rule.for_s
+
+
+class OutageDetector:
+    """Watches the failures of one service and pool. Call `update` once a second."""
+
+    def __init__(self) -> None:
+        self._of_many = _FailureTimer()
+        self._of_clients = _FailureTimer()
         self._scanners: set[int] = set()
 
-    def update(self, window: SampleWindow, elapsed_s: float, now: float) -> bool:
-        """Return whether OUTAGE_ERROR_RATE of the requests have been failing for OUTAGE_S."""
-        # While only a few networks fail, take them for scanners, and leave them out. At night, they
-        # may be a fifth of all networks. They would keep the timer at OUTAGE_S, and the first
-        # second of a deployment would then be an outage.
-        votes = window.votes(now, now - OUTAGE_S, PRECISE_VOTES)
-        failing = {vote.network for vote in votes if vote.failed}
-        if len(failing) < NETWORKS_MIN:
-            self._scanners = failing
-        recent = window.votes(now, -math.inf, RECENT_VOTES)
-        score = Score.of(vote for vote in recent if vote.network not in self._scanners)
+    def update(
+        self,
+        window: SampleWindow,
+        rule: OutageRule,
+        known: RecentClients,
+        elapsed_s: float,
+        now: float,
+    ) -> Outage | None:
+        """Return the outage that the pool has now, if any."""
+        of_many = self._find_of_many(window, rule, elapsed_s, now)
+        of_clients = self._find_of_clients(window, rule, known, elapsed_s, now)
+        # One client and four scanners are five networks, but only the client can win a trial.
+        has_few_clients = len(known.networks(now)) < rule.min_networks
+        return (of_clients or of_many) if has_few_clients else (of_many or of_clients)
 
-        is_failing = score.failed >= OUTAGE_ERROR_RATE
-        if not self._failing_s:
-            self._began_at = now
-        change_s = elapsed_s if is_failing else -elapsed_s
-        self._failing_s = min(OUTAGE_S, max(0.0, self._failing_s + change_s))
-        if not is_failing or self._failing_s < OUTAGE_S:
-            return False
+    def _find_of_many(
+        self, window: SampleWindow, rule: OutageRule, elapsed_s: float, now: float
+    ) -> Outage | None:
+        """Return an outage of at least `min_networks` networks."""
+        # While only a few networks fail, take them for scanners, and leave them out. At night, they
+        # may be a fifth of all networks. They would keep the timer at its end, and the first
+        # second of a deployment would then be an outage.
+        votes = window.votes(now, now - SCANNER_S, PRECISE_VOTES)
+        failing = {vote.network for vote in votes if vote.failed}
+        if len(failing) < min(rule.min_networks, NETWORKS_MIN):
+            self._scanners = failing
+        recent = _recent_votes(window, rule.min_networks, now)
+        score = Score.of(vote for vote in recent if vote.network not in self._scanners)
+        if not self._of_many.update(score, rule, elapsed_s, now):
+            return None
 
         # In a quiet pool, the recent score goes far back, and stays high after a short fault. So
         # confirm it with only the votes since the timer started.
-        since_start = window.score(now, self._began_at, PRECISE_VOTES)
-        return (
-            since_start.failed >= OUTAGE_ERROR_RATE and since_start.failed_networks >= NETWORKS_MIN
-        )
+        began_at = self._of_many.began_at
+        since_start = window.score(now, began_at, PRECISE_VOTES)
+        if since_start.failed < rule.error_rate or since_start.failed_networks < rule.min_networks:
+            return None
+        has_many = since_start.failed_networks >= NETWORKS_MIN
+        return Outage(began_at) if has_many or _keeps_failing(window, rule, began_at, now) else None
+
+    def _find_of_clients(
+        self,
+        window: SampleWindow,
+        rule: OutageRule,
+        known: RecentClients,
+        elapsed_s: float,
+        now: float,
+    ) -> Outage | None:
+        """Return an outage of all clients, however few they are."""
+        clients = known.networks(now)
+        theirs = window.select(clients)
+        active = theirs.score(now, now - SCANNER_S, PRECISE_VOTES).networks
+        score = Score.of(_recent_votes(theirs, active, now))
+        has_lasted = self._of_clients.update(score, rule, elapsed_s, now)
+        began_at = self._of_clients.began_at
+        if not has_lasted or not _keeps_failing(theirs, rule, began_at, now):
+            return None
+
+        # The only user of the moment may keep reloading a page that is broken everywhere.
+        votes = theirs.all_votes(now, began_at, PRECISE_VOTES)
+        paths = {vote.failed_path or vote.slow_path for vote in votes if vote.failed}
+        if not any(map(known.has_served, paths)):
+            return None
+
+        failing = failing_networks(theirs.votes(now, began_at, PRECISE_VOTES), rule)
+        if failing == clients and len(clients) < rule.min_networks:
+            return Outage(began_at, failing)
+        of_all = window.score(now, now - TOTAL_S, PRECISE_VOTES)
+        if failing and now - began_at >= TOTAL_S and of_all.failed >= TOTAL_ERROR_RATE:
+            return Outage(began_at, failing if len(failing) < rule.min_networks else None)
+        return None
+
+
+def failing_networks(votes: Iterable[Vote], rule: OutageRule) -> frozenset[int]:
+    """Return the networks whose own error rate is that of an outage."""
+    return frozenset(
+        vote.network
+        for vote in by_network(votes)
+        if vote.failed and vote.failed >= rule.error_rate * vote.requests
+    )
+
+
+def _recent_votes(window: SampleWindow, networks: int, now: float) -> list[Vote]:
+    """Return the votes of a recent score, for a pool that may have only so many networks.
+
+    A network has one vote a second at each worker. So RECENT_VOTES of a single one could cover 20 s,
+    and a deployment of 5 s would seem to fail for all that time.
+    """
+    enough = RECENT_VOTES * min(networks, NETWORKS_MIN) // NETWORKS_MIN
+    return window.votes(now, -math.inf, enough)
+
+
+def _keeps_failing(window: SampleWindow, rule: OutageRule, since: float, now: float) -> bool:
+    """Whether a few networks have too many failures for chance, and still have new ones.
+
+    Their score alone shows neither. It stays high while they pause, and one client with 10 % errors
+    often has 20 % for ten seconds.
+    """
+    votes = window.votes(now, since, PRECISE_VOTES)
+    at_half_the_rate = sum(vote.requests for vote in votes) * rule.error_rate / 2
+    by_chance = at_half_the_rate + FAILURE_SIGMAS * math.sqrt(at_half_the_rate)
+    if sum(vote.failed for vote in votes) < max(FAILURES_MIN, by_chance):
+        return False
+    return any(vote.failed for vote in window.votes(now, now - RECENT_S, PRECISE_VOTES))

@@ -143,6 +143,11 @@ class Vote(NamedTuple):
         """The failures of requests that weren't slow."""
         return self.bad - self.slow
 
+    @property
+    def was_served(self) -> bool:
+        """Whether a request has neither failed so far, nor got a 4xx status."""
+        return self.requests > self.failed + self.refused
+
 
 class RequestSample(NamedTuple):
     """The requests of one group at one worker, in about a second.
@@ -368,7 +373,7 @@ class Score:
     @classmethod
     def of(cls, votes: Iterable[Vote]) -> Score:
         """Return the score of these votes. All those of one network count as one."""
-        merged = _by_network(votes)
+        merged = by_network(votes)
         voters = [vote for vote in merged if vote.requests]
         if not voters:
             return cls()
@@ -418,10 +423,12 @@ def _spread(shares: Collection[float], mean: float) -> float:
     return math.sqrt(max(0.0, mean_square - mean**2))
 
 
-def has_few_sources(votes: Iterable[Vote], error_rate: float, tolerated: float) -> bool:
+def has_few_sources(
+    votes: Iterable[Vote], error_rate: float, tolerated: float, min_networks: int = NETWORKS_MIN
+) -> bool:
     """Whether a few networks account for the failures, while the others hardly have any.
 
-    "A few" is less than NETWORKS_MIN, and less than half of the networks that would have a failure
+    "A few" is less than `min_networks`, and less than half of the networks that would have a failure
     if errors struck at random. In the module's example, an error rate of 90 % would hit about 90
     networks, but hits one, so this is true. For a service whose only three clients all get errors,
     it is false.
@@ -430,17 +437,18 @@ def has_few_sources(votes: Iterable[Vote], error_rate: float, tolerated: float) 
         votes: Those of some period. They may be a selection that lacks the few networks.
         error_rate: The share of all requests of this period that have failed.
         tolerated: The share that may fail among the requests of the others.
+        min_networks: That of the service's `OutageRule`.
     """
-    merged = sorted(_by_network(votes), key=lambda vote: -vote.failed)
+    merged = sorted(by_network(votes), key=lambda vote: -vote.failed)
     expected = sum(1.0 - (1.0 - error_rate) ** vote.requests for vote in merged)
-    sources = min(NETWORKS_MIN - 1, math.ceil(expected / 2) - 1)
-    others = merged[sources:]
+    sources = math.ceil(expected / 2) - 1
+    others = merged[min(sources, min_networks - 1) :]
     failed = sum(vote.failed for vote in others)
     requests = sum(vote.requests for vote in others)
     return sources > 0 and failed <= min(tolerated, error_rate / 3) * requests
 
 
-def _by_network(votes: Iterable[Vote]) -> list[Vote]:
+def by_network(votes: Iterable[Vote]) -> list[Vote]:
     """Add up the votes of each network, without their paths."""
     merged: dict[int, Vote] = {}
     for vote in votes:
@@ -514,7 +522,7 @@ class PathHistory:
         ever worked, and it must still notice the fault. So this returns at most two paths, and none
         if they get more than IGNORED_SHARE_MAX of the requests.
         """
-        requests = {vote.network: vote.requests for vote in _by_network(votes)}
+        requests = {vote.network: vote.requests for vote in by_network(votes)}
         slow = defaultdict[bytes, float](float)
         failing = defaultdict[bytes, float](float)
         good = defaultdict[bytes, float](float)
@@ -579,6 +587,17 @@ class SampleWindow:
     def _forget_oldest(self) -> None:
         _, sample = self._votes.popleft()
         self._vote_count -= len(sample.votes)
+
+    def select(self, networks: Collection[int], since: float = -math.inf) -> SampleWindow:
+        """Return a copy with only the votes of these networks, from the samples after a time."""
+        selected = SampleWindow()
+        selected.ignored_paths = self.ignored_paths
+        selected.is_hanging = self.is_hanging
+        for at, sample in self._votes:
+            votes = tuple(vote for vote in sample.votes if vote.network in networks)
+            if votes and at > since:
+                selected.add(sample._replace(votes=votes), at)
+        return selected
 
     def counts(self, since: float) -> RequestCounts:
         """Return the requests in the samples that arrived after a time, within COUNTED_S."""

@@ -98,16 +98,20 @@ FAILURES: ReportField[Mapping[str, str]] = declare_field(
 
 
 def pool_reports(weights: Mapping[ServicePool, PoolSpillover]) -> list[PoolReport]:
-    """Return the value of POOLS for `Status.pool_spillover`. A trial is reported as the weight 1."""
+    """Return the value of POOLS for `Status.pool_spillover`.
+
+    A trial is reported as the weight 1. So is a move of selected networks, which leaves room for all
+    others.
+    """
     reports = [
         PoolReport(
             *key,
             score=own.score,
-            weight=1.0 if own.is_trial else own.weight,
+            weight=1.0 if own.is_trial or own.only_networks else own.weight,
             dns_weight=own.dns_weight,
             cause=own.cause,
             failed=own.failed,
-            is_outage=own.is_outage,
+            is_outage=own.is_outage and not own.only_networks,
             is_full=own.is_full,
         )
         for key, own in weights.items()

@@ -46,6 +46,8 @@ Other cases differ from the example:
   alike. The slowness of a destination counts against it in both modes.
 - A load above the region's `capacity` leads to MOVING without a trial. So do failures in a region
   that can't forward, whose clients only DNS can move.
+- A small outage (outage.py) takes the same steps, but only its few clients have votes, only
+  networks that fail here are forwarded, and DNS doesn't follow.
 - A slow return protects a pool that has just recovered. But if its clients fail at the destination,
   as writes do at a read-only standby, they return in 10 s instead of 100. If the pool then fails
   again (a *relapse*), that was too fast for it, and the next return is slow.
@@ -56,19 +58,28 @@ from __future__ import annotations
 import math
 from collections import deque
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from functools import partial
 from itertools import chain
 
-from gslb.health.outage import RELAPSE_S, TOTAL_ERROR_RATE, OutageDetector
+from gslb.health.outage import (
+    RELAPSE_S,
+    TOTAL_ERROR_RATE,
+    Outage,
+    OutageDetector,
+    RecentClients,
+    failing_networks,
+)
 from gslb.health.passive_checks import (
     NETWORKS_MIN,
     PRECISE_VOTES,
     RECENT_VOTES,
     SampleWindow,
     Score,
+    Vote,
 )
+from gslb.model.steering import DEFAULT_OUTAGE_RULE, OutageRule
 from gslb.model.traffic_weights import SpilloverCause
 
 # A pool is "clearly worse" than another region if its score is higher by MARGIN, NETWORKS_MIN
@@ -168,6 +179,8 @@ class PoolEvidence:
         load: The region's load as a share of its `capacity`; 0 without one.
         dns_ttl_s: How long DNS takes to move them, if the node can't forward them.
         needs_outage: Whether the service has `spillover: outage`, and not `always`.
+        rule: The service's `outage`.
+        clients: Those that have been served, here or after a move.
     """
 
     here: SampleWindow
@@ -177,6 +190,17 @@ class PoolEvidence:
     load: float = 0.0
     dns_ttl_s: float | None = None
     needs_outage: bool = False
+    rule: OutageRule = DEFAULT_OUTAGE_RULE
+    clients: RecentClients = field(default_factory=RecentClients)
+
+    @property
+    def networks_min(self) -> int:
+        """In how many networks bad requests are evidence against a region."""
+        return min(NETWORKS_MIN, self.rule.min_networks)
+
+    @property
+    def tried_networks_min(self) -> int:
+        return min(TRIED_NETWORKS_MIN, self.networks_min)
 
     @property
     def is_dns_only(self) -> bool:
@@ -192,6 +216,16 @@ class PoolEvidence:
         """Return the part of a score of this pool that may move its clients."""
         return score.failures if self.needs_outage else score
 
+    def limited_to(self, clients: Collection[int], since: float) -> PoolEvidence:
+        """Return the evidence of a small outage, in which each of its clients is believed."""
+        return replace(
+            self,
+            here=self.here.select(clients, since),
+            moved={name: window.select(clients) for name, window in self.moved.items()},
+            needs_outage=True,
+            rule=self.rule._replace(min_networks=1),
+        )
+
 
 @dataclass(slots=True)
 class _OtherRegion:
@@ -201,6 +235,7 @@ class _OtherRegion:
         weight: The fraction of the client networks that it may get from here.
         known: Its score when it last failed a trial, or failed the clients that were moved there.
         paused_until: Until then, `known` counts against it, even if it reports a better score.
+        tried_by: The clients of the small outage in which it was last tried, if it was in one.
     """
 
     weight: float = 1.0
@@ -208,6 +243,7 @@ class _OtherRegion:
     known: Score = field(default_factory=Score)
     pause_s: float = 0.0
     paused_until: float = -math.inf
+    tried_by: frozenset[int] | None = None
 
     def pause(self, known: Score, now: float) -> None:
         is_repeated = now < self.paused_until + PAUSE_MAX_S
@@ -229,7 +265,8 @@ class SpilloverController:
         is_outage: Whether the fault has been an outage at some time since clients began to leave.
         returns_fast: Whether a fast return has begun since the last cut.
         trial_size: About how many client networks the last trial set out to forward.
-        trial_networks: The networks to which a trial is limited; empty while it needs more.
+        only_networks: If there are any, no others are forwarded: those of a trial that has enough,
+            or those that fail in a small outage.
         cannot_forward: No request of the last trial has reached another region, for example because
             its route needs the client's certificate. Only DNS is left, until the outage is over.
     """
@@ -245,9 +282,10 @@ class SpilloverController:
         self.is_outage = False
         self.returns_fast = False
         self.trial_size = 0
-        self.trial_networks: frozenset[int] = frozenset()
+        self.only_networks: frozenset[int] = frozenset()
         self.cannot_forward = False
         self._outage = OutageDetector()
+        self._small: Outage | None = None  # the current outage, if it is a small one
         self._others: dict[str, _OtherRegion] = {}
         self._updated_at = math.inf
         self._worse_since = math.inf
@@ -288,15 +326,64 @@ class SpilloverController:
         self._updated_at = now
         self.score = evidence.here.score(now)
         precise = evidence.here.score(now, enough=PRECISE_VOTES) if self.score.bad else self.score
-        self.reported_score = _widespread_part(self.score, precise)
+        self.reported_score = _widespread_part(self.score, precise, NETWORKS_MIN)
         self._others = {name: self._others.get(name) or _OtherRegion() for name in evidence.others}
 
-        was_outage = self.is_outage and self.phase is not Phase.KEEPING
-        self.is_outage = self._outage.update(evidence.here, elapsed_s, now) or was_outage
-        if self.is_outage and not was_outage and self.phase is Phase.TRYING and not evidence.moved:
-            # Clients with a `geo`, `cidr` or `asn` rule may leave only in an outage. None has been
-            # forwarded so far, so the trial really begins now.
-            self._began_at = now
+        self._detect_outage(evidence, elapsed_s, now)
+        if self._small is None or self._small.clients is None:
+            self._step(evidence, precise, elapsed_s, now)
+            return
+
+        began_at, clients = self._small
+        theirs = evidence.limited_to(clients, began_at)
+        self.score = theirs.here.score(now)
+        self._step(theirs, self.score, elapsed_s, now)
+        # A client that arrives in the outage is forwarded after its first failure.
+        votes = evidence.here.votes(now, began_at, PRECISE_VOTES)
+        self.only_networks = clients | failing_networks(votes, evidence.rule)
+
+    def _detect_outage(self, evidence: PoolEvidence, elapsed_s: float, now: float) -> None:
+        """Set `is_outage` and `_small`."""
+        # Only forwarding can move selected networks.
+        known = RecentClients() if evidence.is_dns_only else evidence.clients
+        outage = self._outage.update(evidence.here, evidence.rule, known, elapsed_s, now)
+        is_large = outage is not None and outage.clients is None
+        if self._small is not None and self.phase is not Phase.KEEPING:
+            self._review_small_outage(evidence, now, has_spread=is_large)
+
+        if self.phase is Phase.KEEPING:
+            self.is_outage = outage is not None
+            self._small = None if is_large else outage
+            if outage is not None:
+                self._forget_trials_of_others(outage.clients)
+        elif is_large and not self.is_outage:
+            self.is_outage = True
+            if self.phase is Phase.TRYING and not evidence.moved:
+                # Clients with a `geo`, `cidr` or `asn` rule may leave only in an outage. None has
+                # been forwarded so far, so the trial really begins now.
+                self._began_at = now
+
+    def _review_small_outage(self, evidence: PoolEvidence, now: float, *, has_spread: bool) -> None:
+        """End the special treatment of a few clients once the pool has many."""
+        votes = evidence.here.votes(now, self._began_at, PRECISE_VOTES)
+        served = {vote.network for vote in votes if vote.was_served}
+        served -= {vote.network for vote in votes if vote.bad or vote.failed}
+        if len(served) >= evidence.rule.min_networks:
+            self._keep_all("it serves its other clients")
+        elif evidence.is_dns_only:  # after a reload
+            self._keep_all(_NOT_FORWARDED)
+        elif has_spread and len(evidence.clients.networks(now)) >= evidence.rule.min_networks:
+            if self.phase is Phase.TRYING:
+                self._keep_all("more clients fail, so the trial begins again")
+            self._small = None
+
+    def _forget_trials_of_others(self, clients: frozenset[int] | None) -> None:
+        """Keep the failed trials of a stranger from delaying those of real clients."""
+        for name, other in self._others.items():
+            if other.tried_by and (clients is None or clients.isdisjoint(other.tried_by)):
+                self._others[name] = _OtherRegion()
+
+    def _step(self, evidence: PoolEvidence, precise: Score, elapsed_s: float, now: float) -> None:
         if evidence.load <= 1.0 or self._has_room_at > now:
             self._has_room_at = now
 
@@ -312,7 +399,7 @@ class SpilloverController:
 
         previous_weight = self.weight
         if self.phase is not Phase.TRYING:
-            self.trial_networks = frozenset()
+            self.only_networks = frozenset()
         if self.phase is Phase.MOVING:
             self._adjust_destinations(evidence, elapsed_s, now)
             self._adjust_weight(evidence, elapsed_s, now)
@@ -322,8 +409,10 @@ class SpilloverController:
         self.phase = phase
         self._began_at = now
         self._held_at = now
+        self.only_networks = frozenset()
         for name, other in self._others.items():
             other.weight = float(name in destinations)
+            other.tried_by = self._small.clients if self._small else None
 
     def _keep_all(self, reason: str) -> None:
         self.reason = reason
@@ -351,7 +440,7 @@ class SpilloverController:
             if self.phase is Phase.MOVING and name in evidence.moved:
                 since = max(self._began_at, now - DESTINATION_S)
                 moved = evidence.moved[name].score(now, since, votes)
-                scores.append(_widespread_part(moved, moved))
+                scores.append(_widespread_part(moved, moved, evidence.networks_min))
             if now < other.paused_until:
                 scores.append(other.known)
             expected[name] = _worst(*scores)
@@ -385,14 +474,14 @@ class SpilloverController:
     def _bad_networks_min(self, evidence: PoolEvidence, score: Score, now: float) -> float:
         """Return in how many networks a score of this pool must have bad requests to count."""
         if self.phase is not Phase.MOVING:
-            return NETWORKS_MIN
+            return evidence.networks_min if self.is_outage else evidence.rule.min_networks
         # Late in a move, only a few networks are left here. Half of them are enough then, or they
         # could never leave. The very last one is believed while nobody at all is served here.
         if self.is_outage and score.bad_networks < LAST_NETWORKS_MIN:
             since_start = evidence.here.score(now, self._began_at, PRECISE_VOTES)
             if since_start.failed >= TOTAL_ERROR_RATE:
                 return 1
-        return min(NETWORKS_MIN, max(LAST_NETWORKS_MIN, score.networks / 2))
+        return min(evidence.networks_min, max(LAST_NETWORKS_MIN, score.networks / 2))
 
     def _explain(self, score: Score, expected: Mapping[str, Score]) -> None:
         """Set `cause` and `reason`, by a comparison with the best other region."""
@@ -434,6 +523,8 @@ class SpilloverController:
             self._before = worse
             networks = precise.networks * evidence.here.networks_per_vote
             self._cut(min(TRIAL_SHARE_MAX, _trial_size(worse) / networks), now)
+            if self._small is not None or networks < TRIED_NETWORKS_MIN:
+                self.weight = 0.0  # half of them may be none
             self.trial_size = round((1.0 - self.weight) * networks)
 
     # TRYING
@@ -449,7 +540,7 @@ class SpilloverController:
         since_fault = evidence.against_us(
             evidence.here.score(now, self._worse_since, PRECISE_VOTES)
         )
-        if since_fault.bad_networks >= NETWORKS_MIN:
+        if since_fault.bad_networks >= evidence.networks_min:
             self._before = since_fault
 
         votes = {
@@ -464,20 +555,21 @@ class SpilloverController:
             is_overdue
             and not (reached or evidence.full)
             and self.is_outage
+            and self._small is None
             and self.score.failed >= FAILED_MIN_FOR_DNS
         ):
             self.cannot_forward = True
             self._keep_all(_NOT_FORWARDED)
             return
 
-        # It takes longer than SETTLE_S to see that the requests hang in another region, too.
-        settle_s = TRIAL_S if evidence.here.is_hanging else SETTLE_S
+        if self.is_outage and self._before.failed >= TOTAL_ERROR_RATE and not is_overdue:
+            votes = {name: _without_scanners(own, evidence) for name, own in votes.items()}
         must_end = _has_passed(TRIAL_MAX_S, self._began_at, now)
         for name in self.destinations:
             moved = Score.of(votes.get(name, ()))
-            has_networks = moved.networks >= TRIED_NETWORKS_MIN or must_end
+            has_networks = moved.networks >= evidence.tried_networks_min or must_end
             if has_networks and moved.requests >= TRIED_REQUESTS_MIN:
-                self._judge_destination(name, moved, settle_s, now, was_reached=name in reached)
+                self._judge_destination(evidence, name, moved, now, was_reached=name in reached)
 
         if self.phase is Phase.MOVING:
             return
@@ -496,7 +588,7 @@ class SpilloverController:
         # five networks, that may be none. Or those in it are fenced, or have left. An outage can't
         # wait for others to turn up, so the share doubles until the trial has enough.
         has_room = bool(self.destinations.keys() - evidence.full)
-        is_short = len(networks) < TRIED_NETWORKS_MIN
+        is_short = len(networks) < evidence.tried_networks_min
         is_due = _has_passed(WIDEN_S, max(self._began_at, self._cut_at), now)
         if self.is_outage and has_room and is_short and is_due:
             self.weight = max(0.0, 1.0 - 2 * (1.0 - self.weight))
@@ -506,12 +598,12 @@ class SpilloverController:
         # after TRIAL_S, because those networks may have stopped sending requests.
         is_overdue = _has_passed(TRIAL_S, self._began_at, now)
         if is_overdue or len(networks) < _trial_size(self._before):
-            self.trial_networks = frozenset()
-        elif not self.trial_networks:
-            self.trial_networks = frozenset(networks)
+            self.only_networks = frozenset()
+        elif not self.only_networks:
+            self.only_networks = frozenset(networks)
 
     def _judge_destination(
-        self, name: str, moved: Score, settle_s: float, now: float, *, was_reached: bool
+        self, evidence: PoolEvidence, name: str, moved: Score, now: float, *, was_reached: bool
     ) -> None:
         """Let a region win or lose the trial, if the score of our clients there is clear enough."""
         before = self._before
@@ -528,12 +620,14 @@ class SpilloverController:
 
         sigmas = CUT_SIGMAS if is_overdue else TRIAL_SIGMAS
         is_better = _exceeds(before, moved, sigmas) and not _fails_more(moved, before)
+        # It takes longer than SETTLE_S to see that the requests hang in another region, too.
+        settle_s = TRIAL_S if evidence.here.is_hanging else SETTLE_S
         has_settled = _has_passed(settle_s, self._began_at, now)
         if is_better or (has_settled and _exceeds(before.failures, moved.failures, sigmas)):
             self.phase = Phase.MOVING
             other.known = Score()  # an earlier trial is refuted
-        elif is_overdue or (was_reached and _is_as_bad(moved, before)):
-            other.pause(_worst(before, _widespread_part(moved, moved)), now)
+        elif is_overdue or (was_reached and _is_as_bad(moved, before, evidence.networks_min)):
+            other.pause(_worst(before, _widespread_part(moved, moved, evidence.networks_min)), now)
             other.weight = 0.0
 
     # MOVING
@@ -586,11 +680,11 @@ class SpilloverController:
         votes = (one.votes(now, self._began_at, PRECISE_VOTES) for one in evidence.moved.values())
         there = Score.of(chain.from_iterable(votes)).failures
         # This takes the same evidence as the start of a trial, so it is as hard to forge.
-        fails_there = _is_worse_than_expected(there, Score(), START_SIGMAS, NETWORKS_MIN)
+        fails_there = _is_worse_than_expected(there, Score(), START_SIGMAS, evidence.networks_min)
         # The more clients have returned, the fewer fail there. So a fast return that has begun
         # continues without that evidence.
         is_urgent = fails_there or self.returns_fast
-        return is_urgent and _has_recovered(self._before, evidence.here, there)
+        return is_urgent and _has_recovered(self._before, evidence, there)
 
     def _rise_fast(self, elapsed_s: float, now: float) -> None:
         self.returns_fast = True
@@ -629,7 +723,7 @@ class SpilloverController:
             there = expected[name]
             window = evidence.moved.get(name, SampleWindow())
             moved = window.score(now, max(other.cut_at, now - DESTINATION_S), PRECISE_VOTES)
-            adds_failures = moved.failed_networks >= NETWORKS_MIN and _fails_more(
+            adds_failures = moved.failed_networks >= evidence.networks_min and _fails_more(
                 moved, evidence.here.score(now, enough=PRECISE_VOTES)
             )
             # However slow it is, it keeps the clients whose requests would fail everywhere else.
@@ -641,7 +735,7 @@ class SpilloverController:
             elif _has_passed(STEP_S, other.cut_at, now):
                 recent = window.score(now, max(other.cut_at, now - DESTINATION_S))
                 is_full = name in evidence.full
-                if is_full or adds_failures or recent.bad_networks >= TRIED_NETWORKS_MIN:
+                if is_full or adds_failures or recent.bad_networks >= evidence.tried_networks_min:
                     cut = max(DESTINATION_CUT_MIN, recent.failed - best)
                     other.weight *= 1.0 - min(CUT_MAX, cut)
                     other.cut_at = now
@@ -658,7 +752,7 @@ class SpilloverController:
             return
 
         recent = self._recent_weights
-        if self.phase is not Phase.MOVING:
+        if self.phase is not Phase.MOVING or self._small is not None:
             recent.clear()
             self.dns_weight = 1.0
             return
@@ -742,15 +836,15 @@ def _is_worse_than_expected(here: Score, there: Score, sigmas: float, networks_m
     )
 
 
-def _is_as_bad(moved: Score, before: Score) -> bool:
+def _is_as_bad(moved: Score, before: Score, networks_min: int) -> bool:
     """Whether the clients of a trial clearly gain nothing."""
     return (
         all(
             ours.bad < MARGIN
-            or (theirs.bad_networks >= NETWORKS_MIN and theirs.bad > AS_BAD * ours.bad)
+            or (theirs.bad_networks >= networks_min and theirs.bad > AS_BAD * ours.bad)
             for ours, theirs in _measures(before, moved)
         )
-        and moved.bad_networks >= NETWORKS_MIN
+        and moved.bad_networks >= networks_min
     )
 
 
@@ -761,16 +855,16 @@ def _is_over(fault: Score, evidence: PoolEvidence) -> bool:
     return latest.bad < OVER_PART * fault.bad
 
 
-def _has_recovered(fault: Score, here: SampleWindow, there: Score) -> bool:
+def _has_recovered(fault: Score, evidence: PoolEvidence, there: Score) -> bool:
     """Like `_is_over`, for clients that fail `there`, and so can't wait for RECOVERED_VOTES.
 
-    The last votes may all be those of one busy client, so older ones are added until NETWORKS_MIN
+    The last votes may all be those of one busy client, so older ones are added until enough
     networks have had only good requests.
     """
     enough = math.ceil(OVER_BAD_VOTES / fault.bad)
     for votes in range(enough, enough + RECENT_VOTES):
-        latest = here.latest_score(votes)
-        if latest.networks - latest.bad_networks >= NETWORKS_MIN:
+        latest = evidence.here.latest_score(votes)
+        if latest.networks - latest.bad_networks >= evidence.networks_min:
             return latest.bad < OVER_PART * fault.bad and latest.failed <= there.failed
     return False
 
@@ -781,20 +875,33 @@ def _is_fading(fault: Score, evidence: PoolEvidence) -> bool:
     return 2 * evidence.against_us(latest).bad <= fault.bad
 
 
+def _without_scanners(votes: list[Vote], evidence: PoolEvidence) -> list[Vote]:
+    """Leave out the networks that have only failures in a trial, if they are few.
+
+    They may be scanners, which fail everywhere, and make up most of a small trial. Leaving them out
+    flatters the destination, so this is only for clients who have nothing to lose.
+    """
+    failing = {vote.network for vote in votes if vote.failed}
+    failing -= {vote.network for vote in votes if vote.requests > vote.bad}
+    if len(failing) >= evidence.networks_min:
+        return votes
+    return [vote for vote in votes if vote.network not in failing]
+
+
 def _trial_size(fault: Score) -> float:
     """Return how many networks it takes to show that another region is free of this fault."""
     return max(TRIAL_NETWORKS, (TRIAL_SIGMAS * fault.spread / fault.bad) ** 2)
 
 
-def _widespread_part(score: Score, precise: Score) -> Score:
-    """Return the rates of `score`, with 0 for one that is due to fewer than NETWORKS_MIN networks.
+def _widespread_part(score: Score, precise: Score, networks_min: int) -> Score:
+    """Return the rates of `score`, with 0 for one that is due to fewer than `networks_min` networks.
 
     Otherwise one failing client of a quiet region could keep other regions from sending their
     clients there. The networks are counted in `precise`, which may cover a longer time.
     """
     return Score(
-        score.bad if precise.bad_networks >= NETWORKS_MIN else 0.0,
-        score.failed if precise.failed_networks >= NETWORKS_MIN else 0.0,
+        score.bad if precise.bad_networks >= networks_min else 0.0,
+        score.failed if precise.failed_networks >= networks_min else 0.0,
     )
 
 

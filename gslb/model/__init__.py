@@ -71,6 +71,7 @@ from gslb.model.steering import (
     Candidate,
     Decision,
     Note,
+    OutageRule,
     Policy,
     PolicyResult,
     Service,

@@ -105,6 +105,26 @@ class Spillover(StrEnum):
         return next((value for value in cls if value in values), cls.OFF)
 
 
+class OutageRule(NamedTuple):
+    """When the failures of a service in a region are an outage: see health/outage.py.
+
+    A move may log users out, or send their writes to a read-only copy. A deployment that answers 502
+    for some seconds costs less than that, and so does an error rate below the default.
+    """
+
+    error_rate: float = 0.2
+    for_s: float = 10.0
+    min_networks: int = 5
+
+    @classmethod
+    def strictest(cls, services: Iterable[Service]) -> OutageRule:
+        """Return the highest thresholds, for requests that may be for any of these services."""
+        return cls(*map(max, zip(*(service.outage for service in services), strict=True)))
+
+
+DEFAULT_OUTAGE_RULE = OutageRule()
+
+
 class ClaimReadiness(StrEnum):
     """Which backends of a claimed name have a ready endpoint."""
 
@@ -205,6 +225,7 @@ class Service:
     takes_claims: bool = field(default=False, repr=False)
     is_active_passive: bool = field(default=False, repr=False)
     spillover: Spillover = field(default=Spillover.OUTAGE, repr=False)
+    outage: OutageRule = field(default=DEFAULT_OUTAGE_RULE, repr=False)
     claims: Claims = field(default=(), repr=False)
 
     def with_claims(self, claims: Claims) -> Service:

@@ -140,7 +140,7 @@ class PoolSpillover:
         dns_weight: The fraction of the service's clients that DNS should send to the region.
         is_outage: Whether clients may leave the regions of their rules; see steering/spillover.py.
         is_trial: The destinations are still being tested, so no sticky session moves.
-        trial_networks: If there are any, no other network is forwarded.
+        only_networks: If there are any, no other network is forwarded.
         destinations: Where the other networks are forwarded, by region. Empty if none are.
         is_full: The pool has no room for the clients of other regions; see health/full_pool.py.
     """
@@ -152,6 +152,6 @@ class PoolSpillover:
     cause: SpilloverCause = SpilloverCause.ERRORS
     is_outage: bool = False
     is_trial: bool = False
-    trial_networks: frozenset[int] = frozenset()
+    only_networks: frozenset[int] = frozenset()
     destinations: Mapping[str, Destination] = field(default_factory=dict)
     is_full: bool = False

@@ -6,7 +6,7 @@ import itertools
 import math
 from collections.abc import Iterator, Mapping
 
-from gslb.health.outage import OUTAGE_ERROR_RATE
+from gslb.model import OutageRule
 from tests.simulation.crowds import PATIENCE_S
 from tests.simulation.invariants import Violation, check, no_exceptions
 from tests.simulation.load_scenarios import CAPACITY_PER_S, Condition, LoadScenario, Phase
@@ -64,7 +64,11 @@ def _is_helped(scenario: LoadScenario, phase: Phase) -> bool:
 
 def _is_outage(condition: Condition) -> bool:
     is_down = condition.is_dead or condition.lost_servers > 0 or condition.failing_checks > 0
-    return is_down or condition.error_share >= OUTAGE_ERROR_RATE or condition.delay_s >= PATIENCE_S
+    return (
+        is_down
+        or condition.error_share >= OutageRule().error_rate
+        or condition.delay_s >= PATIENCE_S
+    )
 
 
 def healthy_cluster_moves_nobody(scenario: LoadScenario, trace: Trace) -> Iterator[str]:

@@ -376,6 +376,52 @@ def test_a_few_networks_move_nobody_in_a_quiet_region(new_cluster):
     assert moved_share(cluster.trace.requests) == 0
 
 
+@pytest.mark.parametrize("networks", [1, 3])
+@pytest.mark.parametrize("fault", [{"status": 500}, {"delay_s": 30}], ids=["errors", "timeouts"])
+@pytest.mark.rule(24)
+def test_the_few_clients_of_an_internal_service_are_forwarded(new_cluster, networks, fault):
+    cluster = prepare(new_cluster)
+    visit(cluster, Crowd("dublin", 3, from_s=0, networks=networks))
+    set_servers(cluster, "dublin", **fault)
+    requests = after(cluster, 30, for_s=70)
+    assert error_rate(requests) < 0.03
+    assert {each.by_dns for each in requests} == {"dublin"}
+
+
+@pytest.mark.rule(20)
+def test_the_only_client_of_a_standby_cannot_keep_others_from_moving_there(new_cluster):
+    cluster = prepare(new_cluster)
+    stranger = Crowd("virginia", 4, from_s=0, networks=1, paths=("/x",), is_measured=False)
+    visit(cluster, stranger, Crowd("dublin", 8, from_s=0))
+    for name in cluster.topology.servers_of("virginia"):
+        cluster.servers[name].statuses["/x"] = 500
+    cluster.until(lambda: cluster.logged("virginia", "spill over to other regions"), MOVE_S)
+    set_servers(cluster, "dublin", status=500)
+    assert error_rate([each for each in after(cluster, MOVE_S) if each.is_measured]) < 0.1
+
+
+def test_a_service_can_wait_longer_before_it_moves_clients(new_cluster):
+    cluster = prepare(new_cluster, service={"outage": {"for": "30s"}})
+    visit(cluster, Crowd("dublin", 5, from_s=0))
+    set_servers(cluster, "dublin", status=500)
+    assert moved_share(after(cluster, 0, for_s=28)) == 0
+    assert moved_share(after(cluster, 10)) > 0.8
+
+
+@pytest.mark.parametrize(("min_networks", "pages"), [(5, False), (1, True)])
+def test_min_networks_decides_whether_the_errors_of_one_network_page(
+    new_cluster, min_networks, pages
+):
+    cluster = prepare(new_cluster, service={"outage": {"min_networks": min_networks}})
+    partner = Crowd("dublin", 3, from_s=0, networks=1, paths=("/x",))
+    visit(cluster, partner, Crowd("dublin", 6, from_s=0, networks=20))
+    for name in cluster.topology.servers_of("dublin"):
+        cluster.servers[name].statuses["/x"] = 500
+    cluster.wait(45)
+    sent = {(one.rule, one.level) for one in cluster.trace.notifications}
+    assert (("error_rate", "page") in sent) is pages
+
+
 @pytest.mark.parametrize("has_worked", [True, False])
 def test_one_url_moves_clients_only_if_it_has_stopped_working(new_cluster, has_worked):
     def break_url():

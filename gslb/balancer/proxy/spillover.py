@@ -121,7 +121,7 @@ class SpilloverForwarder:
         network = network_of(exchange.address)
         if not spills_over(spillover.weight, self._runtime.balancer.region, network, self._key):
             return None
-        if spillover.trial_networks and network not in spillover.trial_networks:
+        if spillover.only_networks and network not in spillover.only_networks:
             return None
 
         session = self._sticky.session_in(exchange.pool, exchange)

@@ -344,6 +344,7 @@ def compile_service(name: str, service: ServiceSection, regions: Mapping[str, Re
         takes_claims=service.source is not None,
         is_active_passive=is_active_passive,
         spillover=Spillover.OFF if is_active_passive else Spillover(service.spillover),
+        outage=service.outage.rule(),
         chains_by_location=service.by_location.rule(),
         ttl_min_s=service.ttl.min,
         ttl_max_s=service.ttl.max,

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Annotated, Any, Literal, TypedDict, TypeVar
 
-from annotated_types import MaxLen, MinLen
+from annotated_types import Ge, Le, MaxLen, MinLen
 from pydantic import AfterValidator, Field, PlainValidator, Strict, model_validator
 
 from gslb.common.patterns import WILDCARDS_MAX
@@ -17,9 +17,10 @@ from gslb.config.schema.match import HostPattern
 from gslb.config.schema.region import ADDRESSES_MAX, Check
 from gslb.edge.dns.records import TYPES, type_name, type_number
 from gslb.health.checks.http import HttpCheck
-from gslb.model import FrontDoorMode, Policy, WhenAllDown
+from gslb.model import FrontDoorMode, OutageRule, Policy, WhenAllDown
 from gslb.model.keys import IN_FILES, Hint, Internal, Section, WrittenAs, fitting, refusal
 from gslb.model.regions import REGIONS_MAX
+from gslb.model.steering import DEFAULT_OUTAGE_RULE
 from gslb.model.types import (
     Address,
     HostName,
@@ -32,7 +33,7 @@ from gslb.model.types import (
     UrlPattern,
     host_name,
 )
-from gslb.model.units import Duration, DurationRange
+from gslb.model.units import Duration, DurationRange, Share, ShareRange
 from gslb.steering.policy import POLICIES
 from gslb.steering.region_rules import check_locations
 
@@ -169,6 +170,30 @@ class LocationsSection(Section):
         }
 
 
+class OutageSection(Section):
+    """When failed requests are an outage, which moves clients. All three limits must be reached."""
+
+    error_rate: Annotated[Share, ShareRange("10%", "90%")] = Field(
+        DEFAULT_OUTAGE_RULE.error_rate, description="at the servers, as a mean over client networks"
+    )
+    for_: Annotated[Duration, DurationRange("2s", "10m")] = Field(
+        DEFAULT_OUTAGE_RULE.for_s,
+        alias="for",
+        description="how long the errors must last; choose more than a deployment takes",
+    )
+    min_networks: Annotated[int, Ge(1), Le(20)] = Field(
+        DEFAULT_OUTAGE_RULE.min_networks,
+        description=(
+            "the client networks (/24 or /48) that must have errors, unless all clients do; alerts "
+            "follow it. Below 5, a scanner can start trials and page you, so lower it only for "
+            "private services"
+        ),
+    )
+
+    def rule(self) -> OutageRule:
+        return OutageRule(self.error_rate, self.for_, self.min_networks)
+
+
 class ServiceSection(Section):
     """A host name that is steered: its answers are addresses of regions.
 
@@ -248,11 +273,12 @@ class ServiceSection(Section):
         description=(
             "whether clients are moved from a region that passes its checks, but fails requests or "
             "is slow. `off`: never, which `leader` and `failback: manual` imply. `outage`: once "
-            "20 % of the requests have failed for 10 s; for regions with their own logins or data. "
+            "the limits of the key `outage` are reached; for regions with their own logins or data. "
             "`always`: also for slowness and fewer errors, and a failed GET is retried in another "
             "region; only if any region can serve any request. See docs/concepts/outcomes.md"
         ),
     )
+    outage: OutageSection = Field(OutageSection(), description="when failed requests move clients")
     overflow: dict[Name, tuple[Name, ...]] = Field(
         {},
         description=(

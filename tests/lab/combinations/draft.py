@@ -30,6 +30,7 @@ from tests.lab.combinations.site import (
 
 Keys = dict[str, Any]
 
+OUTAGE_S = 2
 LONG = "2m"
 # The keys that the pool of a TCP listener takes, too.
 TCP_KEYS = {
@@ -96,7 +97,7 @@ class Draft:
 
         self.cluster: Keys = {}
         self.region: Keys = {}
-        self.service: Keys = {"regions": REGIONS, "steering": []}
+        self.service: Keys = {"regions": REGIONS, "steering": [], "outage": {"for": f"{OUTAGE_S}s"}}
         self.services: dict[str, Keys] = {WWW: {"aliases": [ALIAS]}, API: {}, FLAKY: {}}
         self.zone: Keys = {"nameservers": {"ns1": ["192.0.2.53"]}, "records": []}
         self.dns: Keys = {}

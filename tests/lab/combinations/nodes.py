@@ -15,15 +15,13 @@ from prometheus_client.parser import text_string_to_metric_families
 from prometheus_client.samples import Sample
 
 from gslb.tools.demo.clients import HttpReply, get
-from tests.lab.combinations.draft import Draft
+from tests.lab.combinations.draft import OUTAGE_S, Draft
 from tests.lab.combinations.site import ADDRESSES, EDGE, REGIONS, ServerId, Site
 from tests.support.redis_server import RedisServer
 from tests.support.sandbox import Sandbox, settled_status, until
 
 WAIT_S = 20.0  # `until` extends it on a busy machine
-OUTAGE_S = 2.0
 CONSTANTS = {
-    "health.outage.OUTAGE_S": OUTAGE_S,
     "health.spillover_controller.START_S": OUTAGE_S,
     "health.observed_weight.SLOW_S": 1e9,  # late probes move no clients
     "balancer.proxy.connector.POLL_S": 120.0,  # no request leaves a server that is slow to accept

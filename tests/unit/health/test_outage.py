@@ -4,11 +4,16 @@ import random
 
 import pytest
 
-from gslb.health.outage import OUTAGE_S, OutageDetector
-from gslb.health.passive_checks import RequestGroup, SampleWindow, VoteTally
+from gslb.health.outage import CLIENT_S, CLIENTS_MAX, TOTAL_S, OutageDetector, RecentClients
+from gslb.health.passive_checks import RequestGroup, SampleWindow, Vote, VoteTally
+from gslb.model.steering import DEFAULT_OUTAGE_RULE, OutageRule
+
+OUTAGE_S = DEFAULT_OUTAGE_RULE.for_s
 
 
-def first_outage_s(errors, *, requests_per_s=30, networks=60, scanners=0, is_slow=False):
+def first_outage_s(
+    errors, *, requests_per_s=30, networks=60, scanners=0, is_slow=False, rule=DEFAULT_OUTAGE_RULE
+):
     """Return the first second with an outage, or None. `errors` has the error rate of each second."""
     chance = random.Random(1)
     window = SampleWindow()
@@ -22,7 +27,7 @@ def first_outage_s(errors, *, requests_per_s=30, networks=60, scanners=0, is_slo
             tally.add_failure(network, b"/")
         window.add(tally.sample(RequestGroup("www", "web")), now)
         window.expire(now)
-        if detector.update(window, 1.0, now):
+        if detector.update(window, rule, RecentClients(), 1.0, now):
             return now
     return None
 
@@ -65,7 +70,7 @@ def test_one_good_second_takes_back_only_one_bad_second():
     ids=[
         "below the threshold",
         "slow",
-        "four networks",
+        "four strangers",
         "deployments",
         "a rolling deployment",
         "a deployment at night",
@@ -74,3 +79,83 @@ def test_one_good_second_takes_back_only_one_bad_second():
 )
 def test_everyday_errors_are_none(errors, traffic):
     assert first_outage_s(CALM + errors, **traffic) is None
+
+
+@pytest.mark.parametrize(
+    ("rule", "error_rate", "networks", "began_s"),
+    [
+        (OutageRule(for_s=30), 1.0, 60, 29),
+        (OutageRule(error_rate=0.6), 0.4, 60, None),
+        (OutageRule(min_networks=2), 1.0, 2, 9),
+        (OutageRule(min_networks=8), 1.0, 7, None),
+    ],
+)
+def test_a_service_sets_its_own_limits(rule, error_rate, networks, began_s):
+    assert first_outage_s([error_rate] * 60, networks=networks, rule=rule) == began_s
+
+
+# Fewer than five networks
+
+
+class Offices:
+    """Networks that have been served, and then send one request a second each."""
+
+    def __init__(self, *networks):
+        self.window = SampleWindow()
+        self.known = RecentClients()
+        self.detector = OutageDetector()
+        self.now = 0
+        self.run(1, served=networks)
+
+    def run(self, seconds, *, served=(), failing=(), path=b"/"):
+        """Return the networks of the outage in the last second, or None."""
+        for _ in range(int(seconds)):
+            self.now += 1
+            tally = VoteTally()
+            for network in served:
+                tally.add_good(network, b"/")
+            for network in failing:
+                tally.add_failure(network, path)
+            sample = tally.sample(RequestGroup("www", "web"))
+            self.window.add(sample, self.now)
+            self.window.expire(self.now)
+            self.known.add(sample.votes, self.now)
+            outage = self.detector.update(self.window, OutageRule(), self.known, 1.0, self.now)
+        return outage and outage.clients
+
+
+def test_it_is_an_outage_if_all_clients_fail_but_scanners_have_no_part_in_it():
+    assert Offices(1, 2, 3).run(OUTAGE_S, failing=(1, 2, 3, 98, 99)) == {1, 2, 3}
+
+
+def test_it_is_no_outage_while_another_client_is_served():
+    assert Offices(1, 2, 3).run(100, failing=(1, 2), served=(3,)) is None
+
+
+@pytest.mark.parametrize("visitors", [1, CLIENTS_MAX - 1])
+def test_silent_clients_only_delay_an_outage_in_which_nobody_is_served(visitors):
+    offices = Offices(*range(1 + visitors))
+    assert offices.run(TOTAL_S, failing=(0,)) is None
+    assert offices.run(10, failing=(0,)) == {0}
+
+
+def test_a_client_that_returns_in_the_morning_is_known_and_the_others_do_not_count():
+    offices = Offices(1, 2)
+    offices.now += 50 * CLIENT_S
+    assert offices.run(OUTAGE_S, failing=(1,)) == {1}
+
+
+def test_a_page_that_has_never_worked_is_no_outage():
+    assert Offices(1).run(100, failing=(1,), path=b"/report") is None
+
+
+def test_failures_before_a_pause_are_no_outage():
+    offices = Offices(1)
+    offices.run(7, failing=(1,))
+    assert offices.run(5) is None
+
+
+def test_only_the_last_networks_are_remembered_and_a_404_makes_no_client():
+    known = RecentClients()
+    known.add((Vote(network, 1, 0, 0, 0, refused=network % 2) for network in range(1000)), 0.0)
+    assert known.networks(0.0) == set(range(1000 - 2 * CLIENTS_MAX, 1000, 2))

@@ -6,7 +6,7 @@ from itertools import pairwise
 
 import pytest
 
-from gslb.health.outage import OUTAGE_S, RELAPSE_S
+from gslb.health.outage import RELAPSE_S, RecentClients
 from gslb.health.passive_checks import (
     RequestCounts,
     RequestGroup,
@@ -28,7 +28,8 @@ from gslb.health.spillover_controller import (
     PoolEvidence,
     SpilloverController,
 )
-from gslb.model import SpilloverCause
+from gslb.model import OutageRule, SpilloverCause
+from tests.support.failing_pool import FailingPool, Fault
 
 NETWORKS = 60
 HERE = ""
@@ -212,6 +213,51 @@ def test_without_forwarding_only_many_failures_move_clients(errors, dns_weight):
     assert Phase.TRYING not in pool.phases
 
 
+# With the real hash, and several cluster keys
+
+KEYS = range(8)
+
+
+@pytest.mark.parametrize(
+    ("networks", "scanners"), [(1, 0), (1, 2), (4, 0), (5, 0), (6, 3), (100, 0)]
+)
+@pytest.mark.rule(24)
+def test_a_total_outage_moves_its_clients_with_any_key(networks, scanners):
+    fault = Fault(1.0, 2, networks, scanners=scanners)
+    assert max(FailingPool(fault, key).time_to_move(0.9, within_s=60) for key in KEYS) <= 60
+
+
+@pytest.mark.parametrize(
+    "fault",
+    [
+        Fault(1.0, 2, networks=1, for_s=5),
+        Fault(1.0, 50, networks=1, for_s=5),
+        Fault(1.0, 2, networks=3, for_s=5, scanners=1),
+        Fault(1.0, 2, networks=1, for_s=5, rule=OutageRule(min_networks=1)),
+        Fault(0.1, 2, networks=1),
+        Fault(0.0, 2, networks=1, scanners=4),
+    ],
+)
+@pytest.mark.rule(24)
+def test_the_everyday_errors_of_a_small_service_start_no_trial(fault):
+    assert all(FailingPool(fault, key).run(60).phases == {Phase.KEEPING} for key in KEYS)
+
+
+@pytest.mark.parametrize("networks", [1, 6])
+@pytest.mark.rule(20)
+def test_a_small_service_that_fails_everywhere_gets_only_a_trial(networks):
+    fault = Fault(0.3, 5, networks, is_shared=True)
+    phases = set.union(*(FailingPool(fault, key).run(80).phases for key in KEYS))
+    assert phases == {Phase.KEEPING, Phase.TRYING}
+
+
+def test_a_small_outage_moves_no_other_network_and_ends_after_the_repair():
+    pool = FailingPool(Fault(1.0, 5, networks=2, for_s=100), seed=1).run(100)
+    assert [network for network in range(100) if pool.forwards(network)] == [0, 1]
+    assert (pool.controller.dns_weight, pool.controller.reported_score) == (1.0, Score())
+    assert pool.run(320).controller.phase is Phase.KEEPING
+
+
 # Second by second, without chance
 
 
@@ -296,18 +342,18 @@ def test_a_trial_moves_a_dozen_networks_but_at_most_half_of_all(networks, weight
 def test_no_further_network_joins_a_trial_that_has_a_dozen():
     script = Script()
     script.run(3, FAILED)
-    assert not script.run(1, FAILED, {"b": votes(11, of=11, is_slow=True)}).trial_networks
+    assert not script.run(1, FAILED, {"b": votes(11, of=11, is_slow=True)}).only_networks
     controller = script.run(1, FAILED, {"b": votes(12, of=12, is_slow=True)})
-    assert controller.trial_networks == set(range(12))
-    assert not script.run(1, FAILED, {"b": GOOD}).trial_networks
+    assert controller.only_networks == set(range(12))
+    assert not script.run(1, FAILED, {"b": GOOD}).only_networks
 
 
 def test_a_trial_is_open_to_other_networks_once_their_region_has_lost_it():
     script = Script(b=0.0, c=0.0)
     script.run(3, FAILED)
-    assert script.run(1, FAILED, {"b": SLOW}).trial_networks
+    assert script.run(1, FAILED, {"b": SLOW}).only_networks
     controller = script.run(1, FAILED, {"b": FAILED})
-    assert (controller.destinations, controller.trial_networks) == ({"c": 1.0}, set())
+    assert (controller.destinations, controller.only_networks) == ({"c": 1.0}, set())
 
 
 def test_a_trial_that_rules_have_kept_empty_gets_its_time_when_an_outage_begins():
@@ -394,7 +440,7 @@ def test_a_trial_ends_early_only_if_its_result_is_clear(here, moved, early, late
 def test_a_trial_in_which_nothing_can_be_forwarded_leaves_the_fault_to_dns_until_it_ends():
     script = Script()
     assert not script.run(int(TRIAL_S), FAILED).cannot_forward
-    controller = script.run(int(OUTAGE_S) + 1, FAILED)
+    controller = script.run(int(OutageRule().for_s) + 1, FAILED)
     assert (controller.cannot_forward, controller.weight) == (True, 1.0)
     assert not script.run(1, GOOD).cannot_forward
 
@@ -420,7 +466,7 @@ def test_a_trial_without_requests_ends(here, evidence):
     ("here", "moved", "evidence", "weight"),
     [
         pytest.param(FAILED, votes(0, of=2), {}, 0.4, id="too few networks"),
-        pytest.param(FAILED, votes(4, of=4), {}, 0.7, id="enough"),
+        pytest.param(FAILED, votes(4, of=4, is_slow=True), {}, 0.7, id="enough"),
         pytest.param(FAILED, (), {"full": {"b"}}, 0.7, id="no room"),
         pytest.param(SLOW, (), {}, 0.7, id="no outage"),
     ],
@@ -608,3 +654,41 @@ def test_a_destination_loses_clients_if_it_is_much_worse_or_as_overloaded(here, 
 def test_dns_takes_no_clients_to_a_region_that_has_no_room_for_them():
     script = Script().move(FAILED)
     assert script.run(int(DNS_LAG_S) + 20, FAILED, {"b": FAILED}).dns_weight == 1.0
+
+
+# A pool that has had one client
+
+ONE_FAILS = (Vote(0, 10, 10, 0, 10, failed_path=b"/"),)
+ONE_IS_SERVED = (Vote(0, 10, 0, 0, 0, good_path=b"/"),)
+
+
+@pytest.fixture
+def small():
+    clients = RecentClients()
+    clients.add(ONE_IS_SERVED, 0.0)
+    return {"clients": clients, "needs_outage": True}
+
+
+def test_a_client_that_arrives_in_a_small_outage_is_forwarded_once_it_has_failed(small):
+    here = (*ONE_FAILS, Vote(1, 1, 1, 0, 1), Vote(2, 1, 0, 0, 0))
+    assert Script().run(15, here, {"b": ONE_IS_SERVED}, **small).only_networks == {0, 1}
+
+
+def test_the_move_of_a_stranger_ends_when_real_clients_are_served(small):
+    script = Script()
+    assert script.run(15, ONE_FAILS, {"b": ONE_IS_SERVED}, **small).phase is Phase.MOVING
+    small["clients"].add(GOOD, script.now)
+    assert script.run(1, ONE_FAILS + GOOD, **small).phase is Phase.KEEPING
+
+
+@pytest.mark.parametrize("there", [ONE_FAILS, ONE_IS_SERVED, ()], ids=["lost", "won", "open"])
+def test_the_trial_of_a_stranger_does_not_delay_a_large_outage(small, there):
+    script = Script()
+    script.run(15, ONE_FAILS, {"b": there}, **small)
+    small["clients"].add(GOOD, script.now)
+    controller = script.run(15, FAILED, {"b": GOOD[1:]}, **small)
+    assert (controller.phase, controller.only_networks) == (Phase.MOVING, set())
+
+
+def test_a_small_outage_never_moves_clients_by_dns(small):
+    assert Script().run(60, ONE_FAILS, dns_ttl_s=10.0, **small).dns_weight == 1.0

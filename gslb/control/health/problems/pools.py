@@ -16,7 +16,7 @@ from gslb.control.health.problems.servers import BAD_MIN
 from gslb.control.traffic.models import RequestStatistics, TrafficSummary
 from gslb.control.traffic.summary import PERCENTILES
 from gslb.health.hang import OVERDUE_FACTOR
-from gslb.health.passive_checks import COUNTED_S, NETWORKS_MIN, RequestCounts, Vote, has_few_sources
+from gslb.health.passive_checks import COUNTED_S, RequestCounts, Vote, has_few_sources
 from gslb.model import ServicePool, Spillover
 from gslb.model.problems import Problem, ProblemState, Subject
 
@@ -98,18 +98,19 @@ def are_others_served(
 ) -> bool:
     """Return whether a few networks explain a pool's `error_rate` of the last RECENT_S.
 
-    Up to four networks may fail at any URL. More are excused only for URLs that have never worked.
-    Among the requests of all others, at most the share `tolerated` may fail.
+    Fewer than `outage.min_networks` may fail at any URL. More are excused only for URLs that have
+    never worked. Among the requests of all others, at most the share `tolerated` may fail.
     """
     votes = list(passive_health.votes_of_pool(pool, now - RECENT_S, now))
     votes = without_strangers(votes, passive_health.broken_paths(pool))
-    return has_few_sources(votes, error_rate, tolerated)
+    return has_few_sources(votes, error_rate, tolerated, passive_health.min_networks_of(pool))
 
 
 def has_many_victims(passive_health: PassiveHealth, pool: str, now: float) -> bool:
     """Return whether the failed and slow requests of a pool come from more than a few networks."""
     votes = passive_health.votes_of_pool(pool, now - COUNTED_S, now)
-    return len({vote.network for vote in votes if vote.bad or vote.failed}) >= NETWORKS_MIN
+    victims = {vote.network for vote in votes if vote.bad or vote.failed}
+    return len(victims) >= passive_health.min_networks_of(pool)
 
 
 def without_strangers(votes: list[Vote], broken_paths: Collection[bytes]) -> list[Vote]:

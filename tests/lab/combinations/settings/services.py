@@ -7,8 +7,7 @@ import time
 from concurrent.futures import Future
 
 from tests.lab.combinations.client import Request, Visit
-from tests.lab.combinations.draft import LONG, Draft
-from tests.lab.combinations.nodes import OUTAGE_S
+from tests.lab.combinations.draft import LONG, OUTAGE_S, Draft
 from tests.lab.combinations.setting import UNSET, Claims, Row, setting
 from tests.lab.combinations.site import ADDRESSES, EDGE, FLAKY, REGIONS, WWW
 from tests.lab.combinations.trial import Trial
