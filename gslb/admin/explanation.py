@@ -115,5 +115,6 @@ class Explanation:
         Sequence[str], doc("the problems of this node's workers, which may answer differently")
     ] = ()
     spillover: Annotated[
-        Sequence[str], doc("the measured spillover of the service, as `gslb status` describes it")
+        Sequence[str],
+        doc("the measured spillover of the service, and why failing regions keep clients"),
     ] = ()

@@ -33,6 +33,7 @@ from gslb.health.passive_checks import (
 )
 from gslb.health.region_reports import PoolReport, RegionReports
 from gslb.health.spillover_controller import MARGIN, Phase, PoolEvidence, SpilloverController
+from gslb.health.stay import Stay, StayReason
 from gslb.model import (
     Destination,
     OutageRule,
@@ -54,6 +55,7 @@ SCORE_STEP = 0.02  # smaller changes aren't worth a message to all workers and n
 ROUND_TRIP_S = 0.2  # is assumed for a region that this node doesn't probe
 MEASURED_S = 10.0  # the figures of clients that are moved cover this time: they change quickly
 RETRIED_MIN = 5  # fewer requests that other regions serve by retries in this time aren't reported
+STAY_FAILURES_MIN = 2  # in MEASURED_S
 # A pool seems repaired if the requests of this time are good, and at least so many of the last.
 REPAIRED_S = 20.0
 REPAIRED_VOTES = 5
@@ -124,6 +126,7 @@ class PassiveHealth:
 
     Attributes:
         spills: Those that move clients, other than for a trial, or retry many requests elsewhere.
+        stays: Those whose clients get errors here, and aren't moved. Their service is known.
         full_regions: `Status.full_regions`.
     """
 
@@ -131,6 +134,7 @@ class PassiveHealth:
         self.windows = defaultdict[RequestGroup, SampleWindow](SampleWindow)
         self.controllers: dict[ServicePool, SpilloverController] = {}
         self.spills: dict[ServicePool, Spill] = {}
+        self.stays: dict[ServicePool, Stay] = {}
         self.full_regions: dict[ServicePool, frozenset[str]] = {}
         self._saturated_updates: dict[str, int] = {}  # in a row, by pool
         self._has_servers = True
@@ -291,17 +295,12 @@ class PassiveHealth:
             for key in sorted(windows.keys() | self.spills.keys())
             if key.pool in self._balancer.pools
         }
-        for key in self._paths.keys() - self.controllers.keys():
-            del self._paths[key]
-            self._hangs.pop(key, None)
-        for key in self._clients.keys() - self.controllers.keys():
-            is_known_service = not key.service or key.service in self._plan.services
-            if not is_known_service or key.pool not in self._balancer.pools:
-                del self._clients[key]
+        self._forget_idle_pools()
 
         load = self._load(cluster, now)
         pool_spillover = {}
         self.spills = {}
+        self.stays = {}
         self.full_regions = self._find_full_regions(cluster)
         for key, controller in self.controllers.items():
             own = windows[key]
@@ -309,6 +308,8 @@ class PassiveHealth:
             self._ignore_always_bad_paths(key, here, own.values(), now)
             self._hangs[key].update(here, own.values(), self._paths[key], now)
             if controller.rest(here, load, now):
+                if here.ignored_paths:
+                    self._note_stay(key, Stay(StayReason.BROKEN_URL), here, now)
                 continue
             scope = self._scope_of(key)
             evidence = PoolEvidence(
@@ -322,7 +323,8 @@ class PassiveHealth:
                 rule=scope.outage,
                 clients=self._clients[key],
             )
-            controller.update(evidence, now)
+            if (stay := controller.update(evidence, now)) is not None:
+                self._note_stay(key, stay, here, now)
 
             spillover = self._spillover_of(key, scope, cluster, now)
             if spillover.score or controller.phase is not Phase.KEEPING:
@@ -341,6 +343,30 @@ class PassiveHealth:
                     pool_spillover.get(key, PoolSpillover()), is_full=True
                 )
         return pool_spillover
+
+    def _forget_idle_pools(self) -> None:
+        """Drop the state of pools without requests. Their clients stay known while they exist."""
+        for key in self._paths.keys() - self.controllers.keys():
+            del self._paths[key]
+            self._hangs.pop(key, None)
+        for key in self._clients.keys() - self.controllers.keys():
+            is_known_service = not key.service or key.service in self._plan.services
+            if not is_known_service or key.pool not in self._balancer.pools:
+                del self._clients[key]
+
+    def _note_stay(self, key: ServicePool, stay: Stay, here: SampleWindow, now: float) -> None:
+        """Add to `stays` if clients see enough errors to wonder why nothing happens."""
+        counts = here.counts(now - MEASURED_S)
+        if counts.failed < STAY_FAILURES_MIN or counts.error_rate < MARGIN:
+            return
+        scope = self._scope_of(key)
+        if scope.spillover is Spillover.OFF:
+            stay = Stay(StayReason.SPILLOVER_OFF)
+        if key.service:
+            self.stays[key] = stay
+            return
+        for name in scope.services if scope.is_tcp else self._services.by_pool.get(key.pool, ()):
+            self.stays.setdefault(ServicePool(name, key.pool), stay)
 
     def _forget_outage(self, status: Status, now: float) -> None:
         """When the region has servers again, forget the failures with which it had lost them.

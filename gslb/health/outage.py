@@ -39,6 +39,7 @@ from gslb.health.passive_checks import (
     Vote,
     by_network,
 )
+from gslb.health.stay import StayReason
 from gslb.model import OutageRule
 
 SCANNER_S = 10.0  # the networks that fail in this time may be scanners, if they are few
@@ -89,8 +90,10 @@ class RecentClients:
         """Return those that have sent a request within CLIENT_S."""
         return frozenset(one for one, at in self._seen_at.items() if now - at < CLIENT_S)
 
-    def has_served(self, path: bytes) -> bool:
-        return path in self._paths
+    def has_served_failing_path(self, votes: Iterable[Vote]) -> bool:
+        """Whether any of these failures is for a path that has worked before."""
+        paths = (vote.failed_path or vote.slow_path for vote in votes if vote.failed)
+        return any(path in self._paths for path in paths)
 
 
 def _remember(entries: dict[_Key, float], key: _Key, now: float, limit: int) -> None:
@@ -188,9 +191,7 @@ class OutageDetector:
             return None
 
         # The only user of the moment may keep reloading a page that is broken everywhere.
-        votes = theirs.all_votes(now, began_at, PRECISE_VOTES)
-        paths = {vote.failed_path or vote.slow_path for vote in votes if vote.failed}
-        if not any(map(known.has_served, paths)):
+        if not known.has_served_failing_path(theirs.all_votes(now, began_at, PRECISE_VOTES)):
             return None
 
         failing = failing_networks(theirs.votes(now, began_at, PRECISE_VOTES), rule)
@@ -200,6 +201,25 @@ class OutageDetector:
         if failing and now - began_at >= TOTAL_S and of_all.failed >= TOTAL_ERROR_RATE:
             return Outage(began_at, failing if len(failing) < rule.min_networks else None)
         return None
+
+
+def why_no_outage(
+    window: SampleWindow, rule: OutageRule, known: RecentClients, now: float
+) -> StayReason:
+    """Return which limit the failures of a pool without an outage are missing."""
+    since = now - SCANNER_S
+    votes = window.votes(now, since, PRECISE_VOTES)
+    failing = {vote.network for vote in votes if vote.failed}
+    if not failing:
+        return StayReason.BROKEN_URL if window.ignored_paths else StayReason.FEW_ERRORS
+    if len(failing) < rule.min_networks:
+        clients = known.networks(now)
+        if not known.has_served_failing_path(window.all_votes(now, since, PRECISE_VOTES)):
+            return StayReason.BROKEN_URL
+        if not clients or not clients <= failing:
+            return StayReason.FEW_NETWORKS
+    has_rate = Score.of(votes).failed >= rule.error_rate
+    return StayReason.TOO_SHORT if has_rate else StayReason.FEW_ERRORS
 
 
 def failing_networks(votes: Iterable[Vote], rule: OutageRule) -> frozenset[int]:

@@ -70,6 +70,7 @@ from gslb.health.outage import (
     OutageDetector,
     RecentClients,
     failing_networks,
+    why_no_outage,
 )
 from gslb.health.passive_checks import (
     NETWORKS_MIN,
@@ -79,6 +80,7 @@ from gslb.health.passive_checks import (
     Score,
     Vote,
 )
+from gslb.health.stay import Stay, StayReason
 from gslb.model.steering import DEFAULT_OUTAGE_RULE, OutageRule
 from gslb.model.traffic_weights import SpilloverCause
 
@@ -235,6 +237,7 @@ class _OtherRegion:
         weight: The fraction of the client networks that it may get from here.
         known: Its score when it last failed a trial, or failed the clients that were moved there.
         paused_until: Until then, `known` counts against it, even if it reports a better score.
+        measured: What our clients got there before the pause; None if none has reached it.
         tried_by: The clients of the small outage in which it was last tried, if it was in one.
     """
 
@@ -243,13 +246,15 @@ class _OtherRegion:
     known: Score = field(default_factory=Score)
     pause_s: float = 0.0
     paused_until: float = -math.inf
+    measured: Score | None = None
     tried_by: frozenset[int] | None = None
 
-    def pause(self, known: Score, now: float) -> None:
+    def pause(self, known: Score, measured: Score | None, now: float) -> None:
         is_repeated = now < self.paused_until + PAUSE_MAX_S
         self.pause_s = min(PAUSE_MAX_S, 2 * self.pause_s) if is_repeated else PAUSE_MIN_S
         self.paused_until = now + self.pause_s
         self.known = known
+        self.measured = measured
 
 
 class SpilloverController:
@@ -261,7 +266,7 @@ class SpilloverController:
         weight: The fraction of the client networks that are served here.
         dns_weight: The fraction that DNS should send here.
         cause: Why the weight is below 1.
-        reason: The evidence for the last cut, or why all clients are kept again.
+        reason: Why the weight was last cut, or why all clients are kept again.
         is_outage: Whether the fault has been an outage at some time since clients began to leave.
         returns_fast: Whether a fast return has begun since the last cut.
         trial_size: About how many client networks the last trial set out to forward.
@@ -320,8 +325,12 @@ class SpilloverController:
         self.cannot_forward = False
         return True
 
-    def update(self, evidence: PoolEvidence, now: float) -> None:
-        """Take the next step in the diagram, and adjust the weights."""
+    def update(self, evidence: PoolEvidence, now: float) -> Stay | None:
+        """Take the next step in the diagram, and adjust the weights.
+
+        Returns:
+            Why clients whose requests fail stay here; None if they are moved, or none fails.
+        """
         elapsed_s = min(STEP_S, max(0.0, now - self._updated_at))
         self._updated_at = now
         self.score = evidence.here.score(now)
@@ -332,15 +341,16 @@ class SpilloverController:
         self._detect_outage(evidence, elapsed_s, now)
         if self._small is None or self._small.clients is None:
             self._step(evidence, precise, elapsed_s, now)
-            return
+            return self._find_stay(evidence, now)
 
-        began_at, clients = self._small
+        began_at, clients = self._small.began_at, self._small.clients
         theirs = evidence.limited_to(clients, began_at)
         self.score = theirs.here.score(now)
         self._step(theirs, self.score, elapsed_s, now)
         # A client that arrives in the outage is forwarded after its first failure.
         votes = evidence.here.votes(now, began_at, PRECISE_VOTES)
         self.only_networks = clients | failing_networks(votes, evidence.rule)
+        return self._find_stay(theirs, now)
 
     def _detect_outage(self, evidence: PoolEvidence, elapsed_s: float, now: float) -> None:
         """Set `is_outage` and `_small`."""
@@ -483,16 +493,62 @@ class SpilloverController:
                 return 1
         return min(evidence.networks_min, max(LAST_NETWORKS_MIN, score.networks / 2))
 
-    def _explain(self, score: Score, expected: Mapping[str, Score]) -> None:
-        """Set `cause` and `reason`, by a comparison with the best other region."""
-        best = max(expected, key=lambda name: _gain(score, expected[name]))
+    # Reasons
+
+    def _explain(self, score: Score) -> None:
+        """Set `cause` and `reason`. Steering chooses each client's region, so this names none."""
         if score.is_mostly_failures:
             self.cause = SpilloverCause.ERRORS
-            outcome, here, there = "failed", score.failed, expected[best].failed
+            self.reason = "more requests fail at its servers than elsewhere"
         else:
             self.cause = SpilloverCause.SLOW
-            outcome, here, there = "were slow", score.bad, expected[best].bad
-        self.reason = f"{here:.0%} of its requests {outcome}, compared with {there:.0%} in {best}"
+            self.reason = "more requests are slow at its servers than elsewhere"
+
+    def _find_stay(self, evidence: PoolEvidence, now: float) -> Stay | None:
+        """Return the obstacle to a move. Those that a move by hand would meet, too, come first."""
+        if not self.score.failed:
+            return None
+        if not evidence.others:
+            return Stay(StayReason.NO_REGION)
+        if self.phase is Phase.TRYING:
+            return Stay(StayReason.TRIAL_RUNNING)
+        elsewhere = self._find_obstacle_elsewhere(evidence, now)
+        if elsewhere is not None or self.phase is Phase.MOVING:
+            return elsewhere
+        return Stay(self._find_obstacle_here(evidence, now))
+
+    def _find_obstacle_elsewhere(self, evidence: PoolEvidence, now: float) -> Stay | None:
+        """Return what speaks against the best other region, if anything does."""
+        expected = self._expected(evidence, now)
+        name = min(expected, key=lambda name: (expected[name].failed, name in evidence.full))
+        there = expected[name].failures
+        # The recent score is too noisy for people: their reason would change every second.
+        here = evidence.here.score(now, now - SETTLE_S, PRECISE_VOTES).failures
+        if there.failed < MARGIN or _stands_out(here, there):
+            return None
+        if name in evidence.full:
+            return Stay(StayReason.FULL, name)
+
+        other = self._others[name]
+        # No trial begins while the region itself reports as many errors, even after a pause.
+        reported = evidence.others[name].failures
+        if now >= other.paused_until or (reported.failed and not _stands_out(here, reported)):
+            return Stay(StayReason.NO_BETTER, name, there.failed)
+        next_trial_at = other.paused_until if self.phase is Phase.KEEPING else None
+        if other.measured is None:
+            return Stay(StayReason.NOT_FORWARDED, name, next_trial_at=next_trial_at)
+        is_as_bad = 2 * other.measured.failed > here.failed
+        reason = StayReason.NO_BETTER if is_as_bad else StayReason.TRIAL_LOST
+        return Stay(reason, name, other.measured.failed, next_trial_at)
+
+    def _find_obstacle_here(self, evidence: PoolEvidence, now: float) -> StayReason:
+        if evidence.is_dns_only and self.score.failed_networks < evidence.networks_min:
+            return StayReason.FEW_NETWORKS
+        if evidence.needs_outage and not self.is_outage:
+            return why_no_outage(evidence.here, evidence.rule, evidence.clients, now)
+        if evidence.is_dns_only and self.score.failed < FAILED_MIN_FOR_DNS:
+            return StayReason.DNS_ONLY
+        return StayReason.UNCLEAR
 
     # KEEPING
 
@@ -514,7 +570,7 @@ class SpilloverController:
         if worse is None:
             return
 
-        self._explain(worse, expected)
+        self._explain(worse)
         better = [name for name, other in expected.items() if _gain(worse, other) >= MARGIN]
         if evidence.is_dns_only:
             self._begin(Phase.MOVING, better, now)
@@ -576,7 +632,7 @@ class SpilloverController:
         if must_end or not self.destinations:
             # A full region is tried again as soon as it has room.
             for name in self.destinations.keys() - evidence.full:
-                self._others[name].pause(self._before, now)
+                self._others[name].pause(self._before, Score() if name in reached else None, now)
             self._keep_all(_NO_BETTER if reached else _NOT_FORWARDED)
         else:
             networks = {vote.network for name in self.destinations for vote in votes.get(name, ())}
@@ -627,7 +683,8 @@ class SpilloverController:
             self.phase = Phase.MOVING
             other.known = Score()  # an earlier trial is refuted
         elif is_overdue or (was_reached and _is_as_bad(moved, before, evidence.networks_min)):
-            other.pause(_worst(before, _widespread_part(moved, moved, evidence.networks_min)), now)
+            known = _worst(before, _widespread_part(moved, moved, evidence.networks_min))
+            other.pause(known, moved if was_reached else None, now)
             other.weight = 0.0
 
     # MOVING
@@ -660,7 +717,7 @@ class SpilloverController:
         self._cut(1.0 - 1.0 / load, now)
 
     def _cut_for_fault(self, fault: Score, expected: Mapping[str, Score], now: float) -> None:
-        self._explain(fault, expected)
+        self._explain(fault)
         best = min(score.bad for score in expected.values())
         gain = max(_gain(fault, other) for other in expected.values())
         growing = min(gain, CUT_MIN * CUT_GROWTH**self._cuts)
@@ -740,7 +797,7 @@ class SpilloverController:
                     other.weight *= 1.0 - min(CUT_MAX, cut)
                     other.cut_at = now
                 if adds_failures and now >= other.paused_until:
-                    other.pause(moved.failures, now)
+                    other.pause(moved.failures, moved, now)
 
     # DNS
 

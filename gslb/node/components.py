@@ -441,6 +441,7 @@ class Components:
             out_of_service=lambda: self.overrides.taken_out() | self.presence.stopped(),
             overrides=lambda: self.overrides.overrides.active(context.now_ms()),
             being_installed=lambda: {*self.regions.new, *self.automatic_certificates.waiting},
+            stays=self.spillover.stays,
         )
         self._alerts = AlertManager(context, plans, self._problems, members)
 

@@ -3,6 +3,8 @@
 test_outcomes.py has the figures under load.
 """
 
+import re
+import shlex
 from functools import partial
 
 import pytest
@@ -81,7 +83,7 @@ def test_a_slow_region_is_left_and_says_so_and_its_clients_return(new_cluster):
         f"spillover trial: forwarding about 12 client networks of {NEAREST} from dublin to virginia"
     )
     assert cluster.logged("dublin", trial)
-    assert "were slow, compared with 0% in virginia" in node_report(cluster, "dublin")
+    assert "more requests are slow at its servers than elsewhere" in node_report(cluster, "dublin")
     assert cluster.metric('gslb_pool_kept_ratio{pool="web"}', on="dublin") < 0.1
     explained = cluster.output("explain", NEAREST, "--client", "11.0.1.7")
     assert "(pool web is slow)" in explained
@@ -536,3 +538,63 @@ def test_only_the_probes_of_the_cluster_are_told_about_pools(new_cluster):
     cluster.wait(MOVE_S)
     assert "pool web fails requests" in str(explain(cluster, "11.0.1.7"))  # there is no Redis
     assert NEAREST.encode() not in cluster.get("dublin", "/.well-known/gslb").body
+
+
+# Why clients stay
+
+
+def failure_of(cluster):
+    return next(problem for problem in cluster.status().problems if problem.rule == "error_rate")
+
+
+def test_a_lost_trial_is_explained_with_the_time_of_the_next(new_cluster):
+    cluster = prepare(new_cluster, redis=True)
+    visit(cluster, Crowd("dublin", 8, from_s=0))
+    for region in cluster.topology.regions:
+        set_servers(cluster, region, status=500)
+    cluster.wait(35)
+    reason = "stay in dublin: virginia fails about as often (100 % at the servers)"
+    assert reason in failure_of(cluster).text
+    assert "drain" not in failure_of(cluster).command
+
+    explained = " ".join(cluster.output("explain", NEAREST, "--client", "11.0.1.7").split())
+    assert f"Clients {reason}." in explained
+    assert "`gslb drain dublin` moves all its clients." in explained
+    wait_s = int(re.search(r"The next trial is in (\d+) s", explained)[1])
+    set_servers(cluster, "virginia", status=200)
+    cluster.wait(wait_s - 2)
+    assert not cluster.logged("dublin", "spill over to other regions")
+    cluster.until(lambda: cluster.logged("dublin", "spill over to other regions"), within_s=10)
+
+
+@pytest.mark.parametrize("is_sticky", [False, True])
+def test_the_suggested_command_moves_clients_whose_errors_are_no_outage(new_cluster, is_sticky):
+    cluster = prepare(new_cluster, redis=True, service={"outage": {"error_rate": "60%"}})
+    if is_sticky:
+        use_sticky_sessions(cluster)
+    visit(cluster, Crowd("dublin", 8, from_s=0, networks=20, keeps_cookies=True, ignores_ttl=True))
+    set_servers(cluster, "dublin", error_share=0.3)
+    cluster.wait(35)
+    problem = failure_of(cluster)
+    assert "is below 60 % (outage.error_rate)" in problem.text
+    cluster.output(*shlex.split(problem.command)[1:])
+    assert error_rate(after(cluster, 3)) == 0
+
+
+def test_a_move_is_not_recommended_if_spillover_is_off(new_cluster):
+    cluster = prepare(new_cluster, redis=True, service={"failback": "manual"})
+    visit(cluster, Crowd("dublin", 8, from_s=0))
+    set_servers(cluster, "dublin", status=500)
+    cluster.wait(25)
+    assert "clients stay in dublin: spillover is off for this service" in failure_of(cluster).text
+    assert "drain" not in failure_of(cluster).command
+
+
+def test_explain_knows_that_the_only_client_is_forwarded(new_cluster):
+    cluster = prepare(new_cluster, redis=True)
+    visit(cluster, Crowd("dublin", 3, from_s=0, networks=1))
+    set_servers(cluster, "dublin", status=500)
+    cluster.wait(35)
+    explained = cluster.output("explain", NEAREST, "--client", "11.0.0.7")
+    assert "which forwards its requests if they fail there" in explained
+    assert "Clients stay" not in explained

@@ -11,6 +11,7 @@ import logging
 import time
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
+from itertools import islice
 
 from gslb.balancer.passive_health import ClusterEvidence, PassiveHealth
 from gslb.common.events import emit
@@ -22,6 +23,7 @@ from gslb.control.health.problems.spillover import moving_pools
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.health.responses import SpilloverRow, SpilloverSection
 from gslb.control.health.server_monitor import ServerMonitor
+from gslb.control.health.stays import STAYS, STAYS_MAX, StayNote, StayRow, stay_notes
 from gslb.control.plans.component import Plans
 from gslb.health.client_errors import DeliveredVotes
 from gslb.health.region_reports import FRESH_S, POOLS, SERVED_PER_S, pool_reports
@@ -57,6 +59,7 @@ class SpilloverMonitor(Component):
         servers: ServerMonitor,
         members: Members,
     ) -> None:
+        self._context = context
         self._region = context.region
         self._plans = plans
         self._regions = regions
@@ -123,9 +126,32 @@ class SpilloverMonitor(Component):
         values: dict[str, object] = {SERVED_PER_S.name: self._served_per_s} if self._region else {}
         if reports := pool_reports(self._pool_spillover):
             values[POOLS.name] = [list(report) for report in reports]
+        if rows := self._stay_rows():
+            values[STAYS.name] = [list(row) for row in rows]
         return values
 
+    def _stay_rows(self) -> list[StayRow]:
+        offset_s = self._context.unix_s() - time.monotonic()
+        rows = []
+        for key, stay in islice(self.passive_health.stays.items(), STAYS_MAX):
+            at = stay.next_trial_at
+            unix_s = None if at is None else round(at + offset_s)
+            rows.append(StayRow(*key, stay.reason, stay.other, round(stay.error_rate, 2), unix_s))
+        return rows
+
     # For operators
+
+    def stays(self) -> list[StayNote]:
+        """Return why clients stay in failing regions, once for each service and pool of these."""
+        others = self._members.alive(time.monotonic())
+        reports = [(node.region, node.get(STAYS)) for node in others]
+        config = self._plans.config
+        notes = {
+            (note.region, note.service, note.pool): note
+            for region, rows in (*reports, (self._region, self._stay_rows()))
+            for note in stay_notes(region, rows, config, self._context.unix_s())
+        }
+        return [notes[key] for key in sorted(notes)]
 
     def _log_spillover(self) -> None:
         """Emit one event when the first service spills over, and one when the last has returned."""

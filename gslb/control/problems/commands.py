@@ -11,11 +11,15 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from gslb.config.schema.config import Config
+from gslb.control.health.stays import StayNote
 from gslb.control.problems.merge import ClusterProblem, SuggestedOverride
 from gslb.health.overrides import Override
 from gslb.model.identifiers import NodeId
+from gslb.model.problems import ProblemState
 
 _OUTLIER_RULES = frozenset({"server_slow", "server_failing"})
+# `error_rate`, and the problems that are shown in its place.
+_FAILURE_RULES = frozenset({"error_rate", "region_degraded", "pool_overloaded", "server_failing"})
 _CLAIM_RULES = frozenset({"claims_invalid", "claims_unready"})
 # These commands query the region's own node, so they are suggested only there.
 _REGION_COMMANDS = {
@@ -39,18 +43,38 @@ class CommandBuilder:
         node: The name of this node.
         config: Its configuration.
         overrides: Its active overrides.
+        stays: Why the clients of failing pools aren't moved.
     """
 
     node: str
     config: Config
     overrides: Sequence[Override]
+    stays: Sequence[StayNote] = ()
 
     def with_command(self, problem: ClusterProblem) -> ClusterProblem:
-        """Add the command to run next, quoted for a shell, if any would help."""
+        """Add the command to run next, quoted for a shell, if any would help.
+
+        If clients fail and aren't moved, also add why, since that decides whether to move them.
+        """
         override = self._remedy(problem)
         arguments = _arguments(override) if override else self._inspection(problem)
         command = shlex.join(["gslb", *arguments]) if arguments else ""
-        return replace(problem, command=command, override=override)
+        details = problem.details
+        if (stay := self._stay_of(problem)) is not None:
+            if problem.level != "page":  # the errors of a scanner are no reason for a drain
+                details += stay.clauses
+            elif stay.command and stay.is_recommended and problem.rule == "error_rate":
+                command = stay.command
+                details += stay.clauses
+            else:
+                details += stay.with_command
+        return replace(problem, details=details, command=command, override=override)
+
+    def _stay_of(self, problem: ClusterProblem) -> StayNote | None:
+        if problem.rule not in _FAILURE_RULES or problem.state is not ProblemState.ACTIVE:
+            return None
+        pool = problem.subject.region, problem.subject.pool
+        return next((stay for stay in self.stays if (stay.region, stay.pool) == pool), None)
 
     def _remedy(self, problem: ClusterProblem) -> SuggestedOverride | None:
         """Return the change that ends a problem, if there is a safe one."""

@@ -15,6 +15,7 @@ from gslb.common.logs import is_repeat
 from gslb.common.tasks import Contained
 from gslb.config.compile.plan import alert_rules
 from gslb.control.cluster.members import Member, Members
+from gslb.control.health.stays import StayNote
 from gslb.control.plans.component import Plans
 from gslb.control.problems.commands import CommandBuilder
 from gslb.control.problems.merge import (
@@ -108,6 +109,7 @@ class ProblemList(Component):
         out_of_service: Callable[[], Collection[str]],
         overrides: Callable[[], Sequence[Override]] = tuple,
         being_installed: Callable[[], Collection[str]] = tuple,
+        stays: Callable[[], Sequence[StayNote]] = tuple,
     ) -> None:
         """Create an empty list.
 
@@ -122,6 +124,7 @@ class ProblemList(Component):
             overrides: Returns the active overrides, for the commands that end them.
             being_installed: Returns the regions that have never served, as far as this node knows.
                 It reports their problems as tickets; another node may know better, and page.
+            stays: Returns why the clients of failing pools aren't moved.
         """
         self._context = context
         self._plans = plans
@@ -132,6 +135,7 @@ class ProblemList(Component):
         self._out_of_service = out_of_service
         self._overrides = overrides
         self._being_installed = being_installed
+        self.stays = stays
         self._own: list[ClusterProblem] = []
         self._seen: dict[Key, _Seen] = {}
         self._converted: dict[str, _Converted] = {}  # by node
@@ -172,10 +176,14 @@ class ProblemList(Component):
                 self._seen[root.key] = _Seen(root.since_unix_s, now, paged_at=now)
         if len(roots) > SHOWN_MAX:
             _log_omission("the status of %s lists only the worst problems", self._context.node)
-        commands = CommandBuilder(self._context.node, self._plans.config, self._overrides())
+        commands = CommandBuilder(
+            self._context.node, self._plans.config, self._overrides(), self.stays()
+        )
         self.problems = [commands.with_command(root) for root in roots[:SHOWN_MAX]]
         for root in self.problems:
-            problems[root.key] = replace(problems[root.key], command=root.command)
+            problems[root.key] = replace(
+                problems[root.key], command=root.command, details=root.details
+            )
         return list(problems.values())
 
     def reporting_regions(self, now: float) -> set[str]:

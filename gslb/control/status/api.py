@@ -177,6 +177,7 @@ class AdminView(Component):
             self._regions.evidence(),
             zones=self._zones,
             pool_reports=self._regions.health.pool_reports,
+            forwarding_regions=self._cluster.forwarding_regions,
         )
         explanation = explain(inputs, query.name, query.client, time.time())
         # A worker with a problem may answer differently, so include the state of the workers.

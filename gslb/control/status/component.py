@@ -39,6 +39,7 @@ from gslb.control.status.history.models import EventResponse
 from gslb.control.status.history.timeline import MOMENT_S, Moment
 from gslb.control.status.impact import describe_spillovers, impact_for_alerts
 from gslb.control.status.models import HEALTH_TEXT_MAX, OVERRIDDEN_HEALTH, QUERY_RATE
+from gslb.control.status.traffic_flows import spillovers
 from gslb.control.traffic.models import TRAFFIC
 from gslb.health.overrides import Override, Overrides
 from gslb.health.quorum import SelfReportState
@@ -119,7 +120,14 @@ class ClusterMonitor(Component):
         return impact_for_alerts(self._facts([], time.monotonic()))
 
     def describe_spillovers(self, service: str) -> list[str]:
-        return describe_spillovers(self._facts([], time.monotonic()), service)
+        """Say where the clients of a service's failing regions go, or why they stay."""
+        moves = describe_spillovers(self._facts([], time.monotonic()), service)
+        stays = (stay.text for stay in self._problems.stays() if stay.service == service)
+        return [*moves, *dict.fromkeys(stays)]
+
+    def forwarding_regions(self, service: str) -> set[str]:
+        """Return the regions that are measured to forward requests of a service as spillover."""
+        return {flow.region for flow in spillovers(self._facts([], time.monotonic()), service)}
 
     def _facts(self, events: Sequence[EventResponse] | None, now: float) -> ClusterFacts:
         plan = self._plans.plan

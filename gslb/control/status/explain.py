@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import ipaddress
 import math
-from collections.abc import Collection, Hashable, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
@@ -88,6 +88,7 @@ class ExplainInput:
         evidence: By region, the evidence for its state.
         offline: Whether there is only a configuration, and no running node.
         pool_reports: What the regions report about their pools.
+        forwarding_regions: Returns the regions that forward requests of a service as spillover.
     """
 
     world: World
@@ -96,6 +97,7 @@ class ExplainInput:
     offline: bool = False
     zones: CompiledZones = field(default_factory=CompiledZones)
     pool_reports: RegionReports = field(default_factory=dict)
+    forwarding_regions: Callable[[str], Collection[str]] = lambda _: ()
 
 
 def parse_client(text: str) -> tuple[ipaddress.IPv4Network | ipaddress.IPv6Network, int]:
@@ -175,7 +177,7 @@ def explain(inputs: ExplainInput, name: str, client_text: str, now: float) -> Ex
         asn_organization=inputs.locator.holder(address, family),
         stale=status.stale,
         regions=regions,
-        summary=_summary(steering, decisions[shown], regions, inputs.pool_reports),
+        summary=_summary(steering, decisions[shown], regions, inputs),
         answers=answers,
         family_notes=_zone_notes(service, plan) or _family_notes(service, status),
         addresses_by_leader=by_leader,
@@ -429,7 +431,7 @@ def _summary(
     steering: _Steering,
     decision: Decision,
     regions: Sequence[ExplainedRegion],
-    reports: RegionReports,
+    inputs: ExplainInput,
 ) -> str:
     """Say where the client is sent, who serves it, and why it doesn't get its first region."""
     selected = [region for region in regions if region.selected]
@@ -440,8 +442,12 @@ def _summary(
     text = f"This client is sent to {' or '.join(region.name for region in selected)}"
     if selected[0].state is State.DOWN:
         return f"{text} as a last resort (fail open): no region that it may use is up."
-    if (other := _forwarded_to(steering, selected[0], regions, reports)) is not None:
+    has_all_clients = selected[0].traffic_weight.passive_health.value >= 1.0
+    if (other := _forwarded_to(steering, selected[0], regions, inputs.pool_reports)) is not None:
         text += f", which forwards its requests to {other}"
+    elif has_all_clients and selected[0].name in inputs.forwarding_regions(steering.service.name):
+        # As in a small outage (health/outage.py), whose networks only the region knows.
+        text += ", which forwards its requests if they fail there"
     else:
         text += ", and is served there"
     if held := [region.name for region in regions if region.excluded_by == "failback"]:

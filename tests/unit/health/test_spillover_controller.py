@@ -28,6 +28,7 @@ from gslb.health.spillover_controller import (
     PoolEvidence,
     SpilloverController,
 )
+from gslb.health.stay import Stay, StayReason
 from gslb.model import OutageRule, SpilloverCause
 from tests.support.failing_pool import FailingPool, Fault
 
@@ -94,7 +95,7 @@ def test_clients_leave_after_a_trial_and_return_gradually(errors, within_s):
     assert controller.weight < 0.2
     assert pool.phases.index(Phase.TRYING) < pool.phases.index(Phase.MOVING)
     assert controller.cause is SpilloverCause.ERRORS
-    assert controller.reason.endswith("failed, compared with 0% in b")
+    assert controller.reason == "more requests fail at its servers than elsewhere"
 
     pool.errors[HERE] = 0.0
     assert pool.run(50).weight < 0.7
@@ -155,7 +156,9 @@ def test_a_trial_that_succeeds_refutes_one_that_has_failed():
     pool = Pool({HERE: 0.5, "b": 0.5}, reported={"b": 0.0})
     pool.run(30)
     pool.errors = {HERE: 1.0, "b": 0.0}
-    assert "compared with 0% in b" in pool.run(25).reason
+    assert pool.run(15).phase is Phase.MOVING
+    pool.errors[HERE] = 0.5
+    assert pool.run(15).weight < 0.02
 
 
 def test_a_destination_that_starts_to_fail_loses_its_clients_to_the_next():
@@ -283,6 +286,7 @@ class Script:
         self.others = others or {"b": 0.0}
         self.controller = SpilloverController()
         self.now = 0
+        self.stay = None
 
     def run(self, seconds, here, moved=None, **evidence):
         for _ in range(seconds):
@@ -290,7 +294,7 @@ class Script:
             windows = {region: self._window(own) for region, own in (moved or {}).items()}
             known = PoolEvidence(self._window(here), windows, scores(self.others), **evidence)
             if not self.controller.rest(known.here, known.load, self.now):
-                self.controller.update(known, self.now)
+                self.stay = self.controller.update(known, self.now)
         return self.controller
 
     def move(self, here):
@@ -692,3 +696,42 @@ def test_the_trial_of_a_stranger_does_not_delay_a_large_outage(small, there):
 
 def test_a_small_outage_never_moves_clients_by_dns(small):
     assert Script().run(60, ONE_FAILS, dns_ttl_s=10.0, **small).dns_weight == 1.0
+
+
+# Why clients stay
+
+
+@pytest.mark.parametrize(
+    ("seconds", "here", "evidence", "stay"),
+    [
+        (5, FAILED, {}, Stay(StayReason.TOO_SHORT)),
+        (5, ONE_FAILS, {}, Stay(StayReason.TOO_SHORT)),
+        (20, votes(6), {}, Stay(StayReason.FEW_ERRORS)),
+        (20, (ONE_FAILS[0]._replace(network=7),), {}, Stay(StayReason.FEW_NETWORKS)),
+        (20, (ONE_FAILS[0]._replace(failed_path=b"/x"),), {}, Stay(StayReason.BROKEN_URL)),
+        (20, ONE_FAILS, {"dns_ttl_s": 10}, Stay(StayReason.FEW_NETWORKS)),
+        (20, votes(5, of=20), {}, Stay(StayReason.UNCLEAR)),
+        (20, votes(25, of=100), {"dns_ttl_s": 10}, Stay(StayReason.DNS_ONLY)),
+        (20, FAILED, {"full": {"b"}}, Stay(StayReason.FULL, "b")),
+        (20, FAILED, {}, Stay(StayReason.TRIAL_RUNNING)),
+        (20, FAILED, {"moved": {"b": FAILED}}, Stay(StayReason.NO_BETTER, "b", 1.0, 72)),
+        (
+            50,
+            votes(16),
+            {"moved": {"b": votes(1, of=5)}},
+            Stay(StayReason.TRIAL_LOST, "b", 0.2, 101),
+        ),
+        (80, ONE_FAILS, {}, Stay(StayReason.NOT_FORWARDED, "b", next_trial_at=131)),
+        (20, FAILED, {"moved": {"b": GOOD}}, None),
+    ],
+)
+def test_the_controller_says_why_it_moves_nobody(small, seconds, here, evidence, stay):
+    script = Script()
+    script.run(seconds, here, **evidence, **small)
+    assert script.stay == stay
+
+
+def test_no_trial_is_announced_while_the_other_region_reports_the_same_errors():
+    script = Script(b=0.31, c=0.5)
+    script.run(20, votes(12))
+    assert script.stay == Stay(StayReason.NO_BETTER, "b", 0.31)

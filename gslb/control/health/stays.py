@@ -1,0 +1,136 @@
+"""Tells operators why the clients of a failing region stay there, and how to move them by hand.
+
+A region node reports the reason as a value. The node that shows it chooses the words, so that the
+time until the next trial is current, and no command travels in a report.
+"""
+
+from __future__ import annotations
+
+import math
+import shlex
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from typing import Annotated, NamedTuple
+
+from gslb.common.report_fields import Entries, Name, ReportField, Row, UnixSeconds, declare_field
+from gslb.config.schema.config import Config
+from gslb.config.schema.services import ServiceSection
+from gslb.health.region_reports import Fraction
+from gslb.health.spillover_controller import FAILED_MIN_FOR_DNS, PAUSE_MAX_S
+from gslb.health.stay import StayReason
+from gslb.model.keys import FromText
+from gslb.steering.restrictions import follows_leader
+
+STAYS_MAX = 300  # services and pools of one node
+
+_TEXTS = {
+    StayReason.SPILLOVER_OFF: "spillover is off for this service",
+    StayReason.NO_REGION: "no other region may take them now",
+    StayReason.BROKEN_URL: "the URL that fails has not been seen to work",
+    StayReason.FEW_ERRORS: "the mean error rate of the client networks is below {limit:.0f} % "
+    "(outage.error_rate)",
+    StayReason.FEW_NETWORKS: "fewer than {rule.min_networks} client networks have errors "
+    "(outage.min_networks)",
+    StayReason.TOO_SHORT: "the errors have not yet lasted for {rule.for_:g} s (outage.for)",
+    StayReason.UNCLEAR: "too few requests or client networks fail to rule out chance",
+    StayReason.DNS_ONLY: "they can't be forwarded, and DNS moves them only from "
+    f"{100 * FAILED_MIN_FOR_DNS:.0f} % errors",
+    StayReason.FULL: "{other} is full",
+    StayReason.NO_BETTER: "{other} fails about as often ({error_rate:.0f} % at the servers)",
+    StayReason.NOT_FORWARDED: "no request of the last trial could be forwarded to {other}",
+    StayReason.TRIAL_RUNNING: "a trial is testing whether another region serves them better",
+    StayReason.TRIAL_LOST: "the last trial did not show that {other} serves them better",
+}
+# With these, nothing speaks against another region: gslb only lacks the evidence or the means.
+_WORTH_A_MOVE = frozenset(
+    {
+        StayReason.FEW_ERRORS,
+        StayReason.FEW_NETWORKS,
+        StayReason.UNCLEAR,
+        StayReason.DNS_ONLY,
+        StayReason.NOT_FORWARDED,
+    }
+)
+
+
+class StayRow(NamedTuple):
+    """A `Stay` in the report of a region node."""
+
+    service: Name
+    pool: Name
+    reason: Annotated[StayReason, FromText(StayReason)]
+    other: Name | None
+    error_rate: Fraction
+    next_trial_unix_s: UnixSeconds | None
+
+
+STAYS: ReportField[tuple[StayRow, ...]] = declare_field(
+    "stays",
+    Annotated[tuple[Row[StayRow], ...], Entries(STAYS_MAX)],
+    default=(),
+    from_any_region=True,
+    is_urgent=False,
+)
+
+
+@dataclass(frozen=True, slots=True)
+class StayNote:
+    """A reason in words, for one service and pool of a region.
+
+    Attributes:
+        clauses: The reason, and when the next trial is.
+        command: Moves the clients by hand. None if they have nowhere to go, or follow a leader.
+        is_recommended: Whether the command is likely to help.
+    """
+
+    region: str
+    service: str
+    pool: str
+    clauses: tuple[str, ...]
+    command: str | None
+    is_recommended: bool
+
+    @property
+    def with_command(self) -> tuple[str, ...]:
+        remedy = [f"`{self.command}` moves all its clients"] if self.command else []
+        return *self.clauses, *remedy
+
+    @property
+    def text(self) -> str:
+        """Sentences, without the last full stop."""
+        return ". ".join(clause[0].upper() + clause[1:] for clause in self.with_command)
+
+
+def stay_notes(
+    region: str, rows: Iterable[StayRow], config: Config, unix_s: float
+) -> Iterator[StayNote]:
+    """Describe the rows of a region's node, except those with names that this node doesn't know."""
+    pools = config.balancers[region].pools if region in config.balancers else {}
+    for row in rows:
+        service = config.services.get(row.service)
+        if service is None or row.pool not in pools or row.other not in {None, *service.regions}:
+            continue
+        clauses = [f"clients stay in {region}: {_reason(row, service)}"]
+        if row.next_trial_unix_s is not None and row.next_trial_unix_s > unix_s:
+            wait_s = math.ceil(min(PAUSE_MAX_S, row.next_trial_unix_s - unix_s))
+            clauses.append(f"the next trial is in {wait_s} s")
+
+        command = None
+        if row.reason is not StayReason.NO_REGION and not follows_leader(service.steering):
+            # A drain would leave sticky sessions where they fail. An override for only the service
+            # would leave open connections there, because it changes nothing but the answers.
+            action = ["override", "force", "down"] if pools[row.pool].sticky else ["drain"]
+            command = shlex.join(["gslb", *action, region])
+        is_recommended = row.reason in _WORTH_A_MOVE
+        yield StayNote(region, row.service, row.pool, tuple(clauses), command, is_recommended)
+
+
+def _reason(row: StayRow, service: ServiceSection) -> str:
+    if follows_leader(service.steering):
+        return "the service follows its leader"
+    return _TEXTS[row.reason].format(
+        rule=service.outage,
+        limit=100 * service.outage.error_rate,
+        other=row.other,
+        error_rate=100 * row.error_rate,
+    )

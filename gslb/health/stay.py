@@ -1,0 +1,43 @@
+"""The reasons why the clients of a failing pool stay in their region.
+
+Whoever is paged needs to know whether gslb is about to act, or whether they have to. So doing
+nothing has a reason, too. docs/concepts/outcomes.md lists them with their remedies.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum, auto
+from typing import NamedTuple
+
+
+class StayReason(StrEnum):
+    """What keeps the clients. control/health/stays.py has the words for each."""
+
+    SPILLOVER_OFF = auto()
+    NO_REGION = auto()
+    BROKEN_URL = auto()
+    FEW_ERRORS = auto()
+    FEW_NETWORKS = auto()
+    TOO_SHORT = auto()
+    UNCLEAR = auto()
+    DNS_ONLY = auto()
+    FULL = auto()
+    NO_BETTER = auto()
+    NOT_FORWARDED = auto()
+    TRIAL_RUNNING = auto()
+    TRIAL_LOST = auto()
+
+
+class Stay(NamedTuple):
+    """Why a pool moves no clients, or no more of them.
+
+    Attributes:
+        other: The best other region, if the reason is about that.
+        error_rate: At the servers of `other`, as a mean over client networks; for NO_BETTER.
+        next_trial_at: When `other` may be tried again, in monotonic seconds.
+    """
+
+    reason: StayReason
+    other: str | None = None
+    error_rate: float = 0.0
+    next_trial_at: float | None = None
