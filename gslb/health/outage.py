@@ -46,7 +46,7 @@ SCANNER_S = 10.0  # the networks that fail in this time may be scanners, if they
 CLIENT_S = 600.0  # a network that has been served is a client until it is silent for so long
 CLIENTS_MAX = 32  # more than the highest `min_networks`
 FAILURES_MIN = 5  # five networks have at least so many, and fewer networks need them, too
-FAILURE_SIGMAS = 3.5  # standard deviations of a Poisson count
+FAILURE_SIGMAS = 2.5  # standard deviations by which their failures must exceed the limit
 TOTAL_ERROR_RATE = 0.9  # not 1, because a request that times out is counted before it fails
 TOTAL_S = 30.0
 # If a region fails again so soon after its clients have returned, their load may be the cause.
@@ -248,8 +248,8 @@ def _keeps_failing(window: SampleWindow, rule: OutageRule, since: float, now: fl
     often has 20 % for ten seconds.
     """
     votes = window.votes(now, since, PRECISE_VOTES)
-    at_half_the_rate = sum(vote.requests for vote in votes) * rule.error_rate / 2
-    by_chance = at_half_the_rate + FAILURE_SIGMAS * math.sqrt(at_half_the_rate)
+    at_the_limit = sum(vote.requests for vote in votes) * rule.error_rate
+    by_chance = at_the_limit + FAILURE_SIGMAS * math.sqrt(at_the_limit * (1.0 - rule.error_rate))
     if sum(vote.failed for vote in votes) < max(FAILURES_MIN, by_chance):
         return False
     return any(vote.failed for vote in window.votes(now, now - RECENT_S, PRECISE_VOTES))

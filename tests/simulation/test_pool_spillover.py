@@ -194,7 +194,7 @@ def test_dns_and_forwarding_take_the_same_networks_first(new_cluster):
 
 
 def test_requests_that_are_retried_count_as_served_but_the_fault_is_reported(new_cluster):
-    cluster = prepare(new_cluster, redis=True, service=ALWAYS)
+    cluster = prepare(new_cluster, redis=True, service=ALWAYS | {"outage": {"for": "5m"}})
     visit(cluster, Crowd("dublin", 10, from_s=0, networks=3))
     set_servers(cluster, "dublin", status=500)
     assert error_rate(after(cluster, 0, for_s=35)) == 0
