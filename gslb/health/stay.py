@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 
 class StayReason(StrEnum):
-    """What keeps the clients. control/health/stays.py has the words for each."""
+    """What keeps the clients. control/problems/stays.py has the words for each."""
 
     SPILLOVER_OFF = auto()
     NO_REGION = auto()

@@ -23,8 +23,8 @@ from gslb.control.health.problems.spillover import moving_pools
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.health.responses import SpilloverRow, SpilloverSection
 from gslb.control.health.server_monitor import ServerMonitor
-from gslb.control.health.stays import STAYS, STAYS_MAX, StayNote, StayRow, stay_notes
 from gslb.control.plans.component import Plans
+from gslb.control.problems.stays import STAYS, STAYS_MAX, StayNote, StayRow, stay_notes
 from gslb.health.client_errors import DeliveredVotes
 from gslb.health.region_reports import FRESH_S, POOLS, SERVED_PER_S, pool_reports
 from gslb.health.spillover_controller import Phase

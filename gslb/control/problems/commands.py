@@ -11,8 +11,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from gslb.config.schema.config import Config
-from gslb.control.health.stays import StayNote
 from gslb.control.problems.merge import ClusterProblem, SuggestedOverride
+from gslb.control.problems.stays import StayNote
 from gslb.health.overrides import Override
 from gslb.model.identifiers import NodeId
 from gslb.model.problems import ProblemState

@@ -15,7 +15,6 @@ from gslb.common.logs import is_repeat
 from gslb.common.tasks import Contained
 from gslb.config.compile.plan import alert_rules
 from gslb.control.cluster.members import Member, Members
-from gslb.control.health.stays import StayNote
 from gslb.control.plans.component import Plans
 from gslb.control.problems.commands import CommandBuilder
 from gslb.control.problems.merge import (
@@ -29,6 +28,7 @@ from gslb.control.problems.merge import (
     to_rows,
 )
 from gslb.control.problems.reports import PROBLEMS, ROWS_MAX, ProblemRow
+from gslb.control.problems.stays import StayNote
 from gslb.control.problems.symptoms import link_symptoms, without_symptoms
 from gslb.health.overrides import Override
 from gslb.model.alerts import AlertLevel, AlertRule
