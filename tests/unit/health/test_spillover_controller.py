@@ -30,7 +30,8 @@ from gslb.health.spillover_controller import (
 )
 from gslb.health.stay import Stay, StayReason
 from gslb.model import OutageRule, SpilloverCause
-from tests.support.failing_pool import FailingPool, Fault
+from tests.support.failing_pool import FailingPool, Fault, table_row
+from tests.support.sandbox import ROOT
 
 NETWORKS = 60
 HERE = ""
@@ -259,6 +260,12 @@ def test_a_small_outage_moves_no_other_network_and_ends_after_the_repair():
     assert [network for network in range(100) if pool.forwards(network)] == [0, 1]
     assert (pool.controller.dns_weight, pool.controller.reported_score) == (1.0, Score())
     assert pool.run(320).controller.phase is Phase.KEEPING
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("error_rate", [1.0, 0.5])
+def test_the_documented_times_to_act_are_current(error_rate):
+    assert table_row(error_rate) in (ROOT / "docs/concepts/outcomes.md").read_text()
 
 
 # Second by second, without chance
