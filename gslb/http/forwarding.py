@@ -98,18 +98,19 @@ class Peer:
 # Requests
 
 
-def is_plain(head: RequestHead) -> bool:
+def is_plain(data: bytes, head: RequestHead) -> bool:
     """Return whether the head can be forwarded unchanged, plus `plain_suffix`. Most heads can."""
     if head.absolute or head.minor != 1 or head.close or head.options:
         return False
 
     # Allow only the special fields that the proxy would send in the same form.
-    for name, value, _, _ in head.specials:
+    for name, value, start, end in head.specials:
         if name in (b"host", b"content-length"):
             continue
         if name == b"connection" and value.lower() == b"keep-alive":
             continue
-        if name == b"transfer-encoding" and value == b"chunked":
+        # `value` lacks the whitespace around it. With a tab there, llhttp sees another coding.
+        if name == b"transfer-encoding" and data.endswith(b": chunked\r\n", start, end):
             continue
         return False
     return True

@@ -167,7 +167,7 @@ def read_request(data: bytes) -> None:
     COMPRESSION.accepted(request)
     request.query(b"q")
     PATHS.matching(request.path)
-    is_plain(head)
+    is_plain(data, head)
     verify(request.header(b"x-gslb-hop") or b"", head.method, head.host, head.target, b"secret", 1)
     forwarded_certificate(head.specials, b"digest")
     peer = Peer(b"192.0.2.1", trusted=True)

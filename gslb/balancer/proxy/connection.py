@@ -278,7 +278,7 @@ class Connection(ClientSide):
         # Build the message to forward. A plain head only needs the suffix, while any other head is
         # rewritten.
         self.handler.head_received(head.target, data[: head.end])
-        if is_plain(head):
+        if is_plain(data, head):
             self._set_host(host)
             message = b"%b%b%x\r\n\r\n" % (data[: head.end - 2], self._suffix, request.number)
         else:

@@ -203,7 +203,14 @@ def test_a_request_id_is_believed_from_a_trusted_proxy_if_it_is_one(value, belie
     ],
 )
 def test_is_plain_detects_requests_that_need_no_header_rewriting(data, plain):
-    assert is_plain(parse_request(data)) is plain
+    assert is_plain(data, parse_request(data)) is plain
+
+
+@pytest.mark.parametrize("value", [b" chunked\t", b"chunked\t", b"\tchunked", b" chunked "])
+def test_a_server_gets_chunked_without_unusual_whitespace(value):
+    data = b"POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding:%b\r\n\r\n" % value
+    assert not is_plain(data, parse_request(data))
+    assert b"Transfer-Encoding: chunked" in forwarded(data)
 
 
 # Responses

@@ -251,7 +251,7 @@ def test_fast_path_regex_agrees_with_the_full_request_parser(rng):
             continue
         request = parse_request(data)
         assert request is not None
-        assert is_plain(request)
+        assert is_plain(data, request)
         assert not request.close
         method, target, name, length = match.groups()
         assert (request.method, request.target, request.host) == (method, target, name.lower())
