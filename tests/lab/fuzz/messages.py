@@ -13,14 +13,29 @@ import random
 import sys
 import time
 import traceback
+import zlib
 from dataclasses import dataclass, field
+from pathlib import Path
+from urllib.parse import quote_plus, unquote_plus
 
 from tests.support.cpu_time import cpu_s
 from tests.support.message_readers import READERS, Reader, attempt
 
 SLOW_MS = 50.0  # of CPU time for one input of the largest size
+# dnslib is known to take up to 0.3 s for 64 KiB: see "Libraries" in gslb/ARCHITECTURE.md.
+SLOW_MS_OF = {"answer": 500.0, "update": 500.0}
+INTERRUPT_S = 1.0  # more than any of these limits
 KEPT = 32  # inputs for each reader: the slowest ones
 ROUND_S = 1.0  # for one reader, then it is the turn of the next
+FINDINGS = Path(".cache/messages")
+
+
+def measure_s(reader: Reader, data: bytes) -> float:
+    return cpu_s(lambda: attempt(reader.read, data), INTERRUPT_S)
+
+
+def is_slow(name: str, taken_s: float) -> bool:
+    return 1000 * taken_s > SLOW_MS_OF.get(name, SLOW_MS)
 
 
 @dataclass
@@ -70,7 +85,7 @@ class Search:
             data = self.changed()
             self.tried += 1
             try:
-                taken_s = cpu_s(lambda data=data: attempt(self.reader.read, data))
+                taken_s = measure_s(self.reader, data)
             except Exception as error:  # noqa: BLE001 - what nobody expects is what is looked for
                 where = traceback.extract_tb(error.__traceback__)[-1]
                 self.errors.setdefault(
@@ -78,10 +93,27 @@ class Search:
                 )
                 continue
             if len(self.kept) < KEPT or taken_s > self.kept[-1][0]:
-                taken_s = min(taken_s, cpu_s(lambda data=data: attempt(self.reader.read, data)))
+                taken_s = min(taken_s, measure_s(self.reader, data))
                 self.kept = sorted([*self.kept, (taken_s, data)], key=lambda entry: -entry[0])[
                     :KEPT
                 ]
+
+
+def save(name: str, data: bytes) -> None:
+    """Keep the input of a finding. Its seed can't repeat it, because measured times steer the search."""
+    path = FINDINGS / quote_plus(name) / f"{zlib.crc32(data):08x}"
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_bytes(data)
+    print(f'    To replay: make -C tests/lab fuzz FUZZ="--again {path}"')
+
+
+def replay(path: Path) -> int:
+    """Give a saved input to its reader, and return the exit status."""
+    name = unquote_plus(path.parent.name)
+    data = path.read_bytes()
+    taken_s = min(measure_s(READERS[name], data) for _ in range(2))
+    print(f"{1000 * taken_s:.1f} ms")
+    return int(is_slow(name, taken_s))
 
 
 def main() -> int:
@@ -90,8 +122,11 @@ def main() -> int:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--minutes", type=float, default=10.0)
-    parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(10_000))
+    parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(1 << 32))
+    parser.add_argument("--again", type=Path, help="run only the input of a finding")
     options = parser.parse_args()
+    if options.again:
+        return replay(options.again)
     print(f"seed {options.seed}, {options.minutes:g} minutes", flush=True)
     searches = {
         name: Search(reader, random.Random(options.seed)) for name, reader in READERS.items()
@@ -104,15 +139,18 @@ def main() -> int:
     print(f"{'parser':16}{'inputs':>10}{'slowest':>10}  its size and its beginning")
     for name, search in searches.items():
         taken_s, data = search.kept[0]
-        slow = 1000 * taken_s > SLOW_MS
+        slow = is_slow(name, taken_s)
         failed = failed or slow or bool(search.errors)
         summary = (
             f"{name:16}{search.tried:10,}{1000 * taken_s:7.1f} ms  "
             f"{len(data):,} bytes {data[:48]!r}"
         )
         print(summary + ("   TOO SLOW" if slow else ""))
+        if slow:
+            save(name, data)
         for error, cause in search.errors.items():
             print(f"    {error}\n        by {cause[:200]!r}")
+            save(name, cause)
     return int(failed)
 
 

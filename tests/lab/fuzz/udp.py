@@ -50,7 +50,7 @@ def run_with_sanitizers(*, is_planted: bool) -> int:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--minutes", type=float, default=5)
+    parser.add_argument("--minutes", type=float, default=5, help="0 runs one seed")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
     parser.add_argument(
         "--planted", action="store_true", help="remove a length check: the run must fail"
@@ -66,8 +66,9 @@ def main() -> int:
     seed = options.seed
     packets = 0
     end = time.monotonic() + 60 * options.minutes
-    while time.monotonic() < end:
-        print(f"seed {seed}", flush=True)
+    while not packets or time.monotonic() < end:
+        # A sanitizer ends the process at once, so the command is printed in advance.
+        print(f"To replay: make -C tests/lab fuzz-udp SEED={seed} MINUTES=0", flush=True)
         host = "::1" if seed % 4 == 0 and is_available("ipv6") else "127.0.0.1"
         packets += check_same_behaviour(module, seed, BATCHES_PER_SEED, host)
         seed += 1

@@ -113,7 +113,7 @@ def main() -> int:
         "--planted", action="store_true", help="test the fuzzer: it must find a planted fault"
     )
     parser.add_argument(
-        "--again", metavar="FILE", help="run only the input of a finding; needs --role"
+        "--again", metavar="PATH", help="run only this input, or those in a folder; needs --role"
     )
     args = parser.parse_args()
     if args.again and not args.role:
@@ -123,7 +123,9 @@ def main() -> int:
     built = build(planted=False)
     roles = [args.role] if args.role else ROLES
     if args.again:
-        process = start(built, args.role, str(Path(args.again).absolute()))
+        path = Path(args.again).absolute()
+        inputs = sorted(path.iterdir()) if path.is_dir() else [path]
+        process = start(built, args.role, *map(str, inputs))
         sys.stderr.write(process.communicate()[1])
         return int(bool(process.returncode))
     for old in built.glob("*.profraw"):
@@ -140,9 +142,10 @@ def main() -> int:
             flush=True,
         )
         if report:
-            print(
-                f'To see it again: make -C tests/lab fuzz-codec FUZZ="--role {role} --again FILE"'
-            )
+            # A leak is found at the end, and has no input of its own.
+            saved = re.search(r"Test unit written to (.+)", report)
+            path = (Path(saved[1]) if saved else corpus).relative_to(ROOT)
+            print(f'To replay: make -C tests/lab fuzz-codec FUZZ="--role {role} --again {path}"')
             return 1
     for name, lines in coverage(built).items():
         print(f"{name}: {lines}")
