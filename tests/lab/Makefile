@@ -10,7 +10,7 @@ export PATH := $(PATH):/usr/sbin:/sbin
 unexport PYTHONDONTWRITEBYTECODE
 
 .NOTPARALLEL:
-.PHONY: help .venv fresh guards image screenshots cluster clients overload drill-report attack combinations differential failover-load deployment primary apps paths testssl acme-faults kubernetes fuzz fuzz-codec fuzz-udp soak newest oldest
+.PHONY: help .venv fresh guards image screenshots cluster clients overload drill-report attack combinations differential failover-load deployment primary apps paths testssl acme-faults kubernetes fuzz fuzz-codec fuzz-framing fuzz-udp soak newest oldest
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' tests/lab/Makefile | sed -E 's/:[^#]*## */\t/' | expand -t 18
@@ -124,11 +124,14 @@ kubernetes: .venv ../../.cache/kubernetes/.installed  ## test the watcher and th
 		tests/lab/interop/kubernetes/chart.py tests/lab/interop/kubernetes/watcher.py $(PYTEST)
 
 fuzz: .venv  ## search for inputs that are slow to process, for MINUTES
-	$(BIN)/python -m tests.lab.fuzz.messages --minutes $(MINUTES)
+	$(BIN)/python -m tests.lab.fuzz.messages --minutes $(MINUTES) $(FUZZ)
 
 fuzz-codec: .venv  ## fuzz the codec of HTTP/2 under AddressSanitizer, for MINUTES; FUZZ=--planted tests the fuzzer
 	.ci/apt clang:clang llvm-cov:llvm cmake:cmake /usr/share/doc/libclang-rt-dev:libclang-rt-dev
 	$(BIN)/python -m tests.lab.fuzz.codec --minutes $(MINUTES) $(FUZZ)
+
+fuzz-framing: .venv  ## fuzz HTTP/1.1 for MINUTES: h11 and llhttp must read what the proxy forwards as it did
+	$(BIN)/python -m tests.lab.fuzz.framing --minutes $(MINUTES) $(if $(SEED),--seed $(SEED))
 
 fuzz-udp: .venv  ## fuzz the compiled UDP loop under AddressSanitizer, and compare it with the Python loop, for MINUTES
 	.ci/apt gcc:gcc /usr/share/doc/python3-dev:python3-dev
