@@ -55,3 +55,38 @@ jobs:
       - run: make audit
         env:
           GH_TOKEN: ${{ github.token }}
+
+  # Each fuzzer draws its own seeds, and prints the command that replays a failure.
+  fuzzers:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    strategy:
+      fail-fast: false
+      matrix:
+        target: [fuzz, fuzz-codec, fuzz-framing, fuzz-udp]
+    container:
+      image: debian:12
+      # LeakSanitizer needs ptrace.
+      options: --init --cap-add SYS_PTRACE --sysctl net.ipv6.conf.all.disable_ipv6=0
+    env:
+      LANG: C.UTF-8
+    steps:
+      - name: Install what a developer's machine has
+        run: |
+          apt-get update
+          apt-get install --yes --no-install-recommends build-essential ca-certificates git python3-dev python3-venv
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: make -C tests/lab ${{ matrix.target }} MINUTES=20
+      - name: Keep the inputs for a replay
+        if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.target }}
+          path: |
+            .cache/messages
+            .cache/codec/corpus
+            .cache/codec/released-*
+          include-hidden-files: true
+          if-no-files-found: ignore

@@ -21,6 +21,8 @@ def read_yaml(name: str) -> Any:
 
 def make_targets(job: dict[str, Any]) -> list[str]:
     scripts = "\n".join(step.get("run", "") for step in job.get("steps", ()))
+    if targets := job.get("strategy", {}).get("matrix", {}).get("target"):
+        scripts = "\n".join(scripts.replace("${{ matrix.target }}", one) for one in targets)
     return re.findall(r"^make ((?:-C \S+ )?\S+)", scripts, re.MULTILINE)
 
 
@@ -53,6 +55,11 @@ def test_a_workflow_calls_targets_that_exist(workflow: str) -> None:
     called = {target for job in jobs.values() for target in make_targets(job)}
     assert called
     assert called <= TARGETS
+
+
+def test_every_fuzzer_runs_each_night() -> None:
+    job = read_yaml(".github/workflows/nightly.yaml")["jobs"]["fuzzers"]
+    assert set(make_targets(job)) == {target for target in TARGETS if "fuzz" in target}
 
 
 def test_a_job_that_may_write_waits_for_approval_and_runs_none_of_our_code() -> None:
