@@ -33,7 +33,7 @@ from gslb.health.passive_checks import (
 )
 from gslb.health.region_reports import PoolReport, RegionReports
 from gslb.health.spillover_controller import MARGIN, Phase, PoolEvidence, SpilloverController
-from gslb.health.stay import Stay, StayReason
+from gslb.health.stay import Stay, StayReason, needs_reason
 from gslb.model import (
     Destination,
     OutageRule,
@@ -55,7 +55,6 @@ SCORE_STEP = 0.02  # smaller changes aren't worth a message to all workers and n
 ROUND_TRIP_S = 0.2  # is assumed for a region that this node doesn't probe
 MEASURED_S = 10.0  # the figures of clients that are moved cover this time: they change quickly
 RETRIED_MIN = 5  # fewer requests that other regions serve by retries in this time aren't reported
-STAY_FAILURES_MIN = 2  # in MEASURED_S
 # A pool seems repaired if the requests of this time are good, and at least so many of the last.
 REPAIRED_S = 20.0
 REPAIRED_VOTES = 5
@@ -308,8 +307,8 @@ class PassiveHealth:
             self._ignore_always_bad_paths(key, here, own.values(), now)
             self._hangs[key].update(here, own.values(), self._paths[key], now)
             if controller.rest(here, load, now):
-                if here.ignored_paths:
-                    self._note_stay(key, Stay(StayReason.BROKEN_URL), here, now)
+                if here.ignored_paths and needs_reason(here, now):
+                    self._note_stay(key, Stay(StayReason.BROKEN_URL))
                 continue
             scope = self._scope_of(key)
             evidence = PoolEvidence(
@@ -324,7 +323,7 @@ class PassiveHealth:
                 clients=self._clients[key],
             )
             if (stay := controller.update(evidence, now)) is not None:
-                self._note_stay(key, stay, here, now)
+                self._note_stay(key, stay)
 
             spillover = self._spillover_of(key, scope, cluster, now)
             if spillover.score or controller.phase is not Phase.KEEPING:
@@ -354,11 +353,7 @@ class PassiveHealth:
             if not is_known_service or key.pool not in self._balancer.pools:
                 del self._clients[key]
 
-    def _note_stay(self, key: ServicePool, stay: Stay, here: SampleWindow, now: float) -> None:
-        """Add to `stays` if clients see enough errors to wonder why nothing happens."""
-        counts = here.counts(now - MEASURED_S)
-        if counts.failed < STAY_FAILURES_MIN or counts.error_rate < MARGIN:
-            return
+    def _note_stay(self, key: ServicePool, stay: Stay) -> None:
         scope = self._scope_of(key)
         if scope.spillover is Spillover.OFF:
             stay = Stay(StayReason.SPILLOVER_OFF)

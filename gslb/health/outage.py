@@ -182,9 +182,14 @@ class OutageDetector:
     ) -> Outage | None:
         """Return an outage of all clients, however few they are."""
         clients = known.networks(now)
+        latest = window.votes(now, now - SCANNER_S, PRECISE_VOTES)
+        active = clients.intersection(vote.network for vote in latest)
+        if len(active.difference(vote.network for vote in latest if vote.failed)) >= NETWORKS_MIN:
+            self._of_clients = _FailureTimer()  # the usual case, which is worth a shortcut
+            return None
+
         theirs = window.select(clients)
-        active = theirs.score(now, now - SCANNER_S, PRECISE_VOTES).networks
-        score = Score.of(_recent_votes(theirs, active, now))
+        score = Score.of(_recent_votes(theirs, len(active), now))
         has_lasted = self._of_clients.update(score, rule, elapsed_s, now)
         began_at = self._of_clients.began_at
         if not has_lasted or not _keeps_failing(theirs, rule, began_at, now):

@@ -80,7 +80,7 @@ from gslb.health.passive_checks import (
     Score,
     Vote,
 )
-from gslb.health.stay import Stay, StayReason
+from gslb.health.stay import Stay, StayReason, needs_reason
 from gslb.model.steering import DEFAULT_OUTAGE_RULE, OutageRule
 from gslb.model.traffic_weights import SpilloverCause
 
@@ -329,7 +329,7 @@ class SpilloverController:
         """Take the next step in the diagram, and adjust the weights.
 
         Returns:
-            Why clients whose requests fail stay here; None if they are moved, or none fails.
+            Why clients whose requests fail stay here; None if they are moved, or few fail.
         """
         elapsed_s = min(STEP_S, max(0.0, now - self._updated_at))
         self._updated_at = now
@@ -506,7 +506,7 @@ class SpilloverController:
 
     def _find_stay(self, evidence: PoolEvidence, now: float) -> Stay | None:
         """Return the obstacle to a move. Those that a move by hand would meet, too, come first."""
-        if not self.score.failed:
+        if not needs_reason(evidence.here, now):
             return None
         if not evidence.others:
             return Stay(StayReason.NO_REGION)

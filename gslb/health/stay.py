@@ -9,6 +9,12 @@ from __future__ import annotations
 from enum import StrEnum, auto
 from typing import NamedTuple
 
+from gslb.health.passive_checks import SampleWindow
+
+NOTICED_S = 10.0
+FAILURES_MIN = 2
+ERROR_RATE_MIN = 0.05  # the default of the alert `error_rate`
+
 
 class StayReason(StrEnum):
     """What keeps the clients. control/problems/stays.py has the words for each."""
@@ -41,3 +47,11 @@ class Stay(NamedTuple):
     other: str | None = None
     error_rate: float = 0.0
     next_trial_at: float | None = None
+
+
+def needs_reason(here: SampleWindow, now: float) -> bool:
+    """Whether the clients of a pool see enough errors for somebody to ask why they stay."""
+    if here.is_hanging:
+        return True
+    counts = here.counts(now - NOTICED_S)
+    return counts.failed >= FAILURES_MIN and counts.error_rate >= ERROR_RATE_MIN

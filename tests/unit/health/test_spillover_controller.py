@@ -312,9 +312,8 @@ class Script:
 
     def _window(self, own):
         window = SampleWindow()
-        window.add(
-            RequestSample(RequestGroup("www", "web"), RequestCounts(len(own)), 0, own), self.now
-        )
+        counts = RequestCounts.sum(RequestCounts(one.requests, one.slow, one.failed) for one in own)
+        window.add(RequestSample(RequestGroup("www", "web"), counts, 0, own), self.now)
         return window
 
 
