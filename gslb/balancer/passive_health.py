@@ -15,7 +15,7 @@ from gslb.balancer.routing.pool_services import PoolServices
 from gslb.balancer.self_report import checked_capacity, has_servers
 from gslb.health.full_pool import NOTICED_S, is_full
 from gslb.health.hang import HangDetector
-from gslb.health.outage import RecentClients
+from gslb.health.outage import KnownClients
 from gslb.health.passive_checks import (
     COUNTED_S,
     NETWORKS_MIN,
@@ -139,7 +139,7 @@ class PassiveHealth:
         self._has_servers = True
         self._paths = defaultdict[ServicePool, PathHistory](PathHistory)
         self._hangs = defaultdict[ServicePool, HangDetector](HangDetector)
-        self._clients = defaultdict[ServicePool, RecentClients](RecentClients)
+        self._clients = defaultdict[ServicePool, KnownClients](KnownClients)
         # By worker: when its last messages came, with their load and duration.
         self._loads: dict[int, deque[tuple[float, int, float]]] = {}
         # By service and pool, and when they were counted: see `_is_major`.

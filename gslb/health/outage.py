@@ -67,7 +67,7 @@ class Outage(NamedTuple):
     clients: frozenset[int] | None = None
 
 
-class RecentClients:
+class KnownClients:
     """Remembers the last networks that one service and pool has served, and the paths.
 
     Only newer entries replace them, so that an application that breaks at night is still known to
@@ -136,7 +136,7 @@ class OutageDetector:
         self,
         window: SampleWindow,
         rule: OutageRule,
-        known: RecentClients,
+        known: KnownClients,
         elapsed_s: float,
         now: float,
     ) -> Outage | None:
@@ -176,7 +176,7 @@ class OutageDetector:
         self,
         window: SampleWindow,
         rule: OutageRule,
-        known: RecentClients,
+        known: KnownClients,
         elapsed_s: float,
         now: float,
     ) -> Outage | None:
@@ -209,7 +209,7 @@ class OutageDetector:
 
 
 def why_no_outage(
-    window: SampleWindow, rule: OutageRule, known: RecentClients, now: float
+    window: SampleWindow, rule: OutageRule, known: KnownClients, now: float
 ) -> StayReason:
     """Return which limit the failures of a pool without an outage are missing."""
     since = now - SCANNER_S

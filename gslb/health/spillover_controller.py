@@ -66,9 +66,9 @@ from itertools import chain
 from gslb.health.outage import (
     RELAPSE_S,
     TOTAL_ERROR_RATE,
+    KnownClients,
     Outage,
     OutageDetector,
-    RecentClients,
     failing_networks,
     why_no_outage,
 )
@@ -193,7 +193,7 @@ class PoolEvidence:
     dns_ttl_s: float | None = None
     needs_outage: bool = False
     rule: OutageRule = DEFAULT_OUTAGE_RULE
-    clients: RecentClients = field(default_factory=RecentClients)
+    clients: KnownClients = field(default_factory=KnownClients)
 
     @property
     def networks_min(self) -> int:
@@ -355,7 +355,7 @@ class SpilloverController:
     def _detect_outage(self, evidence: PoolEvidence, elapsed_s: float, now: float) -> None:
         """Set `is_outage` and `_small`."""
         # Only forwarding can move selected networks.
-        known = RecentClients() if evidence.is_dns_only else evidence.clients
+        known = KnownClients() if evidence.is_dns_only else evidence.clients
         outage = self._outage.update(evidence.here, evidence.rule, known, elapsed_s, now)
         is_large = outage is not None and outage.clients is None
         if self._small is not None and self.phase is not Phase.KEEPING:

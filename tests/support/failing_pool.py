@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from statistics import median_high
 
 from gslb.balancer.proxy.spillover import EVIDENCE_EVERY
-from gslb.health.outage import RecentClients
+from gslb.health.outage import KnownClients
 from gslb.health.passive_checks import RequestGroup, SampleWindow, Score, VoteTally
 from gslb.health.spillover_controller import Phase, PoolEvidence, SpilloverController
 from gslb.model.steering import DEFAULT_OUTAGE_RULE, OutageRule
@@ -54,7 +54,7 @@ class FailingPool:
         self._chance = random.Random(seed)
         self._key = spillover_key([str(seed)])
         self._windows = defaultdict[str, SampleWindow](SampleWindow)
-        self._clients = RecentClients()
+        self._clients = KnownClients()
         self._leaving = 0
 
     def run(self, until_s: float) -> FailingPool:

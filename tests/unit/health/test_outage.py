@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from gslb.health.outage import CLIENT_S, CLIENTS_MAX, TOTAL_S, OutageDetector, RecentClients
+from gslb.health.outage import CLIENT_S, CLIENTS_MAX, TOTAL_S, KnownClients, OutageDetector
 from gslb.health.passive_checks import RequestGroup, SampleWindow, Vote, VoteTally
 from gslb.model.steering import DEFAULT_OUTAGE_RULE, OutageRule
 
@@ -27,7 +27,7 @@ def first_outage_s(
             tally.add_failure(network, b"/")
         window.add(tally.sample(RequestGroup("www", "web")), now)
         window.expire(now)
-        if detector.update(window, rule, RecentClients(), 1.0, now):
+        if detector.update(window, rule, KnownClients(), 1.0, now):
             return now
     return None
 
@@ -102,7 +102,7 @@ class Offices:
 
     def __init__(self, *networks):
         self.window = SampleWindow()
-        self.known = RecentClients()
+        self.known = KnownClients()
         self.detector = OutageDetector()
         self.now = 0
         self.run(1, served=networks)
@@ -156,6 +156,6 @@ def test_failures_before_a_pause_are_no_outage():
 
 
 def test_only_the_last_networks_are_remembered_and_a_404_makes_no_client():
-    known = RecentClients()
+    known = KnownClients()
     known.add((Vote(network, 1, 0, 0, 0, refused=network % 2) for network in range(1000)), 0.0)
     assert known.networks(0.0) == set(range(1000 - 2 * CLIENTS_MAX, 1000, 2))

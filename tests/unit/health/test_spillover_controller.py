@@ -6,7 +6,7 @@ from itertools import pairwise
 
 import pytest
 
-from gslb.health.outage import RELAPSE_S, RecentClients
+from gslb.health.outage import RELAPSE_S, KnownClients
 from gslb.health.passive_checks import (
     RequestCounts,
     RequestGroup,
@@ -674,7 +674,7 @@ ONE_IS_SERVED = (Vote(0, 10, 0, 0, 0, good_path=b"/"),)
 
 @pytest.fixture
 def small():
-    clients = RecentClients()
+    clients = KnownClients()
     clients.add(ONE_IS_SERVED, 0.0)
     return {"clients": clients, "needs_outage": True}
 
