@@ -29,8 +29,7 @@ class Candidate:
     state: State
 
 
-@dataclass(frozen=True, slots=True)
-class Note:
+class Note(NamedTuple):
     """A line of a decision's trace: why ``stage``, such as "health", kept or removed a region."""
 
     stage: str

@@ -277,6 +277,8 @@ class Status:
 
         A service's own addresses also follow the region's, as they do if the whole region is down.
         """
+        if not self.addresses:
+            return False
         current = self.addresses.get(region.name)
         internal = region.internal.of(family) if is_internal and region.internal else ()
         if internal:

@@ -71,7 +71,7 @@ def most_ready(
             notes.extend(
                 Note("readiness", candidate.region.name, kept=False, reason=reason)
                 for candidate in pool
-                if candidate not in kept
+                if readiness.get(candidate.region.name) is not level
             )
             return kept
     return tuple(pool)

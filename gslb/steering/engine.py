@@ -225,11 +225,8 @@ def decide(
     # Remove the regions that are too full for this client, and let the policies rank the others.
     ranked, substitutes, hashed = _shed_full_regions(service, pool, views, client, status, notes)
     if len(ranked) < len(pool):
-        full = frozenset(
-            candidate.region.name
-            for candidate in pool
-            if candidate not in ranked and candidate.state is State.UP
-        )
+        up = frozenset(candidate.region.name for candidate in pool if candidate.state is State.UP)
+        full = up.difference(candidate.region.name for candidate in ranked)
         client = replace(client, full=full)
     ranked = most_ready(service, ranked, notes)
     rankings, results = _run_chain(service, ranked, views, client, notes)
@@ -322,9 +319,9 @@ def _reachable_candidates(
         regions = [replace(region, ipv4=(), ipv6=()) for region in regions]
 
     # Clients in a region's internal networks get its internal addresses.
-    internal_regions: tuple[str, ...] = ()
+    internal_regions: Collection[str] = ()
     if _has_internal(service):
-        internal_regions = cast("tuple[str, ...]", views[0])
+        internal_regions = dict.fromkeys(cast("tuple[str, ...]", views[0]))  # an ordered set
         views = views[1:]
         notes.extend(
             Note("address", name, kept=True, reason="the client gets its internal addresses")
@@ -548,9 +545,8 @@ def _best_available(
     """Return the outcome, and the candidates in the best state that any of them has."""
     # If a last resort has been chosen for the service, it takes precedence over the states.
     if last_resort:
-        chosen = tuple(
-            candidate for candidate in candidates if candidate.region.name in last_resort
-        )
+        names = set(last_resort)
+        chosen = tuple(candidate for candidate in candidates if candidate.region.name in names)
         if chosen:
             return "all_down", chosen
 
@@ -674,14 +670,15 @@ def _add_health_notes(
     else:
         if_kept = "; all are down"
 
+    in_pool = {candidate.region.name for candidate in pool}
     if_removed = ""
-    if service.home in {candidate.region.name for candidate in pool}:
+    if service.home in in_pool:
         if_removed = f"; this is the name of {service.home}"
 
     for candidate in candidates:
         name = candidate.region.name
         health = status.of(service.name, name) or _NO_EVIDENCE
-        kept = candidate in pool
+        kept = name in in_pool
         reason = f"{health.state.value}: {health.reason}" if health.reason else health.state.value
         # The states differ only if the region is down for the client's address family.
         if candidate.state is not health.state:

@@ -95,10 +95,9 @@ def destinations_by_region(
     with_room = frozenset(name for name, cause in causes.items() if cause is None)
     within_weight = frozenset(name for name, cause in causes.items() if cause is not Excess.WEIGHT)
 
-    leaving = {}
-    for name, cause in causes.items():
-        if cause is Excess.WEIGHT:
-            leaving[name] = with_room or within_weight
-        elif cause is not None:
-            leaving[name] = limits.destinations(with_room, is_outage=cause is Excess.OUTAGE)
-    return leaving
+    destinations = {
+        Excess.WEIGHT: with_room or within_weight,
+        Excess.OUTAGE: limits.destinations(with_room, is_outage=True),
+        Excess.LOAD: limits.destinations(with_room, is_outage=False),
+    }
+    return {name: destinations[cause] for name, cause in causes.items() if cause is not None}

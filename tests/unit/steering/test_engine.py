@@ -35,6 +35,7 @@ from gslb.steering.policies.leader import Leader
 from gslb.steering.policies.limit import Limit
 from gslb.steering.policies.nearest import Nearest
 from gslb.steering.policies.weighted import Weighted
+from tests.support.many_regions import assert_linear
 from tests.support.traffic_weights import traffic_weight_with
 
 EU = Region(
@@ -938,3 +939,21 @@ def test_a_region_that_waits_keeps_the_clients_that_a_fence_confines_to_it():
     states = held("eu", eu=State.DRAINING, us=State.DOWN, ap=State.DOWN)
     assert decide(service, cluster_status=states).regions == (EU,)
     assert decide(service, TOKYO, cluster_status=states).regions == (AP,)
+
+
+@pytest.mark.parametrize("policy", [Nearest(), Failover(), Weighted(), Geo(), Limit(4)], ids=type)
+@pytest.mark.parametrize(
+    "health",
+    [
+        RegionStatus(State.UP),
+        RegionStatus(State.DOWN),
+        RegionStatus(State.UP, traffic_weight=traffic_weight_with(weight=0.5, slow_start=0.5)),
+    ],
+    ids=["up", "down", "full"],
+)
+def test_the_work_of_a_decision_is_linear_in_the_regions(policy, health) -> None:
+    def work(regions: tuple[Region, ...]) -> None:
+        states = Status(regions={region.name: health for region in regions})
+        decide(Service(SERVICE.name, regions, (policy,)), cluster_status=states)
+
+    assert_linear(work)
