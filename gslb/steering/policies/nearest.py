@@ -13,7 +13,7 @@ The bias is that of Route 53's geoproximity routing: +b shortens a distance d to
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Hashable
+from collections.abc import Hashable, Sequence
 from dataclasses import dataclass, field
 from typing import Annotated, ClassVar, Literal, cast
 
@@ -25,9 +25,16 @@ from gslb.steering.distance import distance_km
 from gslb.steering.hashing import rendezvous
 from gslb.steering.policy import POLICIES
 
-# The names of all regions, nearest first, and for each of them the rank at which its tie ends. A
-# view contains no distances, so that whole countries can share one.
-View = tuple[tuple[str, ...], tuple[int, ...]]
+# The names of all regions, nearest first, and for each of them the rank at which its tie ends. It
+# contains no distances, so that whole countries can share one.
+Order = tuple[tuple[str, ...], tuple[int, ...]]
+Point = tuple[float, float, str]  # latitude, longitude and country: all that distances depend on
+
+# Up to this many regions, a client's view is their Order. With more, most locations have an order
+# of their own, so storing it merges few classes, and takes much memory: for 500 regions and the
+# shipped database, about 250 MB in the prefix table, and more in each worker. The view is then the
+# client's Point, and the regions are ordered for each decision.
+STORED_ORDER_MAX = 50
 
 
 @POLICIES.register("nearest")
@@ -51,11 +58,16 @@ class Nearest:
     def regions_named(self) -> frozenset[str]:
         return frozenset(self.bias) | frozenset(self.weights)
 
-    def classify(self, network: ClientNetwork, regions: tuple[Region, ...]) -> View | None:
-        """Rank `regions` by distance. Returns None if the client's location is unknown."""
+    def classify(self, network: ClientNetwork, regions: tuple[Region, ...]) -> Order | Point | None:
+        """Return what determines the order of `regions`, or None if the location is unknown."""
         location = network.location
         if location is None:
             return None
+        if len(regions) > STORED_ORDER_MAX:
+            return location.latitude, location.longitude, location.country
+        return self._order(location, regions)
+
+    def _order(self, location: Location, regions: Sequence[Region]) -> Order:
         # Round to metres, so that all edges rank alike even if their sines differ in the last bit.
         biased = [
             round(self._biased_km(self.measure_km(location, region), region.name), 3)
@@ -79,7 +91,10 @@ class Nearest:
                     for candidate in candidates
                 ),
             )
-        names, tie_ends = cast("View", view)
+        view = cast("Order | Point", view)
+        if len(view) == 3:  # a Point
+            view = self._order(Location(*view), [candidate.region for candidate in candidates])
+        names, tie_ends = view
         by_name = {candidate.region.name: candidate for candidate in candidates}
         ranks = [rank for rank, name in enumerate(names) if name in by_name]
         ranked = tuple(by_name[names[rank]] for rank in ranks)

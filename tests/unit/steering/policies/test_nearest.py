@@ -9,7 +9,9 @@ from hypothesis import strategies as st
 
 from gslb.model import Candidate, Client, ClientNetwork, Location, PolicyResult, Region, State
 from gslb.steering.distance import distance_km
+from gslb.steering.geo.prefix_image import decode_view, encode_view
 from gslb.steering.policies.nearest import Nearest
+from tests.support.many_regions import many_regions
 
 HOME = Location(0, 0)
 # Ties and biases are easier to construct on a plain sphere.
@@ -171,3 +173,23 @@ def test_against_distances_themselves(
     assert set(names(result)[: len(band)]) == band
     rest = [distances[name] for name in names(result)[len(band) :]]
     assert rest == sorted(rest)
+
+
+@pytest.mark.parametrize("without", ["", "m0 m7 m30"])
+def test_ordering_for_each_decision_gives_the_stored_order(monkeypatch, without: str) -> None:
+    regions = many_regions(100)
+    policy = Nearest(bias={"m1": 90}, tie=1.5)
+    # The country chooses the cables, even if another zone's hub is nearer.
+    clients = [
+        Location(36, longitude, code) for longitude in (-5, 100) for code in ("", "CN", "ZA")
+    ]
+    computed = [run(policy, client, regions, without) for client in clients]
+    monkeypatch.setattr("gslb.steering.policies.nearest.STORED_ORDER_MAX", len(regions))
+    assert computed == [run(policy, client, regions, without) for client in clients]
+
+
+def test_views_stay_small_with_many_regions() -> None:
+    """A prefix table stores one for each of 20,000 locations."""
+    view = Nearest().classify(ClientNetwork(Location(52.52, 13.405, "DE")), many_regions(500))
+    assert len(encode_view(view)) < 50
+    assert decode_view(encode_view(view)) == view
