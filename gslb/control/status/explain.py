@@ -57,6 +57,7 @@ from gslb.steering.restrictions import follows_leader
 from gslb.steering.spillover import spillover_limits
 from gslb.steering.traffic_weight import excess, spills_over, traffic_weight_of
 
+EXACT_RANKS = 24  # see `_allowed_order`
 # The answers to explain, with their address families.
 KINDS: tuple[tuple[str, int | None], ...] = (("A", 4), ("AAAA", 6), (FRONT_DOOR, None))
 # The stages of the trace that exclude a region whatever its health: step 1 of the model in
@@ -365,6 +366,10 @@ def _regions(
         if not note.kept and note.stage in EXCLUDING_STAGES
     }
     order = _allowed_order(steering, excluded_by.keys())
+    ranks = {name: rank for rank, name in enumerate(order, 1)}
+    notes: dict[str, list[SteeringNote]] = {}
+    for note in decision.trace:
+        notes.setdefault(note.region, []).append(SteeringNote(note.stage, note.kept, note.reason))
     unknown = RegionStatus(State.UNKNOWN, "no evidence yet")
     nearest = _nearest_policy(service, client.location)
     rows = []
@@ -380,7 +385,7 @@ def _regions(
             ExplainedRegion(
                 name=name,
                 distance_km=None if distance_km is None else round(distance_km),
-                rank=order.index(name) + 1 if name in order else None,
+                rank=ranks.get(name),
                 excluded_by=excluded_by.get(name, ""),
                 state=health.state,
                 votes_up=health.votes[0],
@@ -392,11 +397,7 @@ def _regions(
                 region_state=region_status.state,
                 evidence=evidence.get(name, {}),
                 selected=name in selected,
-                notes=[
-                    SteeringNote(note.stage, note.kept, note.reason)
-                    for note in decision.trace
-                    if note.region == name
-                ],
+                notes=notes.get(name, []),
             )
         )
     return sorted(rows, key=lambda row: row.rank or math.inf)
@@ -406,11 +407,13 @@ def _allowed_order(steering: _Steering, excluded: Collection[str]) -> list[str]:
     """Return the regions in the order in which the client would get them if all were healthy.
 
     A policy may keep only some regions, so this marks the chosen ones as down, and asks again.
+    Doing that for each of 500 regions would take seconds. So after EXACT_RANKS, the regions that
+    an answer has no room for follow in their present order, which ignores later ties.
     """
     service, views, client, family, status = steering
     service = replace(service, claims=())  # their readiness is a matter of health
     states = dict.fromkeys(excluded, RegionStatus(State.DOWN))
-    remaining = [region.name for region in service.regions if region.name not in excluded]
+    remaining = {region.name: None for region in service.regions if region.name not in excluded}
     for name in remaining:
         health = status.of(service.name, name)
         is_draining = health is not None and health.state is State.DRAINING
@@ -419,11 +422,14 @@ def _allowed_order(steering: _Steering, excluded: Collection[str]) -> list[str]:
     order: list[str] = []
     while remaining:
         assumed = Status(regions=states, addresses=status.addresses)
-        answer = engine.decide(service, views, client, family, assumed, 0.0).regions
-        chosen = [region.name for region in answer if region.name in remaining] or remaining
-        order += chosen
-        states |= dict.fromkeys(chosen, RegionStatus(State.DOWN))
-        remaining = [name for name in remaining if name not in chosen]
+        decision = engine.decide(service, views, client, family, assumed, 0.0)
+        names = [region.name for region in decision.regions]
+        if len(order) >= EXACT_RANKS:
+            names += [note.region for note in decision.trace if note.stage in {"limit", "answer"}]
+        for name in [name for name in dict.fromkeys(names) if name in remaining] or list(remaining):
+            order.append(name)
+            states[name] = RegionStatus(State.DOWN)
+            del remaining[name]
     return order
 
 

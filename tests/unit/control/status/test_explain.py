@@ -36,6 +36,7 @@ from gslb.steering.policies.fence import Fence
 from gslb.steering.policies.limit import Limit
 from gslb.steering.policies.nearest import Nearest
 from gslb.steering.policies.weighted import Weighted
+from tests.support.many_regions import assert_linear
 from tests.support.zones import make_zone
 
 EU = Region("eu", Location(53.3, -6.3), ("192.0.2.1",), ("2001:db8::1",), "http://eu.example:80")
@@ -364,3 +365,17 @@ def test_the_summary_says_when_gslb_fails_open():
     inputs = ExplainInput(World(plan, status), Locator(None, plan.services))
     summary = explain(inputs, "www.example.com", "11.0.0.1", 0.0).summary
     assert summary.startswith("This client is sent to madrid as a last resort (fail open)")
+
+
+@pytest.mark.parametrize("limit", [(), (Limit(4, addresses=2),)])
+def test_many_regions_are_ranked_with_linear_work(limit):
+    def work(regions):
+        by_name = {region.name: region for region in regions}
+        order = tuple(reversed(by_name))
+        service = Service("www.example.com", regions, (Failover(order), *limit))
+        plan = replace(knowledge().world.plan, regions=by_name, services={service.name: service})
+        given = ExplainInput(World(plan, Status()), Locator(None, plan.services), {})
+        rows = explain(given, service.name, "203.0.113.9", 0.0).regions
+        assert [(row.rank, row.name) for row in rows] == list(enumerate(order, 1))
+
+    assert_linear(work)
