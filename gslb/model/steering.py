@@ -11,6 +11,9 @@ from typing import ClassVar, NamedTuple, Protocol
 
 from gslb.model.regions import Client, ClientNetwork, Region, authority
 
+# A decision rotates through at most this many answers, so that whole percentages are exact.
+ALTERNATIVES_MAX = 100
+
 
 class State(StrEnum):
     """The state of a region or a server, best first."""
@@ -46,7 +49,7 @@ class PolicyResult:
         candidates: The remaining candidates, best first.
         hashed: Whether the result depends on the hash of the client's prefix. If so, the answer's
             scope is at least that prefix.
-        alternatives: Up to 64 orderings to use in turn (``weighted`` with ``by: answer``), or () if
+        alternatives: The orderings to use in turn (``weighted`` with ``by: answer``), or () if
             there is only one.
         address_limit: The maximum number of addresses in an answer if the policy limited the
             candidates, otherwise 0.

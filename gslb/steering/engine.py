@@ -43,6 +43,7 @@ from gslb.model import (
     WhenAllDown,
 )
 from gslb.model.identifiers import service_key
+from gslb.model.steering import ALTERNATIVES_MAX
 from gslb.steering.claims import claimants, is_claimed_by_any, most_ready, status_for_claims
 from gslb.steering.restrictions import (
     Restriction,
@@ -58,8 +59,6 @@ from gslb.steering.traffic_weight import traffic_weight_of
 
 # An answer contains at most this many addresses, unless a `limit` policy sets a lower number.
 ADDRESSES_MAX = 8
-# A decision rotates through at most this many answers.
-ALTERNATIVES_MAX = 64
 FALLBACKS_CACHED = 1024
 _NO_EVIDENCE = RegionStatus(State.UNKNOWN, "no evidence yet")
 # The states in which a region can be answered, the preferred ones first. Each group has the outcome

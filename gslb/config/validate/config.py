@@ -35,6 +35,7 @@ from gslb.model.regions import family_of
 from gslb.model.server_address import server_address
 from gslb.model.units import port_of, split_host_port
 from gslb.steering.geo.ipv4_in_ipv6 import is_embedded
+from gslb.steering.policies.weighted import Weighted
 
 EDGE_PARTS = ("dns", "frontdoor", "admin")
 
@@ -519,7 +520,7 @@ def _check_safety(document: Document, cluster: ClusterFile, regions: set[str]) -
 def _check_chain(
     document: Document, path: KeyPath, chain: Iterable[Policy], regions: Sequence[str]
 ) -> None:
-    """Check the regions and networks that a chain of policies names."""
+    """Check the regions, networks and weights that a chain of policies names."""
     for index, policy in enumerate(chain):
         policy_path: KeyPath = (*path, index)
         for network in sorted(policy.networks_named() if hasattr(policy, "networks_named") else ()):
@@ -533,6 +534,14 @@ def _check_chain(
                 suggest(region, regions),
                 document.line_of(region, *policy_path),
             )
+        if isinstance(policy, Weighted) and (shares := policy.too_small_shares(regions)):
+            region = min(shares, key=shares.__getitem__)
+            message = (
+                f"{region} has {100 * shares[region]:.3g} % of the service's total weight, but "
+                "`by: answer` can't give a region less than 1 %"
+            )
+            remedy = "write `by: client`, which allows any share, or change the weights"
+            document.add_at(policy_path, message, remedy)
 
 
 def _check_service_checks(

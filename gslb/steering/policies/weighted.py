@@ -4,8 +4,9 @@ With `by: client` (the default), each client (a /24 or /48) keeps its region, by
 hashing. When the weights change, only as many clients move as necessary. A large resolver that
 sends no client subnet counts as one client, so all its users get the same region.
 
-`by: answer` rotates through at most 64 answers instead. This also spreads the users of such a
-resolver, but a client may get a different region with every answer.
+`by: answer` rotates through at most 100 answers instead. This also spreads the users of such a
+resolver, but a client may get a different region with every answer. A share below 1 % would get no
+turn, so the configuration can't have one.
 
 The default weight is 1. A region of weight 0 is used only if no other is left.
 
@@ -24,10 +25,9 @@ from typing import Annotated, Literal
 from annotated_types import Ge, Le
 
 from gslb.model import Candidate, Client, Note, Policy, PolicyResult
+from gslb.model.steering import ALTERNATIVES_MAX
 from gslb.steering.hashing import rendezvous
 from gslb.steering.policy import POLICIES
-
-ALTERNATIVES_MAX = 64
 
 
 @POLICIES.register("weighted")
@@ -37,7 +37,7 @@ class Weighted(Policy):
 
     Attributes:
         weights: The weight of each region.
-        by: "client" or "answer". By answer, the shares are exact up to a total weight of 64.
+        by: "client" or "answer". By answer, the shares are exact up to a total weight of 100.
     """
 
     weights: dict[str, Annotated[int, Ge(0), Le(1_000_000)]] = field(default_factory=dict)
@@ -45,6 +45,21 @@ class Weighted(Policy):
 
     def regions_named(self) -> frozenset[str]:
         return frozenset(self.weights)
+
+    def too_small_shares(self, regions: Sequence[str]) -> dict[str, float]:
+        """Return the shares among `regions` that are less than one turn of the rotation.
+
+        Shares only grow when health or an earlier policy removes regions.
+        """
+        if self.by == "client":
+            return {}
+        weights = {name: self.weights.get(name, 1) for name in regions}
+        total = sum(weights.values())
+        return {
+            name: weight / total
+            for name, weight in weights.items()
+            if 0 < weight * ALTERNATIVES_MAX < total
+        }
 
     def apply(
         self, candidates: tuple[Candidate, ...], view: Hashable, client: Client
@@ -80,11 +95,10 @@ class Weighted(Policy):
 
 
 def smooth_order(weights: Sequence[int]) -> list[int]:
-    """Return one period of smooth weighted round robin, as at most 64 indexes into `weights`.
+    """Return one period of smooth weighted round robin, as at most 100 indexes into `weights`.
 
-    If the weights, divided by their greatest common divisor, add up to more than 64, they are
-    scaled to 64 slots by the largest remainder method, with at least one slot each. Of more than 64
-    positive weights, the 64 highest are used. At least one weight must be positive.
+    If the weights, divided by their greatest common divisor, add up to more than 100, they are
+    scaled to 100 slots by the largest remainder method. At least one weight must be positive.
     """
     slots = _slots(weights)
     total = sum(slots)
@@ -100,28 +114,15 @@ def smooth_order(weights: Sequence[int]) -> list[int]:
 
 
 def _slots(weights: Sequence[int]) -> list[int]:
-    """Return the number of slots for each weight, at most 64 in total."""
+    """Return the number of slots for each weight, at most 100 in total."""
     divisor = math.gcd(*weights)
     slots = [weight // divisor for weight in weights]
     if sum(slots) <= ALTERNATIVES_MAX:
         return slots
-    heaviest = sorted(
-        (index for index, weight in enumerate(weights) if weight), key=lambda index: -weights[index]
-    )
-    heaviest = heaviest[:ALTERNATIVES_MAX]
-    slots = [0] * len(weights)
-    # A weight whose share is less than one slot gets one. The others share the remaining slots by
-    # the largest remainder method.
-    free = ALTERNATIVES_MAX
-    total = sum(weights[index] for index in heaviest)
-    while heaviest and weights[heaviest[-1]] * free < total:
-        index = heaviest.pop()
-        slots[index] = 1
-        free -= 1
-        total -= weights[index]
-    for index in heaviest:
-        slots[index] = weights[index] * free // total
-    spare = free - sum(slots[index] for index in heaviest)
-    for index in sorted(heaviest, key=lambda index: -(weights[index] * free % total))[:spare]:
+    total = sum(weights)
+    slots = [weight * ALTERNATIVES_MAX // total for weight in weights]
+    remainders = [weight * ALTERNATIVES_MAX % total for weight in weights]
+    spare = ALTERNATIVES_MAX - sum(slots)
+    for index in sorted(range(len(weights)), key=lambda index: -remainders[index])[:spare]:
         slots[index] += 1
     return slots

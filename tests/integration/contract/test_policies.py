@@ -25,7 +25,7 @@ from gslb.model import (
 from gslb.steering.geo.prefix_image import decode_view, encode_view
 from gslb.steering.policy import POLICIES
 
-ALTERNATIVES_MAX = 64
+ALTERNATIVES_MAX = 100
 NAMES = tuple(f"region-{number}" for number in range(50))
 KEYS = {  # options whose keys are not region names
     "numbers": ("AS64496", "AS64497"),

@@ -946,6 +946,21 @@ def test_a_mistake_is_told_with_file_line_and_remedy(case, tmp_path):
     assert remedy in found[0].remedy
 
 
+@pytest.mark.parametrize("chain", ["steering: [%s]", "by_location: {countries: {DE: [%s]}}"])
+def test_a_share_too_small_for_a_rotation_is_refused(tmp_path, chain):
+    def check(options):
+        policies = chain % f"{{weighted: {{{options}}}}}"
+        service = f"services:\n  a.example.com: {{regions: [east, west], {policies}}}\n"
+        return problems(tmp_path, {G: changed(G, "services:\n", service)})
+
+    (found,) = check("by: answer, weights: {east: 499}")
+    assert found.message.startswith("west has 0.2 % of the service's total weight")
+    assert "by: client" in found.remedy
+    assert check("by: client, weights: {east: 499}") == []
+    assert check("by: answer, weights: {east: 99}") == []
+    assert check("by: answer, weights: {east: 499, west: 0}") == []
+
+
 @pytest.mark.slow
 def test_an_edge_must_be_able_to_run_all_service_checks(tmp_path):
     checked = "".join(

@@ -363,12 +363,12 @@ def test_rotation_never_puts_an_unknown_region_before_up_ones() -> None:
     assert {order[0].name for order in decision.alternatives} == {"us", "ap"}
 
 
-def test_turns_are_at_most_64() -> None:
+def test_turns_are_at_most_100() -> None:
     chain = (
         Weighted(weights={"eu": 40, "us": 24}, by="answer"),
         Weighted(weights={"eu": 63, "us": 1}, by="answer"),
     )
-    assert len(decide(replace(SERVICE, chain=chain)).alternatives) == 64
+    assert len(decide(replace(SERVICE, chain=chain)).alternatives) == 100
 
 
 def test_hashed_flag_is_set_only_if_the_client_hash_decides() -> None:
@@ -528,7 +528,7 @@ def test_never_empty_while_a_region_has_an_address(
         assert set(order) <= set(able) and len(set(order)) == len(order)
     assert isinstance(decision.ttl_s, int) and 0 <= decision.ttl_s <= service.ttl_max_s
     assert decision.valid_until >= NOW
-    assert len(decision.alternatives) <= 64 and 1 <= decision.address_limit <= 8
+    assert len(decision.alternatives) <= 100 and 1 <= decision.address_limit <= 8
     # nothing worse than the best that is there
     states = {
         region.name: cluster_status.regions.get(region.name, RegionStatus(State.UNKNOWN))

@@ -87,15 +87,9 @@ def test_smooth_order_is_bounded_and_fair(weights: list[int]) -> None:
     turns = Counter(smooth_order(weights))
     length = turns.total()
     total = sum(weights)
-    assert length <= 64
-    positive = [index for index, weight in enumerate(weights) if weight]
-    assert set(turns) <= set(positive)
-    if len(positive) <= 64:
-        assert set(turns) == set(positive)
-        # nobody has more than one turn too many, since raising others to one turn only takes away
-        assert all(
-            count <= max(1, length * weights[index] / total + 1) for index, count in turns.items()
-        )
+    assert length <= 100
+    for index, weight in enumerate(weights):
+        assert abs(turns[index] - length * weight / total) < 1
 
 
 @given(st.lists(st.integers(0, 10), min_size=1, max_size=6).filter(any))
@@ -108,7 +102,7 @@ def test_smooth_order_is_exact_for_small_totals(weights: list[int]) -> None:
 
 
 @pytest.mark.parametrize(
-    ("weights", "turns"), [([700, 201, 99], [45, 13, 6]), ([1000, 500, 1, 1], [41, 21, 1, 1])]
+    ("weights", "turns"), [([700, 201, 99], [70, 20, 10]), ([990, 10], [99, 1])]
 )
 def test_large_weights_are_scaled_by_the_largest_remainders(weights, turns):
     assert Counter(smooth_order(weights)) == dict(enumerate(turns))
