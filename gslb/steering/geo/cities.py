@@ -4,21 +4,21 @@ from __future__ import annotations
 
 import csv
 import difflib
+import math
 import unicodedata
 from collections.abc import Iterable
 from dataclasses import dataclass
-from functools import cache, lru_cache
+from functools import cache, lru_cache, partial
 
 from gslb.common.packaged_data import cities_file
 from gslb.errors import GslbError
 from gslb.model import Location
-from gslb.steering.distance import distance_km
 
 # A name stands for its largest city if that has this many times the population of the next one.
 DOMINANCE = 3
 SUGGESTIONS_MAX = 5
 NAME_MAX = 100
-LOCATIONS_CACHED = 1024  # a search takes milliseconds, and each reload repeats it
+LOCATIONS_CACHED = 1024  # a search takes a millisecond, and each reload repeats it
 COORDINATES_HINT = "or a name and coordinates, such as my-site=50.11,8.68"
 # Unicode doesn't decompose these into a base letter and an accent.
 _LETTERS = str.maketrans({"ø": "o", "ł": "l", "ı": "i", "đ": "d", "æ": "ae", "ð": "d", "þ": "th"})
@@ -75,8 +75,19 @@ def country_of(location: Location) -> str:
     """Return the country of a location, or else that of the nearest city."""
     if location.country:
         return location.country
-    nearest = min(_cities(), key=lambda city: distance_km(location, city.location))
-    return nearest.location.country
+    # Straight lines through the globe have the order of great circles, and are faster to compute.
+    countries = _countries_by_point()
+    return countries[min(countries, key=partial(math.dist, _on_unit_sphere(location)))]
+
+
+def _on_unit_sphere(location: Location) -> tuple[float, float, float]:
+    north, east = math.radians(location.latitude), math.radians(location.longitude)
+    return math.cos(north) * math.cos(east), math.cos(north) * math.sin(east), math.sin(north)
+
+
+@cache
+def _countries_by_point() -> dict[tuple[float, float, float], str]:
+    return {_on_unit_sphere(city.location): city.location.country for city in _cities()}
 
 
 def _similar_cities(name: str) -> list[City]:

@@ -50,6 +50,7 @@ CONFIGURED = {
     "gslb.steering.cables._shortest_paths",
     "gslb.steering.geo.cities._cities",
     "gslb.steering.geo.cities._cities_by_name",
+    "gslb.steering.geo.cities._countries_by_point",
     "gslb.steering.geo.cities.country_of",
     "gslb.steering.engine.addresses_of_family",
     "gslb.steering.geo.named_networks._build_table",
