@@ -11,7 +11,7 @@ two factors of 50 % would select the same half of the clients, instead of a quar
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import replace
 from enum import Enum, auto
 from typing import NamedTuple
@@ -135,12 +135,11 @@ def with_traffic_weights(
             )
 
     # A region shows the factors that count for any of its services.
-    for name, health in regions.items():
-        if health.traffic_weight != FULL_WEIGHT:
-            spillover = _most_permissive(plan.services.values(), name)
-            regions[name] = replace(
-                health, traffic_weight=_allowed(health.traffic_weight, spillover)
-            )
+    lowered = [name for name, health in regions.items() if health.traffic_weight != FULL_WEIGHT]
+    settings = _most_permissive(plan.services.values()) if lowered else {}
+    for name in lowered:
+        allowed = _allowed(regions[name].traffic_weight, settings.get(name, Spillover.OFF))
+        regions[name] = replace(regions[name], traffic_weight=allowed)
     return replace(status, regions=regions, services=services)
 
 
@@ -175,14 +174,15 @@ def _product(first: Factor, second: Factor) -> Factor:
     return Factor(first.value * second.value, " and ".join(reasons))
 
 
-def _most_permissive(services: Iterable[Service], region: str) -> Spillover:
-    settings = {
-        service.spillover
+def _most_permissive(services: Collection[Service]) -> dict[str, Spillover]:
+    """Return the most permissive setting among the services of each region."""
+    return {
+        region.name: spillover
+        for spillover in Spillover  # later ones permit more
         for service in services
-        if not service.home and any(one.name == region for one in service.regions)
+        if service.spillover is spillover and not service.home
+        for region in service.regions
     }
-    permissive_first = Spillover.ALWAYS, Spillover.OUTAGE
-    return next((one for one in permissive_first if one in settings), Spillover.OFF)
 
 
 def _allowed(traffic_weight: TrafficWeight, spillover: Spillover) -> TrafficWeight:

@@ -50,7 +50,7 @@ class ObservedWeights:
         groups = set(self._regions_by_service.values())
         self._weights = {name: self._weights.get(name) or ObservedWeight() for name in names}
         self._alternatives = {
-            name: {other for group in groups if name in group for other in group} - {name}
+            name: set().union(*(group for group in groups if name in group)) - {name}
             for name in names
         }
 
@@ -134,7 +134,7 @@ class ObservedWeights:
         """Return a region that may have clients of this one, and serves them worse than it would."""
         reports = self._health.pool_reports
         here = [row for rows in reports.get(name, {}).values() for row in rows]
-        for other in sorted(up & self._alternatives[name]):
+        for other in sorted(reports.keys() & up & self._alternatives[name]):
             there = (
                 row
                 for service, rows in reports.get(other, {}).items()

@@ -379,11 +379,11 @@ class RegionMonitor(Component):
         self, regions: Mapping[str, RegionStatus], now: float
     ) -> dict[str, WeightEvidence]:
         """Return what decides the traffic weight of each region, given the result of `evaluate`."""
-        down = self.addresses.down()
+        down: dict[str, set[str]] = {}
+        for key in self.addresses.down():
+            down.setdefault(key.owner, set()).add(key.address)
         targets = {
-            name: healthy_fraction(
-                one.published, {key.address for key in down if key.owner == name}
-            )
+            name: healthy_fraction(one.published, down.get(name, set()))
             for name, one in self.addresses.health.sets.items()
         }
         return self._weights.evidence(regions, targets, now)

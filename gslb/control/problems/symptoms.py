@@ -127,6 +127,8 @@ def link_symptoms(
     ]
 
     def possible_causes(symptom: ClusterProblem) -> Iterator[Key]:
+        if symptom.rule == "region_down":  # never a symptom, and there may be hundreds
+            return
         region = symptom.subject.region
         if symptom.rule in REGION_DOWN_SYMPTOMS and region and region in regions:
             yield "region_down", region
