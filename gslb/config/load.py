@@ -29,11 +29,12 @@ from gslb.config.validate.config import check_all
 from gslb.config.validate.hosts import check_hosts
 from gslb.config.validate.keys import check_keys
 from gslb.config.validate.reachability import check_reachability
+from gslb.config.validate.services import check_region_names
 from gslb.config.validate.urls import check_urls
 from gslb.errors import ConfigError, ConfigProblem
 from gslb.model.keys import Section
+from gslb.model.regions import REGIONS_MAX
 
-FILES_MAX = 1000
 CREDENTIALS = "$CREDENTIALS_DIRECTORY"
 NAME_FOLDER = (
     "run this in the cluster's folder, or give the directory of gslb.yaml with --config or "
@@ -127,6 +128,7 @@ def load(
     main = _validate_document(read_files.pop(MAIN_FILE), ClusterFile, folder)
     regions = [_validate_document(document, RegionFile, folder) for document in read_files.values()]
     config = check_all(main, regions, texts, zones, geo_files=geo_files)
+    documents = [main.document, *(source.document for source in regions)]
     if keys is not None and keys.files:
         check_keys(main, regions, keys, config)
     if keys is not None and keys.now is not None:
@@ -136,7 +138,9 @@ def load(
         check_reachability(main, regions, keys)
         if config is not None:
             check_ds_records(main.document, config)
-    documents = [main.document, *(source.document for source in regions)]
+    # Commands that only talk to a node pass no `keys`, and may not have compiled the zones.
+    if keys is not None and config is not None and not any(one.problems for one in documents):
+        check_region_names(main.document, config)
     problems = [problem for document in documents for problem in document.problems]
     if problems or config is None:
         main_file = main.document.file
@@ -156,8 +160,9 @@ def _read_documents(directory: Path, texts: ConfigTexts) -> dict[str, Document]:
     if MAIN_FILE not in files:
         message = "there is no gslb.yaml here" if names else "the directory is empty"
         raise _directory_error(directory, message, NAME_FOLDER)
-    if len(files) > FILES_MAX:
-        raise _directory_error(directory, f"more than {FILES_MAX} files", "one file is one region")
+    if len(files) - 1 > REGIONS_MAX:
+        message = f"a cluster can have {REGIONS_MAX} regions, and there are {len(files) - 1}"
+        raise _directory_error(directory, message, "remove some: one file is one region")
     documents = {name: _read_document(directory / name, texts) for name in files}
     for name in names:
         if name.endswith(".yml"):

@@ -27,7 +27,7 @@ SCHEMA = 2
 NODES_MAX = 1024  # senders that are read
 NODE_MAX = 255  # characters of a sender's name
 HEARTBEAT_MAX_BYTES = 32 << 10
-INFLATED_MAX_BYTES = 128 << 10  # of a heartbeat: votes on 1,000 regions with the longest names
+INFLATED_MAX_BYTES = 128 << 10  # of a heartbeat: votes on all regions with the longest names
 VALUE_MAX_BYTES = 8 << 20  # compressed or not; the largest value is a bundle
 # Operators also see the names on unsigned heartbeats, so none may contain a URL.
 NODE_NAME = re.compile(r"(?!.*://)[A-Za-z0-9._:@/-]{1,255}", re.ASCII)

@@ -77,6 +77,8 @@ def _build_service(
     if not users:
         return Service(name, (home,), (), urls={home.name: url}, home=home.name)
     first = users[0]
+    common = frozenset.intersection(*(user.region_names for user in users))
+    scheme_and_port = _scheme_and_port(url)
     regions = tuple(
         replace(
             region,
@@ -84,11 +86,8 @@ def _build_service(
             ipv6=region.ipv6 if home.ipv6 or home.names else (),
         )
         for region in (unmodified.get(member.name, member) for member in first.regions)
-        if all(
-            region.name in user.region_names
-            and _scheme_and_port(user.url_of(region)) == _scheme_and_port(url)
-            for user in users
-        )
+        if region.name in common
+        and all(_scheme_and_port(user.url_of(region)) == scheme_and_port for user in users)
     )
     return Service(
         name,

@@ -1,12 +1,15 @@
-"""Checks services together with their regions: address families and wildcards."""
+"""Checks services together with their regions: address families, wildcards and region names."""
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping, Sequence
 
+from gslb.config.compile.plan import compile_plan
 from gslb.config.files.source import Source
 from gslb.config.files.yaml_reader import Document
 from gslb.config.schema.cluster import ClusterFile
+from gslb.config.schema.config import Config
 from gslb.config.schema.plugins import KeyPath
 from gslb.config.schema.region import RegionFile, by_family
 from gslb.config.schema.services import ServiceSection
@@ -14,6 +17,10 @@ from gslb.config.validate.zones import path_of
 from gslb.health.check import CheckRule, HostCheck
 from gslb.model import host_of
 from gslb.steering.restrictions import follows_leader
+
+# Of one service. Each has all regions of the service as substitutes, with counters for them, so the
+# Plan and the metrics grow with the square of this number.
+REGION_NAMES_MAX = 100
 
 
 def check_services(
@@ -39,6 +46,20 @@ def check_services(
         if name.startswith("*.") and service.check is not None:
             _check_host(document, path, name, service, service.check)
         _check_claims(document, path, name, service)
+
+
+def check_region_names(document: Document, config: Config) -> None:
+    """Report services with too many region names. ``config`` must have no other errors."""
+    if len(config.regions) <= REGION_NAMES_MAX:
+        return
+    services = compile_plan(config).services.values()
+    for name, count in Counter(user for service in services for user in service.users).items():
+        if count > REGION_NAMES_MAX:
+            document.add_at(
+                (*path_of(document, "services", name), "regions"),
+                f"the URLs of {count} regions have region names, but the limit is {REGION_NAMES_MAX}",
+                "give their hosts address records in the zone, or use hosts outside your zones",
+            )
 
 
 def _check_claims(document: Document, path: KeyPath, name: str, service: ServiceSection) -> None:

@@ -13,13 +13,16 @@ from hypothesis import strategies as st
 from ruamel.yaml import YAML
 
 from gslb.config.compile.plan import compile_plan
+from gslb.config.files.source import KeyChecks
 from gslb.config.files.zone_cache import ZoneCache
-from gslb.config.load import FILES_MAX, load
+from gslb.config.load import load
+from gslb.config.validate.services import REGION_NAMES_MAX
 from gslb.edge.dns.wire import TXT, A, encode_name
 from gslb.edge.dns.zone_image import ZoneImage
 from gslb.errors import ConfigError
 from gslb.health.checks.http import HttpCheck
 from gslb.model import WhenAllDown
+from gslb.model.regions import REGIONS_MAX
 from gslb.steering.policies.nearest import Nearest
 from gslb.steering.policies.weighted import Weighted
 from tests.support.config_files import CLUSTER, EAST, FILES, WEST, changed, loaded, problems, write
@@ -486,12 +489,31 @@ def test_unreadable_config_directory_or_file_is_reported(tmp_path):
         load(tmp_path, environment={})
 
 
-def test_too_many_files_are_refused(tmp_path):
-    for number in range(FILES_MAX + 1):
-        (tmp_path / f"{number}.yaml").touch()
-    write(tmp_path, {"gslb.yaml": "cluster: x"})
-    with pytest.raises(ConfigError, match="one file is one region"):
-        load(tmp_path, environment={})
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("domain", "limit", "error"),
+    [
+        ("example.net", REGIONS_MAX, "can have 600 regions, and there are 601"),
+        ("example.com", REGION_NAMES_MAX, "101 regions have region names"),
+    ],
+)
+def test_the_number_of_regions_is_limited(tmp_path, domain, limit, error):
+    def load_regions(count):
+        names = [f"m{number}" for number in range(count)]
+        (tmp_path / "gslb.yaml").write_text(
+            "cluster: x\nzones: {example.com: {nameservers: {ns1: [192.0.2.53]}}}\n"
+            f"services: {{dl.example.com: {{regions: {names}}}}}\n"
+        )
+        for number, name in enumerate(names, 1):
+            (tmp_path / f"{name}.yaml").write_text(
+                f"region: {name}\nlocation: {{latitude: 0, longitude: 0}}\ncheck: {{type: tcp}}\n"
+                f"targets: ['2001:db8::{number}']\nurl: http://{name}.{domain}\n"
+            )
+        return load(tmp_path, environment={}, keys=KeyChecks())
+
+    assert len(load_regions(limit).regions) == limit
+    with pytest.raises(ConfigError, match=error):
+        load_regions(limit + 1)
 
 
 def test_files_that_are_not_configuration_are_left_alone(tmp_path):
