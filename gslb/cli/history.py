@@ -175,7 +175,7 @@ def _client_impact(response: HistoryResponse) -> Iterator[str]:
     for failure in failures[:SUMMARY_MAX]:
         share = percent(failure.failed / failure.requests)
         during = _format_interval(failure.from_unix_s, failure.to_unix_s)
-        yield f"{failure.service} in {failure.where}: {share} of the requests failed, from {during}"
+        yield f"{failure.service} in {failure.where}: {share} errors seen by clients, from {during}"
     if len(failures) > SUMMARY_MAX:
         yield f"… and {len(failures) - SUMMARY_MAX} more"
     if not traffic.counted:

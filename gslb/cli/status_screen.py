@@ -16,6 +16,7 @@ from gslb.control.status.cluster_responses import ClusterNode, ClusterRegion, Cl
 from gslb.control.status.history.entries import SHARED_KINDS
 from gslb.control.status.history.models import EventResponse
 from gslb.control.status.impact import percent
+from gslb.control.traffic.models import REPORTED_S
 from gslb.health.overrides import FORWARD, WEIGHT
 from gslb.model.units import rough_duration
 
@@ -24,7 +25,12 @@ ROWS_MAX = 10  # in each section
 EVENT_TEXT_MAX = 200  # characters; `gslb history` has the rest
 EVENT_TEXT_MIN = 10  # columns, however narrow the screen is
 REASON_MIN = 6  # an event's reason is omitted if fewer columns are left
-REGION_COLUMNS = "name", "state", "servers", "sent by DNS", "served", "req/s", "errors", "p95"
+# Three lines, so that the table fits into 80 columns.
+REGION_HEADER = (
+    ("", "", "", "", "", "", "errors", "errors", ""),
+    ("", "", "", "sent", "", "", "at the", "seen by", ""),
+    ("name", "state", "servers", "by DNS", "served", "req/s", "servers", "clients", "p95"),
+)
 
 # The only styles. A colour is always accompanied by a word with the same meaning.
 CRITICAL = "red"
@@ -159,18 +165,20 @@ class StatusScreen:
     def _regions(self) -> _Section:
         """Return a table. Regions in trouble come first, so that they are the last to be dropped."""
         regions = sorted(self._cluster.regions, key=lambda region: region.condition == "up")
-        table = [REGION_COLUMNS, *map(_region_cells, regions)]
+        table = [*REGION_HEADER, *map(_region_cells, regions)]
         widths = [max(map(len, column)) for column in zip(*table, strict=True)]
-        header, *lines = (
+        lines = [
             "".join(f"  {cell:{width}}" for cell, width in zip(row, widths, strict=True)).rstrip()
             for row in table
-        )
+        ]
+        header = tuple(("", "", line) for line in lines[: len(REGION_HEADER)])
         rows = []
-        for region, line in zip(regions, lines, strict=True):
+        for region, line in zip(regions, lines[len(header) :], strict=True):
             style = {"up": "", "down": CRITICAL}.get(region.condition, WARNING)
             notes = self._wrap(self._region_notes(region), "    ", "    ")
             rows.append([(style, line, ""), *(("", "", note) for note in notes)])
-        return _Section("Regions (all services)", rows, weight=2, header=(("", "", header),))
+        title = f"Regions (all services, last {REPORTED_S:.0f} s)"
+        return _Section(title, rows, weight=2, header=header)
 
     def _region_notes(self, region: ClusterRegion) -> str:
         rows = [row for row in self._cluster.forwarded if row.region == region.name]
@@ -300,6 +308,7 @@ def _region_cells(region: ClusterRegion) -> tuple[str, ...]:
         known(region.received, percent),
         known(region.served, percent),
         known(region.requests_per_s, _rate),
+        known(region.server_error_rate, percent),
         known(region.error_rate, percent),
         known(
             region.p95_s, lambda p95_s: f"{p95_s:.1f} s" if p95_s >= 1 else f"{1000 * p95_s:.0f} ms"

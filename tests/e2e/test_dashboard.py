@@ -410,6 +410,8 @@ async def test_the_overview_shows_forwarded_requests_and_ends_its_charts_at_the_
               state.clients[service] = {locations: [{...place, current, previous: current}]};
               state.cluster.forwarded = [{service, region: "eu-west", destination: "us-east", fraction: 0.75}];
               state.cluster.totals.p95_s = 50;
+              const traffic = {received: 0.07, served: 0.03, server_error_rate: 0.98, error_rate: 0.12};
+              Object.assign(state.cluster.regions[0], traffic);
               const [, view] = await overviewView.render();
               const texts = selector => [...view.querySelectorAll(selector)].map(one => one.textContent);
               const selectors = ["path.forwarded", ".marker", ".regions td", ".countries td", ".values span"];
@@ -419,7 +421,8 @@ async def test_the_overview_shows_forwarded_requests_and_ends_its_charts_at_the_
         arrows, markers, regions, countries, axes = json.loads(shown)
         assert len(arrows) == 1
         assert "eu-west DNS 40 %, serves 10 %" in markers
-        assert regions[regions.index("60 %") + 1] == "90 %"
+        assert regions[regions.index("7 %") + 1] == "3 %"  # of all services, unlike the map
+        assert regions[regions.index("98 %") + 1] == "12 %"
         assert countries[1:] == ["us-east 60 %, eu-west 40 %", "us-east 90 %, eu-west 10 %"]
         assert "50 s" in axes
 

@@ -26,8 +26,9 @@ NEXT_VISIT_S = 1.5  # a visitor pauses for a second between two requests
 NEARBY_S = 15.0  # a verdict on health is compared with the requests this long before and after it
 
 _ERRORS = re.compile(
-    r"(?P<service>[^:]+?) in (?P<where>[^:]+): (?P<share>all|[\d.]+ % of the) requests "
-    r"(?P<kind>fail|get a 4xx status)(, mostly from \w+)?(; also in .+)?"
+    r"(?P<service>[^:]+?) in (?P<where>[^:]+): (?P<percent>[\d.]+) % "
+    r"(?P<kind>errors seen by clients|of the requests get a 4xx status) \(last \d+ s\)"
+    r"(, mostly from \w+)?(; also in .+)?"
 )
 _NO_REGION = re.compile(r"No healthy region is left( for (?P<service>\S+)( in .+)?|, or .+)?")
 
@@ -111,7 +112,7 @@ def _invented(verdict: Verdict, visits: Sequence[Visit]) -> Iterator[str]:
         if _mostly(at_region, range(1), at_s, SILENCE_KNOWN_S):
             yield f"{region} is called healthy, but doesn't respond"
     if errors := _ERRORS.fullmatch(verdict.text):
-        statuses = range(500, 600) if errors["kind"] == "fail" else range(400, 500)
+        statuses = range(400, 500) if "4xx" in errors["kind"] else range(500, 600)
         # A visitor may have given up before the error was sent.
         recent = _between(visits, at_s - MEMORY_S, at_s)
         if not any(visit.status in statuses or not visit.status for visit in recent):
@@ -124,7 +125,7 @@ def _invented(verdict: Verdict, visits: Sequence[Visit]) -> Iterator[str]:
         ]
         # The figure may cover as little as 10 s, which include one of these parts.
         parts = (_between(served, at_s - ago_s - 5, at_s - ago_s) for ago_s in range(0, 40, 5))
-        if errors["share"] == "all" and all(parts):
+        if errors["percent"] == "100" and all(parts):
             yield "some requests have succeeded"
     elif stranded := _NO_REGION.fullmatch(verdict.text):
         nearby = _between(visits, at_s - NEARBY_S, at_s + NEARBY_S)

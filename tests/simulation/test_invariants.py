@@ -148,7 +148,14 @@ WRONG = {
         KILL_REGION,
         Trace(
             verdicts=[
-                Verdict(25.0, "edge-1", False, "page", "www in dublin: all requests fail", ())
+                Verdict(
+                    25.0,
+                    "edge-1",
+                    False,
+                    "page",
+                    "www in dublin: 100 % errors seen by clients (last 10 s)",
+                    (),
+                )
             ]
         ),
     ),

@@ -93,7 +93,7 @@ def test_a_slow_region_is_left_and_says_so_and_its_clients_return(new_cluster):
     assert 0.1 < sum(each.by_dns == "dublin" for each in requests) / len(requests) < 0.45
     assert cluster.notified("region_degraded") == [("firing", "dublin/web")]
 
-    assert "of the requests failed" not in cluster.output("history")  # only its servers have
+    assert "errors seen by clients" not in cluster.output("history")  # only its servers have
 
     set_servers(cluster, "dublin", delay_s=0)
     cluster.wait(70)
@@ -199,7 +199,8 @@ def test_requests_that_are_retried_count_as_served_but_the_fault_is_reported(new
     set_servers(cluster, "dublin", status=500)
     assert error_rate(after(cluster, 0, for_s=35)) == 0
     assert cluster.status().impact.text == (
-        "dublin fails requests. 100 % of its requests are retried in virginia, and no request fails"
+        "dublin fails requests. 100 % of its requests are retried in virginia, "
+        "with 0 % errors seen by clients (last 10 s)"
     )
     assert cluster.notified("region_degraded") == [("firing", "dublin/web")]
     assert cluster.notified("error_rate") == []

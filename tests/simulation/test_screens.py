@@ -6,6 +6,7 @@ from functools import partial
 
 import pytest
 
+from gslb.cli.status_screen import REGION_HEADER
 from gslb.model.problems import Subject
 from tests.simulation.cluster import address
 from tests.simulation.crowds import PATIENCE_S, Crowd, locate_crowds, start_crowds
@@ -53,8 +54,9 @@ def recent(cluster):
 
 def table(cluster):
     """Return the table of `gslb status`, by region and column."""
-    lines = cluster.gslb("status").stdout.partition("Regions (all services)\n")[2].splitlines()
-    columns, *rows = (re.split(r" {2,}", line.strip()) for line in lines)
+    lines = cluster.gslb("status").stdout.partition("Regions (all services")[2].splitlines()
+    columns = [" ".join(words).strip() for words in zip(*REGION_HEADER, strict=True)]
+    rows = (re.split(r" {2,}", line.strip()) for line in lines)
     return {
         row[0]: dict(zip(columns, row, strict=True)) for row in rows if len(row) == len(columns)
     }
@@ -99,7 +101,7 @@ def test_a_dead_region_and_its_recovery(new_cluster):
     cluster.wait(90)
     assert cluster.status().impact.text == "No client impact"
     row = table(cluster)["dublin"]
-    assert (row["state"], row["servers"], row["errors"]) == ("up", "1/1", "0 %")
+    assert (row["state"], row["servers"], row["errors seen by clients"]) == ("up", "1/1", "0 %")
     assert "sent to dublin, and is served there" in explanation(cluster)
     assert_table_and_map_are_true(cluster)
     assert [state for _, state in events(cluster)] == ["down", "up", "returning", "restored"]
@@ -141,11 +143,45 @@ def test_the_error_rate_follows_a_fault_and_its_repair(new_cluster):
     cluster.servers["dublin-web-1"].error_share = 0.3
     cluster.wait(REPORTED_S + 2)
     in_headline = fractions(cluster.status().impact.text)
-    assert in_headline == fractions(table(cluster)["dublin"]["errors"]) == roughly([0.3])
+    assert (
+        in_headline
+        == fractions(table(cluster)["dublin"]["errors seen by clients"])
+        == roughly([0.3])
+    )
 
     cluster.servers["dublin-web-1"].error_share = 0
     wait_after_last_failure(cluster, 15)
     assert cluster.status().impact.text == f"{NEAREST} in dublin: requests no longer fail"
+
+
+def error_rates(cluster, region):
+    row = table(cluster)[region]
+    return fractions(row["errors at the servers"] + row["errors seen by clients"])
+
+
+def test_errors_that_retries_hide_show_only_at_the_servers(new_cluster):
+    cluster = with_clients(new_cluster, "always")
+    cluster.servers["dublin-web-1"].status = 500
+    cluster.until(lambda: error_rates(cluster, "dublin") == [1, 0], within_s=40, poll_s=2)
+    assert error_rates(cluster, "virginia") == [0, 0]
+
+
+def test_all_screens_count_forwarded_requests_for_the_errors_seen_by_clients(new_cluster):
+    cluster = with_clients(new_cluster)
+    cluster.servers["dublin-web-1"].status = 500
+    cluster.until(lambda: cluster.status().failing, within_s=10, poll_s=0.5)
+    assert min(error_rates(cluster, "dublin")) > 0
+
+    cluster.until(lambda: "served by virginia" in cluster.status().impact.text, within_s=40)
+    cluster.wait(8)
+    status = cluster.status()
+    _, in_headline = fractions(status.impact.text)
+    assert status.impact.text.endswith("errors seen by clients (last 10 s)")
+    assert 0 < in_headline < 0.9
+    assert error_rates(cluster, "dublin") == [1, in_headline]
+    [service] = status.busiest_services
+    assert service.regions["dublin"].error_rate == pytest.approx(in_headline, abs=0.01)
+    assert service.error_rate == pytest.approx(status.totals.error_rate, abs=0.001)
 
 
 def test_the_errors_of_a_scanner_fail_the_status_only_if_others_have_errors_too(new_cluster):
@@ -155,7 +191,7 @@ def test_the_errors_of_a_scanner_fail_the_status_only_if_others_have_errors_too(
     status = cluster.status()
     assert [(one.rule, one.level) for one in status.problems] == [("error_rate", "ticket")]
     assert cluster.gslb("status").exit_code == 0
-    assert "a few client networks" in status.impact.text
+    assert "a few networks" in status.impact.text
 
     cluster.servers["dublin-web-1"].error_share = 0.2
     cluster.until(lambda: cluster.status().impact.level == "page", within_s=15, poll_s=1)
@@ -205,7 +241,7 @@ def wait_after_last_failure(cluster, duration_s):
 
 @pytest.mark.parametrize(
     ("wait_for_primary", "effect"),
-    [("50s", "requests wait for a primary"), ("0s", "all requests fail")],
+    [("50s", "requests wait for a primary"), ("0s", "100 % errors seen by clients (last 10 s)")],
 )
 def test_the_loss_of_the_primary_site_is_one_problem(new_cluster, wait_for_primary, effect):
     cluster = with_database(new_cluster, wait_for_primary)
@@ -235,7 +271,7 @@ def test_a_database_that_does_not_fail_over_pages_again(new_cluster):
     with cluster.power_off("dublin"):
         cluster.wait(80)
         assert ("firing", "no_leader", "virginia/db") in sent_pages(cluster)
-        assert "all requests fail" in cluster.status("edge-2").impact.text
+        assert "100 % errors seen by clients (last 10 s)" in cluster.status("edge-2").impact.text
 
 
 def test_a_silenced_loss_of_a_site_does_not_delay_the_page_for_errors_elsewhere(new_cluster):

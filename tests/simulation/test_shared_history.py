@@ -99,11 +99,13 @@ def test_failed_requests_stay_in_the_history_after_a_restart_of_the_edge(new_clu
     cluster.servers["dublin-web-1"].status = 500
     for _ in range(20):
         cluster.get("dublin")
-    cluster.until(lambda: "requests failed" in cluster.output("history"), within_s=20, poll_s=2)
+    cluster.until(
+        lambda: "errors seen by clients" in cluster.output("history"), within_s=20, poll_s=2
+    )
     cluster.stop("edge-1", "dublin")
     cluster.start("edge-1")
     cluster.wait(1)
-    assert re.match(r".* in dublin: \d+ % of the requests failed", cluster.output("history"))
+    assert re.match(r".* in dublin: \d+ % errors seen by clients", cluster.output("history"))
     assert any(cluster.api("/timeline")["regions"]["dublin"])
 
 

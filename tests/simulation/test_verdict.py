@@ -29,7 +29,7 @@ def test_a_deploy_that_answers_with_404_is_not_called_harmless(new_cluster):
     cluster.servers["dublin-web-1"].status = 404
     assert [cluster.get("dublin").status for _ in range(40)].count(404) == 20
     cluster.until(lambda: not cluster.status().ok, within_s=20, poll_s=2)
-    text = "pool web in dublin: 50 % of the requests get a 4xx status"
+    text = "pool web in dublin: 50 % of the requests get a 4xx status (last 10 s)"
     assert headline(cluster) == ("unknown", text)
 
 
@@ -98,7 +98,10 @@ def test_a_node_that_counts_only_its_own_requests_does_not_speak_for_all(new_clu
         cluster.servers[server].status = 500
     assert {cluster.get("dublin").status for _ in range(6)} == {500}
     cluster.until(lambda: cluster.status("dublin").failing, within_s=20, poll_s=2)
-    assert headline(cluster, on="dublin") == ("page", f"{NEAREST} in dublin: all requests fail")
+    assert headline(cluster, on="dublin") == (
+        "page",
+        f"{NEAREST} in dublin: 100 % errors seen by clients (last 10 s)",
+    )
 
 
 @pytest.mark.parametrize(
@@ -109,10 +112,16 @@ def test_a_node_that_counts_only_its_own_requests_does_not_speak_for_all(new_clu
         ("ok", UNMEASURED, (), 0, False),
         ("ok", UNMEASURED, ("dublin",), 0, True),
         ("unknown", UNMEASURED, (), 500, True),
-        ("page", "www in dublin: all requests fail; also in virginia", (), 500, True),
+        (
+            "page",
+            "www in dublin: 100 % errors seen by clients (last 10 s); also in virginia",
+            (),
+            500,
+            True,
+        ),
         ("unknown", "No healthy region is left", (), 0, True),
         ("unknown", "No healthy region is left", (), 200, False),
-        ("page", "www in dublin: 4 % of the requests fail", (), 200, False),
+        ("page", "www in dublin: 4 % errors seen by clients (last 10 s)", (), 200, False),
         ("unknown", f"No healthy region is left for {NEAREST}", (), 0, True),
         ("unknown", f"No healthy region is left for {NEAREST}", (), 200, False),
         ("page", "Clients of dublin are sent to other regions", (), 200, False),

@@ -202,6 +202,8 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
             "forwarded_per_s": {regions[0]: 50.0},
             "servers": [2, 3],
             "failing_open": ["web"],
+            "tries_per_s": 110.0,
+            "server_error_rate": 0.13,
         },
         "events": [
             {

@@ -333,7 +333,6 @@ export const isInRegion = (problem, region) => problem.subject.region === region
 /** The regions with their share of a service's clients, their load, worst problem and override. */
 export function regions(service = "") {
   const current = regionShares(service);
-  const previous = regionShares(service, "previous");
   const served = afterForwarding(current, service);
   // For all services, the tables have the same measurements as `gslb status`. For one service, or
   // with external load balancers, there is only the estimate from the client networks.
@@ -347,7 +346,6 @@ export function regions(service = "") {
       share: current[region.name] || 0,
       sentShare: (isMeasured ? region.received : current[region.name]) || 0,
       servedShare: (isMeasured ? region.served : estimate) || 0,
-      previousShare: previous[region.name] || 0,
       load: hasLoad ? region.requests_per_s / region.capacity : null,
       problem: state.cluster.problems.find((problem) => isInRegion(problem, region.name)),
       override: state.cluster.overrides.find((override) => override.target === region.name),

@@ -5,6 +5,12 @@ import { nodeTime, state } from "/page/api.js";
 // A larger share of failed requests is highlighted.
 export const ERROR_RATE_MAX = 0.01;
 
+// The two error rates: see docs/concepts/glossary.md.
+export const AT_SERVERS = "Errors at the servers";
+export const SEEN_BY_CLIENTS = "Errors seen by clients";
+// The time that the traffic of `state.cluster` covers.
+export const PERIOD = "last 10 s";
+
 export const link = (href, text, classes = "") => h(`a${classes}`, { href }, text);
 
 export const regionLink = (name) => link(`#region/${name}`, name);
@@ -143,11 +149,18 @@ function serverOverrideLink(server) {
   return link(overrideUrl("drain", serverTarget(server)), "Drain…");
 }
 
+/** A column with an error rate. */
+export const errorColumn = (title, rateOf, classes = "") => [
+  title,
+  (row) => highlightIf(rateOf(row) > ERROR_RATE_MAX, percent(rateOf(row))),
+  `number.error-rate${classes}`,
+];
+
 /** The columns that all tables of servers have. */
 export const SERVER = {
   active: ["Active", (server) => count(server.active_requests), "number.desktop-only"],
   rate: ["Requests/s", (server) => count(server.requests_per_s), "number.desktop-only"],
-  errors: ["Errors", (row) => highlightIf(isFailing(row), percent(row.error_rate)), "number"],
+  errors: errorColumn(AT_SERVERS, (server) => server.error_rate),
   p95: ["p95", (server) => latency(server.p95_s), "number.desktop-only"],
   override: ["~Override", serverOverrideLink, "action"],
 };

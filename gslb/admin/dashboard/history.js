@@ -1,7 +1,7 @@
 // The history of a pool: plots with a line for each server, in which those that differ have a colour.
 import { SCALES, axisTop, chart, counted, h, median, sum, valueAxis } from "/page/draw.js";
 import { get, nodeTime } from "/page/api.js";
-import { notice, timestamp } from "/page/components.js";
+import { AT_SERVERS, notice, timestamp } from "/page/components.js";
 
 const SPANS = { 900: "15 min", 3600: "1 h", 21600: "6 h", 86400: "24 h" };
 const DEFAULT_SPAN_S = 3600;
@@ -20,7 +20,7 @@ const FIGURES = [
     value: (sample, step_s) => (sample?.requests ?? 0) / step_s,
   },
   {
-    title: "Errors",
+    title: AT_SERVERS,
     scale: SCALES.share,
     noise: 0.02,
     value: (sample) => (sample?.requests ? sample.failed_requests / sample.requests : null),

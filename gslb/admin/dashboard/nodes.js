@@ -1,7 +1,17 @@
 // All nodes of the cluster, with their state, version and traffic.
-import { count, h, icon, latency, percent } from "/page/draw.js";
+import { count, h, icon, latency } from "/page/draw.js";
 import { get, state } from "/page/api.js";
-import { link, notice, section, table, timestamp } from "/page/components.js";
+import {
+  AT_SERVERS,
+  PERIOD,
+  SEEN_BY_CLIENTS,
+  errorColumn,
+  link,
+  notice,
+  section,
+  table,
+  timestamp,
+} from "/page/components.js";
 
 const STATE_ICONS = { up: "up", unreachable: "down", rejected: "ticket" };
 
@@ -27,13 +37,14 @@ const EDGE_COLUMNS = [
 const REGION_COLUMNS = [
   ...COMMON_COLUMNS,
   ["Requests/s", (node) => count(node.requests_per_s), "number"],
-  ["Errors", (node) => percent(node.error_rate), "number.desktop-only"],
+  errorColumn(AT_SERVERS, (node) => node.server_error_rate, ".desktop-only"),
+  errorColumn(SEEN_BY_CLIENTS, (node) => node.error_rate, ".desktop-only"),
   ["p95", (node) => latency(node.p95_s), "number.desktop-only"],
 ];
 
-function nodeSection(title, columns, nodes) {
+function nodeSection(title, columns, nodes, aside = null) {
   const content = nodes.length ? table(title, columns, nodes) : h("p.empty", {}, "No known nodes.");
-  return section("nodes", title, null, content);
+  return section("nodes", title, aside, content);
 }
 
 function versionSummary(nodes) {
@@ -55,7 +66,7 @@ async function render() {
       "div.columns.even",
       {},
       nodeSection("Edges (DNS)", EDGE_COLUMNS, withRole("edge")),
-      nodeSection("Region nodes (HTTP)", REGION_COLUMNS, withRole("region")),
+      nodeSection("Region nodes (HTTP)", REGION_COLUMNS, withRole("region"), h("p", {}, PERIOD)),
     ),
   ];
 }

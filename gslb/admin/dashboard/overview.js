@@ -25,13 +25,16 @@ import {
   state,
 } from "/page/api.js";
 import {
+  AT_SERVERS,
   ERROR_RATE_MAX,
+  PERIOD,
+  SEEN_BY_CLIENTS,
   activeOverrides,
   collapse,
   dropdown,
   elapsed,
+  errorColumn,
   eventList,
-  highlightIf,
   link,
   overrideUrl,
   recentPlot,
@@ -58,14 +61,15 @@ function totals() {
       h("dd", {}, recentPlot(state.recent?.[key], values[key], scale)),
     );
   const errorClasses = values.error_rate > ERROR_RATE_MAX ? ".failing" : "";
-  return h(
+  const figures = h(
     "dl.numbers.totals",
     {},
     figure("DNS queries/s", "queries_per_s", count, SCALES.rate, ".clients"),
     figure("Requests/s", "requests_per_s", count, SCALES.rate, ".clients"),
-    figure("Errors", "error_rate", percent, SCALES.share, errorClasses),
+    figure(SEEN_BY_CLIENTS, "error_rate", percent, SCALES.share, errorClasses),
     figure("Response time, p95", "p95_s", latency, SCALES.latency),
   );
+  return section("traffic", "Traffic", h("p", {}, `all services and regions, ${PERIOD}`), figures);
 }
 
 function summary() {
@@ -260,32 +264,29 @@ function regionOverrideLink(region) {
   return link(overrideUrl("drain", region.name), "Drain…");
 }
 
-function regionTable(service) {
-  const rows = regions(service).sort((a, b) => severity(b) - severity(a) || b.share - a.share);
-  const largest = Math.max(0.001, ...rows.flatMap((row) => [row.share, row.previousShare]));
-  const hasChanged = (region) => Math.abs(region.previousShare - region.share) > 0.005;
+// Load and response times aren't known by service, so the table ignores the selection of the map.
+function regionTable() {
+  const rows = regions().sort((a, b) => severity(b) - severity(a) || b.share - a.share);
+  const largest = Math.max(0.001, ...rows.map((row) => row.sentShare));
   const clientsCell = (region) => [
-    bar(region.share / largest, {
-      previous: hasChanged(region) ? region.previousShare / largest : undefined,
-    }),
+    bar(region.sentShare / largest),
     h("span.number", {}, wholePercent(region.sentShare)),
   ];
-  const previousCell = (region) => (hasChanged(region) ? wholePercent(region.previousShare) : "");
   const columns = [
     ["Region", (region) => [regionIcon(region), regionLink(region.name)]],
     ["Sent by DNS", clientsCell, "number"],
-    rows.some(hasChanged) && ["Before", previousCell, "number.muted.desktop-only"],
     ["Served", (region) => wholePercent(region.servedShare), "number"],
     ["Requests/s", (region) => count(region.requests_per_s), "number.desktop-only"],
     ["Load", loadCell, "number.desktop-only"],
-    ["Errors", (region) => percent(region.error_rate), "number"],
+    errorColumn(AT_SERVERS, (region) => region.server_error_rate, ".desktop-only"),
+    errorColumn(SEEN_BY_CLIENTS, (region) => region.error_rate),
     ["p95", (region) => latency(region.p95_s), "number.desktop-only"],
     ["~Override", regionOverrideLink, "action.desktop-only"],
   ];
   return section(
     "regions",
     "Regions",
-    service && h("p", {}, `clients of ${service}, requests of all services`),
+    h("p", {}, `all services, ${PERIOD}`),
     table("Regions", columns, rows, { limit: 8 }),
   );
 }
@@ -330,17 +331,13 @@ function serviceCell({ service }) {
 const BUSIEST_COLUMNS = [
   ["Service", serviceCell, "wrap"],
   ["Requests/s", (row) => `${row.is_partial ? "≥ " : ""}${count(row.requests_per_s)}`, "number"],
-  [
-    "Errors",
-    (row) => highlightIf(row.error_rate > ERROR_RATE_MAX, percent(row.error_rate)),
-    "number",
-  ],
+  errorColumn(SEEN_BY_CLIENTS, (row) => row.error_rate),
 ];
 
 function requestsByService() {
   const busiest = state.cluster.busiest_services;
   const wrap = (...content) =>
-    section("busiest", "Requests by service", link("#service", "All services"), content);
+    section("busiest", "Requests by service", h("p", {}, `all regions, ${PERIOD}`), content);
   if (!busiest) {
     const reason = state.cluster.isolation_reason || "not every region reports them";
     return wrap(h("p.empty", {}, `Unknown: ${reason}.`));
@@ -386,7 +383,7 @@ async function render(countryCode = "", encodedService = "") {
         {},
         totals(),
         mapSection(service, countryCode),
-        regionTable(service),
+        regionTable(),
         h("div.pair", {}, requestsByService(), countryTable(service)),
       ),
     ),

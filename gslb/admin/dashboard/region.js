@@ -13,7 +13,10 @@ import {
 } from "/page/draw.js";
 import { get, isInRegion, regions, state } from "/page/api.js";
 import {
+  AT_SERVERS,
   ERROR_RATE_MAX,
+  PERIOD,
+  SEEN_BY_CLIENTS,
   SERVER,
   dropdown,
   highlightIf,
@@ -72,7 +75,7 @@ function trafficSection(region) {
   return section(
     "load",
     "Recent requests/s",
-    h("p", {}, "all services"),
+    h("p", {}, `all services, ${PERIOD}`),
     h("div.clients.tall", {}, recentPlot(recentRates, region.requests_per_s, SCALES.rate)),
     h(
       "dl.numbers",
@@ -81,7 +84,8 @@ function trafficSection(region) {
       figure("Sent by DNS", wholePercent(region.sentShare)),
       figure("Served", wholePercent(region.servedShare)),
       figure("Load", wholePercent(region.load)),
-      figure("Errors", percent(region.error_rate)),
+      figure(AT_SERVERS, percent(region.server_error_rate)),
+      figure(SEEN_BY_CLIENTS, percent(region.error_rate)),
       figure("p95", latency(region.p95_s)),
     ),
   );
@@ -132,8 +136,9 @@ function poolSection(pool, servers, size, history) {
   if (!isComplete) {
     sizeText = `${size < Infinity ? counted(size, "server") : "? servers"}, ${count(servers.length)} listed`;
   }
+  const scope = h("p", {}, `${sizeText}; the table covers the last 60 s`);
   const wrap = (content) =>
-    section("pool", `Pool ${pool}`, h("p", {}, sizeText), poolPlots(history, pool), content);
+    section("pool", `Pool ${pool}`, scope, poolPlots(history, pool), content);
   if (!servers.length) return wrap(null);
 
   // An incomplete list may have only unhealthy servers, so its median would mislead.

@@ -55,7 +55,7 @@ async function render(encodedSearch = "") {
   const status = h("p", { role: "status" }, summary(result, search));
   const omitted = result.matching - result.servers.length;
   return [
-    h("header.title", {}, h("h1", {}, "Servers"), status, field),
+    h("header.title", {}, h("h1", {}, "Servers"), status, h("p", {}, "last 60 s"), field),
     Object.entries(result.unknown_regions).map(([region, reason]) =>
       notice("unknown", "The servers of ", regionLink(region), ` are unknown: ${reason}.`),
     ),

@@ -1,5 +1,5 @@
 // One service: which clients get which region, and why.
-import { count, counted, h, icon, percent, sum, wholePercent } from "/page/draw.js";
+import { count, counted, h, icon, sum, wholePercent } from "/page/draw.js";
 import {
   ApiError,
   countries,
@@ -12,7 +12,10 @@ import {
   state,
 } from "/page/api.js";
 import {
+  PERIOD,
+  SEEN_BY_CLIENTS,
   dropdown,
+  errorColumn,
   navigate,
   problemNotice,
   regionIcon,
@@ -229,13 +232,13 @@ function regionSection(service) {
     ["Region", (region) => [regionIcon(region), regionLink(region.name)], "wrap"],
     ["Sent by DNS", (region) => wholePercent(region.share), "number"],
     ["Served", (region) => wholePercent(region.servedShare), "number"],
-    ["Requests/s", (region) => count(traffic(region).requests_per_s), "number.desktop-only"],
-    ["Errors", (region) => percent(traffic(region).error_rate), "number"],
+    ["Received/s", (region) => count(traffic(region).requests_per_s), "number.desktop-only"],
+    errorColumn(SEEN_BY_CLIENTS, (region) => traffic(region).error_rate),
   ];
   return section(
     "regions",
     "Requests by region",
-    null,
+    h("p", {}, `this service, ${PERIOD}`),
     table("The service in its regions", columns, rows, { limit: 8 }),
   );
 }

@@ -18,6 +18,7 @@ import {
 import { get, nodeTime } from "/page/api.js";
 import {
   ERROR_RATE_MAX,
+  SEEN_BY_CLIENTS,
   eventIconName,
   eventList,
   isoTime,
@@ -84,8 +85,8 @@ function chartRows(series, range) {
 
   const isFailing = series.error_rate.some((share) => share > ERROR_RATE_MAX);
   const rows = [
-    h("h2", {}, "Errors and latency"),
-    row("Errors", percent, series.error_rate, isFailing ? ".failing" : "", SCALES.share),
+    h("h2", {}, "All services and regions"),
+    row(SEEN_BY_CLIENTS, percent, series.error_rate, isFailing ? ".failing" : "", SCALES.share),
     row("p95", latency, series.p95_s, "", SCALES.latency),
     h("h2", {}, "Requests/s by region"),
   ];

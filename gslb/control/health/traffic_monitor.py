@@ -16,7 +16,7 @@ from typing import TypeVar
 
 from gslb.balancer.availability import eligible, of_pool
 from gslb.balancer.failed_requests import NEARLY_ALL, FailedRequest, common_path
-from gslb.balancer.passive_health import MEASURED_S, PassiveHealth, summed_by
+from gslb.balancer.passive_health import MEASURED_S, PassiveHealth
 from gslb.balancer.routing.pool_services import internal_pools, services_of_pools
 from gslb.control.cluster.members import Members
 from gslb.control.health.problems.overload import LoadStep, PoolOverload
@@ -60,6 +60,7 @@ from gslb.control.traffic.summary import (
     PoolSample,
     TrafficSample,
     response_times,
+    server_changes,
 )
 from gslb.health import passive_checks
 from gslb.health.passive_checks import RequestCounts, RequestGroup, Served
@@ -87,7 +88,8 @@ INTERRUPTION_MAX_S = 20.0  # failures that return later have a new start
 CHECK_INTERVAL_S = 0.9  # a node reports once a second, and more often when something changes
 WAITING_FRESH_S = 2.0  # a worker counts its waiting requests once a second, unless it has none
 
-_Key = TypeVar("_Key", ServicePool, RequestGroup)
+_Key = TypeVar("_Key", ServicePool, RequestGroup, ServerKey)
+_Counts = TypeVar("_Counts")
 _CountsByGroup = dict[RequestGroup, RequestCounts]
 
 
@@ -183,7 +185,7 @@ class TrafficMonitor(Component):
         self._faults = retained | current
         self._problems = list(problems_of(balancer.region, self._faults.values()))
         self._problems += self._find_overloads(samples, now)
-        self._report = self._build_report(samples, now)
+        self._report = self._with_server_errors(self._build_report(samples, now), samples[-2:])
 
     def _find_overloads(self, samples: Sequence[TrafficSample], now: float) -> Iterator[Problem]:
         previous = self._overloads
@@ -334,18 +336,33 @@ class TrafficMonitor(Component):
         last = samples[-2] if len(samples) > 1 else old
         total = RequestCounts.sum(recent.values())
         by_group = self._of_clients(self._passive_health.counts(now - MEASURED_S))
+        received = _received(by_group)
         return TrafficReport(
             requests_per_s=round(total.requests / COMPARE_S, 3),
-            error_rate=round(total.error_rate, 5) if total.requests else None,
+            error_rate=round(received.error_rate, 5) if received.requests else None,
             times=list(response_times(last, new, new.pools.keys() - self._internal_pools)),
-            services=self._busiest_services(recent),
+            services=self._busiest_services(by_group),
             failing=self._error_rows("failed", failing, interrupted=interrupted),
             recovered=self._error_rows("recovered", recovered),
             client_errors=self._error_rows("4xx", rejecting),
             slow=self._error_rows("slow", slow),
             forwarded=self._forwarded_services(by_group),
-            received_per_s=_received(by_group).requests / MEASURED_S,
+            received_per_s=received.requests / MEASURED_S,
             forwarded_per_s=_forwarded_per_s(by_group),
+        )
+
+    def _with_server_errors(
+        self, report: TrafficReport, samples: Sequence[TrafficSample]
+    ) -> TrafficReport:
+        """Add the errors at the servers, between the first and the last of some samples."""
+        old, new = samples[0], samples[-1]
+        changes = self._of_clients(server_changes(old, new)).values()
+        tries = sum(change.total for change in changes)
+        failed = sum(change.failed for change in changes)
+        return replace(
+            report,
+            tries_per_s=round(tries / max(new.at - old.at, 1.0), 3),
+            server_error_rate=round(failed / tries, 5) if tries else None,
         )
 
     def _find_few_sources(self, now: float) -> set[str]:
@@ -362,15 +379,17 @@ class TrafficMonitor(Component):
             and are_others_served(health, pool, counts.error_rate, FAILING_SHARE, now)
         }
 
-    def _of_clients(self, counts: Mapping[_Key, RequestCounts]) -> dict[_Key, RequestCounts]:
+    def _of_clients(self, counts: Mapping[_Key, _Counts]) -> dict[_Key, _Counts]:
         return {key: one for key, one in counts.items() if key.pool not in self._internal_pools}
 
-    def _busiest_services(
-        self, recent: Mapping[ServicePool, RequestCounts]
-    ) -> tuple[ServiceRate, ...]:
+    def _busiest_services(self, by_group: _CountsByGroup) -> tuple[ServiceRate, ...]:
+        by_service: dict[str, _CountsByGroup] = {}
+        for group, counts in by_group.items():
+            by_service.setdefault(self._label(group.key), {})[group] = counts
+        totals = {name: _received(groups) for name, groups in by_service.items()}
         rows = [
-            ServiceRate(name, round(total.requests / COMPARE_S, 2), round(total.error_rate, 4))
-            for name, total in summed_by(self._label, recent).items()
+            ServiceRate(name, round(total.requests / MEASURED_S, 2), round(total.error_rate, 4))
+            for name, total in totals.items()
             if total.requests
         ]
         return tuple(sorted(rows, key=lambda row: -row.requests_per_s)[:SERVICES_MAX])
@@ -456,6 +475,7 @@ class TrafficMonitor(Component):
                 since_unix_s=since[key],
                 countries=self._countries(key.pool) if kind == "failed" else (),
                 has_few_sources=kind == "failed" and key.pool in self._with_few_sources,
+                window_s=round(window_s),
             )
             for key, (count, requests, window_s) in worst
         )
@@ -483,7 +503,10 @@ class TrafficMonitor(Component):
             return {}
         now = time.monotonic()
         if self._traffic is not None and self._have_failures_changed(now):
-            self._report = self._build_report(_compared_samples(self._traffic), now)
+            early = self._build_report(_compared_samples(self._traffic), now)
+            # The last sample may be older than the failures that clients have just seen.
+            old = min(self._traffic.samples, key=lambda sample: abs(now - COMPARE_S - sample.at))
+            self._report = self._with_server_errors(early, (old, self._traffic.measure()))
         # These must agree with the problems, so they don't wait for the next comparison.
         servers, failing_open = self._server_summary()
         waiting = self._waiting_rows(now)

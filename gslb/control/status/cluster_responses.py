@@ -12,6 +12,7 @@ from typing import Annotated, Literal
 
 from gslb.control.problems.merge import ClusterProblem
 from gslb.control.status.history.models import EventResponse
+from gslb.control.traffic.models import REPORTED_S
 from gslb.health.serving import NodeCondition
 from gslb.model import State
 from gslb.model.keys import doc
@@ -46,10 +47,15 @@ class ClientImpact:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RequestStats:
-    """The HTTP requests of one or more nodes."""
+    """The HTTP requests of one or more nodes, in 10 s."""
 
     requests_per_s: float | None
-    error_rate: Annotated[float | None, doc("the error rate, from 0 to 1")]
+    error_rate: Annotated[
+        float | None, doc("errors seen by clients, from 0 to 1, after retries and forwarding")
+    ]
+    server_error_rate: Annotated[
+        float | None, doc("errors at the servers, from 0 to 1, even if a retry has succeeded")
+    ] = None
     p95_s: Annotated[float | None, doc("the 95th percentile of the response time")]
 
 
@@ -100,14 +106,15 @@ class ClusterServiceErrors:
     region: str = ""
     where: Annotated[str, doc("the region, or those of its nodes that report this")]
     requests_per_s: float
-    error_rate: float
+    error_rate: Annotated[float, doc("errors seen by clients")]
+    window_s: Annotated[float, doc("the time that the rates cover")] = REPORTED_S
     since_unix_s: float
     country: Annotated[str | None, doc("the origin of most failed requests, if there is one")]
 
 
 @dataclass(frozen=True, slots=True)
 class RequestRate:
-    """The requests of a service."""
+    """The requests that arrive for a service in 10 s, and the errors seen by clients."""
 
     requests_per_s: float
     error_rate: float | None

@@ -39,7 +39,7 @@ from gslb.control.status.traffic_flows import (
     forwarded_traffic,
     traffic_fractions,
 )
-from gslb.control.traffic.latency import Histogram, merge, p95_of
+from gslb.control.traffic.latency import merge, p95_of
 from gslb.control.traffic.models import SERVICES_MAX, ServiceRate, TrafficReport
 from gslb.model import RegionStatus, State
 from gslb.model.identifiers import OverrideTarget
@@ -173,22 +173,25 @@ def _region_row(
 
 
 def _request_stats(reports: Iterable[TrafficReport]) -> RequestStats:
-    """Return the request rate, failed share and p95 of several nodes together."""
-    rates: list[float] = []
-    failed_per_s = 0.0
-    histograms: list[Histogram] = []
-    for traffic in reports:
-        if traffic.requests_per_s is not None:
-            rates.append(traffic.requests_per_s)
-            failed_per_s += traffic.requests_per_s * (traffic.error_rate or 0.0)
-            if traffic.times is not None:
-                histograms.append(traffic.times)
-    total = sum(rates)
+    """Return the request rate, the error rates and the p95 of several nodes together."""
+    known = [traffic for traffic in reports if traffic.requests_per_s is not None]
+    total_per_s = sum(one.requests_per_s or 0.0 for one in known)
     return RequestStats(
-        requests_per_s=round(total, 3) if rates else None,
-        error_rate=failed_per_s / total if total else None,
-        p95_s=p95_of(merge(histograms)),
+        requests_per_s=round(total_per_s, 3) if known else None,
+        error_rate=_joint_rate((one.received_per_s, one.error_rate) for one in known),
+        server_error_rate=_joint_rate((one.tries_per_s, one.server_error_rate) for one in known),
+        p95_s=p95_of(merge([one.times for one in known if one.times is not None])),
     )
+
+
+def _joint_rate(nodes: Iterable[tuple[float | None, float | None]]) -> float | None:
+    """Return the error rate of several nodes, given the request rate and error rate of each."""
+    total_per_s = failed_per_s = 0.0
+    for per_s, error_rate in nodes:
+        if per_s:
+            total_per_s += per_s
+            failed_per_s += per_s * (error_rate or 0.0)
+    return failed_per_s / total_per_s if total_per_s else None
 
 
 def _queries_per_s(facts: ClusterFacts) -> float | None:

@@ -40,7 +40,7 @@ from gslb.control.problems.merge import ClusterProblem
 from gslb.control.status.cluster_facts import ClusterFacts
 from gslb.control.status.cluster_responses import ClientImpact, ClusterServiceErrors, ImpactLevel
 from gslb.control.status.traffic_flows import TrafficFlow, spillovers
-from gslb.control.traffic.models import FailingService, TrafficReport
+from gslb.control.traffic.models import REPORTED_S, FailingService, TrafficReport
 from gslb.health.overrides import PAUSE
 from gslb.model import Service, State, WhenAllDown
 from gslb.model.identifiers import OverrideTarget, region_of_node
@@ -54,6 +54,7 @@ _HEALTH_TEXTS = {
     State.UNKNOWN: "Health checks have no result for {} yet",
 }
 _NO_ERRORS = "The measured error rate is normal"
+_SEEN = "errors seen by clients"
 _NO_REQUESTS = "There are no recent requests"
 _ALL_PASS = f"All health checks pass. {_NO_REQUESTS}"
 # The problems that the measured impact describes, with newer figures. Only an overload is a cause.
@@ -91,8 +92,8 @@ def _evident_impact(facts: ClusterFacts) -> ClientImpact | None:
         _failing_or_waiting(facts, moves)
         or _unserved(facts)
         or (_of_spillover(facts, moves, 0) if moves else None)
-        or _of_rows(facts, attrgetter("client_errors"), "get a 4xx status")
-        or _of_rows(facts, attrgetter("slow"), "are slow")
+        or _of_rows(facts, attrgetter("client_errors"), "of the requests get a 4xx status")
+        or _of_rows(facts, attrgetter("slow"), "of the requests are slow")
     )
     if impact is None:
         return None
@@ -110,7 +111,7 @@ def _failing_or_waiting(facts: ClusterFacts, moves: Sequence[TrafficFlow]) -> Cl
     if waiting := _waiting(facts, more_than=_COMPARED_S * max(failed_per_s, moved_failed_per_s)):
         return waiting
     if failed_per_s > moved_failed_per_s:
-        return _of_errors(facts, "page", failing, "fail")
+        return _of_errors(facts, "page", failing, _SEEN)
     if not moves:
         return None
     of_moves = _of_spillover(facts, moves, len(failing))
@@ -159,7 +160,7 @@ def _without_impact(facts: ClusterFacts, unknown: Sequence[str]) -> ClientImpact
     )
     level: ImpactLevel = "unknown" if may_be_affected else "ok"
     # Rule 1 has taken all other failures.
-    few = _of_rows(facts, attrgetter("failing"), "fail (a few client networks, or long polls)")
+    few = _of_rows(facts, attrgetter("failing"), f"{_SEEN} of a few networks, or in long polls")
     if minor := few or _recovery(facts):
         # The measured problems are about a longer time, and would contradict it.
         cause = _largest(facts, [one for one in facts.problems if not _has_ended(facts, one)])
@@ -306,6 +307,7 @@ def _summed_errors(facts: ClusterFacts, rows_of: _RowsOf) -> list[ClusterService
                 where=region if len(by_node) == running[region] else some_names(by_node),
                 requests_per_s=round(requests_per_s, 3),
                 error_rate=failed_per_s / requests_per_s,
+                window_s=max(row.window_s for row in rows),
                 since_unix_s=min(facts.now_s, *(row.since_unix_s or facts.now_s for row in rows)),
                 country=_main_country(rows, failed_per_s),
             )
@@ -386,10 +388,10 @@ def _of_rows(facts: ClusterFacts, rows_of: _RowsOf, predicate: str) -> ClientImp
 def _of_errors(
     facts: ClusterFacts, level: ImpactLevel, errors: Sequence[ClusterServiceErrors], predicate: str
 ) -> ClientImpact:
-    """Describe the worst errors like `www in eu-west: 4 % of the requests fail, mostly from GB`."""
+    """Describe the worst errors like `www in eu-west: 4 % errors seen by clients (last 10 s)`."""
     worst, *others = errors
-    share = "all" if worst.error_rate > 0.995 else f"{percent(worst.error_rate)} of the"
-    text = f"{worst.service} in {worst.where}: {share} requests {predicate}"
+    figure = f"{percent(worst.error_rate)} {predicate} (last {worst.window_s:.0f} s)"
+    text = f"{worst.service} in {worst.where}: {figure}"
     if worst.country:
         text += f", mostly from {worst.country}"
     places: dict[str, str] = {}
@@ -421,7 +423,7 @@ def slow_beside_spillover(facts: ClusterFacts) -> Iterator[str]:
     if flows := spillovers(facts):
         slow = _summed_errors(facts, lambda traffic: traffic.slow)
         if staying := _without_spillover(slow, flows):
-            yield _of_errors(facts, "unknown", staying, "are slow").text
+            yield _of_errors(facts, "unknown", staying, "of the requests are slow").text
 
 
 def _without_spillover(
@@ -445,8 +447,11 @@ def _of_spillover(facts: ClusterFacts, flows: Sequence[TrafficFlow], others: int
     else:
         served = f"of its clients are served by {destinations}"
     error_rate = min(1.0, flow.failed_per_s / flow.demand_per_s)
-    failing = f"{percent(error_rate)} still get an error" if error_rate else "no request fails"
-    text = f"{subject}. {percent(flow.served_elsewhere)} {served}, and {failing}"
+    scope = f"last {REPORTED_S:.0f} s"
+    if error_rate and flow.demand_per_s > flow.received_per_s:
+        scope += ", including clients that DNS has moved"  # the tables have only those that arrive
+    errors = f"{percent(error_rate)} {_SEEN} ({scope})"
+    text = f"{subject}. {percent(flow.served_elsewhere)} {served}, with {errors}"
     level: ImpactLevel = "page" if error_rate > FAILING_SHARE else "unknown"
     starts = (
         problem.since_unix_s

@@ -27,6 +27,7 @@ from gslb.health.region_reports import Voter
 from gslb.model import SpilloverCause
 from gslb.model.keys import FromText, doc
 
+REPORTED_S = 10.0  # the time that the rates of a report cover
 ROWS_MAX = 10  # failing services, and their countries
 SERVICES_MAX = 20  # a node reports the rates of its busiest services
 
@@ -66,7 +67,7 @@ class TrafficSummary(RequestStatistics):
 
 @dataclass(frozen=True, slots=True)
 class ServiceRate:
-    """The requests of one service at one node."""
+    """The requests for one service that clients send to one node, wherever they are served."""
 
     service: Label
     requests_per_s: Quantity
@@ -91,6 +92,7 @@ class FailingService:
     since_unix_s: UnixSeconds
     countries: Annotated[tuple[Row[CountryShare], ...], Entries(ROWS_MAX)]
     has_few_sources: OrDefault[StrictBool] = False  # such as a scanner; the others are served
+    window_s: Quantity = REPORTED_S  # longer if there are few requests
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,6 +142,7 @@ class TrafficReport:
 
     Attributes:
         requests_per_s: Those that its own servers handle, including for other regions.
+        error_rate: The errors seen by clients, as a share of `received_per_s`.
         times: The response times.
         services: The busiest services.
         failing: The services whose requests fail here.
@@ -152,6 +155,8 @@ class TrafficReport:
         forwarded_per_s: Those of them that other regions serve.
         servers: How many servers are in use, and how many it has.
         failing_open: The pools that use servers whose checks fail, for lack of others.
+        tries_per_s: What it has sent to its own servers, including retries.
+        server_error_rate: The errors at the servers, as a share of `tries_per_s`.
     """
 
     requests_per_s: OrDefault[Quantity | None] = None
@@ -170,6 +175,8 @@ class TrafficReport:
     forwarded_per_s: OrDefault[RatesByRegion] = field(default_factory=dict)
     servers: OrDefault[Row[ServersInUse] | None] = None
     failing_open: OrDefault[Annotated[tuple[Name, ...], Entries(ROWS_MAX)]] = ()
+    tries_per_s: OrDefault[Quantity | None] = None
+    server_error_rate: OrDefault[Share | None] = None
 
     @property
     def handled_per_s(self) -> float:

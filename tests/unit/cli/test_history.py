@@ -119,7 +119,7 @@ def test_summary_begins_with_client_impact(summary):
         to_unix_s=at + 60,
     )
     assert summary(failures=[failed], overrides=[override]) == [
-        "www in eu-west: 4 % of the requests failed, from 12-24 03:02 to 12-24 03:09",
+        "www in eu-west: 4 % errors seen by clients, from 12-24 03:02 to 12-24 03:09",
         "Overrides:",
         "  12-24 03:02 to now    weight:10 us-east by ada: canary",
         "",

@@ -35,6 +35,7 @@ def test_a_healthy_cluster():
     traffic = {
         "requests_per_s": 100.0,
         "received_per_s": 100.0,
+        "tries_per_s": 100.0,
         "servers": [2, 3],
         "times": [40, 1],
     }
@@ -42,10 +43,12 @@ def test_a_healthy_cluster():
     assert lines(facts(nodes=nodes, events=[event(state="up")])) == [
         "No client impact.",
         "",
-        "Regions (all services)",
-        "  name     state  servers  sent by DNS  served  req/s  errors  p95",
-        "  eu-west  up     2/3      50 %         50 %    100    0 %     2 ms",
-        "  us-east  up     2/3      50 %         50 %    100    0 %     2 ms",
+        "Regions (all services, last 10 s)",
+        "                                                  errors   errors",
+        "                           sent                   at the   seen by",
+        "  name     state  servers  by DNS  served  req/s  servers  clients  p95",
+        "  eu-west  up     2/3      50 %    50 %    100    0 %      0 %      2 ms",
+        "  us-east  up     2/3      50 %    50 %    100    0 %      0 %      2 ms",
         "3 of 3 nodes reporting at 04:12:57 UTC.",
     ]
 
@@ -94,17 +97,20 @@ def test_the_first_screen_says_what_is_wrong_and_what_to_do():
             ],
         )
     ) == [
-        "www in eu-west/a: 4 % of the requests fail, mostly from GB, since 03:02.",
+        "www in eu-west/a: 4 % errors seen by clients (last 10 s), mostly from GB, since",
+        "03:02.",
         "The error rate at edge-9 and eu-west/b is unknown: no recent report.",
         "",
         "Problems",
         "  page    web-1 in eu-west takes 3.1 s, its peers 0.042 s; since 04:02",
         "          → gslb drain eu-west/web/web-1",
-        "Regions (all services)",
-        "  name     state  servers  sent by DNS  served  req/s  errors  p95",
-        "  eu-west  up     -        -            -       -      -       -",
+        "Regions (all services, last 10 s)",
+        "                                                  errors   errors",
+        "                           sent                   at the   seen by",
+        "  name     state  servers  by DNS  served  req/s  servers  clients  p95",
+        "  eu-west  up     -        -       -       -      -        -        -",
         "    eu-west/a: up; eu-west/b: unreachable",
-        "  us-east  up     -        -            -       100    0 %     -",
+        "  us-east  up     -        -       -       100    -        -        -",
         "Active overrides",
         '  drain eu-west by ada: "new disks", since 02:10, for another 40 min; healthy',
         "  weight us-east 10% by ada, since yesterday 03:12, without expiry; healthy",

@@ -72,7 +72,10 @@ def failing_pools(
         if not is_significant(counts.failed, counts.requests / COUNTED_S, rule.requests):
             continue
         subject = Subject(region=region, pool=pool)
-        headline = f"{counts.error_rate:.1%} of the requests to pool {pool} fail at {{nodes}}"
+        headline = (
+            f"Pool {pool} at {{nodes}} has {100 * counts.error_rate:.1f} % errors seen by clients "
+            f"(last {COUNTED_S:.0f} s)"
+        )
         if source := common_source(pool):
             headline += f", nearly all of them {source}"
         details: tuple[str, ...] = ()

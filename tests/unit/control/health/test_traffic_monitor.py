@@ -126,7 +126,9 @@ def test_services_that_fail_are_reported_with_the_countries_of_their_clients(new
     node.go_on()
     said = node.monitor.report()["traffic"]
     assert said["requests_per_s"] == 30.0
-    assert said["failing"] == [["pool web", 30.0, 0.1, 1000, [["DE", 0.67], ["GB", 0.33]], False]]
+    assert said["failing"] == [
+        ["pool web", 30.0, 0.1, 1000, [["DE", 0.67], ["GB", 0.33]], False, 10]
+    ]
     assert node.monitor.common_source("web") == "for www.example.com/buy"
     node.go_on()
     assert node.monitor.report()["traffic"]["failing"][0][3] == 1000

@@ -70,7 +70,8 @@ def test_the_cause_is_the_largest_problem():
 
 
 @pytest.mark.parametrize(
-    ("count", "text"), [(3, "4 % of the requests fail"), (300, "300 requests wait for a primary")]
+    ("count", "text"),
+    [(3, "4 % errors seen by clients (last 10 s)"), (300, "300 requests wait for a primary")],
 )
 def test_the_larger_of_the_failing_and_the_waiting_requests_comes_first(count, text):
     assert text in headline_for(failing=[FAILS], waiting=[["www", count, NOW_S]]).text
@@ -141,13 +142,16 @@ def test_failing_requests_are_summed_over_the_nodes_of_a_region_the_worst_servic
     assert [one["service"] for one in found["failing"]] == ["www", "api"]
     assert found["failing"][0]["error_rate"] == pytest.approx(0.07)
     assert found["impact"]["since_unix_s"] == FAILS[3]
-    assert found["impact"]["text"] == "www in eu-west: 7 % of the requests fail, mostly from IE"
+    assert (
+        found["impact"]["text"]
+        == "www in eu-west: 7 % errors seen by clients (last 10 s), mostly from IE"
+    )
     assert found["impact"]["others"] == 1
     assert found["failing"][1]["where"] == "eu-west/a"
     assert not found["ok"]
     everywhere = {name: node(one.region, traffic=failing(FAILS)) for name, one in nodes.items()}
     assert impact(nodes=everywhere)[0] == [
-        "www in eu-west: 4 % of the requests fail, mostly from GB; also in us-east"
+        "www in eu-west: 4 % errors seen by clients (last 10 s), mostly from GB; also in us-east"
     ]
 
 
@@ -232,7 +236,9 @@ def test_a_region_cannot_dilute_the_error_rate_of_another():
         "eu-west/a": node("eu-west", traffic=failing(["www", 100.0, 0.5, NOW_S, []])),
         "us-east/a": node("us-east", traffic=failing(["www", 1e9, 1e-9, NOW_S, []])),
     }
-    assert impact(nodes=nodes)[0] == ["www in eu-west: 50 % of the requests fail; also in us-east"]
+    assert impact(nodes=nodes)[0] == [
+        "www in eu-west: 50 % errors seen by clients (last 10 s); also in us-east"
+    ]
 
 
 def test_the_errors_of_one_region_do_not_hide_those_of_another():
@@ -241,7 +247,9 @@ def test_the_errors_of_one_region_do_not_hide_those_of_another():
         "eu-west/a": node("eu-west", traffic=failing(*invented)),
         "us-east/a": node("us-east", traffic=failing(["www", 100.0, 0.5, NOW_S, []])),
     }
-    assert impact(nodes=nodes)[0] == ["x0 in eu-west: all requests fail; also in us-east (www)"]
+    assert impact(nodes=nodes)[0] == [
+        "x0 in eu-west: 100 % errors seen by clients (last 10 s); also in us-east (www)"
+    ]
 
 
 def test_a_node_without_redis_cannot_tell_dead_regions_from_its_own_isolation():
@@ -273,15 +281,37 @@ def test_without_requests_the_headline_claims_only_that_checks_pass():
 
 def test_slow_requests_are_an_impact():
     slow = with_traffic(slow=[["www", 100.0, 0.6, NOW_S, []]])
-    assert impact(**slow) == (["www in eu-west: 60 % of the requests are slow"], "unknown", False)
+    assert impact(**slow) == (
+        ["www in eu-west: 60 % of the requests are slow (last 10 s)"],
+        "unknown",
+        False,
+    )
 
 
 @pytest.mark.parametrize(
     ("dns_weight", "failed_per_s", "ending", "level"),
     [
-        (1.0, 2.0, "96 % of its clients are served by us-east, and 2 % still get an error", "page"),
-        (0.5, 2.0, "98 % of its clients are served by us-east, and 1 % still get an error", "page"),
-        (1.0, 0.0, "96 % of its clients are served by us-east, and no request fails", "unknown"),
+        (
+            1.0,
+            2.0,
+            "96 % of its clients are served by us-east, with 2 % errors seen by clients (last 10 s)",
+            "page",
+        ),
+        (
+            0.5,
+            2.0,
+            (
+                "98 % of its clients are served by us-east, with 1 % errors seen by clients "
+                "(last 10 s, including clients that DNS has moved)"
+            ),
+            "page",
+        ),
+        (
+            1.0,
+            0.0,
+            "96 % of its clients are served by us-east, with 0 % errors seen by clients (last 10 s)",
+            "unknown",
+        ),
     ],
 )
 def test_the_headline_has_both_views_of_a_region_that_sends_its_clients_away(
@@ -299,13 +329,13 @@ def test_a_spillover_does_not_hide_a_service_that_stays_slow():
     moved = [["www", "slow", 1.0, 100.0, 0.0, {"us-east": 96.0}, 0.0]]
     slow = [[name, 10.0, 1.0, NOW_S, []] for name in ("www", "api")]
     notices = view(facts(**with_traffic(forwarded=moved, slow=slow)))["notices"]
-    assert notices == ["api in eu-west: all requests are slow"]
+    assert notices == ["api in eu-west: 100 % of the requests are slow (last 10 s)"]
 
 
 def test_retries_are_not_called_a_move():
     retried = [["service-0", "slow", 1.0, 100.0, 0.0, {"us-east": 30.0}, 30.0]]
     assert impact(**with_traffic(forwarded=retried))[0] == [
-        "eu-west is slow. 30 % of its requests are retried in us-east, and no request fails"
+        "eu-west is slow. 30 % of its requests are retried in us-east, with 0 % errors seen by clients (last 10 s)"
     ]
 
 

@@ -18,5 +18,5 @@ def test_a_report_survives_its_encoding():
         failing=(FailingService("www", 100.0, 0.04, 1000, (CountryShare("GB", 0.7),)),),
     )
     payload = report.to_payload()
-    assert payload["failing"] == [["www", 100.0, 0.04, 1000, [["GB", 0.7]], False]]
+    assert payload["failing"] == [["www", 100.0, 0.04, 1000, [["GB", 0.7]], False, 10]]
     assert TRAFFIC.parse(to_json(payload)) == report

@@ -94,7 +94,10 @@ def test_failures_and_latency_are_reported_with_their_figures():
     assert texts() == []
     assert texts(requests_per_second=0.0, success_rate=None, p50=None, p95=None, p99=None) == []
     assert texts(success_rate=0.8) == [
-        "20.0% of the requests to pool web fail at {nodes}, nearly all of them for /cart"
+        (
+            "pool web at {nodes} has 20.0 % errors seen by clients (last 60 s), "
+            "nearly all of them for /cart"
+        )
     ]
     [text] = texts(p95=30.0, p99=30.0)
     assert text.startswith("pool web is slow at {nodes}: p9") and " is 30.00 s; " in text
