@@ -1,4 +1,4 @@
-"""``gslb history``: a summary of a time range, followed by its events."""
+"""``gslb history``: a summary of a time range, with its incidents, and then the other events."""
 
 from __future__ import annotations
 
@@ -8,10 +8,11 @@ import shutil
 import sys
 import textwrap
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from datetime import datetime
 from itertools import pairwise
 from pathlib import Path
+from typing import TypeVar
 
 import click
 
@@ -20,16 +21,14 @@ from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, show
 from gslb.cli.cluster import node_urls
 from gslb.cli.options import node_options
 from gslb.cli.status_screen import cut, describe_event
-from gslb.control.status.history.entries import grouped
 from gslb.control.status.history.models import (
     READ_MAX,
     EventResponse,
     HistoryResponse,
+    Incident,
     PastOverride,
-    PastProblem,
 )
 from gslb.control.status.history.period import period
-from gslb.control.status.history.summary import Interval
 from gslb.control.status.impact import percent
 from gslb.errors import GslbError
 
@@ -38,7 +37,11 @@ NODE_WIDTH = 18
 INTERVAL_WIDTH = 18
 TIMEOUT_S = 30.0  # a query over many events and much traffic takes about a second
 SUMMARY_MAX = 10  # lines in each part of the summary
+STEPS_MAX = 30  # of each incident without --from
+STEP_INDENT = "    "
 DAY_S = 86_400
+
+_Interval = TypeVar("_Interval", Incident, PastOverride)
 
 
 @click.command()
@@ -61,7 +64,7 @@ def history(
     node: str | None,
     as_json: bool,
 ) -> int:
-    """Show past failures, problems, overrides and events of the cluster.
+    """Show past failures, incidents, overrides and events of the cluster.
 
     TIME is a time of day (03:00, its most recent occurrence), a date and time (2026-12-24T03:00),
     or a duration before now (2h). A node shows what it has seen of the whole cluster.
@@ -70,6 +73,8 @@ def history(
     query = {"from": f"{from_s:.3f}", "limit": str(READ_MAX), "subject": subject}
     if end:
         query["to"] = f"{to_s:.3f}"
+    if not as_json:
+        query["grouped"] = "yes"
     first_error: client.NodeUnreachable | None = None
     bad_response: GslbError | None = None
     for url in node_urls(directory, node).values():
@@ -94,15 +99,15 @@ def history(
 
 def _print(response: HistoryResponse, limit: int) -> None:
     """Print the summary and the newest ``limit`` event lines, or all of them if it is 0."""
-    events = grouped(response.events)
+    events = sorted(response.events, key=lambda event: event.at)
     width = 0  # unlimited
     if sys.stdout.isatty() or "COLUMNS" in os.environ:
         width = shutil.get_terminal_size().columns
-    for line in _summary(response, width):
+    for line in _summary(response, width, show_all=not limit):
         click.echo(line)
     for line in _event_lines(events[-limit:], width):
         click.echo(line)
-    if not events:
+    if not (events or response.incidents):
         click.echo("No events in this time range.")
     if limit and len(events) > limit:
         click.echo(
@@ -117,17 +122,17 @@ def _print(response: HistoryResponse, limit: int) -> None:
         click.echo(f"{response.node} can't store its history: {response.storage_error}")
 
 
-def _summary(response: HistoryResponse, width: int) -> Iterator[str]:
-    """Yield the lines about client impact, problems, overrides and drills."""
+def _summary(response: HistoryResponse, width: int, *, show_all: bool = False) -> Iterator[str]:
+    """Yield the lines about client impact, incidents, overrides and drills."""
     impact = (_wrapped(line, width) for line in _client_impact(response))
-    problems = _section("Problems:", response.problems, _describe_problem, width)
+    incidents = _incidents(response.incidents, width, show_all=show_all)
     if response.traffic.failures:
         yield from impact
-        yield from problems
+        yield from incidents
     else:  # a normal error rate is not the main thing about an outage
-        yield from problems
+        yield from incidents
         yield from impact
-    yield from _section("Overrides:", response.overrides, _describe_override, width)
+    yield from _overrides(response.overrides, width)
     if response.drills:
         yield "Last drills:"
     for drill in response.drills:
@@ -137,32 +142,52 @@ def _summary(response: HistoryResponse, width: int) -> Iterator[str]:
     yield ""
 
 
-def _section(
-    title: str, intervals: Sequence[Interval], describe: Callable[[Interval], str], width: int
-) -> Iterator[str]:
-    """Yield a title and the lines of the SUMMARY_MAX worst intervals, oldest first."""
-    if intervals:
-        yield title
+def _incidents(incidents: Sequence[Incident], width: int, *, show_all: bool) -> Iterator[str]:
+    """Yield the worst incidents with their steps, oldest first."""
+    if incidents:
+        yield "Incidents:"
+    shown = incidents if show_all else _worst(incidents)
+    for incident in shown:
+        text = f"{incident.level:6}  {incident.text}"
+        if incident.ticket_from_unix_s:
+            text += f"; a ticket from {format_time(incident.ticket_from_unix_s)}"
+        yield _interval_line(incident, text, width)
+        steps = incident.steps if show_all else incident.steps[-STEPS_MAX:]
+        if omitted := len(incident.steps) - len(steps):
+            yield f"{STEP_INDENT}… {omitted} earlier steps; --from 24h shows all"
+        yield from _event_lines(steps, width, STEP_INDENT, _day(incident.from_unix_s))
+    if omitted := len(incidents) - len(shown):
+        yield f"  … and {omitted} more; --from 24h shows all"
+
+
+def _overrides(overrides: Sequence[PastOverride], width: int) -> Iterator[str]:
+    if overrides:
+        yield "Overrides:"
+    for override in _worst(overrides):
+        yield _interval_line(override, _describe_override(override), width)
+    if len(overrides) > SUMMARY_MAX:
+        yield f"  … and {len(overrides) - SUMMARY_MAX} more"
+
+
+def _worst(intervals: Sequence[_Interval]) -> list[_Interval]:
+    """Return the SUMMARY_MAX worst intervals, oldest first."""
     worst = sorted(intervals, key=_severity, reverse=True)[:SUMMARY_MAX]
-    for interval in sorted(worst, key=lambda interval: interval.from_unix_s):
-        start = f"  {_format_interval(interval.from_unix_s, interval.to_unix_s)}  "
-        yield _wrapped(start + describe(interval), width, indent=INTERVAL_WIDTH)
-    if len(intervals) > SUMMARY_MAX:
-        yield f"  … and {len(intervals) - SUMMARY_MAX} more"
+    return sorted(worst, key=lambda interval: interval.from_unix_s)
+
+
+def _interval_line(interval: Incident | PastOverride, text: str, width: int) -> str:
+    during = _format_interval(interval.from_unix_s, interval.to_unix_s)
+    return _wrapped(f"  {during}  {text}", width, indent=INTERVAL_WIDTH)
 
 
 def _wrapped(line: str, width: int, indent: int = 0) -> str:
     return textwrap.fill(line, width, subsequent_indent=" " * indent) if width else line
 
 
-def _severity(interval: PastProblem | PastOverride) -> tuple[bool, float]:
+def _severity(interval: Incident | PastOverride) -> tuple[bool, float]:
     """Rank pages above all else, and then by duration. What hasn't ended counts as the longest."""
-    is_page = isinstance(interval, PastProblem) and interval.level == "page"
+    is_page = isinstance(interval, Incident) and interval.level == "page"
     return is_page, (interval.to_unix_s or math.inf) - interval.from_unix_s
-
-
-def _describe_problem(problem: PastProblem) -> str:
-    return f"{problem.level:6}  {problem.text}"
 
 
 def _describe_override(override: PastOverride) -> str:
@@ -207,21 +232,28 @@ def format_time(unix_s: float) -> str:
     return f"{at:%H:%M}" if time.time() - unix_s < DAY_S else f"{at:%m-%d %H:%M}"
 
 
-def _event_lines(events: Sequence[EventResponse], width: int) -> Iterator[str]:
+def _day(unix_s: float) -> str:
+    return datetime.fromtimestamp(unix_s).astimezone().strftime("%A %Y-%m-%d, %Z")
+
+
+def _event_lines(
+    events: Sequence[EventResponse], width: int, indent: str = "", previous_day: str | None = None
+) -> Iterator[str]:
     """Yield a line for each event, and a heading for each day.
 
     Args:
         events: The grouped events, oldest first.
         width: The width of the terminal, or 0 for no limit.
+        indent: What each line begins with.
+        previous_day: A first day that needs no heading.
     """
-    previous_day = ""
     nodes = [event.node + (f" +{event.nodes - 1}" if event.nodes > 1 else "") for event in events]
     node_width = min(NODE_WIDTH, max(map(len, nodes), default=0))
     for event, node in zip(events, nodes, strict=True):
         at = datetime.fromtimestamp(event.at).astimezone()
-        day = at.strftime("%A %Y-%m-%d, %Z")
+        day = _day(event.at)
         if day != previous_day:
             previous_day = day
-            yield day
-        start = f"{at:%H:%M:%S}  {cut(node, node_width):{node_width}}  "
+            yield indent + day
+        start = f"{indent}{at:%H:%M:%S}  {cut(node, node_width):{node_width}}  "
         yield start + describe_event(event, (width or sys.maxsize) - len(start))

@@ -380,6 +380,40 @@ def test_a_paused_machine_is_only_history(new_cluster):
     assert "region dublin is down" in summary
 
 
+def test_a_spillover_is_one_incident_with_its_steps(new_cluster):
+    cluster = with_clients(new_cluster)
+    cluster.wait(10)
+    began = f"{time.time():.0f}"
+    cluster.servers["dublin-web-1"].status = 500
+    cluster.wait(100)
+    history = cluster.output("history", "--from", began)
+    incidents, _, other_events = history.partition("Incidents:\n")[2].partition("\n\n")
+    [entry] = re.findall(r"^  \d.*", incidents, re.MULTILINE)
+    assert "to now    page    dublin fails requests" in entry
+    assert re.search(r"(?s)page: pool web.*spillover trial.*spill over.*DNS sends", incidents)
+    assert "ended" not in incidents
+    assert other_events == ""
+
+
+def test_a_ticket_that_becomes_a_page_ends_only_with_the_page(new_cluster):
+    cluster = with_clients(new_cluster, "off")
+    scanner = Crowd("dublin", 5, from_s=0, until_s=60, networks=2, paths=(BROKEN_PATH,))
+    start_crowds(cluster, scanner)
+    cluster.wait(20)
+    cluster.servers["dublin-web-1"].error_share = 0.3
+    cluster.wait(50)
+    history = cluster.output("history")
+    assert re.findall(r"^  \S+ to (\S+) +(\w+)", history, re.MULTILINE) == [("now", "page")]
+    assert re.search(r"(?s)ticket: pool web.*page: pool web", history)
+    assert "ended" not in history
+
+    cluster.servers["dublin-web-1"].error_share = 0
+    cluster.wait(50)
+    [incident] = cluster.api("/history", grouped="yes")["incidents"]
+    assert incident["to_unix_s"] is not None
+    assert [step["state"] for step in incident["steps"]].count("ended") == 1
+
+
 def test_a_drain_that_does_not_help(new_cluster):
     cluster = new_cluster(servers_per_region=1)
     configure(cluster, spillover="off")

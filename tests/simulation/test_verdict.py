@@ -162,8 +162,8 @@ def test_an_alert_has_ended_although_a_node_that_fired_it_has_died(new_cluster):
     for arguments in ((), ("--to", f"{during_s:.0f}")):
         [line] = [
             line
-            for line in history(cluster, *arguments).splitlines()[:5]
-            if "dublin is down" in line
+            for line in history(cluster, *arguments).splitlines()
+            if "page    region dublin is down" in line
         ]
         assert "to now" not in line
 

@@ -223,7 +223,7 @@ export function eventIconName(event) {
 /** A time in the form that the timeline's URL has. */
 export const isoTime = (unix_ms) => new Date(unix_ms).toISOString().slice(0, 19);
 
-function eventItem(event, withSeconds) {
+export function eventItem(event, withSeconds) {
   const reporter = event.nodes > 1 ? `${event.nodes} nodes` : event.node;
   const author = event.author && `by ${event.author}`;
   const details = [author, event.details?.reason, reporter].filter(Boolean).join("; ");

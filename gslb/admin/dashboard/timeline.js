@@ -9,6 +9,7 @@ import {
   clamp,
   clock,
   count,
+  counted,
   h,
   icon,
   latency,
@@ -20,9 +21,11 @@ import {
   ERROR_RATE_MAX,
   SEEN_BY_CLIENTS,
   eventIconName,
+  eventItem,
   eventList,
   isoTime,
   navigate,
+  section,
   timestamp,
 } from "/page/components.js";
 
@@ -181,6 +184,31 @@ function backdated(event) {
   return { ...event, at: at_ms / 1000 || event.at };
 }
 
+const shownEvents = (events, range) =>
+  events
+    .filter((event) => event.kind !== "alert")
+    .map(backdated)
+    .filter((event) => event.at >= Math.floor(range.from / 1000))
+    .sort((one, other) => one.at - other.at);
+
+function incidentItem({ text, level, from_unix_s, to_unix_s, ticket_from_unix_s, steps }, range) {
+  let during = `${timestamp(from_unix_s)} to ${to_unix_s ? timestamp(to_unix_s) : "now"}`;
+  if (ticket_from_unix_s) during += `, a ticket from ${timestamp(ticket_from_unix_s)}`;
+  const items = shownEvents(steps, range).map((step) => eventItem(step, true));
+  return h(
+    "details",
+    {},
+    h(
+      "summary",
+      {},
+      icon(level),
+      h("b", {}, ` ${during} `),
+      `${text} (${counted(items.length, "step")})`,
+    ),
+    h("ol", {}, items),
+  );
+}
+
 // #time/CENTER/SECONDS. CENTER is "now", or a time in UTC. Alerts link to this URL.
 async function render(center = "now", span_s = "") {
   const span = 1000 * (Number(span_s) || DEFAULT_SPAN_S);
@@ -193,18 +221,17 @@ async function render(center = "now", span_s = "") {
     get("/timeline", query),
     get("/events", { ...query, limit: 300, grouped: "yes" }),
   ]);
-  const events = response.events
-    .filter((event) => event.kind !== "alert")
-    .map(backdated)
-    .filter((event) => event.at >= Number(query.from))
-    .sort((one, other) => other.at - one.at);
+  const steps = response.incidents.flatMap((incident) => incident.steps);
+  const marks = eventMarks(shownEvents([...response.events, ...steps], range), range);
+  const incidents = response.incidents.map((incident) => incidentItem(incident, range)).reverse();
+  const events = shownEvents(response.events, range).reverse();
 
   const hasData = series.times.length > 1;
   const cursorTime = h("b");
   const timeline = h("div.timeline");
   if (hasData) {
     const { rows, showValues } = chartRows(series, range);
-    timeline.append(...eventMarks([...events].reverse(), range), ...rows, timeAxis(range));
+    timeline.append(...marks, ...rows, timeAxis(range));
     addCursor(timeline, series.times, range, selected_ms, (index) => {
       showValues(index);
       cursorTime.textContent = timestamp(series.times[index], true);
@@ -221,7 +248,10 @@ async function render(center = "now", span_s = "") {
       spanLinks(range, selected_ms),
     ),
     timeline,
-    eventList(events, "Events", { withSeconds: showsSeconds(range) }),
+    incidents.length > 0 && section("events.incidents", "Incidents", null, incidents),
+    eventList(events, incidents.length ? "Other events" : "Events", {
+      withSeconds: showsSeconds(range),
+    }),
   ];
 }
 

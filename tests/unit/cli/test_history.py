@@ -5,10 +5,11 @@ from dataclasses import replace
 
 import pytest
 
-from gslb.cli.history import LINES_MAX, _print, _summary
+from gslb.cli.history import LINES_MAX, STEPS_MAX, _print, _summary
 from gslb.control.status.history.models import (
     EventResponse,
     HistoryResponse,
+    Incident,
     PastOverride,
     PastProblem,
     PeriodTraffic,
@@ -124,8 +125,10 @@ def test_summary_begins_with_client_impact(summary):
         "  12-24 03:02 to now    weight:10 us-east by ada: canary",
         "",
     ]
-    assert summary(problems=[problem])[0] == "Problems:"
-    assert summary(problems=[problem])[2].startswith("The measured error rate was normal from ")
+    incident = Incident(text=problem.text, level="page", from_unix_s=at)
+    title, _, impact, *_ = summary(problems=[problem], incidents=[incident])
+    assert title == "Incidents:"
+    assert impact.startswith("The measured error rate was normal from ")
     assert summary(counted=(), external_regions=["ap-south"]) == [
         "Client impact is unknown: no requests were counted in this time range.",
         "Client impact is unknown for ap-south: served by an external load balancer.",
@@ -135,9 +138,7 @@ def test_summary_begins_with_client_impact(summary):
 
 def test_the_worst_problems_are_listed_rather_than_the_oldest(summary):
     def problem(text, at_s, for_s, level="ticket"):
-        return PastProblem(
-            rule="r",
-            component="c",
+        return Incident(
             text=text,
             level=level,
             from_unix_s=at_s,
@@ -146,8 +147,21 @@ def test_the_worst_problems_are_listed_rather_than_the_oldest(summary):
 
     problems = [problem("brief", at_s, 60) for at_s in range(1000, 1010)]
     problems += [problem("long", 2000, 3600), problem("outage", 3000, 5, "page")]
-    long, outage, more = summary(problems=problems)[-6:-3]
-    assert (long.split()[-1], outage.split()[-1], more) == ("long", "outage", "  … and 2 more")
+    long, outage, more = summary(incidents=problems)[-5:-2]
+    assert (long.split()[-1], outage.split()[-1], more) == (
+        "long",
+        "outage",
+        "  … and 2 more; --from 24h shows all",
+    )
+
+
+def test_all_steps_are_shown_only_with_a_begin():
+    steps = [row()] * (STEPS_MAX + 5)
+    incident = Incident(text="down", level="page", from_unix_s=row().at, steps=steps)
+    for show_all, count in ((False, STEPS_MAX), (True, len(steps))):
+        text = "\n".join(_summary(response(incidents=[incident]), 0, show_all=show_all))
+        assert text.count("override: drain") == count
+        assert ("5 earlier steps" in text) is not show_all
 
 
 def test_an_override_that_expires_later_lasts_to_now(summary):

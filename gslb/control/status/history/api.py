@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import replace
 
 from gslb.admin.handlers import Operations
@@ -10,12 +11,14 @@ from gslb.control.plans.component import Plans
 from gslb.control.status.history.component import History
 from gslb.control.status.history.drill_verdicts import last_drills
 from gslb.control.status.history.entries import EventFilter, grouped
+from gslb.control.status.history.incidents import find_incidents
 from gslb.control.status.history.models import (
     READ_MAX,
     EventResponse,
     EventsQuery,
     EventsResponse,
     HistoryResponse,
+    Incident,
     PeriodQuery,
     TimelineResponse,
 )
@@ -68,10 +71,16 @@ class HistoryApi(Component):
         wanted = EventFilter(from_s, to_s, query.subject or None)
         found = await self._history.events(wanted, query.limit + 1)
         events = found[: query.limit]
+        incidents: list[Incident] = []
         if query.grouped == "yes":
-            events = grouped(events)[::-1]
+            of_problems = EventFilter(subject=wanted.subject, kind="problem")
+            recorded = await self._events_around(to_s, of_problems)
+            problems = past_problems(recorded, 0.0, math.inf, self._problems.unfinished())
+            incidents, events = find_incidents(problems, grouped(events), from_s, to_s)
+            events.reverse()
         return EventsResponse(
             events=events,
+            incidents=incidents,
             has_more=len(found) > query.limit,
             node=self._context.node,
             is_shared=self._history.is_shared,

@@ -167,7 +167,8 @@ def grouped(events: Iterable[EventResponse]) -> list[EventResponse]:
     groups: list[tuple[EventResponse, set[str]]] = []  # the first event, and all nodes
     latest: dict[Hashable, tuple[EventResponse, set[str]]] = {}
     for event in sorted(events, key=lambda event: event.at):
-        key = (event.kind, event.subject, event.state, event.author, event.details.get("rule"))
+        problem = event.details.get("rule"), event.details.get("alert_level")
+        key = (event.kind, event.subject, event.state, event.author, problem)
         first, nodes = latest.get(key, (None, set()))
         is_recent = first is not None and event.at - first.at <= SAME_CHANGE_S
         if is_recent and event.kind in SHARED_KINDS and event.node not in nodes:

@@ -36,7 +36,7 @@ class EventsQuery(PeriodQuery):
     subject: Annotated[str | None, doc("only this region, service, pool, server or node")] = None
     limit: Annotated[int, Ge(1), Le(READ_MAX), doc("the maximum number of events")] = EVENTS_DEFAULT
     grouped: Annotated[
-        YesNo, doc("`yes`: merge the events in which several nodes report the same change")
+        YesNo, doc("`yes`: merge the reports of one change, and join the steps of incidents")
     ] = "no"
 
 
@@ -63,10 +63,25 @@ class EventResponse:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Incident:
+    """The problems and events of one fault."""
+
+    text: Annotated[str, doc("that of its most serious problem")]
+    level: Annotated[AlertLevel, doc("the highest that it has had")]
+    from_unix_s: float
+    to_unix_s: Annotated[float | None, doc("null if it hasn't ended")] = None
+    ticket_from_unix_s: Annotated[float | None, doc("when a page has become a ticket")] = None
+    steps: Annotated[Sequence[EventResponse], doc("those in the time range, oldest first")] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class EventsResponse:
     """The events of a time range."""
 
-    events: Annotated[Sequence[EventResponse], doc("newest first")]
+    events: Annotated[
+        Sequence[EventResponse], doc("newest first, without the steps of `incidents`")
+    ]
+    incidents: Annotated[Sequence[Incident], doc("oldest first; only with `grouped`")] = ()
     has_more: Annotated[bool, doc("whether the range has older events, beyond `limit`")]
     node: Annotated[str, doc("the node that responds")]
     is_shared: Annotated[bool, doc("whether the history includes other nodes, which needs Redis")]
@@ -124,6 +139,7 @@ class PastProblem:
 
     rule: str
     component: Annotated[str, doc("the affected region, service, server or node")]
+    region: str | None = None
     text: str
     level: AlertLevel
     from_unix_s: float

@@ -12,7 +12,8 @@ import time
 from gslb.common.events import emit
 from gslb.control.problems.component import ProblemList
 from gslb.control.status.history.models import PastProblem
-from gslb.control.status.history.problem_periods import ProblemPeriod, ProblemPeriods
+from gslb.control.status.history.problem_periods import LEVEL_CHANGED, ProblemPeriod, ProblemPeriods
+from gslb.model.alerts import AlertLevel
 from gslb.model.problems import Subject
 from gslb.model.units import iso_time
 from gslb.runtime.component import Component
@@ -34,7 +35,7 @@ class ProblemEvents(Component):
     async def run(self) -> None:
         while True:
             for period in self._periods.update(self._problems.problems, time.monotonic()):
-                _emit(self._describe(period), period.problem.subject)
+                _emit(self._describe(period), period.problem.subject, period.next_level)
             await asyncio.sleep(TICK_S)
 
     def unfinished(self) -> list[PastProblem]:
@@ -54,17 +55,21 @@ class ProblemEvents(Component):
         )
 
 
-def _emit(problem: PastProblem, subject: Subject) -> None:
+def _emit(problem: PastProblem, subject: Subject, next_level: AlertLevel | None) -> None:
     details = {
         "rule": problem.rule,
         "alert_level": problem.level,
         "started_at": iso_time(max(0.0, problem.from_unix_s)),
     }
+    if subject.region:
+        details["problem_region"] = subject.region
     state, text = "began", problem.text
     if problem.to_unix_s is not None:
         details["ended_at"] = iso_time(problem.to_unix_s)
         clock = time.strftime("%H:%M:%S", time.gmtime(problem.to_unix_s))
         state, text = "ended", f"ended at {clock} UTC: {problem.text}"
+        if next_level:
+            state, text = LEVEL_CHANGED, f"a {next_level} since {clock} UTC: {problem.text}"
     emit(
         log,
         "problem",

@@ -4,7 +4,8 @@ A region is down from 03:00:00 to 03:00:10, and again from 03:00:20 to 03:00:30.
 so that a flapping problem can't fill the history. Its beginning is recorded at once, and its
 end at 03:01:00, with the time at which it has really happened.
 
-A ticket that becomes a page is a new period, as it has a new start in the status.
+A ticket that becomes a page is a new period, as it has a new start in the status. The old one
+is then recorded as a change of level, because the problem hasn't ended.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ TICKET_MIN_S = 1.5  # observers disagree for a moment whenever a state changes
 GAP_MAX_S = 30.0
 STARTUP_S = 10.0  # the nodes and servers of a cluster don't all start at once
 PERIODS_MAX = 400  # at the same time; twice what the status lists
+LEVEL_CHANGED = "level changed"  # the state of an event, besides "began" and "ended"
 
 PeriodKey = tuple[str, str, AlertLevel]  # a rule, a component and a level
 
@@ -32,12 +34,14 @@ class ProblemPeriod:
         problem: As it was listed last.
         due_at: When it is recorded, if it lasts.
         ended_at: None while the problem is listed.
+        next_level: The level at which the problem has gone on after this period, if it has.
     """
 
     problem: ClusterProblem
     due_at: float
     ended_at: float | None = None
     is_recorded: bool = False
+    next_level: AlertLevel | None = None
 
 
 class ProblemPeriods:
@@ -75,5 +79,11 @@ class ProblemPeriods:
             elif period.ended_at is None:
                 period.ended_at = None if period.problem.key in symptoms else now
             elif now - period.ended_at >= GAP_MAX_S:
+                period.next_level = self._next_level(period.problem)
                 changed.append(self.open.pop(key))
         return changed
+
+    def _next_level(self, problem: ClusterProblem) -> AlertLevel | None:
+        level: AlertLevel = "ticket" if problem.level == "page" else "page"
+        successor = self.open.get((*problem.key, level))
+        return level if successor and successor.is_recorded else None

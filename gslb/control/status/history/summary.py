@@ -73,6 +73,7 @@ def past_problems(
                 PastProblem(
                     rule=rule,
                     component=component,
+                    region=episode.began[0].details.get("problem_region"),
                     text=episode.began[0].text,
                     level=level,
                     from_unix_s=episode.start_s,

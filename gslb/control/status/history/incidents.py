@@ -1,0 +1,171 @@
+"""Joins the problems and events of one fault into an incident with steps.
+
+The servers of eu-west begin to answer 500. A breaker opens, `error_rate` pages, a trial begins,
+`region_degraded` is a ticket and then a page, and DNS follows. That is one incident, which has the
+text of its most serious problem. Its steps are all these events.
+
+No event names its cause, so they are joined by region and time. That is a guess, which is why each
+step keeps its own time, node and text.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+
+from gslb.control.problems.merge import Key
+from gslb.control.problems.symptoms import REGION_DOWN_SYMPTOMS
+from gslb.control.status.history.entries import SHARED_KINDS
+from gslb.control.status.history.models import EventResponse, Incident, PastProblem
+from gslb.control.status.history.problem_periods import GAP_MAX_S, LEVEL_CHANGED
+from gslb.model.identifiers import OverrideTarget, region_of_node
+
+BEFORE_S = 15.0  # a server may be down for this long before its problem is listed
+AFTER_S = 90.0  # alerts are resolved, and clients return, within about this time
+PROBLEMS_MAX = 200  # each is compared with every event; the events of the others are listed singly
+
+_MOVING_RULES = frozenset({"region_down", "region_degraded"})
+_EFFECT_RULES = frozenset({"error_rate", "latency"})
+_TRAFFIC_RULES = REGION_DOWN_SYMPTOMS | _MOVING_RULES
+# The events that say how a region's traffic is served. A renewed certificate is a coincidence.
+_STEP_KINDS = frozenset(
+    {"region", "service", "services", "node", "pool", "server", "overload"}
+    | {"spillover", "weight", "traffic", "clients", "failback", "override"}
+)
+
+
+class _Course:
+    """One problem from its beginning to its end, through all changes of its level.
+
+    Attributes:
+        worst: Its first period as a page, or else its first.
+        region: The region whose traffic it concerns, if any.
+        keys: Its own, and those of the lesser problems that it has absorbed.
+        to_s: Infinite while it lasts.
+    """
+
+    def __init__(self, periods: Sequence[PastProblem]) -> None:
+        self._pages = [period for period in periods if period.level == "page"]
+        self.worst = (self._pages or periods)[0]
+        self.region = self.worst.region if self.worst.rule in _TRAFFIC_RULES else None
+        self.keys = {(self.worst.rule, self.worst.component)}
+        self.from_s = periods[0].from_unix_s
+        self.to_s = max(map(_end_s, periods))
+        self.steps: list[EventResponse] = []
+        # A ticket may be open for a week. It explains only what happens as it begins and ends.
+        self._eventful = [(self.from_s, self.from_s), (self.to_s, self.to_s)]
+        if serious := periods if self.worst.rule in _MOVING_RULES else self._pages:
+            self._eventful.append((serious[0].from_unix_s, max(map(_end_s, serious))))
+
+    def rank(self) -> tuple[float, ...]:
+        """Pages rank highest, then causes, and then the longest."""
+        rule = self.worst.rule
+        is_cause = rule == "region_down", rule in _MOVING_RULES, rule not in _EFFECT_RULES
+        return bool(self._pages), *is_cause, self.to_s - self.from_s
+
+    def explains(self, region: str | None, at_s: float) -> bool:
+        if region is None or region != self.region:
+            return False
+        return any(start - BEFORE_S <= at_s <= end + AFTER_S for start, end in self._eventful)
+
+    def includes(self, lesser: _Course) -> bool:
+        if lesser.from_s > self.to_s or lesser.to_s > self.to_s + GAP_MAX_S:
+            return False  # it would be shown as ended while it lasts
+        has_followed = self.explains(lesser.region, lesser.from_s)
+        if lesser.worst.rule in _EFFECT_RULES:
+            # Errors may page for minutes before their cause is found, or clients are moved.
+            return has_followed or lesser.explains(self.region, self.from_s)
+        # Otherwise they may well be two faults, such as in different pools.
+        return has_followed and self.worst.rule in _MOVING_RULES
+
+    def absorb(self, lesser: _Course) -> None:
+        self.keys |= lesser.keys
+        self._eventful.append((lesser.from_s, lesser.to_s))
+        self.from_s = min(self.from_s, lesser.from_s)
+
+    def to_incident(self) -> Incident:
+        paged_until_s = max(map(_end_s, self._pages), default=math.inf)
+        return Incident(
+            text=self.worst.text,
+            level=self.worst.level,
+            from_unix_s=self.from_s,
+            to_unix_s=None if self.to_s == math.inf else self.to_s,
+            ticket_from_unix_s=paged_until_s if paged_until_s < self.to_s else None,
+            steps=[_with_level(event) for event in self.steps if event.state != LEVEL_CHANGED],
+        )
+
+
+def find_incidents(
+    problems: Iterable[PastProblem], events: Iterable[EventResponse], from_s: float, to_s: float
+) -> tuple[list[Incident], list[EventResponse]]:
+    """Return the incidents of a time range, and the events that belong to none, oldest first.
+
+    Args:
+        problems: Oldest first, including those before and after the range.
+        events: The grouped events of the range, oldest first.
+        from_s: The start of the range, in Unix time.
+        to_s: Its end.
+    """
+    in_range = [one for one in _courses(problems) if one.from_s <= to_s and one.to_s >= from_s]
+    courses: list[_Course] = []
+    for course in sorted(in_range, key=_Course.rank, reverse=True)[:PROBLEMS_MAX]:
+        if larger := next((one for one in courses if one.includes(course)), None):
+            larger.absorb(course)
+        else:
+            courses.append(course)
+
+    others: list[EventResponse] = []
+    for event in events:
+        owner = _owner(event, courses)
+        (owner.steps if owner else others).append(event)
+    courses.sort(key=lambda course: course.from_s)
+    return [course.to_incident() for course in courses], others
+
+
+def _courses(problems: Iterable[PastProblem]) -> list[_Course]:
+    """Join the periods in which a problem has gone from one level to the other."""
+    chains: list[list[PastProblem]] = []
+    latest: dict[Key, tuple[list[PastProblem], float]] = {}  # a chain, and its end
+    for problem in problems:
+        key = problem.rule, problem.component
+        chain, end_s = latest.get(key, ([], -math.inf))
+        if problem.from_unix_s > end_s + GAP_MAX_S:
+            chain = []
+            chains.append(chain)
+        chain.append(problem)
+        latest[key] = chain, max(end_s, _end_s(problem))
+    return [_Course(chain) for chain in chains]
+
+
+def _owner(event: EventResponse, worst_first: Iterable[_Course]) -> _Course | None:
+    """Return the incident of which an event is a step."""
+    if event.kind in {"problem", "alert"}:
+        key = event.details.get("rule"), event.subject
+        nearby = (
+            one
+            for one in worst_first
+            if key in one.keys and one.from_s - BEFORE_S <= event.at <= one.to_s + AFTER_S
+        )
+        # An end is recorded late, when the problem may already have returned.
+        is_end = event.state in {"ended", "resolved"}
+        return min(nearby, key=lambda one: (one.to_s < event.at) != is_end, default=None)
+    if event.kind not in _STEP_KINDS:
+        return None
+    if event.kind in SHARED_KINDS:
+        region = OverrideTarget.parse(event.subject).region
+    else:
+        region = region_of_node(event.node)
+    # One that lasts comes before one that has just ended.
+    candidates = (one for one in worst_first if one.explains(region, event.at))
+    return min(candidates, key=lambda one: one.to_s < event.at, default=None)
+
+
+def _end_s(problem: PastProblem) -> float:
+    return problem.to_unix_s or math.inf
+
+
+def _with_level(event: EventResponse) -> EventResponse:
+    if (event.kind, event.state) != ("problem", "began"):
+        return event
+    return replace(event, text=f"{event.details.get('alert_level')}: {event.text}")
