@@ -50,6 +50,7 @@ class Node:
         self.now, self.counts = time.monotonic(), [[0, 0, 0, 0, 0] for _ in IDS]
         self.samples = []
         self.passive_health = PassiveHealth()
+        self.passive_health.configure(plan, {})
         self.monitor = TrafficMonitor(
             node.context, node.plans, self.publisher, self.passive_health, None, node.members
         )
