@@ -90,10 +90,12 @@ class KnownClients:
         """Return those that have sent a request within CLIENT_S."""
         return frozenset(one for one, at in self._seen_at.items() if now - at < CLIENT_S)
 
-    def has_served_failing_path(self, votes: Iterable[Vote]) -> bool:
-        """Whether any of these failures is for a path that has worked before."""
-        paths = (vote.failed_path or vote.slow_path for vote in votes if vote.failed)
-        return any(path in self._paths for path in paths)
+    def without_broken_paths(self, votes: Iterable[Vote]) -> list[Vote]:
+        """Return the votes without their failures for paths that have never been served."""
+        return [
+            vote if (vote.failed_path or vote.slow_path) in self._paths else vote._replace(failed=0)
+            for vote in votes
+        ]
 
 
 def _remember(entries: dict[_Key, float], key: _Key, now: float, limit: int) -> None:
@@ -189,14 +191,11 @@ class OutageDetector:
             return None
 
         theirs = window.select(clients)
-        score = Score.of(_recent_votes(theirs, len(active), now))
+        # The only user of the moment may keep reloading a page that is broken everywhere.
+        score = Score.of(known.without_broken_paths(_recent_votes(theirs, len(active), now)))
         has_lasted = self._of_clients.update(score, rule, elapsed_s, now)
         began_at = self._of_clients.began_at
         if not has_lasted or not _keeps_failing(theirs, rule, began_at, now):
-            return None
-
-        # The only user of the moment may keep reloading a page that is broken everywhere.
-        if not known.has_served_failing_path(theirs.all_votes(now, began_at, PRECISE_VOTES)):
             return None
 
         failing = failing_networks(theirs.votes(now, began_at, PRECISE_VOTES), rule)
@@ -219,7 +218,7 @@ def why_no_outage(
         return StayReason.BROKEN_URL if window.ignored_paths else StayReason.FEW_ERRORS
     if len(failing) < rule.min_networks:
         clients = known.networks(now)
-        if not known.has_served_failing_path(window.all_votes(now, since, PRECISE_VOTES)):
+        if not any(vote.failed for vote in known.without_broken_paths(votes)):
             return StayReason.BROKEN_URL
         if not clients or not clients <= failing:
             return StayReason.FEW_NETWORKS

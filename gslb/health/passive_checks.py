@@ -588,13 +588,20 @@ class SampleWindow:
         _, sample = self._votes.popleft()
         self._vote_count -= len(sample.votes)
 
-    def select(self, networks: Collection[int], since: float = -math.inf) -> SampleWindow:
-        """Return a copy with only the votes of these networks, from the samples after a time."""
+    def select(
+        self, networks: Collection[int], since: float = -math.inf, *, as_one: bool = False
+    ) -> SampleWindow:
+        """Return a copy with only the votes of these networks, from the samples after a time.
+
+        With `as_one`, they count as a single network, so that a score is the rate of their requests.
+        """
         selected = SampleWindow()
         selected.ignored_paths = self.ignored_paths
         selected.is_hanging = self.is_hanging
         for at, sample in self._votes:
             votes = tuple(vote for vote in sample.votes if vote.network in networks)
+            if as_one:
+                votes = tuple(vote._replace(network=0) for vote in votes)
             if votes and at > since:
                 selected.add(sample._replace(votes=votes), at)
         return selected
@@ -665,4 +672,5 @@ def _without_paths(vote: Vote, paths: Collection[bytes]) -> Vote:
     slow = 0 if vote.slow_path in paths else vote.slow
     failed, at_once = (0, 0) if vote.failed_path in paths else (vote.failed, vote.failed_at_once)
     good = max(0, vote.requests - vote.bad)
-    return Vote(vote.network, good + slow + at_once, slow + at_once, slow, failed)
+    counts = good + slow + at_once, slow + at_once, slow, failed
+    return Vote(vote.network, *counts, vote.good_path, vote.slow_path, vote.failed_path)

@@ -219,10 +219,14 @@ class PoolEvidence:
         return score.failures if self.needs_outage else score
 
     def limited_to(self, clients: Collection[int], since: float) -> PoolEvidence:
-        """Return the evidence of a small outage, in which each of its clients is believed."""
+        """Return the evidence of a small outage, in which each of its clients is believed.
+
+        Their requests here are added up. Otherwise, if one of two clients has returned and fails
+        again, a single good request of the other would make that look like chance.
+        """
         return replace(
             self,
-            here=self.here.select(clients, since),
+            here=self.here.select(clients, since, as_one=True),
             moved={name: window.select(clients) for name, window in self.moved.items()},
             needs_outage=True,
             rule=self.rule._replace(min_networks=1),
@@ -350,6 +354,7 @@ class SpilloverController:
         # A client that arrives in the outage is forwarded after its first failure.
         votes = evidence.here.votes(now, began_at, PRECISE_VOTES)
         self.only_networks = clients | failing_networks(votes, evidence.rule)
+        self.trial_size = len(self.only_networks)
         return self._find_stay(theirs, now)
 
     def _detect_outage(self, evidence: PoolEvidence, elapsed_s: float, now: float) -> None:
@@ -579,7 +584,7 @@ class SpilloverController:
             self._before = worse
             networks = precise.networks * evidence.here.networks_per_vote
             self._cut(min(TRIAL_SHARE_MAX, _trial_size(worse) / networks), now)
-            if self._small is not None or networks < TRIED_NETWORKS_MIN:
+            if networks < TRIED_NETWORKS_MIN:
                 self.weight = 0.0  # half of them may be none
             self.trial_size = round((1.0 - self.weight) * networks)
 

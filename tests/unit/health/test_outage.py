@@ -149,6 +149,12 @@ def test_a_page_that_has_never_worked_is_no_outage():
     assert Offices(1).run(100, failing=(1,), path=b"/report") is None
 
 
+def test_a_page_that_has_never_worked_does_not_turn_a_deployment_into_an_outage():
+    offices = Offices(1)
+    offices.run(100, failing=(1,), path=b"/report")
+    assert offices.run(7, failing=(1,)) is None
+
+
 def test_failures_before_a_pause_are_no_outage():
     offices = Offices(1)
     offices.run(7, failing=(1,))

@@ -700,6 +700,15 @@ def test_the_trial_of_a_stranger_does_not_delay_a_large_outage(small, there):
     assert (controller.phase, controller.only_networks) == (Phase.MOVING, set())
 
 
+def test_a_client_that_returns_too_early_leaves_again(small):
+    other = Vote(1, 1, 0, 0, 0, good_path=b"/")
+    small["clients"].add([other], 0.0)
+    script = Script()
+    script.run(15, (*ONE_FAILS, ONE_FAILS[0]._replace(network=1)), {"b": ONE_IS_SERVED}, **small)
+    risen = script.run(30, (other,), **small).weight
+    assert script.run(3, (*ONE_FAILS, other), **small).weight < risen / 2
+
+
 def test_a_small_outage_never_moves_clients_by_dns(small):
     assert Script().run(60, ONE_FAILS, dns_ttl_s=10.0, **small).dns_weight == 1.0
 
