@@ -305,7 +305,8 @@ class PassiveHealth:
             own = windows[key]
             here = own.get(RequestGroup(*key)) or SampleWindow()
             self._ignore_always_bad_paths(key, here, own.values(), now)
-            self._hangs[key].update(here, own.values(), self._paths[key], now)
+            has_moved = controller.is_outage and controller.phase is Phase.MOVING
+            self._hangs[key].update(here, own.values(), self._paths[key], now, has_moved=has_moved)
             if controller.rest(here, load, now):
                 if here.ignored_paths and needs_reason(here, now):
                     self._note_stay(key, Stay(StayReason.BROKEN_URL))

@@ -1,12 +1,16 @@
 """Tells an application that hangs from one that is slow, while its clients keep waiting.
 
 A request is *overdue* if it has no response after OVERDUE_FACTOR times `timeouts.slow`. A pool *hangs*
-while most of its requests become overdue, although it used to be quick. Spillover and the alert
-`error_rate` then take its slow requests for failures. The requests themselves go on.
+while most of its requests become overdue, and few of these get a response, although it used to be
+quick. Spillover and the alert `error_rate` then take its slow requests for failures. The requests
+themselves go on.
 
 For example, a pool responds in 50 ms until its database locks up. Its requests are slow after 2 s, and
 overdue after 10 s. Another 10 s later, that is an outage (health/outage.py). The first real failure
 would come only after five minutes, with `timeouts.first_byte`.
+
+If its responses take 15 s instead, it looks the same at first. But they begin to arrive before that
+is an outage, and from then on the pool is only slow.
 """
 
 from __future__ import annotations
@@ -14,13 +18,16 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable
 
-from gslb.health.passive_checks import RECENT_VOTES, PathHistory, SampleWindow, Score
+from gslb.health.passive_checks import RECENT_VOTES, PathHistory, SampleWindow, Score, Vote
 
 OVERDUE_FACTOR = 5
 HANGING_SHARE = 0.5
 # A pool is quick while less than this share of its requests is slow. The gap to HANGING_SHARE keeps
 # a steady share of long polls from crossing both by chance.
 QUICK_BELOW = 1 / 3
+# A pool that answers this share of its overdue requests is only slow. Fewer answers may be those of
+# the long polls that a quick pool can have, which go on while everything else hangs.
+ANSWERED_SHARE = QUICK_BELOW
 QUICK_UPDATES_MAX = 300  # after five minutes, slowness is usual for a pool
 
 
@@ -34,11 +41,24 @@ class HangDetector:
         self._quick_updates = 0
 
     def update(
-        self, here: SampleWindow, windows: Iterable[SampleWindow], paths: PathHistory, now: float
+        self,
+        here: SampleWindow,
+        windows: Iterable[SampleWindow],
+        paths: PathHistory,
+        now: float,
+        *,
+        has_moved: bool,
     ) -> None:
-        """Set `is_hanging` for each place that serves the pool's requests. `here` is one of them."""
+        """Set `is_hanging` for each place that serves the pool's requests. `here` is one of them.
+
+        `has_moved` means that clients have left in an outage. Late responses then don't end a hang:
+        the clients fare better where they are, and their return would look like a new hang.
+        """
+        was_quick = self._quick_updates > 0
         for window in windows:
-            window.is_hanging = self._quick_updates > 0 and _is_mostly_overdue(window, paths, now)
+            overdue, answered = _overdue_shares(window, paths, now)
+            is_only_slow = answered >= ANSWERED_SHARE * overdue and not has_moved
+            window.is_hanging = was_quick and overdue > HANGING_SHARE and not is_only_slow
 
         votes = here.all_votes(now, -math.inf, RECENT_VOTES)
         if not any(vote.slow for vote in votes) or Score.of(votes).slow < QUICK_BELOW:
@@ -47,16 +67,20 @@ class HangDetector:
             self._quick_updates = max(0, self._quick_updates - 1)
 
 
-def _is_mostly_overdue(window: SampleWindow, paths: PathHistory, now: float) -> bool:
-    """Whether most requests become overdue, on paths that have worked, as a mean over the networks."""
+def _overdue_shares(window: SampleWindow, paths: PathHistory, now: float) -> tuple[float, float]:
+    """Return the shares of the requests that become overdue, and that are answered after that.
+
+    Both count only paths that have worked, and are means over the networks.
+    """
     samples = list(window.samples(now, -math.inf, RECENT_VOTES))
-    overdue = [
-        vote
-        for sample in samples
-        for vote in sample.overdue
-        if not paths.has_never_worked(vote.failed_path)
-    ]
-    if not overdue:
-        return False
+    if not any(sample.overdue for sample in samples):
+        return 0.0, 0.0
     requests = [vote._replace(failed=0) for sample in samples for vote in sample.votes]
-    return Score.of(requests + overdue).failed > HANGING_SHARE
+
+    def share(votes: Iterable[Vote]) -> float:
+        counted = [vote for vote in votes if not paths.has_never_worked(vote.failed_path)]
+        return Score.of(requests + counted).failed
+
+    overdue = share(vote for sample in samples for vote in sample.overdue)
+    answered = share(vote for sample in samples for vote in sample.answered_late)
+    return overdue, answered

@@ -158,6 +158,7 @@ class RequestSample(NamedTuple):
         networks_per_vote: How many networks each vote stands for: 3 if every third was selected.
         overdue: The requests that have just become overdue (health/hang.py), in votes of their own
             that count them as `failed`. These are selected at the same rate as `votes`.
+        answered_late: The overdue requests that have just got a good response, in the same form.
     """
 
     group: RequestGroup
@@ -166,6 +167,7 @@ class RequestSample(NamedTuple):
     votes: tuple[Vote, ...]
     networks_per_vote: int = 1
     overdue: tuple[Vote, ...] = ()
+    answered_late: tuple[Vote, ...] = ()
 
 
 class _NetworkTally:
@@ -213,13 +215,14 @@ class VoteTally:
     time. The methods take the `client_unit` of a request's client, and the request's target.
     """
 
-    __slots__ = ("_failed", "_networks", "_overdue", "_passed_on", "new_denials")
+    __slots__ = ("_answered_late", "_failed", "_networks", "_overdue", "_passed_on", "new_denials")
 
     def __init__(self) -> None:
         self._networks = defaultdict[int, _NetworkTally](_NetworkTally)
         self._failed = 0  # the failures that clients have seen
         self._passed_on = 0
         self._overdue: dict[int, Vote] = {}
+        self._answered_late: dict[int, Vote] = {}
         # By network. A further slot in _NetworkTally would cost time on the hot path.
         self.new_denials: dict[int, int] = {}
 
@@ -243,10 +246,11 @@ class VoteTally:
 
     def add_overdue(self, network: int, target: bytes) -> None:
         """Note that a request is still unanswered long after `add_slow` has counted it."""
-        earlier = self._overdue[network].failed if network in self._overdue else 0
-        self._overdue[network] = Vote(
-            network, 0, 0, 0, earlier + 1, failed_path=path_prefix(target)
-        )
+        _add_to_vote(self._overdue, network, target)
+
+    def add_late_answer(self, network: int, target: bytes) -> None:
+        """Note that an overdue request has got a response that is no error."""
+        _add_to_vote(self._answered_late, network, target)
 
     def add_failure(self, network: int, target: bytes, *, is_seen: bool = True) -> None:
         """Count a failed request.
@@ -329,7 +333,13 @@ class VoteTally:
         votes = tuple(networks[network].vote(network) for network in _selection(networks))
         stride = _stride(networks)
         overdue = tuple(islice(self._overdue.values(), 0, stride * SAMPLED_MAX, stride))
-        return RequestSample(group, counts, round(load), votes, stride, overdue)
+        late = tuple(islice(self._answered_late.values(), 0, stride * SAMPLED_MAX, stride))
+        return RequestSample(group, counts, round(load), votes, stride, overdue, late)
+
+
+def _add_to_vote(votes: dict[int, Vote], network: int, target: bytes) -> None:
+    earlier = votes[network].failed if network in votes else 0
+    votes[network] = Vote(network, 0, 0, 0, earlier + 1, failed_path=path_prefix(target))
 
 
 def _selection(networks: Collection[int]) -> Iterable[int]:

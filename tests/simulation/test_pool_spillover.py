@@ -521,6 +521,28 @@ def test_an_application_that_hangs_everywhere_pages_and_gets_only_a_trial(new_cl
     assert ("error_rate", "page") in {(one.rule, one.level) for one in cluster.trace.notifications}
 
 
+@pytest.mark.usefixtures("patient_clients")
+@pytest.mark.rule(24)
+def test_responses_that_arrive_late_move_nobody_and_are_no_errors(new_cluster):
+    cluster = prepare(new_cluster)
+    visit(cluster, Crowd("dublin", 5, from_s=0))
+    cluster.wait(40)
+    set_servers(cluster, "dublin", delay_s=15)
+    cluster.wait(70)
+    assert served_by(cluster.trace.requests) == {"dublin"}
+    assert not cluster.notified("error_rate")
+
+
+@pytest.mark.usefixtures("patient_clients")
+def test_late_responses_do_not_bring_clients_back_after_a_hang_has_moved_them(new_cluster):
+    cluster = prepare(new_cluster)
+    visit(cluster, Crowd("dublin", 10, from_s=0))
+    cluster.wait(15)
+    set_servers(cluster, "dublin", delay_s=30)
+    cluster.wait(70)
+    assert cluster.metric('gslb_pool_kept_ratio{pool="web"}', on="dublin") < 0.1
+
+
 def test_a_request_with_a_forged_hop_field_has_no_vote(new_cluster):
     cluster = prepare(new_cluster, service=ALWAYS)
     start(cluster)

@@ -161,6 +161,8 @@ class RequestMeter:
             session = self._session_of(exchange)
             if session is not None:
                 self._session_failures.pop(session, None)
+        if exchange.is_overdue:
+            self._tally_of(exchange).add_late_answer(network_of(exchange.address), exchange.target)
         if self.count_if_slow(exchange):
             return
 

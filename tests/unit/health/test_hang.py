@@ -17,7 +17,7 @@ class Pool:
         self.detector = HangDetector()
         self.now = 0
 
-    def run(self, seconds, *, good=(), slow=(), overdue=(), timed_out=(), path=b"/"):
+    def run(self, seconds, *, good=(), slow=(), overdue=(), answered=(), timed_out=(), path=b"/"):
         """Repeat a second with requests from these networks. Return the error rate for spillover."""
         tally = VoteTally()
         for network in good:
@@ -26,6 +26,8 @@ class Pool:
             tally.add_slow(network, path)
         for network in overdue:
             tally.add_overdue(network, path)
+        for network in answered:
+            tally.add_late_answer(network, path)
         for network in timed_out:
             tally.turn_failed(network, path, was_slow=True)
         sample = tally.sample(RequestGroup("www", "web"))
@@ -33,7 +35,7 @@ class Pool:
             self.now += 1
             self.window.add(sample, self.now)
             self.paths.add(sample.votes)
-            self.detector.update(self.window, [self.window], self.paths, self.now)
+            self.detector.update(self.window, [self.window], self.paths, self.now, has_moved=False)
         return self.window.score(self.now).failed
 
 
@@ -50,6 +52,18 @@ def test_slow_requests_fail_for_as_long_as_most_become_overdue(pool):
     assert pool.run(QUICK_UPDATES_MAX, slow=ALL, overdue=ALL) == 1
     assert pool.window.counts(0).failed == 0
     assert pool.run(2, slow=ALL) == 0
+
+
+@pytest.mark.rule(24)
+def test_a_pool_does_not_hang_while_it_answers_its_overdue_requests(pool):
+    assert pool.run(3, slow=ALL, overdue=ALL) == 1
+    assert pool.run(10, slow=ALL, overdue=ALL, answered=ALL[:8]) == 0
+    assert pool.run(2, slow=ALL, overdue=ALL) == 1
+
+
+@pytest.mark.parametrize("answered", [ALL[:5], [0] * 500], ids=["long polls", "one client"])
+def test_a_few_late_answers_do_not_hide_a_hang(pool, answered):
+    assert pool.run(5, slow=ALL, overdue=ALL, answered=answered) == 1
 
 
 def test_a_request_does_not_fail_again_when_it_times_out(pool):
