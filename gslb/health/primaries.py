@@ -54,6 +54,7 @@ class Role:
         primary_since: When it began to respond as a primary. Timeouts don't end that. It is 0 if
             that was before these checks began, and None for a standby or a new server.
         last_passed_at: When it last passed a check.
+        is_silent: Whether its last check has failed without any reply.
     """
 
     checks: Tracker
@@ -65,6 +66,7 @@ class Role:
     failed_at: float | None = None
     primary_since: float | None = None
     last_passed_at: float = 0.0
+    is_silent: bool = False
 
     def observe(self, probe: ProbeResult, now: float) -> None:
         """Record a result that `checks` has already counted."""
@@ -73,6 +75,7 @@ class Role:
             self.liveness.observe(probe.has_replied, now)
         is_standby = not self.passes and not probe.ok and probe.has_replied
         self.standby_checks = self.standby_checks + 1 if is_standby else 0
+        self.is_silent = not probe.ok and not probe.has_replied
         may_be_busy = probe.may_be_overload and not probe.has_replied
         self.failed_at = None if probe.ok or may_be_busy else now - probe.took_s
         if self.is_standby:

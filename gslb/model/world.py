@@ -230,6 +230,8 @@ class Status:
         keep_open: The servers that are down, but exempt from `close_on_down`, in the same form.
         drill: The step of a live drill of any region; always None at an edge.
         limit_shares: The pools whose slots the region's other nodes are using, too.
+        unreachable_primaries: The pools that don't wait for a primary, because another region
+            still reaches it (health/unreachable_primary.py).
     """
 
     generation: int = 0
@@ -262,6 +264,7 @@ class Status:
     is_withdrawn: bool = False
     sibling_pools: frozenset[str] = frozenset()
     limit_shares: Mapping[str, LimitShare] = field(default_factory=dict)
+    unreachable_primaries: frozenset[str] = frozenset()
 
     def claims_for(self, name: str, service: str) -> Claims:
         """Return the claims for a name of a service, or else those for the service's own name."""

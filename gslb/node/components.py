@@ -41,6 +41,7 @@ from gslb.control.health.capacity import CapacityMonitor
 from gslb.control.health.leader_monitor import LeaderMonitor
 from gslb.control.health.load_reports import LoadReports
 from gslb.control.health.name_servers import NameServerMonitor
+from gslb.control.health.primary_monitor import PrimaryMonitor
 from gslb.control.health.prober_process import RemoteProber
 from gslb.control.health.probes import with_nat64
 from gslb.control.health.region_monitor import RegionMonitor
@@ -223,6 +224,7 @@ class Components:
             self.claims,
             self.leaders,
             self.servers,
+            self.primaries,
             self.serving,
             self._load_reports,
             self._name_servers,
@@ -306,6 +308,7 @@ class Components:
         self.leaders = LeaderMonitor(context, plans, self.regions, self.services)
         self._load_reports = LoadReports(context.scoreboard, publisher, self._server_stats)
         self.servers = ServerMonitor(publisher, probe, self._server_stats, self._load_reports.add)
+        self.primaries = PrimaryMonitor(context, self.members, self.servers)
         self.serving = ServingMonitor(self.members, self.servers)
         self.capacity = CapacityMonitor(plans)
         self.spillover = SpilloverMonitor(

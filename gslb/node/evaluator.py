@@ -173,6 +173,7 @@ class StatusEvaluator:
             is_withdrawn = components.serving.evaluate(overrides.of_node(), unable_because, now)
             sibling_pools = components.serving.sibling_pools
             status = replace(status, is_withdrawn=is_withdrawn, sibling_pools=sibling_pools)
+            status = replace(status, unreachable_primaries=components.primaries.evaluate(now))
 
         # Each of the following steps needs the results of those before it.
         evidence = components.regions.share_evidence(regions, now)

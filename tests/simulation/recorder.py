@@ -125,6 +125,8 @@ def prepare(cluster: Cluster) -> None:
     file = cluster.file("virginia.yaml")
     server = {"host": address("virginia-web-1"), "port": HTTP_PORT, "max_connections": 2}
     file.add("balancer/pools/cache", {"servers": [server]})
+    database = {"host": address("dublin-web-1"), "port": HTTP_PORT}
+    file.add("balancer/pools/database", {"role": "primary", "servers": [database], "health": check})
     listener = {"address": f"0.0.0.0:{CACHE_PORT}", "tcp": "cache"}
     file.update("balancer", listen=[*file.get("balancer/listen"), listener])
 

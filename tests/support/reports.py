@@ -89,6 +89,14 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
         "healthy": 1.0,
         "pools": [[service, "web", 0.3, 0.9, 1.0, "errors", 0.3, True, True]],
         "served_per_s": 45.0,
+        "primary_views": {
+            "database": {
+                "servers": ["10.0.1.1:5432", "10.0.2.1:5432"],
+                "primaries": ["10.0.1.1:5432"],
+                "silent": ["10.0.2.1:5432"],
+                "period_s": 3.0,
+            }
+        },
         "slot_usage": {"web": [40, {"web-1": 100}, 3]},
         "regions": {name: "up" for name in regions if name != region},
         "region_failures": {regions[0]: "no connection"},

@@ -243,7 +243,8 @@ class ProxyPool:
         self.keep_open = of_pool(pool.name, status.keep_open)
         self.timing_out = of_pool(pool.name, status.timing_out)
         lacks_primary = pool.role == "primary" and not self.state.usable
-        self._primary_timer.observe(now, is_missing=lacks_primary)
+        is_unreachable = pool.name in status.unreachable_primaries
+        self._primary_timer.observe(now, is_missing=lacks_primary and not is_unreachable)
         self.bind_pick()
 
     def _choose_queue(self) -> None:

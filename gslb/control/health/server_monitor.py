@@ -52,6 +52,7 @@ from gslb.health.probing.probes import ProbeTarget
 from gslb.health.probing.runner import SendProbe
 from gslb.health.region_reports import HEALTHY, REGION, REGION_STATE
 from gslb.health.tracker import Tracker, server_state
+from gslb.health.unreachable_primary import PrimaryView
 from gslb.http.request import host_name
 from gslb.model import (
     WHOLE_LIMIT,
@@ -213,6 +214,7 @@ class ServerMonitor(Component):
         self._balancer: Balancer | None = None
         self._state_changes = StateChanges()
         self.paused: Collection[str] = ()  # the pools that may lack a database: see PauseControl
+        self.unreachable_primaries: Mapping[str, str] = {}  # see PrimaryMonitor
         publisher.on(RequestSamples, self._record_requests)
 
     def restore(self, saved: SavedServers, *, is_recent: bool) -> None:
@@ -536,6 +538,31 @@ class ServerMonitor(Component):
         is_tcp = pool.name in self._balancer.tcp_pools
         return count_primaries(passing, len(pool.servers), is_tcp=is_tcp)
 
+    def primary_view(self, pool: Pool, now: float) -> PrimaryView:
+        """Return what the last checks say about a pool with a role, for other regions."""
+        assert self._balancer is not None
+        addresses = []
+        primaries = []
+        silent = []
+        longest_period_s = 0.0
+        for server in pool.servers:
+            key = str(ServerKey(pool.name, server.id))
+            watched = self._watched.get(key)
+            if watched is None or watched.role is None:
+                continue
+            # In another region, the same loopback address is another server.
+            address = watched.address
+            if server.is_host_local:
+                address += f"@{self._balancer.region}"
+            addresses.append(address)
+            period_s = watched.health.interval_s + watched.health.timeout_s
+            longest_period_s = max(longest_period_s, period_s)
+            if watched.role.is_silent:
+                silent.append(address)
+            elif self._state_of(key) is State.UP and now - watched.role.last_passed_at <= period_s:
+                primaries.append(address)
+        return PrimaryView(tuple(addresses), tuple(primaries), tuple(silent), longest_period_s)
+
     def recheck_primary(self, pool: Pool, since: float) -> bool:
         """Probe a pool now. Return whether the checks begun after `since` confirm its one primary."""
         keys = self._watched.keys() & {str(ServerKey(pool.name, one.id)) for one in pool.servers}
@@ -680,7 +707,9 @@ class ServerMonitor(Component):
             if all(row.state is not State.UNKNOWN for row in servers.values()):
                 results = {server: row.reason for server, row in servers.items()}
                 region = self._balancer.region
-                yield from unclear_primary(region, pool.name, self.primaries(pool), results)
+                primaries = self.primaries(pool)
+                reached_by = self.unreachable_primaries.get(pool.name)
+                yield from unclear_primary(region, pool.name, primaries, results, reached_by)
 
     def _find_servers_down(self, threshold: float) -> Iterator[Problem]:
         """Report the pools with servers that are down without an override.

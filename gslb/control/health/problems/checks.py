@@ -46,12 +46,18 @@ def servers_down(
 
 
 def unclear_primary(
-    region: str, pool: str, primaries: Primaries, results: Mapping[str, str]
+    region: str, pool: str, primaries: Primaries, results: Mapping[str, str], reached_by: str | None
 ) -> Iterator[Problem]:
-    """Report a pool with a role unless it has one primary. `results` has each server's check."""
+    """Report a pool with a role unless it has one primary.
+
+    `results` has each server's check. `reached_by` is a region that still reaches the primary.
+    """
     subject = Subject(region=region, pool=pool)
     details = _by_reason(results) or ("it has no servers",)
-    if primaries is Primaries.NONE:
+    if reached_by is not None:
+        headline = f"Pool {pool} in {region} can't reach its primary, although {reached_by} can"
+        yield Problem("no_leader", subject, headline, details)
+    elif primaries is Primaries.NONE:
         yield Problem("no_leader", subject, f"Pool {pool} in {region} has no primary", details)
     elif primaries is Primaries.SEVERAL:
         headline = f"Pool {pool} in {region} has several primaries"
