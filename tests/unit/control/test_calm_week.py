@@ -322,7 +322,7 @@ class RegionNode:
                 ids, *zip(*(self.counts[server] for server in ids), strict=True)
             )
         self.samples.append(TrafficSample(self.shop.now, pools, servers=servers))
-        self.traffic.compare(self.samples, self.shop.now)
+        self.traffic.compare(list(self.samples), self.shop.now)
 
 
 class Shop:
