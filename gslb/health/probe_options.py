@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Annotated
 
 from annotated_types import MaxLen
@@ -15,6 +15,11 @@ from gslb.model.types import Count, FilePath, LongTime, Resolver, ShortTime
 # Without a configured timeout, a target has this time to respond, plus the time for its distance.
 RESPONSE_TIMEOUT_S = 0.8
 FAST_INTERVAL_S = 0.3
+# A mirror is somebody else's server, and may be slow while it is busy with downloads.
+MIRROR_INTERVAL_S = 60.0
+MIRROR_FAST_INTERVAL_S = 5.0
+MIRROR_TIMEOUT_S = 10.0
+MIRROR_RISE = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,6 +37,7 @@ class ProbeOptions:
     rise: Annotated[Count, doc("consecutive successful probes that mark a region up")] = 10
     fall: Annotated[Count, doc("failed probes that mark a region down")] = 3
     rise_max: Annotated[int | None, Internal()] = None  # from a `check`
+    is_mirror: Annotated[bool, Internal()] = False
     hold_s: Annotated[
         LongTime,
         doc(
@@ -57,7 +63,17 @@ class ProbeOptions:
     @property
     def fast_interval_s(self) -> float:
         """The time between probes while a region's state is changing."""
-        return min(FAST_INTERVAL_S, self.interval_s)
+        return min(MIRROR_FAST_INTERVAL_S if self.is_mirror else FAST_INTERVAL_S, self.interval_s)
+
+    def for_mirrors(self) -> ProbeOptions:
+        """Return the defaults for the checks of a mirror."""
+        return replace(
+            self,
+            interval_s=max(self.interval_s, MIRROR_INTERVAL_S),
+            is_mirror=True,
+            timeout_s=max(self.timeout_s or 0.0, MIRROR_TIMEOUT_S),
+            rise=min(self.rise, MIRROR_RISE),
+        )
 
     @property
     def limits(self) -> tuple[int, int, int | None]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import ipaddress
 from collections.abc import Collection
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Annotated
 from urllib.parse import urlsplit
 
@@ -99,6 +99,9 @@ class Region:
         alias: The host name to answer as a CNAME where a name has no other records, or "" to answer
             with addresses.
         of_service: The service whose own addresses these are; "" if they are the region's.
+        keeps_scheme: Whether clients that come by HTTP are redirected to its URL with `http`.
+        is_redirect_only: Set for a mirror in `Service.regions`, which has no addresses there. In
+            `Plan.regions` it has them, for its health checks.
     """
 
     name: str
@@ -112,6 +115,8 @@ class Region:
     names: tuple[str, ...] = ()
     alias: str = ""
     of_service: str = ""
+    keeps_scheme: bool = field(default=False, repr=False)
+    is_redirect_only: bool = field(default=False, repr=False)
 
     @property
     def owner(self) -> str:
@@ -165,6 +170,11 @@ class RegionAddresses:
 def authority(url: str) -> str:
     """Return the ``host[:port]`` of a URL in lower case, as in a Host field."""
     return urlsplit(url).netloc.lower()
+
+
+def has_path(url: str) -> bool:
+    """Return whether a URL leads below the root of its host."""
+    return urlsplit(url).path not in {"", "/"}
 
 
 # Clients

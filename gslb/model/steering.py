@@ -274,12 +274,11 @@ class Service:
 
     def without(self, family: int) -> tuple[str, ...]:
         """Return the regions that lack an address family that other regions of the service have."""
+        in_dns = [region for region in self.regions if not region.is_redirect_only]
         lacking = tuple(
-            region.name
-            for region in self.regions
-            if not region.addresses(family) and not region.names
+            region.name for region in in_dns if not region.addresses(family) and not region.names
         )
-        return lacking if len(lacking) < len(self.regions) else ()
+        return lacking if len(lacking) < len(in_dns) else ()
 
     def url_of(self, region: Region) -> str:
         """Return the URL to which clients are redirected for a region. `below` fills in a ``*``."""

@@ -356,11 +356,31 @@ def url(text: str) -> str:
     return f"{scheme}://{normalized}" + (f":{port}" if port not in {None, default} else "")
 
 
+_BASE_URL = re.compile(r"([^/]*+//[^/]*+)(/.*+)").fullmatch
+# The characters of RFC 3986 §3.3, except `*`, which is our wildcard.
+_BASE_PATH = re.compile(r"(?:[-\w/.~!$&'()+,;=:@]|%[0-9A-Fa-f]{2})*+", re.ASCII).fullmatch
+
+
+def _base_url(text: str) -> str:
+    """Normalize a URL that may have a path. Targets are appended, so it loses its last slash."""
+    parts = _BASE_URL(text)
+    if parts is None or len(text) > URL_MAX:
+        return url(text)
+    origin = url(parts[1])
+    base_path = parts[2].rstrip("/")
+    if not _BASE_PATH(base_path) or {".", ".."} & set(unquote_plus(base_path).split("/")):
+        raise refusal(
+            f"{base_path!r} is not a plain path",
+            "write it as /pub/linux, without a query or dot segments, and with %20 for a space",
+        )
+    return origin + base_path
+
+
 def _url_pattern(text: str) -> str:
     """Normalize a URL whose host may start with ``*.``."""
     if "://*." not in text:
-        return url(text)
-    return url(text.replace("://*.", "://any.", 1)).replace("://any.", "://*.", 1)
+        return _base_url(text)
+    return _base_url(text.replace("://*.", "://any.", 1)).replace("://any.", "://*.", 1)
 
 
 def _http_url(text: str) -> str:
@@ -421,6 +441,7 @@ def path(text: str, info: ValidationInfo) -> str:
 
 
 Url = Annotated[str, AfterValidator(url), Hint("URL")]
+BaseUrl = Annotated[str, AfterValidator(_base_url), Hint("URL")]
 UrlPattern = Annotated[str, AfterValidator(_url_pattern), Hint("URL")]
 HookUrl = Annotated[str, AfterValidator(_hook_url), Hint("URL")]
 FilePath = Annotated[str, AfterValidator(path), Hint("path")]

@@ -292,7 +292,7 @@ class Status:
     def with_addresses(self, region: Region) -> Region:
         """Return the region with its current addresses."""
         current = self.addresses.get(region.owner)
-        if current is None:
+        if current is None or region.is_redirect_only:
             return region
         internal = region.internal and region.internal.without(current.internal_omitted)
         return replace(region, ipv4=current.ipv4, ipv6=current.ipv6, internal=internal)

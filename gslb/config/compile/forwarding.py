@@ -92,7 +92,7 @@ def compile_forwarding(
 def frontdoor_modes(config: Config, door: FrontDoorSection) -> dict[str, FrontDoorMode]:
     """Return the mode of each service whose requests this front door may forward."""
     modes = {
-        name: service.frontdoor.mode or door.mode
+        name: service.own_mode(config.regions) or door.mode
         for name, service in config.services.items()
         if door.listen
     }
@@ -109,7 +109,7 @@ def compile_service_names(
     doors = [door for door in doors if door.listen]
     by_host: dict[str, set[str]] = {}
     for name, section in config.services.items():
-        modes = {section.frontdoor.mode or door.mode for door in doors}
+        modes = {section.own_mode(config.regions) or door.mode for door in doors}
         if modes - {"proxy"} and region.name in section.regions:
             service = services[name]
             for host in authorities(service, region, services):

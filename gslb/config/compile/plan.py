@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import base64
 import hashlib
-import math
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 from operator import attrgetter
@@ -52,7 +51,6 @@ from gslb.model.types import WORKERS_MAX
 from gslb.model.units import split_host_port
 from gslb.steering.geo.centroids import continent
 from gslb.steering.geo.cities import country_of
-from gslb.steering.restrictions import follows_leader
 
 SOA_TIMERS = "ttl", "refresh", "retry", "expire", "minimum"
 # Only a restart can change these settings.
@@ -142,13 +140,16 @@ def compile_plan(
     served = node.frontdoor if region is None else config.balancer_of(region)
 
     services = {
-        name: compile_service(name, section, regions) for name, section in config.services.items()
+        name: compile_service(name, section, regions, config.regions)
+        for name, section in config.services.items()
     }
     services |= region_names(regions.values(), services, config.zone_images)
 
     # Regions reach each other at their own addresses, even if a service has others.
     shared = services | {
-        name: compile_service(name, section.model_copy(update={"addresses": {}}), regions)
+        name: compile_service(
+            name, section.model_copy(update={"addresses": {}}), regions, config.regions
+        )
         for name, section in config.services.items()
         if section.addresses
     }
@@ -323,17 +324,24 @@ def _compile_region(region: RegionFile) -> Region:
         internal=region.internal.rule() if region.internal is not None else None,
         names=region.named_targets,
         alias=region.named_targets[0] if region.answer == "cname" else "",
+        keeps_scheme=region.keep_scheme,
     )
 
 
-def compile_service(name: str, service: ServiceSection, regions: Mapping[str, Region]) -> Service:
+def compile_service(
+    name: str,
+    service: ServiceSection,
+    regions: Mapping[str, Region],
+    files: Mapping[str, RegionFile],
+) -> Service:
     """Compile a service, keeping its regions in the configured order."""
-    failbacks_s = service.failback, *(regions[region].failback_s for region in service.regions)
-    is_active_passive = math.inf in failbacks_s or follows_leader(service.steering)
+    is_active_passive = service.is_active_passive(files)
+    mirrors = {region: _redirect_only(regions[region]) for region in service.mirrors(files)}
     compiled = Service(
         name=name,
         regions=tuple(
-            _with_addresses(regions[region], name, service.addresses.get(region, ()))
+            mirrors.get(region)
+            or _with_addresses(regions[region], name, service.addresses.get(region, ()))
             for region in service.regions
         ),
         chain=service.steering,
@@ -357,6 +365,13 @@ def compile_service(name: str, service: ServiceSection, regions: Mapping[str, Re
     if service.families == "together":
         return replace(compiled, ipv4_only=compiled.without(6))
     return compiled
+
+
+def _redirect_only(region: Region) -> Region:
+    """Hide the addresses of a mirror from DNS, because it doesn't know the service's name."""
+    return replace(
+        region, ipv4=(), ipv6=(), names=(), alias="", internal=None, is_redirect_only=True
+    )
 
 
 def _with_addresses(region: Region, service: str, addresses: Iterable[str]) -> Region:

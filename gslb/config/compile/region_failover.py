@@ -74,7 +74,9 @@ def compile_region_failover(
     }
     for name, service in local.items():
         others = tuple(
-            other for other in service.regions if other.name != region.name and other.url
+            other
+            for other in service.regions
+            if other.name != region.name and other.url and not other.is_redirect_only
         )
         if others:
             movable[name] = replace(service, regions=others)

@@ -26,10 +26,16 @@ def region_names(
     """Return the service of each region name. ``images`` holds the records of each zone.
 
     Two kinds of names are omitted: one that several regions use with different ports, since DNS has
-    no ports; and one that is itself a target, since its addresses come from records.
+    no ports; and one that is a target or a mirror, since its addresses come from records.
     """
     regions = tuple(regions)
     taken = {*services, *(name for region in regions for name in region.names)}
+    taken |= {
+        _host(service.url_of(region))
+        for service in services.values()
+        for region in service.regions
+        if region.is_redirect_only
+    }
     # For each host, the regions that have it in a URL.
     homes: dict[str, dict[tuple[str, str], Region]] = {}
     users: dict[str, list[Service]] = {}  # by URL
@@ -78,6 +84,7 @@ def _build_service(
         return Service(name, (home,), (), urls={home.name: url}, home=home.name)
     first = users[0]
     common = frozenset.intersection(*(user.region_names for user in users))
+    common -= {region.name for user in users for region in user.regions if region.is_redirect_only}
     scheme_and_port = _scheme_and_port(url)
     regions = tuple(
         replace(

@@ -199,7 +199,8 @@ class RulesSection(Section):
     """All alert rules with their defaults."""
 
     region_down: AlertRule = Field(
-        AlertRule(for_s=10.0, level="page"), description="a region is down"
+        AlertRule(for_s=10.0, level="page"),
+        description="a region is down. For a mirror, it is a ticket while two others can replace it",
     )
     region_degraded: AlertRule = Field(
         AlertRule(for_s=30.0),

@@ -38,6 +38,11 @@ class Config(ClusterFile):
         }
 
     @property
+    def mirrors(self) -> frozenset[str]:
+        """The regions that are other people's servers."""
+        return frozenset(name for name, region in self.regions.items() if region.is_mirror)
+
+    @property
     def watched_regions(self) -> frozenset[str]:
         """The regions whose Kubernetes watchers may claim names."""
         return frozenset(

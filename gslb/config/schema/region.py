@@ -19,12 +19,15 @@ from gslb.config.schema.plugins import refusal_at
 from gslb.config.schema.pool import PoolSection
 from gslb.config.schema.routes import ResponseHeaders, RouteSection
 from gslb.health.check import CHECKS, CheckRule
+from gslb.health.checks.http import HttpCheck
 from gslb.http.client_address import parse_address
 from gslb.model import Buffers, InternalAddresses, Listener, Location, Timeouts
 from gslb.model.keys import Hint, Section, WrittenAs, refusal
+from gslb.model.regions import has_path
 from gslb.model.routes import BodySize
 from gslb.model.types import (
     Address,
+    BaseUrl,
     Country,
     Listen,
     Name,
@@ -33,7 +36,6 @@ from gslb.model.types import (
     RedisUrl,
     RegionFailback,
     Target,
-    Url,
     Workers,
 )
 from gslb.model.units import is_address
@@ -271,13 +273,15 @@ def _parse_check(value: Any, info: ValidationInfo) -> CheckRule:
 
 
 Check = Annotated[Any, PlainValidator(_parse_check), WrittenAs(CheckRule), Hint("check")]
+# Servers and buckets that don't list their directories respond with 403.
+_MIRROR_CHECK = CheckRule(HttpCheck(method="HEAD", expect="200-399,403,429"))
 
 
 class RegionFile(Section):
     """A region's file.
 
     It has `addresses` and a `balancer`; or, if another balancer serves the region, `targets` and
-    a `check`.
+    a `check`. A mirror needs none of them: see docs/howto/mirrors.md.
     """
 
     region: Name = Field(description="the region's name")
@@ -297,11 +301,12 @@ class RegionFile(Section):
             "where the service's name has no other records (a zone's own name always has some)"
         ),
     )
-    check: Check | None = Field(
+    written_check: Check | None = Field(
         None,
+        alias="check",
         description=(
             "how edges and region nodes check each of the `targets`, such as `{type: http, path: "
-            "/healthz}`"
+            "/healthz}`; default for a mirror: a HEAD request for its `url`"
         ),
     )
     internal: InternalSection | None = Field(
@@ -310,7 +315,16 @@ class RegionFile(Section):
             "other addresses in DNS answers for clients in some networks, such as a company's own"
         ),
     )
-    url: Url = Field(description="the URL that clients are redirected to, and that edges probe")
+    url: BaseUrl = Field(
+        description=(
+            "the URL that clients are redirected to, and that edges probe; with a path, the "
+            "region is a mirror"
+        )
+    )
+    keep_scheme: bool = Field(
+        False,
+        description="the front door redirects HTTP clients to `http`, although `url` has `https`",
+    )
     capacity: Annotated[float, Ge(0), Le(1e9)] = Field(
         0.0, description="requests a second that the region can serve; 0: unknown"
     )
@@ -328,42 +342,77 @@ class RegionFile(Section):
         if self.balancer is not None and self.targets:
             message = "the region has a `balancer` of gslb, and `targets` that another one serves"
             raise refusal_at(("targets",), message, "remove one of them")
-        if self.balancer is None and not self.targets:
+        if self.balancer is None and self.addresses and not self.targets:
             remedy = (
                 "write it; or if another balancer serves the region, targets: [its addresses] and "
                 "check: {…}"
             )
             raise refusal_at(("balancer",), "'balancer' is missing", remedy)
-        needed, other = ("check", "addresses") if self.targets else ("addresses", "check")
+        needed, other = ("check", "addresses") if self.balancer is None else ("addresses", "check")
         if getattr(self, other):
             beside = "targets" if self.targets else "balancer"
             raise refusal_at((other,), f"{other!r} can't be combined with {beside!r}", "remove it")
         if not getattr(self, needed):
-            remedy = f"write it: {type(self).model_fields[needed].description}"
+            fields = {one.alias or name: one for name, one in type(self).model_fields.items()}
+            remedy = f"write it: {fields[needed].description}"
             raise refusal_at((needed,), f"{needed!r} is missing", remedy)
         if self.answer == "cname" and (len(self.targets) != 1 or not self.named_targets):
             message = "a CNAME points to one host name, but `targets` has others"
             raise refusal_at(("answer",), message, "write one name there, or answer: addresses")
         return self
 
+    @model_validator(mode="after")
+    def _has_usable_url(self) -> RegionFile:
+        if conflict := self.url_conflict(self.url):
+            raise refusal_at(("url",), *conflict)
+        return self
+
+    def url_conflict(self, url: str) -> tuple[str, str] | None:
+        """Return a message and a remedy if clients can't be redirected to this URL of the region."""
+        if self.balancer is not None and has_path(url):
+            return "the URL of a region with a `balancer` can't have a path", "remove the path"
+        if self.keep_scheme and (url.startswith("http:") or urlsplit(url).port):
+            return (
+                "`keep_scheme` needs a URL with https and without a port",
+                f"write such a URL, or remove `keep_scheme` from {self.region}",
+            )
+        return None
+
+    @property
+    def is_mirror(self) -> bool:
+        """Whether it is somebody else's server, which clients can use only by its URL."""
+        return self.balancer is None and (not self.targets or has_path(self.url))
+
+    @property
+    def check(self) -> CheckRule | None:
+        """The check of a region without a balancer of gslb."""
+        return self.written_check or (_MIRROR_CHECK if self.is_mirror else None)
+
+    @property
+    def probed_targets(self) -> tuple[str, ...]:
+        """`targets`, which for a mirror default to the host of its URL."""
+        if self.targets or self.balancer is not None:
+            return self.targets
+        return (urlsplit(self.url).hostname or "",)
+
     @property
     def is_probed_by_address(self) -> bool:
         """Whether probes go to each address. They don't if `url` says that nodes use another one."""
         host = urlsplit(self.url).hostname or ""
         address = parse_address(host)
-        if self.targets or (address is None and not is_loopback(host)):
+        if self.balancer is None or (address is None and not is_loopback(host)):
             return True
         return str(address) in self.addresses
 
     @property
     def named_targets(self) -> tuple[str, ...]:
         """The targets that are host names, and so have to be resolved."""
-        return tuple(target for target in self.targets if not is_address(target))
+        return tuple(target for target in self.probed_targets if not is_address(target))
 
     @property
     def literal_targets(self) -> tuple[str, ...]:
         """The targets that are IP addresses."""
-        return tuple(filter(is_address, self.targets))
+        return tuple(filter(is_address, self.probed_targets))
 
     @model_validator(mode="after")
     def _has_families(self) -> RegionFile:

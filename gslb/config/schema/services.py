@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -14,12 +15,12 @@ from pydantic import AfterValidator, Field, PlainValidator, Strict, model_valida
 from gslb.common.patterns import WILDCARDS_MAX
 from gslb.config.schema import plugins
 from gslb.config.schema.match import HostPattern
-from gslb.config.schema.region import ADDRESSES_MAX, Check
+from gslb.config.schema.region import ADDRESSES_MAX, Check, RegionFile
 from gslb.edge.dns.records import TYPES, type_name, type_number
 from gslb.health.checks.http import HttpCheck
 from gslb.model import FrontDoorMode, OutageRule, Policy, WhenAllDown
 from gslb.model.keys import IN_FILES, Hint, Internal, Section, WrittenAs, fitting, refusal
-from gslb.model.regions import REGIONS_MAX
+from gslb.model.regions import REGIONS_MAX, has_path
 from gslb.model.steering import DEFAULT_OUTAGE_RULE
 from gslb.model.types import (
     Address,
@@ -36,6 +37,7 @@ from gslb.model.types import (
 from gslb.model.units import Duration, DurationRange, Share, ShareRange
 from gslb.steering.policy import POLICIES
 from gslb.steering.region_rules import check_locations
+from gslb.steering.restrictions import follows_leader
 
 # The limit on the aliases of one service. Every route for the service matches them, too.
 ALIASES_MAX = 100
@@ -96,7 +98,8 @@ class ServiceFrontDoorSection(Section):
         None,
         description=(
             "`auto` redirects people who open a page, and forwards all other requests; `redirect` "
-            "and `proxy` do only one of them; default: `edge.frontdoor.mode`"
+            "and `proxy` do only one of them; default: `edge.frontdoor.mode`, but `redirect` for "
+            "a service with a mirror"
         ),
     )
 
@@ -315,6 +318,23 @@ class ServiceSection(Section):
         if self.source is None:
             return ()
         return tuple(region for region in self.regions if region not in self.static_claims)
+
+    def mirrors(self, regions: Mapping[str, RegionFile]) -> list[str]:
+        """Return its regions that get only redirects. A path in `urls` makes a region one, too."""
+        return [
+            name
+            for name in self.regions
+            if name in regions and (regions[name].is_mirror or has_path(self.urls.get(name, "")))
+        ]
+
+    def own_mode(self, regions: Mapping[str, RegionFile]) -> FrontDoorMode | None:
+        """Return its mode at the front door, or None if that of each edge applies."""
+        return "redirect" if self.mirrors(regions) else self.frontdoor.mode
+
+    def is_active_passive(self, regions: Mapping[str, RegionFile]) -> bool:
+        """Return whether two regions must never serve it at once."""
+        failbacks_s = (regions[name].failback for name in self.regions if name in regions)
+        return math.inf in (self.failback, *failbacks_s) or follows_leader(self.steering)
 
 
 # Records of zones

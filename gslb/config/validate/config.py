@@ -221,27 +221,24 @@ def _check_targets(document: Document, region: RegionFile, cluster: ClusterFile 
     ]
     services = cluster.services if cluster is not None else {}
 
-    for index, target in enumerate(region.targets):
+    for index, target in enumerate(region.probed_targets):
+        path: KeyPath = ("targets", index) if region.targets else ("url",)
         if target in services or any(target in service.aliases for service in services.values()):
             message = f"{target} is a service: its addresses are those of regions"
             document.add_at(
-                ("targets", index),
+                path,
                 message,
                 "write the name or the address of the region's balancer",
             )
         if is_loopback(target) and not is_local:
             message = f"{target} is loopback: clients would connect to themselves"
-            document.add_at(
-                ("targets", index), message, "write the address at which clients reach the balancer"
-            )
+            document.add_at(path, message, "write the address at which clients reach the balancer")
         elif is_own_address(target, port, doors):
             message = (
                 f"the front door of an edge listens at {target}:{port}, and would redirect back "
                 "to this region"
             )
-            document.add_at(
-                ("targets", index), message, "write the address of the region's balancer"
-            )
+            document.add_at(path, message, "write the address of the region's balancer")
 
 
 def _services_by_alias(cluster: ClusterFile | None, region: str) -> dict[str, str]:

@@ -23,6 +23,7 @@ from gslb.config.validate.urls import (
     frontdoor_timeout_notes,
     has_front_door,
     http_regions,
+    redirect_notes,
 )
 from gslb.edge.dns.records import tokens, type_name
 from gslb.edge.dns.wire import ALIAS, CNAME, HTTPS, MX, NS, SRV, SVCB, name_text
@@ -73,7 +74,7 @@ def alert_notes(config: Config) -> Iterator[str]:
 
 def notes(config: Config) -> list[str]:
     """Return all notes about a configuration."""
-    external = sorted(config.regions.keys() - config.balancers.keys())
+    external = sorted(config.regions.keys() - config.balancers.keys() - config.mirrors)
     plan = compile_plan(config)
     result = [
         *config.zone_notes,
@@ -100,6 +101,7 @@ def notes(config: Config) -> list[str]:
         *region_notes(config),
         *other_host_notes(config, plan),
         *forwarding_notes(config),
+        *redirect_notes(config),
         *frontdoor_timeout_notes(config),
         *_note_shared_fences(plan),
     ]
@@ -318,7 +320,7 @@ def _note_unencrypted_failover(config: Config) -> Iterator[str]:
     unencrypted = [
         name
         for name, region in sorted(config.regions.items())
-        if region.url[:5] == "http:" and with_tls - {name}
+        if region.url[:5] == "http:" and with_tls - {name} and not region.is_mirror
     ]
     if unencrypted:
         yield (

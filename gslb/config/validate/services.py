@@ -8,11 +8,13 @@ from collections.abc import Mapping, Sequence
 from gslb.config.compile.plan import compile_plan
 from gslb.config.files.source import Source
 from gslb.config.files.yaml_reader import Document
+from gslb.config.files.zone_names import zone_of
 from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.config import Config
 from gslb.config.schema.plugins import KeyPath
 from gslb.config.schema.region import RegionFile, by_family
 from gslb.config.schema.services import ServiceSection
+from gslb.config.validate.urls import has_front_door
 from gslb.config.validate.zones import path_of
 from gslb.health.check import CheckRule, HostCheck
 from gslb.model import host_of
@@ -34,10 +36,16 @@ def check_services(
             if "*" in url and not name.startswith("*."):
                 message = "only the URL of a wildcard service can contain *"
                 document.add_at((*path, "urls", region), message, "write the name of one host")
+            if region in models and (conflict := models[region].url_conflict(url)):
+                document.add_at((*path, "urls", region), *conflict)
+        mirrors = service.mirrors(models)
+        if mirrors:
+            _check_mirrors(document, cluster, name, mirrors)
+        in_dns = {region: models[region] for region in models.keys() - mirrors}
         if service.families == "together":
-            _check_families(document, path, service, models)
+            _check_families(document, path, service, in_dns)
         if service.families == "ipv4":
-            _check_ipv4(document, path, service, models)
+            _check_ipv4(document, path, service, in_dns)
         if service.check is not None and service.check.address:
             message = "a service is checked in each of its regions, not at one address"
             document.add_at(
@@ -60,6 +68,32 @@ def check_region_names(document: Document, config: Config) -> None:
                 f"the URLs of {count} regions have region names, but the limit is {REGION_NAMES_MAX}",
                 "give their hosts address records in the zone, or use hosts outside your zones",
             )
+
+
+def _check_mirrors(
+    document: Document, cluster: ClusterFile, name: str, mirrors: Sequence[str]
+) -> None:
+    """Report settings with which clients wouldn't be redirected to the mirrors of a service."""
+    service = cluster.services[name]
+    path = path_of(document, "services", name)
+    message = f"{mirrors[0]} is a mirror, so it gets only redirects"
+    if not has_front_door(cluster):
+        remedy = (
+            "set `edge.frontdoor.listen`; or if it is your own region, give it a `balancer` or "
+            "`targets`, and a URL without a path"
+        )
+        document.add_at((*path, "regions"), f"{message}, but no edge has a front door", remedy)
+    elif len(mirrors) == len(service.regions) and zone_of(name, cluster.zones):
+        remedy = (
+            "give the service a name outside `zones`, such as mirrors.invalid, with "
+            f"`aliases: [{name}]`, and add records for {name} with the addresses of the edges"
+        )
+        document.add_at(path, "all its regions are mirrors, so DNS has no address for it", remedy)
+
+    if service.frontdoor.mode not in {None, "redirect"}:
+        document.add_at((*path, "frontdoor", "mode"), message, "write `mode: redirect`")
+    for mirror in sorted(service.addresses.keys() & mirrors):
+        document.add_at((*path, "addresses", mirror), "DNS never answers for a mirror", "remove it")
 
 
 def _check_claims(document: Document, path: KeyPath, name: str, service: ServiceSection) -> None:

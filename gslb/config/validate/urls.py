@@ -12,6 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from urllib.parse import urlsplit
 
 from gslb.balancer.own_address import is_loopback
+from gslb.common.text import some_names
 from gslb.config.compile.forwarding import all_timeouts, frontdoor_modes
 from gslb.config.compile.plan import all_edges
 from gslb.config.files.source import Source
@@ -72,14 +73,18 @@ def _check_schemes(
     """Report services whose HTTPS clients would all get an error, instead of a redirect to HTTP."""
     doors = [edge.frontdoor for edge in all_edges(cluster)]
     modes = {door.mode for door in doors if any(listener.tls for listener in door.listen)}
-    urls = {source.region: source.model.url for source in regions if source.model is not None}
+    files = {source.region: source.model for source in regions if source.model is not None}
     for name, service in cluster.services.items():
-        own_urls = (service.urls.get(region, urls.get(region, "")) for region in service.regions)
-        url = next((url for url in own_urls if url.startswith("http:")), "")
-        if url and "redirect" in {service.frontdoor.mode or mode for mode in modes}:
+        urls = [service.urls.get(one, files[one].url) for one in service.regions if one in files]
+        plain = [url for url in urls if url.startswith("http:")]
+        if not plain or "redirect" not in {service.own_mode(files) or mode for mode in modes}:
+            continue
+        if len(plain) == len(service.regions) or service.is_active_passive(files):
             path = path_of(document, "services", name)
-            message = f"the front door has TLS, and never redirects from HTTPS to {url}"
-            remedy = "write a URL with https, or set `frontdoor: {mode: auto}`"
+            message = f"the front door has TLS, and never redirects from HTTPS to {plain[0]}"
+            remedy = "write a URL with https"
+            if not service.mirrors(files):
+                remedy += ", or set `frontdoor: {mode: auto}`"
             document.add(document.line(*path), message, remedy, path)
 
 
@@ -140,6 +145,19 @@ def forwarding_notes(config: Config) -> Iterator[str]:
             "forwarded there without it. Write a url with https, unless the network between them "
             "is your own"
         )
+
+
+def redirect_notes(config: Config) -> Iterator[str]:
+    """Note the regions to which HTTPS clients are never redirected."""
+    doors = [edge.frontdoor for edge in all_edges(config)]
+    modes = {door.mode for door in doors if any(listener.tls for listener in door.listen)}
+    for name, service in config.services.items():
+        plain = http_regions(config, name)
+        if plain and "redirect" in {service.own_mode(config.regions) or mode for mode in modes}:
+            yield (
+                f"{name}: HTTPS clients skip {some_names(plain)}, whose URL has http. They get "
+                "the next region that they may use, or else 503"
+            )
 
 
 def http_regions(config: Config, name: str) -> list[str]:

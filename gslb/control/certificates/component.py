@@ -79,7 +79,7 @@ class CertificateWatcher(Component):
         # The host names that clients use.
         self._hosts: frozenset[str] = frozenset()
         self._ca_paths: set[str] = set()
-        self._automatic_regions: frozenset[str] = frozenset()
+        self._unreported_regions: frozenset[str] = frozenset()
 
         # The stamps of the files when they were last read, to detect changes.
         self._file_stamps: dict[KeyPair | str, tuple[FileStamp | None, ...]] = {}
@@ -94,7 +94,10 @@ class CertificateWatcher(Component):
     def configure(self, plan: Plan) -> None:
         """Load the files that the Plan names."""
         self._hosts = https_hosts(plan)
-        self._automatic_regions = frozenset(automatic_regions(self._plans.config))
+        # Automatic certificates may last only days, and have their own thresholds. Those of mirrors
+        # are not ours to renew, and their checks fail once they have expired.
+        config = self._plans.config
+        self._unreported_regions = config.mirrors.union(automatic_regions(config))
 
         self._find_files(plan)
 
@@ -264,9 +267,8 @@ class CertificateWatcher(Component):
         ]
         for probes in self._probes:
             for target, left_s, label in probes.certificates():
-                # Automatic certificates may last only days, and have their own thresholds.
                 parts = target if isinstance(target, tuple) else (target,)
-                if self._automatic_regions.isdisjoint(parts):
+                if self._unreported_regions.isdisjoint(parts):
                     uses.append(CertificateUse(target_name(target), left_s, label))
         yield from expiring_certificates(uses, snapshot.rules.certificate_renewal.days)
 

@@ -26,6 +26,7 @@ from gslb.control.health.models import SavedRegions
 from gslb.control.health.observed_weights import ObservedWeights
 from gslb.control.health.probes import Probes
 from gslb.control.health.problems.addresses import address_problems
+from gslb.control.health.problems.mirrors import with_mirror_tickets
 from gslb.control.health.problems.observers import observers_differ
 from gslb.control.health.problems.regions import (
     RegionLosses,
@@ -134,6 +135,7 @@ class RegionMonitor(Component):
         self._state_changes = StateChanges()
         self.failover_services: Mapping[str, Service] = {}
         self._fences: Fences = {}
+        self._mirrors: frozenset[str] = frozenset()
         self._url_addresses: dict[str, str] = {}  # of the regions whose URL has one
         self._active_passive: set[str] = set()  # the regions of services that are never split
         self.addresses = AddressMonitor(
@@ -157,7 +159,8 @@ class RegionMonitor(Component):
         rules = {
             name: section.check for name, section in sections.items() if section.check is not None
         }
-        region_options = {name: options_of(rule, probe) for name, rule in rules.items()}
+        region_options = {name: _region_options(self._plans.config, name) for name in rules}
+        self._mirrors = self._plans.config.mirrors
         added = regions.keys() - self.health.names
         automatic = added.intersection(automatic_regions(self._plans.config))
         self.new |= dict.fromkeys(automatic, time.monotonic())
@@ -295,6 +298,18 @@ class RegionMonitor(Component):
         if (observation.ok is None, observation.tracker.state) != before:
             self._view_changed()
             self._members.own_changed.send()
+            if self._mirrors and name not in self._mirrors:
+                self._probe_mirrors_if_cut_off()
+
+    def _probe_mirrors_if_cut_off(self) -> None:
+        """Probe the mirrors at once if all other regions fail.
+
+        They show whether this node has lost its network, but their results may be a minute old.
+        """
+        observations = self.health.observations
+        if all(observations[name].ok is False for name in observations.keys() - self._mirrors):
+            sets = self.addresses.health.sets
+            self.probes.hurry({(name, one) for name in self._mirrors for one in sets[name].all})
 
     def _on_self_report(self, member: Member) -> None:
         """Probe a region at once if a node of it stops serving.
@@ -504,7 +519,9 @@ class RegionMonitor(Component):
         counts = self._state_changes.update(states, forced, snapshot.now)
         yield from flapping_regions(counts)
         if is_edge:
-            yield from self._find_steering_problems(snapshot)
+            problems = self._find_steering_problems(snapshot)
+            services = snapshot.plan.services.values()
+            yield from with_mirror_tickets(problems, self._mirrors, services, status)
 
     def _find_steering_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         """Find the problems that only edges report."""
@@ -595,11 +612,18 @@ def _region_of(key: Hashable) -> str:
     return str(key[0] if isinstance(key, tuple) else key)
 
 
+def _region_options(config: Config, name: str) -> ProbeOptions:
+    """Return how a region is probed."""
+    section = config.regions[name]
+    defaults = config.probe.for_mirrors() if section.is_mirror else config.probe
+    return defaults if section.check is None else options_of(section.check, defaults)
+
+
 def region_target(config: Config, plan: Plan, name: str, options: ProbeOptions) -> ProbeTarget:
     """Return the probe target for a region. `plan` must be compiled from `config`."""
     region = plan.regions[name]
     rule = config.regions[name].check or CheckRule(RegionCheck(region=name))
-    url = rule.url or region.url
+    url = rule.url + urlsplit(region.url).path if rule.url else region.url
     has_tls = url.startswith("https:") or rule.ca is not None or not rule.verify
     tls = ServerTls(verify=rule.verify, ca=rule.ca or config.probe.ca) if has_tls else None
     addresses = direct_addresses(region, plan.services)

@@ -45,7 +45,6 @@ from gslb.edge.frontdoor.redirects import (
     ServiceHost,
     checked,
     edge_self_report,
-    require_tls,
 )
 from gslb.errors import HttpError
 from gslb.http import region_hop
@@ -305,11 +304,21 @@ class ForwardingRules(Rules):
         exchange.service_found(service)
 
         head = exchange.head
-        would_lose_tls = service.has_http_url and exchange.uses_tls
+        would_lose_tls = bool(service.http_regions) and exchange.uses_tls
         if not is_forwarded(
             service.mode, exchange.method, head, len(head), would_lose_tls=would_lose_tls
         ):
-            return self._redirect(exchange, self._choose_region(exchange), "")
+            choice = self._choose_region(exchange)
+            if choice is not None and (service.needs_adapting or would_lose_tls):
+                choice = proxy.redirects.adapted(
+                    choice,
+                    service,
+                    exchange.target,
+                    exchange.client,
+                    self._runtime.now,
+                    has_tls=exchange.uses_tls,
+                )
+            return self._redirect(exchange, choice, "")
 
         if exchange.hop is not None and region_hop.is_check(exchange.specials):
             return self._answer_check(exchange)
@@ -368,6 +377,8 @@ class ForwardingRules(Rules):
         proxy = self._proxy
         is_harmless = survives_redirect(exchange.head, len(exchange.head))
         choice = self._choose_region(exchange) if is_harmless else None
+        if choice is not None and not exchange.uses_tls:
+            choice = choice.for_http or choice
         if (
             choice is None
             or choice.leads_back(exchange.service, exchange.schemes)
@@ -384,8 +395,6 @@ class ForwardingRules(Rules):
     ) -> OwnResponse:
         """Return a redirect that is logged with `reason`. Raises HttpError if it can't be used."""
         choice = checked(choice, exchange.service, exchange.schemes)
-        if exchange.uses_tls:
-            require_tls(choice)
         safe = exchange.method in SAFE
         start = b"%b%b\r\nDate: %b\r\n" % (
             choice.start(exchange.service, safe=safe),

@@ -7,8 +7,8 @@ them, and the response is prepared in advance.
 redirects pays nothing for the proxy.
 
 A redirect leads to the configured URL of a region, with the target appended as it came. A target
-starts with "/", so it can't change the authority. A request that would be redirected to where it
-already is gets an error (508).
+starts with "/", so it can't change the authority. If a URL has a path, a target that could leave it
+gets 400. A request that would be redirected to where it already is gets 508.
 """
 
 from __future__ import annotations
@@ -31,7 +31,6 @@ from gslb.edge.frontdoor.redirects import (
     Redirects,
     ServiceHost,
     checked,
-    require_tls,
 )
 from gslb.errors import HttpError
 from gslb.http.access_lines import AccessLines
@@ -183,9 +182,7 @@ class FrontDoorConnection(RedirectConnection):
         service_host = runtime.redirects.service_host(host)
         if (
             service_host is None
-            or service_host.mode == "proxy"
-            or service_host.has_session_cookies
-            or (service_host.has_http_url and self._scheme == b"https")
+            or self._scheme not in service_host.plain_schemes
             or runtime.needs_variables
             or runtime.extra_special
             or len(target) > TARGET_BYTES_MAX
@@ -214,7 +211,7 @@ class FrontDoorConnection(RedirectConnection):
             head.method,
             data,
             head.end,
-            would_lose_tls=service_host.has_http_url and self.has_tls(head.specials),
+            would_lose_tls=bool(service_host.http_regions) and self.has_tls(head.specials),
         ):
             self._switch(self.runtime.proxy.protocol(self._scheme, self._source), data)
         else:
@@ -236,8 +233,12 @@ class FrontDoorConnection(RedirectConnection):
                 service_host.service, request, client, runtime.wall_s, service_host.claims
             )
         redirect = self._find_redirect(service_host, client, redirect).next_in_rotation()
-        if self.has_tls(head.specials):
-            require_tls(redirect)
+        has_tls = self.has_tls(head.specials)
+        if service_host.needs_adapting or (has_tls and not redirect.has_tls):
+            adapted = runtime.redirects.adapted(
+                redirect, service_host, head.target, client, runtime.clock(), has_tls=has_tls
+            )
+            redirect = checked(adapted, service_host, (b"https" if has_tls else b"http",))
         self._vote(head.host.decode("ascii"), client, HTTPStatus.FOUND)
         return self._redirect(redirect, head.method, head.target, service_host), redirect.region
 

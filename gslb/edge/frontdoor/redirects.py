@@ -13,6 +13,7 @@ from functools import partial
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
+from gslb.balancer.routing.path_readings import has_parent_segment
 from gslb.balancer.sessions.session import home, session_of, states_for
 from gslb.common.telemetry import Counters
 from gslb.errors import HttpError
@@ -23,10 +24,12 @@ from gslb.model import (
     Address,
     Decision,
     FrontDoorMode,
+    Plan,
     Region,
     Service,
     World,
 )
+from gslb.model.regions import has_path
 from gslb.model.steering import Claims
 from gslb.steering.claims import status_for_claims
 from gslb.steering.decision_cache import DecisionCache
@@ -47,8 +50,13 @@ class ServiceHost(NamedTuple):
         below: The labels that the wildcard in the service's name stands for.
         mode: Whether its requests are redirected or forwarded.
         claims: The claims for the host, if any.
-        has_http_url: Whether the service's URL in any region lacks TLS.
+        http_regions: The regions in which the service's URL lacks TLS.
         has_session_cookies: Whether its requests may have the cookie of a session.
+        has_path: Whether the service's URL in any region has a path.
+        plain_schemes: The schemes for which a plain request gets the result of `Redirects.find` as
+            it is, so that it needn't be parsed.
+        needs_adapting: Whether `Redirects.adapted` may change or refuse a redirect even if the
+            client keeps its TLS.
     """
 
     service: str
@@ -57,8 +65,11 @@ class ServiceHost(NamedTuple):
     below: bytes = b""
     mode: FrontDoorMode = "redirect"
     claims: Claims = ()
-    has_http_url: bool = False
+    http_regions: frozenset[str] = frozenset()
     has_session_cookies: bool = False
+    has_path: bool = False
+    plain_schemes: tuple[bytes, ...] = ()
+    needs_adapting: bool = False
 
 
 class PreparedRedirect:
@@ -75,11 +86,13 @@ class PreparedRedirect:
     Attributes:
         is_pattern: The URL has a `*`, which stands for the same labels as in the service's name.
         rotation: The redirects to use in turn, if the decision has alternatives.
+        for_http: The redirect for clients without TLS, if the region keeps their scheme.
     """
 
     __slots__ = (
         "_position",
         "cell",
+        "for_http",
         "forwarded_cell",
         "is_pattern",
         "origin",
@@ -107,6 +120,7 @@ class PreparedRedirect:
 
         self.origin = origin(url.encode())
         self.rotation: tuple[PreparedRedirect, ...] = ()
+        self.for_http: PreparedRedirect | None = None
         self._position = 0
 
     def next_in_rotation(self) -> PreparedRedirect:
@@ -168,22 +182,12 @@ def checked(
     return redirect
 
 
-def require_tls(redirect: PreparedRedirect) -> None:
-    """Raise HttpError if the redirect would lead a client that came by HTTPS to HTTP."""
-    if not redirect.has_tls:
-        raise HttpError(
-            "the redirect would lead from HTTPS to HTTP: the region needs a URL with https",
-            blame="us",
-            status=500,
-            reason="insecure_redirect",
-        )
-
-
 class Redirects:
     """Finds the redirect for a request, and caches the steering decisions behind it.
 
     `requested` maps the Host field to a service. `find_by_session` then returns the redirect for a
-    client with a session cookie, and `find` that for any other client.
+    client with a session cookie, and `find` that for any other client. `adapted` fits either to the
+    request's scheme and target.
 
     An instance belongs to one World. The front door replaces it when `still_valid` is false.
     """
@@ -195,6 +199,8 @@ class Redirects:
         self._counters = counters
         self._services = world.plan.services
         self._hosts: dict[bytes, ServiceHost] = {}
+        # What the hosts of a service share. Finding it takes a look at each region.
+        self._templates: dict[str, ServiceHost] = {}
 
         # Redirects refer to this token instead of `self`, so that an old Plan is freed at once.
         self._decision_to_redirect = partial(_decision_to_redirect, counters, self._services)
@@ -227,16 +233,13 @@ class Redirects:
 
             if len(self._hosts) >= HOSTS_MAX:
                 self._hosts.clear()
-            urls = map(self._services[service].url_of, self._services[service].regions)
-            service_host = ServiceHost(
-                service,
-                origin(b"http://" + host),
-                origin(b"https://" + host),
-                self._plan.below(name).encode(),
-                self._plan.forwarding.mode_of(service),
-                self._status.claims_for(name, service),
-                has_http_url=any(url.startswith("http:") for url in urls),
-                has_session_cookies=service in self._plan.session_cookies,
+            if service not in self._templates:
+                self._templates[service] = _host_template(self._plan, self._services[service])
+            service_host = self._templates[service]._replace(
+                http=origin(b"http://" + host),
+                https=origin(b"https://" + host),
+                below=self._plan.below(name).encode(),
+                claims=self._status.claims_for(name, service),
             )
             self._hosts[host] = service_host
         return service_host
@@ -282,6 +285,33 @@ class Redirects:
         redirect = self._decisions.find_without(frozenset(regions), service, client, now, claims)
         return redirect and redirect.next_in_rotation()
 
+    def adapted(
+        self,
+        redirect: PreparedRedirect,
+        host: ServiceHost,
+        target: bytes,
+        client: Address,
+        now: float,
+        *,
+        has_tls: bool,
+    ) -> PreparedRedirect | None:
+        """Return the redirect for the client's scheme; None if no region may take that client.
+
+        Raises:
+            HttpError: 400 if the target could lead above the path of a URL. It is refused instead
+                of normalized, because clients and servers disagree about what a dot segment is.
+        """
+        if host.has_path and has_parent_segment(target.partition(b"?")[0].decode("latin-1")):
+            raise bad_request("bad_target", "a path with the segment .. can't be redirected")
+        if not has_tls:
+            return redirect.for_http or redirect
+        if redirect.has_tls:
+            return redirect
+        # The scheme must not split the clients between a primary and its standby.
+        if self._services[host.service].is_active_passive:
+            return None
+        return self.find_without(host.http_regions, host.service, client, now, host.claims)
+
     # Sessions
 
     def find_by_session(
@@ -320,6 +350,31 @@ class Redirects:
         return None
 
 
+def _host_template(plan: Plan, service: Service) -> ServiceHost:
+    """Return a ServiceHost with the fields that depend only on the service."""
+    urls = {region.name: service.url_of(region) for region in service.regions}
+    http_regions = frozenset(name for name, url in urls.items() if url.startswith("http:"))
+    any_path = any(map(has_path, urls.values()))
+    keeps_scheme = any(region.keeps_scheme for region in service.regions)
+    mode = plan.forwarding.mode_of(service.name)
+    has_cookies = service.name in plan.session_cookies
+
+    plain_schemes: tuple[bytes, ...] = (b"http",) if http_regions else (b"http", b"https")
+    if mode == "proxy" or has_cookies or any_path or keeps_scheme:
+        plain_schemes = ()
+    return ServiceHost(
+        service.name,
+        http=b"",
+        https=b"",
+        mode=mode,
+        http_regions=http_regions,
+        has_session_cookies=has_cookies,
+        has_path=any_path,
+        plain_schemes=plain_schemes,
+        needs_adapting=any_path or keeps_scheme,
+    )
+
+
 def _decision_to_redirect(
     counters: Counters, services: Mapping[str, Service], decision: Decision
 ) -> PreparedRedirect | None:
@@ -344,7 +399,12 @@ def _build_redirect(
 ) -> PreparedRedirect:
     cell = partial(counters.index, service=service.name, region=region.name)
     cells = cell("gslb_frontdoor_redirects_total"), cell("gslb_frontdoor_forwarded_total")
-    return PreparedRedirect(region.name, service.url_of(region), cells, valid_until)
+    url = service.url_of(region)
+    redirect = PreparedRedirect(region.name, url, cells, valid_until)
+    if region.keeps_scheme:
+        http_url = url.replace("https:", "http:", 1)
+        redirect.for_http = PreparedRedirect(region.name, http_url, cells, valid_until)
+    return redirect
 
 
 def origin(url: bytes) -> bytes:

@@ -17,7 +17,8 @@ LINE_MAX = 120
 class ExecCheck:
     """Runs a program.
 
-    Its environment contains only PATH, and the server's address in GSLB_HOST and GSLB_PORT.
+    Its environment contains only PATH, the server's address in GSLB_HOST and GSLB_PORT, and its URL
+    in GSLB_URL.
 
     Attributes:
         command: the absolute path of the program, and its arguments.

@@ -385,6 +385,7 @@ class CommandRunner:
             "PATH": os.environ.get("PATH", os.defpath),
             "GSLB_HOST": target.host,
             "GSLB_PORT": str(urlsplit(target.url).port or ""),
+            "GSLB_URL": target.url,
         }
 
         async with self._slots:

@@ -2,7 +2,8 @@
 
 The probe connects to the same address as the region's own probes. Its request has the service's
 public name, also in the TLS handshake, because another balancer may know only that name. If the
-service's `urls` has a URL for the region, the request names the host of this URL instead.
+service's `urls` has a URL for the region, the request names the host of this URL instead. A
+mirror is always checked by its own name, and below the path of its URL.
 
 For example, the check of api.example.com in the region at https://eu-west.example.com connects to
 port 443 of that region, and sends api.example.com as both the server name and the Host.
@@ -115,7 +116,7 @@ def service_probe(
     destination = urlsplit(service_url or region.url)
     url = urlsplit(rule.url or service_url or region.url)
     name = service.public_name
-    if rule.url or service_url:
+    if rule.url or service_url or region.is_redirect_only:
         name = url.hostname or ""
 
     check = rule.check
@@ -132,13 +133,13 @@ def service_probe(
         RegionAddresses(region.ipv4, region.ipv6),
         is_active_passive=service.is_active_passive,
     )
-    options = options_of(rule, options)
+    options = options_of(rule, options.for_mirrors() if region.is_redirect_only else options)
     if follows_leader(service.chain) and options.rise_max is None:
         # Switchovers look like flapping, and requests wait until the new leader's check has risen.
         options = replace(options, rise_max=options.rise)
     return ServiceProbe(
         check,
-        f"{url.scheme}://{host_port(destination.hostname or '', port)}",
+        f"{url.scheme}://{host_port(destination.hostname or '', port)}{destination.path}",
         name if sends_sni else "",
         rule.ca or ca,
         options,

@@ -130,7 +130,7 @@ class StandIn:
             return _only(REGION, real) | {
                 "url": f"http://{address}:{ports.probes}",
                 "targets": [address],
-                "check": _check(real["check"]),
+                "check": _check(real.get("check", {"type": "http"})),
             }
 
         scheme = region.url.partition(":")[0]

@@ -681,8 +681,8 @@ MISTAKES = [
         W,
         '"http://127.0.0.1:8101"',
         '"http://127.0.0.1/x"§',
-        "has more than scheme, host and port",
-        "http://192.0.2.1:8080",
+        "a `balancer` can't have a path",
+        "remove the path",
     ),
     (
         W,

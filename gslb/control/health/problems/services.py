@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator
 
 from gslb.common.text import some_names
-from gslb.model import Service, State, Status
+from gslb.control.health.problems.mirrors import has_substitutes
+from gslb.model import Region, Service, State, Status
 from gslb.model.identifiers import service_key
 from gslb.model.problems import Problem, Subject
 
@@ -69,22 +70,25 @@ def services_down(
                 continue
             result = status.services.get(service_key(service.name, region.name))
             if result is not None and result.state is State.DOWN and not result.forced:
-                yield _service_down(service, region.name, result.reason, status)
+                yield _service_down(service, region, result.reason, status)
 
 
-def _service_down(service: Service, region: str, reason: str, status: Status) -> Problem:
+def _service_down(service: Service, region: Region, reason: str, status: Status) -> Problem:
     remaining = _usable_regions(service, status)
-    headline = f"Service {service.name} is down in region {region}"
+    pages = len(remaining) <= 1
+    if region.is_redirect_only:
+        pages = not has_substitutes(service, region, status)
+    headline = f"Service {service.name} is down in region {region.name}"
     if not remaining:
         headline += ", and has no region left"
     elif len(remaining) == 1:
         headline += f", and has only {remaining[0]} left"
     return Problem(
         "service_down",
-        Subject(service=service.name, region=region),
+        Subject(service=service.name, region=region.name),
         headline,
         (reason,),
-        level="page" if len(remaining) <= 1 else None,
+        level="page" if pages else None,
     )
 
 

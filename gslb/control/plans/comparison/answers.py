@@ -251,7 +251,9 @@ def regions_of(
         status: The Status to steer by.
     """
     service = replace(service, regions=tuple(map(_with_placeholder_address, service.regions)))
-    family = 4 if any(region.ipv4 for region in service.regions) else 6
+    family: int | None = 4 if any(region.ipv4 for region in service.regions) else 6
+    if any(region.is_redirect_only for region in service.regions):
+        family = None  # as at the front door
     by_network = {network: views(service, network) for network in networks}
 
     # Clients with equal views get the same decision, unless it depends on their hash.

@@ -86,7 +86,7 @@ async def test_each_mode_on_a_new_connection_and_on_one_that_has_forwarded(clust
             )
 
 
-@pytest.mark.parametrize(("mode", "expected"), [("auto", "eu"), ("redirect", 500), ("proxy", "eu")])
+@pytest.mark.parametrize(("mode", "expected"), [("auto", "eu"), ("redirect", 503), ("proxy", "eu")])
 async def test_https_is_never_redirected_to_http(cluster, mode, expected):
     """The regions' URLs have http. All but the first forwarded request are over `max_rate`."""
     await cluster.run(door={"trusted_proxies": [CLIENT], "max_rate": 1})

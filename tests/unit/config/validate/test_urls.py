@@ -6,7 +6,10 @@ import pytest
 
 from gslb.config.files.source import KeyChecks
 from gslb.config.load import load
+from gslb.config.validate.notes import notes
 from gslb.errors import ConfigError
+from tests.support.certificates import Authority
+from tests.support.config_file import ConfigFile
 from tests.support.config_files import CLUSTER, EAST, FILES, WEST, write
 
 SHOP = "{match: {host: www.example.com%s}, pool: shop}"
@@ -129,3 +132,23 @@ def test_a_front_door_with_tls_cannot_redirect_to_http(tmp_path, mode):
     messages = [problem.message for problem in messages_of(tmp_path, ANY, cluster=cluster)]
     is_reported = any("never redirects from HTTPS to http://" in text for text in messages)
     assert is_reported == (mode == "redirect")
+
+
+@pytest.mark.parametrize("failback", ["immediate", "manual"])
+def test_one_url_with_https_is_enough_unless_it_is_a_standby(tmp_path, failback):
+    issued = Authority(tmp_path / "authority").issue("*.example.com")
+    listener = {"address": "127.0.0.1:8080", "tls": {"certificates": [issued.pair]}}
+    location = {"latitude": 50, "longitude": 8}
+    for scheme in ("http", "https"):
+        mirror = {"region": scheme, "location": location, "url": f"{scheme}://m.example.net"}
+        ConfigFile(tmp_path / f"{scheme}.yaml").write(mirror)
+    services = {"dl.example.com": {"regions": ["http", "https"], "failback": failback}}
+    ConfigFile(tmp_path / "gslb.yaml").write(
+        {"cluster": "test", "edge": {"frontdoor": {"listen": [listener]}}, "services": services}
+    )
+    checks = KeyChecks(None, time.time())
+    if failback == "manual":
+        with pytest.raises(ConfigError, match="never redirects from HTTPS"):
+            load(tmp_path, environment={}, keys=checks)
+    else:
+        assert "HTTPS clients skip http," in str(notes(load(tmp_path, environment={}, keys=checks)))

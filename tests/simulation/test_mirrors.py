@@ -1,0 +1,133 @@
+"""The front door before other people's servers."""
+
+import pytest
+from aiohttp import web
+
+from tests.simulation.applications import Application
+from tests.simulation.cluster import address
+from tests.simulation.config_edits import remove_redis
+from tests.simulation.helpers import (
+    NEW_YORK,
+    configure,
+    node_status,
+    query,
+    region_states,
+    reload,
+    start,
+    use_other_balancer,
+)
+from tests.simulation.http_clients import request
+
+DOWNLOADS = "dl.example.org"
+MIRRORS = ["m1", "m2", "m3", "m4"]
+DETECTION_S = 120  # as docs/howto/mirrors.md says
+
+
+class Mirror(Application):
+    def __init__(self, host):
+        super().__init__(host)
+        self.requests = []
+
+    async def respond(self, request):
+        self.requests.append((request.host, request.path))
+        return web.Response()
+
+
+def add_mirror(cluster, name):
+    cluster.add(name, Mirror)
+    location = {"latitude": 40.7, "longitude": -74.0}
+    settings = {"region": name, "location": location, "url": f"http://{address(name)}/pub/"}
+    cluster.file(f"{name}.yaml").write(settings)
+
+
+def mirror_of(cluster):
+    return request(cluster, "edge-1", Host=DOWNLOADS).headers["x-gslb-region"]
+
+
+def levels(cluster):
+    return {(one.rule, one.component): one.level for one in cluster.status().problems}
+
+
+@pytest.fixture
+def cluster(new_cluster):
+    """One edge, and only mirrors."""
+    cluster = new_cluster(edge_count=1, servers_per_region=1)
+    configure(cluster)
+    remove_redis(cluster)
+    for region in cluster.topology.regions:
+        use_other_balancer(cluster, region)
+        cluster.file(f"{region}.yaml").path.unlink()
+    for name in MIRRORS:
+        add_mirror(cluster, name)
+    service = {"regions": MIRRORS, "steering": ["failover"]}
+    cluster.file("gslb.yaml").set("services", {DOWNLOADS: service})
+    return cluster
+
+
+def test_each_check_runs_once_a_minute_below_the_url_of_the_mirror(cluster):
+    cluster.file("gslb.yaml").add(f"services/{DOWNLOADS}/check", {"type": "http", "path": "/TIME"})
+    start(cluster)
+    cluster.wait(150)
+    expected = [(address("m1"), "/pub/")] * 3 + [(address("m1"), "/pub/TIME")] * 3
+    assert sorted(cluster.programs["m1"].requests) == expected
+    assert levels(cluster) == {}
+
+
+def test_a_dead_mirror_pages_only_if_few_are_left(cluster):
+    start(cluster)
+    cluster.kill("m1")
+    cluster.until(lambda: mirror_of(cluster) == "m2", DETECTION_S, poll_s=1)
+    cluster.wait(60)
+    assert levels(cluster) == {("region_down", "m1"): "ticket"}
+    assert {alert.rule for alert in cluster.trace.notifications} == {"region_down"}
+
+    cluster.kill("m2", "m3")
+    cluster.until(lambda: levels(cluster).get(("region_down", "m3")) == "page", 200, poll_s=5)
+    assert mirror_of(cluster) == "m4"
+
+
+def test_clients_leave_a_silent_mirror_and_return(cluster):
+    start(cluster)
+    with cluster.partition("m1", "edge-1"):
+        cluster.until(lambda: mirror_of(cluster) == "m2", DETECTION_S, poll_s=1)
+    cluster.until(lambda: mirror_of(cluster) == "m1", 200, poll_s=5)
+
+
+def test_a_reload_adds_a_dead_mirror_and_a_service(cluster):
+    start(cluster)
+    add_mirror(cluster, "m5")
+    cluster.file("gslb.yaml").prepend(f"services/{DOWNLOADS}/regions", "m5")
+    cluster.file("gslb.yaml").add("services/iso.example.org", {"regions": ["m2"]})
+    reload(cluster, "--accept", f"clients-move/{DOWNLOADS}")
+    assert mirror_of(cluster) == "m1"
+    explanation = cluster.output("explain", "iso.example.org", "--client", "192.0.2.1")
+    assert f"http://{address('m2')}/pub" in explanation
+
+
+def test_a_mirror_gets_neither_dns_answers_nor_forwarded_requests(new_cluster):
+    cluster = new_cluster(edge_count=1, servers_per_region=1)
+    configure(cluster, regions=["m1", "dublin"], steering=["failover"])
+    add_mirror(cluster, "m1")
+    start(cluster)
+    reply = request(cluster, "edge-1", path="/file", Accept="text/*")
+    assert reply.headers["location"] == f"http://{address('m1')}/pub/file"
+    assert query(subnet=NEW_YORK)[0] == [address("dublin-a")]
+
+    cluster.kill("dublin-web-1")
+    cluster.until(lambda: region_states(cluster)["dublin"] == "down", 30, poll_s=1)
+    assert query(subnet=NEW_YORK)[0] == [address("dublin-a")]
+    assert request(cluster, "dublin", path="/file").status >= 500
+    assert {path for _, path in cluster.programs["m1"].requests} == {"/pub/"}
+
+
+def test_mirrors_do_not_delay_the_detection_of_an_isolated_edge(new_cluster):
+    cluster = new_cluster(edge_count=1, servers_per_region=1)
+    configure(cluster)
+    remove_redis(cluster)
+    add_mirror(cluster, "m1")
+    start(cluster)
+    with cluster.partition("edge-1", "dublin", "virginia", "m1"):
+        cluster.until(lambda: node_status(cluster)["held"], 10, poll_s=1)
+        cluster.wait(40)
+        assert node_status(cluster)["isolated"]
+        assert set(region_states(cluster).values()) == {"up"}
