@@ -68,6 +68,7 @@ nav:
           - Kubernetes: howto/kubernetes.md
           - Migrate a domain: howto/migration.md
           - Come from nginx, HAProxy or Traefik: howto/coming-from.md
+          - Downloads from mirrors: howto/mirrors.md
           - Recipes for the proxy: howto/recipes.md
           - Run behind a load balancer: howto/behind-a-balancer.md
           - One primary database: howto/leader.md

@@ -28,6 +28,7 @@ BASIC_PROGRAMS = (
 
 PACKAGES = {  # Debian's package for each program
     "apache2": "apache2-bin",
+    "apt-get": "apt",
     "certbot": "certbot",
     "certbot-dns-rfc2136": "python3-certbot-dns-rfc2136",
     "certutil": "libnss3-tools",

@@ -297,9 +297,9 @@ def merged(old: Any, new: Any) -> Any:
     return new
 
 
-def problems(folder: Path, file: str, content: str) -> list[str]:
+def problems(folder: Path, file: str, content: str, page: str | None = None) -> list[str]:
     """What the loader says of the sample with this file in it; if nothing, what the JSON Schema says,
-    and the notes about access.
+    and the notes about access. The sample also gets the new regions of `page`.
     """
     from gslb.config.load import load
     from gslb.errors import ConfigError
@@ -314,6 +314,11 @@ def problems(folder: Path, file: str, content: str) -> list[str]:
         signed = merged(plain(ROOT / "regions/gslb.yaml"), secret)
         (folder / "regions/gslb.yaml").write_text(json.dumps(signed, default=str))
     (folder / "regions" / file).write_text(content)
+    for block in YAML_BLOCKS:
+        other = folder / named_file(block)
+        is_new_region = other.parent.name == "regions" and not other.exists()
+        if is_new_region and block.where.partition(":")[0] == page:
+            other.write_text(block.text)
     # the documents name them
     for name in ("cluster", "new", "old", "acme", "certbot", "pagerduty", "provider"):
         (folder / f"regions/{name}.key").write_text("0" * 64)
@@ -362,7 +367,8 @@ def test_documented_yaml_is_accepted(block: Block, tmp_path: Path) -> None:
     if not file:
         assert as_part(tmp_path, block.text) == []
     elif Path(file).parent.name == "regions":
-        assert problems(tmp_path, Path(file).name, block.text) == []
+        page = block.where.partition(":")[0]
+        assert problems(tmp_path, Path(file).name, block.text, page) == []
     else:
         assert list(YAML(typ="safe", pure=True).load_all(block.text))
 
