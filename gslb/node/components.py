@@ -38,6 +38,7 @@ from gslb.control.dns.floods.component import FloodControl
 from gslb.control.dns.zones.component import UpdateControl
 from gslb.control.health.breakers import BreakerControl
 from gslb.control.health.capacity import CapacityMonitor
+from gslb.control.health.forwarded_hosts import ForwardedHostMonitor
 from gslb.control.health.leader_monitor import LeaderMonitor
 from gslb.control.health.load_reports import LoadReports
 from gslb.control.health.name_servers import NameServerMonitor
@@ -229,6 +230,8 @@ class Components:
             self._load_reports,
             self._name_servers,
             *self._probes,
+            self._forwarded_hosts,
+            self._forwarded_hosts.probes,
             self._first_checks(),
             self.breakers,
             # State that workers and nodes share
@@ -321,6 +324,7 @@ class Components:
         self._name_servers = NameServerMonitor(
             context, plans, self.members, lambda: self.regions.health.isolated, probe
         )
+        self._forwarded_hosts = ForwardedHostMonitor(plans, probe)
 
         monitors = (self.regions, self.services, self.servers, self._name_servers)
         self._probes = [monitor.probes for monitor in monitors]

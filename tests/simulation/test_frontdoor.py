@@ -8,7 +8,7 @@ import pytest
 from aiohttp import web
 
 from gslb.tools.demo.clients import get
-from tests.simulation.applications import Application
+from tests.simulation.applications import Application, VirtualHosts
 from tests.simulation.cluster import address
 from tests.simulation.config_edits import remove_redis
 from tests.simulation.helpers import (
@@ -16,7 +16,9 @@ from tests.simulation.helpers import (
     configure,
     exchange_dns,
     redirect_region,
+    reload,
     start,
+    use_other_balancer,
 )
 from tests.simulation.http_clients import request
 from tests.simulation.trace import NEAREST
@@ -84,3 +86,37 @@ def test_a_redirect_to_https_has_the_headers_for_all_routes(new_cluster):
 
     reply = cluster.until(lambda: get(f"http://{address('dublin-a')}:81/", host=NEAREST), 5)
     assert (reply.status, reply.headers["x-by"]) == (301, f"dublin http://{NEAREST}")
+
+
+def start_with_external_region(new_cluster, statuses):
+    cluster = new_cluster(edge_count=1, servers_per_region=1)
+    configure(cluster, regions=["virginia", "dublin"], steering=["failover"])
+    remove_redis(cluster)
+    use_other_balancer(cluster, "virginia", url="http://us.example.net")
+    cluster.add("virginia-web-1", VirtualHosts).statuses = statuses
+    start(cluster)
+    cluster.wait(3)
+    return cluster
+
+
+def test_a_region_that_refuses_the_name_of_forwarded_requests_is_reported(new_cluster):
+    cluster = start_with_external_region(new_cluster, {NEAREST: 404})
+    [problem] = cluster.status().problems
+    assert (problem.rule, problem.level) == ("host_refused", "ticket")
+    assert "mode: redirect" in problem.text
+    assert request(cluster, "edge-1").headers["x-gslb-region"] == "virginia"
+
+    cluster.file("gslb.yaml").add(f"services/{NEAREST}/frontdoor", {"mode": "redirect"})
+    reload(cluster)
+    cluster.until(lambda: not cluster.problems(), 5)
+
+
+@pytest.mark.parametrize("status", [200, 302, 401, 503])
+def test_other_responses_for_that_name_are_no_refusal(new_cluster, status):
+    assert start_with_external_region(new_cluster, {NEAREST: status}).problems() == set()
+
+
+def test_a_region_that_refuses_its_own_name_too_is_only_down(new_cluster):
+    cluster = start_with_external_region(new_cluster, {NEAREST: 404})
+    cluster.programs["virginia-web-1"].statuses["us.example.net"] = 404
+    cluster.until(lambda: cluster.problems() == {("region_down", "virginia")}, 10)

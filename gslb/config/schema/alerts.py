@@ -312,6 +312,10 @@ class RulesSection(Section):
         AlertRule(for_s=0.0),
         description="a server redirects to the name from which the front door redirects to it",
     )
+    host_refused: AlertRule = Field(
+        AlertRule(for_s=120.0),
+        description="the front door may forward requests to an external region that refuses their Host",
+    )
     body_unread: AlertRule = Field(
         AlertRule(for_s=0.0),
         description="a server reports success for a chunked request without reading its body",
