@@ -15,7 +15,7 @@ geo:
 edge:
   workers: 1                     # processes for DNS, and as many for HTTP; `auto` is one per core
   dns: {listen: ["127.0.0.1:5300"]}
-  frontdoor: {listen: ["127.0.0.1:8080"], trusted_proxies: []}
+  frontdoor: {listen: ["127.0.0.1:8080"], mode: auto, trusted_proxies: []}
   admin: {listen: "127.0.0.1:9470"}
 
 # The edges by name. Each can override the settings in `edge`: {admin: {listen: "127.0.0.1:9480"}}

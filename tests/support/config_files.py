@@ -14,7 +14,7 @@ state:
 edge:
   workers: 2
   dns: {listen: ["127.0.0.1:5300", "[::1]:5300"]}
-  frontdoor: {listen: ["127.0.0.1:8080"], trusted_proxies: [10.0.0.0/8]}
+  frontdoor: {listen: ["127.0.0.1:8080"], mode: auto, trusted_proxies: [10.0.0.0/8]}
   admin: {listen: "127.0.0.1:9470"}
 edges:
   edge-1: {}

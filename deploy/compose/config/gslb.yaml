@@ -17,7 +17,7 @@ admin: {metrics: open}
 edge:
   workers: 1
   dns: {listen: ["0.0.0.0:53"]}
-  frontdoor: {listen: ["0.0.0.0:80"]}
+  frontdoor: {listen: ["0.0.0.0:80"], mode: auto}
   admin: {listen: "0.0.0.0:9470"}
 
 edges:

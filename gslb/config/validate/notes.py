@@ -23,6 +23,7 @@ from gslb.config.validate.urls import (
     frontdoor_timeout_notes,
     has_front_door,
     http_regions,
+    mode_notes,
     redirect_notes,
 )
 from gslb.edge.dns.records import tokens, type_name
@@ -101,6 +102,7 @@ def notes(config: Config) -> list[str]:
         *region_notes(config),
         *other_host_notes(config, plan),
         *forwarding_notes(config),
+        *mode_notes(config),
         *redirect_notes(config),
         *frontdoor_timeout_notes(config),
         *_note_shared_fences(plan),

@@ -147,6 +147,17 @@ def forwarding_notes(config: Config) -> Iterator[str]:
         )
 
 
+def mode_notes(config: Config) -> Iterator[str]:
+    """Note services that have the mode `auto` only because it is the default."""
+    doors = [edge.frontdoor for edge in all_edges(config) if edge.frontdoor.listen]
+    names = [name for name, one in config.services.items() if one.own_mode(config.regions) is None]
+    if names and any("mode" not in door.model_fields_set for door in doors):
+        yield (
+            f"{some_names(names)}: choose a `frontdoor.mode`: `proxy` if the application knows only "
+            "one name, `redirect` for downloads, or `auto` (the default) to redirect only pages"
+        )
+
+
 def redirect_notes(config: Config) -> Iterator[str]:
     """Note the regions to which HTTPS clients are never redirected."""
     doors = [edge.frontdoor for edge in all_edges(config)]

@@ -58,7 +58,7 @@ def test_so_do_the_hosts_of_a_region_without_routes(tmp_path):
 
 @pytest.mark.parametrize(("mode", "count"), [("auto", 1), ("proxy", 0)])
 def test_a_redirect_of_the_front_door_loses_the_route_of_an_alias(tmp_path, mode, count):
-    cluster = WITH_ALIAS.replace("frontdoor: {", f"frontdoor: {{mode: {mode}, ")
+    cluster = WITH_ALIAS.replace("mode: auto", f"mode: {mode}")
     west = with_hosts("blog.example.org")
     found = notes_with("clients of blog.example.org miss", tmp_path, gslb=cluster, west=west)
     assert len(found) == count

@@ -128,7 +128,9 @@ def test_a_session_cookie_for_a_domain_needs_urls_in_it(tmp_path, url, is_valid,
 @pytest.mark.parametrize("mode", ["redirect", "auto"])
 def test_a_front_door_with_tls_cannot_redirect_to_http(tmp_path, mode):
     listener = '{address: "127.0.0.1:8080", tls: {certificates: auto}}'
-    cluster = CLUSTER.replace('listen: ["127.0.0.1:8080"]', f"mode: {mode}, listen: [{listener}]")
+    cluster = CLUSTER.replace(
+        'listen: ["127.0.0.1:8080"], mode: auto', f"mode: {mode}, listen: [{listener}]"
+    )
     messages = [problem.message for problem in messages_of(tmp_path, ANY, cluster=cluster)]
     is_reported = any("never redirects from HTTPS to http://" in text for text in messages)
     assert is_reported == (mode == "redirect")
@@ -152,3 +154,19 @@ def test_one_url_with_https_is_enough_unless_it_is_a_standby(tmp_path, failback)
             load(tmp_path, environment={}, keys=checks)
     else:
         assert "HTTPS clients skip http," in str(notes(load(tmp_path, environment={}, keys=checks)))
+
+
+@pytest.mark.parametrize(
+    ("path", "settings", "noted"),
+    [
+        ("edge/frontdoor", {}, ["api.example.com and www.example.com"]),
+        ("edge/frontdoor", {"mode": "auto"}, []),
+        ("services/www.example.com", {"frontdoor": {"mode": "auto"}}, ["api.example.com"]),
+    ],
+)
+def test_a_mode_that_was_not_chosen_is_noted(tmp_path, path, settings, noted):
+    write(tmp_path, FILES)
+    ConfigFile(tmp_path / "gslb.yaml").remove("edge/frontdoor/mode")
+    ConfigFile(tmp_path / "gslb.yaml").update(path, **settings)
+    found = notes(load(tmp_path, environment={}))
+    assert [note.partition(":")[0] for note in found if "`frontdoor.mode`" in note] == noted
