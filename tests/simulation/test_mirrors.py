@@ -1,9 +1,12 @@
 """The front door before other people's servers."""
 
+from unittest import mock
+
 import pytest
 from aiohttp import web
 
-from tests.simulation.applications import Application
+from gslb.control.health.region_monitor import RegionMonitor
+from tests.simulation.applications import Application, Resolver
 from tests.simulation.cluster import address
 from tests.simulation.config_edits import remove_redis
 from tests.simulation.helpers import (
@@ -131,3 +134,19 @@ def test_mirrors_do_not_delay_the_detection_of_an_isolated_edge(new_cluster):
         cluster.wait(40)
         assert node_status(cluster)["isolated"]
         assert set(region_states(cluster).values()) == {"up"}
+
+
+def test_only_a_new_address_of_a_mirror_rebuilds_the_probes(cluster):
+    resolver = cluster.add("resolver", Resolver)
+    resolver.records["m1.example.net", "A"] = 6, [address("m1")]
+    cluster.file("gslb.yaml").add("probe/resolvers", [address("resolver")])
+    cluster.file("m1.yaml").set("url", "http://m1.example.net")
+    start(cluster)
+
+    real = RegionMonitor._set_targets
+    with mock.patch.object(RegionMonitor, "_set_targets", autospec=True, side_effect=real) as spy:
+        resolver.records["m1.example.net", "A"] = 7, [address("m1")]
+        cluster.wait(20)
+        resolver.records["m1.example.net", "A"] = 7, [address("m2")]
+        cluster.until(lambda: ("m1.example.net", "/") in cluster.programs["m2"].requests, 10)
+    assert spy.call_count == 1

@@ -71,6 +71,7 @@ from gslb.model import (
     Status,
 )
 from gslb.model.problems import Problem, Subject
+from gslb.runtime.coalesced_call import CoalescedCall
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
@@ -142,6 +143,11 @@ class RegionMonitor(Component):
             self.health, members, REGION_ADDRESSES, Reach(), view_changed
         )
         self.names = TargetNames(context, plans, self._on_lookup)
+        self._looked_up: set[str] = set()  # the host names whose results aren't applied yet
+        self._apply_lookups_soon = CoalescedCall(self._apply_lookups)
+
+    async def stop(self) -> None:
+        self._apply_lookups_soon.cancel()
 
     def configure(self, plan: Plan) -> None:
         probe = self._plans.config.probe
@@ -219,13 +225,26 @@ class RegionMonitor(Component):
         return addresses.all[0] if addresses else ""
 
     def _on_lookup(self, host: str) -> None:
-        """Probe the current addresses of a host name. A region without any address is down."""
+        self._looked_up.add(host)
+        self._apply_lookups_soon.request()
+
+    def _apply_lookups(self) -> None:
+        """Probe the current addresses of host names. A region without any address is down.
+
+        Setting the targets takes time for every region, and each of hundreds of mirrors has a name.
+        So it is done once for a burst of lookups, and only if they have changed something.
+        """
         plan = self._plans.plan
         now = time.monotonic()
-        affected = [name for name in self.addresses.targets if host in plan.regions[name].names]
+        hosts = self._looked_up
+        self._looked_up = set()
         old_sets = self.addresses.health.sets
-        self._set_targets(plan)
+        affected = [name for name in old_sets if not hosts.isdisjoint(plan.regions[name].names)]
+        if any(map(self._has_changed, affected)):
+            self._set_targets(plan)
         for name in affected:
+            if name not in self.addresses.targets:
+                continue
             region = plan.regions[name]
             addresses = self.addresses.health.sets[name]
             if not addresses.deciding:
@@ -237,6 +256,12 @@ class RegionMonitor(Component):
                     self._record_result(name, ProbeResult(False, reason), now)
             elif addresses.all != old_sets[name].all:
                 self._view_changed()
+
+    def _has_changed(self, region: str) -> bool:
+        """Return whether a region has new addresses. Their TTL matters only for DNS answers."""
+        old = self.addresses.health.sets[region]
+        new = self._address_set(self._plans.plan.regions[region])
+        return set(new.all) != set(old.all) if region in self._mirrors else new != old
 
     # Evidence
 
