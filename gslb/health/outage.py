@@ -46,7 +46,7 @@ SCANNER_S = 10.0  # the networks that fail in this time may be scanners, if they
 CLIENT_S = 600.0  # a network that has been served is a client until it is silent for so long
 CLIENTS_MAX = 32  # more than the highest `min_networks`
 FAILURES_MIN = 5  # five networks have at least so many, and fewer networks need them, too
-FAILURE_SIGMAS = 2.5  # standard deviations by which their failures must exceed the limit
+EXCESS_SIGMAS = 2.5  # standard deviations by which their failures must exceed the limit
 TOTAL_ERROR_RATE = 0.9  # not 1, because a request that times out is counted before it fails
 TOTAL_S = 30.0
 # If a region fails again so soon after its clients have returned, their load may be the cause.
@@ -55,16 +55,19 @@ RELAPSE_S = 120.0
 _Key = TypeVar("_Key")
 
 
-class Outage(NamedTuple):
-    """An outage of one service and pool.
+class LargeOutage:
+    """An outage in at least `min_networks` networks."""
 
-    Attributes:
-        began_at: Its evidence is the votes after this time.
-        clients: The networks that it affects, if it is a small outage.
-    """
+
+class SmallOutage(NamedTuple):
+    """An outage of these few clients. Its evidence is their votes after `began_at`."""
 
     began_at: float
-    clients: frozenset[int] | None = None
+    clients: frozenset[int]
+
+
+# What the detector finds: an outage, or else the condition that isn't met.
+OutageFinding = LargeOutage | SmallOutage | StayReason
 
 
 class KnownClients:
@@ -116,14 +119,18 @@ class _FailureTimer:
         self.began_at = math.inf
         self._failing_s = 0.0
 
-    def update(self, score: Score, rule: OutageRule, elapsed_s: float, now: float) -> bool:
-        """Return whether the failures have lasted long enough, and still do."""
+    def update(
+        self, score: Score, rule: OutageRule, elapsed_s: float, now: float
+    ) -> StayReason | None:
+        """Return None if the failures have lasted long enough, and still do."""
         is_failing = score.failed >= rule.error_rate
         if not self._failing_s:
             self.began_at = now
         change_s = elapsed_s if is_failing else -elapsed_s
         self._failing_s = min(rule.for_s, max(0.0, self._failing_s + change_s))
-        return is_failing and self._failing_s >= rule.for_s
+        if not is_failing:
+            return StayReason.FEW_ERRORS
+        return StayReason.TOO_SHORT if self._failing_s < rule.for_s else None
 
 
 class OutageDetector:
@@ -141,38 +148,42 @@ class OutageDetector:
         known: KnownClients,
         elapsed_s: float,
         now: float,
-    ) -> Outage | None:
-        """Return the outage that the pool has now, if any."""
+    ) -> OutageFinding:
+        """Return the outage that the pool has now, or why it has none."""
         of_many = self._find_of_many(window, rule, elapsed_s, now)
         of_clients = self._find_of_clients(window, rule, known, elapsed_s, now)
+        if isinstance(of_clients, StayReason):
+            return of_clients if of_many is StayReason.FEW_NETWORKS else of_many
         # One client and four scanners are five networks, but only the client can win a trial.
-        has_few_clients = len(known.networks(now)) < rule.min_networks
-        return (of_clients or of_many) if has_few_clients else (of_many or of_clients)
+        has_many_clients = len(known.networks(now)) >= rule.min_networks
+        return of_many if isinstance(of_many, LargeOutage) and has_many_clients else of_clients
 
     def _find_of_many(
         self, window: SampleWindow, rule: OutageRule, elapsed_s: float, now: float
-    ) -> Outage | None:
-        """Return an outage of at least `min_networks` networks."""
+    ) -> OutageFinding:
+        """Look for an outage of at least `min_networks` networks."""
         # While only a few networks fail, take them for scanners, and leave them out. At night, they
         # may be a fifth of all networks. They would keep the timer at its end, and the first
         # second of a deployment would then be an outage.
-        votes = window.votes(now, now - SCANNER_S, PRECISE_VOTES)
-        failing = {vote.network for vote in votes if vote.failed}
+        failing = _with_failures(window.votes(now, now - SCANNER_S, PRECISE_VOTES))
         if len(failing) < min(rule.min_networks, NETWORKS_MIN):
             self._scanners = failing
         recent = _recent_votes(window, rule.min_networks, now)
         score = Score.of(vote for vote in recent if vote.network not in self._scanners)
-        if not self._of_many.update(score, rule, elapsed_s, now):
-            return None
+        if missing := self._of_many.update(score, rule, elapsed_s, now):
+            return StayReason.FEW_NETWORKS if len(failing) < rule.min_networks else missing
 
         # In a quiet pool, the recent score goes far back, and stays high after a short fault. So
         # confirm it with only the votes since the timer started.
         began_at = self._of_many.began_at
         since_start = window.score(now, began_at, PRECISE_VOTES)
-        if since_start.failed < rule.error_rate or since_start.failed_networks < rule.min_networks:
-            return None
+        if since_start.failed < rule.error_rate:
+            return StayReason.FEW_ERRORS
+        if since_start.failed_networks < rule.min_networks:
+            return StayReason.FEW_NETWORKS
         has_many = since_start.failed_networks >= NETWORKS_MIN
-        return Outage(began_at) if has_many or _keeps_failing(window, rule, began_at, now) else None
+        is_certain = has_many or _keeps_failing(window, rule, began_at, now)
+        return LargeOutage() if is_certain else StayReason.UNCLEAR
 
     def _find_of_clients(
         self,
@@ -181,49 +192,41 @@ class OutageDetector:
         known: KnownClients,
         elapsed_s: float,
         now: float,
-    ) -> Outage | None:
-        """Return an outage of all clients, however few they are."""
+    ) -> OutageFinding:
+        """Look for an outage of all clients, however few they are."""
         clients = known.networks(now)
         latest = window.votes(now, now - SCANNER_S, PRECISE_VOTES)
-        active = clients.intersection(vote.network for vote in latest)
-        if len(active.difference(vote.network for vote in latest if vote.failed)) >= NETWORKS_MIN:
+        active = {vote.network for vote in latest} & clients
+        if not active:  # such as a laptop that has a new address
+            active = _with_failures(known.without_broken_paths(latest))
+        if len(active - _with_failures(latest)) >= NETWORKS_MIN:
             self._of_clients = _FailureTimer()  # the usual case, which is worth a shortcut
-            return None
-
-        theirs = window.select(clients)
-        # The only user of the moment may keep reloading a page that is broken everywhere.
-        score = Score.of(known.without_broken_paths(_recent_votes(theirs, len(active), now)))
-        has_lasted = self._of_clients.update(score, rule, elapsed_s, now)
-        began_at = self._of_clients.began_at
-        if not has_lasted or not _keeps_failing(theirs, rule, began_at, now):
-            return None
-
-        failing = failing_networks(theirs.votes(now, began_at, PRECISE_VOTES), rule)
-        if failing == clients and len(clients) < rule.min_networks:
-            return Outage(began_at, failing)
-        of_all = window.score(now, now - TOTAL_S, PRECISE_VOTES)
-        if failing and now - began_at >= TOTAL_S and of_all.failed >= TOTAL_ERROR_RATE:
-            return Outage(began_at, failing if len(failing) < rule.min_networks else None)
-        return None
-
-
-def why_no_outage(
-    window: SampleWindow, rule: OutageRule, known: KnownClients, now: float
-) -> StayReason:
-    """Return which limit the failures of a pool without an outage are missing."""
-    since = now - SCANNER_S
-    votes = window.votes(now, since, PRECISE_VOTES)
-    failing = {vote.network for vote in votes if vote.failed}
-    if not failing:
-        return StayReason.BROKEN_URL if window.ignored_paths else StayReason.FEW_ERRORS
-    if len(failing) < rule.min_networks:
-        clients = known.networks(now)
-        if not any(vote.failed for vote in known.without_broken_paths(votes)):
-            return StayReason.BROKEN_URL
-        if not clients or not clients <= failing:
             return StayReason.FEW_NETWORKS
-    has_rate = Score.of(votes).failed >= rule.error_rate
-    return StayReason.TOO_SHORT if has_rate else StayReason.FEW_ERRORS
+
+        theirs = window.select(clients | active)
+        recent = _recent_votes(theirs, len(active), now)
+        # The only user of the moment may keep reloading a page that is broken everywhere.
+        score = Score.of(known.without_broken_paths(recent))
+        if missing := self._of_clients.update(score, rule, elapsed_s, now):
+            if not active or not active <= _with_failures(latest):
+                return StayReason.FEW_NETWORKS
+            return StayReason.BROKEN_URL if _with_failures(recent) and not score.failed else missing
+
+        began_at = self._of_clients.began_at
+        failing = failing_networks(theirs.votes(now, began_at, PRECISE_VOTES), rule)
+        are_all = failing == clients and len(clients) < rule.min_networks
+        of_all = window.score(now, now - TOTAL_S, PRECISE_VOTES)
+        is_total = now - began_at >= TOTAL_S and of_all.failed >= TOTAL_ERROR_RATE
+        if not failing or not (are_all or is_total):
+            return StayReason.FEW_NETWORKS
+        if not _keeps_failing(theirs, rule, began_at, now):
+            return StayReason.UNCLEAR
+        is_small = len(failing) < rule.min_networks
+        return SmallOutage(began_at, failing) if is_small else LargeOutage()
+
+
+def _with_failures(votes: Iterable[Vote]) -> set[int]:
+    return {vote.network for vote in votes if vote.failed}
 
 
 def failing_networks(votes: Iterable[Vote], rule: OutageRule) -> frozenset[int]:
@@ -253,7 +256,7 @@ def _keeps_failing(window: SampleWindow, rule: OutageRule, since: float, now: fl
     """
     votes = window.votes(now, since, PRECISE_VOTES)
     at_the_limit = sum(vote.requests for vote in votes) * rule.error_rate
-    by_chance = at_the_limit + FAILURE_SIGMAS * math.sqrt(at_the_limit * (1.0 - rule.error_rate))
+    by_chance = at_the_limit + EXCESS_SIGMAS * math.sqrt(at_the_limit * (1.0 - rule.error_rate))
     if sum(vote.failed for vote in votes) < max(FAILURES_MIN, by_chance):
         return False
     return any(vote.failed for vote in window.votes(now, now - RECENT_S, PRECISE_VOTES))

@@ -67,10 +67,11 @@ from gslb.health.outage import (
     RELAPSE_S,
     TOTAL_ERROR_RATE,
     KnownClients,
-    Outage,
+    LargeOutage,
     OutageDetector,
+    OutageFinding,
+    SmallOutage,
     failing_networks,
-    why_no_outage,
 )
 from gslb.health.passive_checks import (
     NETWORKS_MIN,
@@ -196,13 +197,13 @@ class PoolEvidence:
     clients: KnownClients = field(default_factory=KnownClients)
 
     @property
-    def networks_min(self) -> int:
+    def witnesses_min(self) -> int:
         """In how many networks bad requests are evidence against a region."""
         return min(NETWORKS_MIN, self.rule.min_networks)
 
     @property
     def tried_networks_min(self) -> int:
-        return min(TRIED_NETWORKS_MIN, self.networks_min)
+        return min(TRIED_NETWORKS_MIN, self.witnesses_min)
 
     @property
     def is_dns_only(self) -> bool:
@@ -218,7 +219,7 @@ class PoolEvidence:
         """Return the part of a score of this pool that may move its clients."""
         return score.failures if self.needs_outage else score
 
-    def limited_to(self, clients: Collection[int], since: float) -> PoolEvidence:
+    def limited_to(self, outage: SmallOutage) -> PoolEvidence:
         """Return the evidence of a small outage, in which each of its clients is believed.
 
         Their requests here are added up. Otherwise, if one of two clients has returned and fails
@@ -226,8 +227,9 @@ class PoolEvidence:
         """
         return replace(
             self,
-            here=self.here.select(clients, since, as_one=True),
-            moved={name: window.select(clients) for name, window in self.moved.items()},
+            here=self.here.select(outage.clients, outage.began_at, as_one=True),
+            moved={name: window.select(outage.clients) for name, window in self.moved.items()},
+            load=0.0,  # they leave in any case, and the pool has no others to shed
             needs_outage=True,
             rule=self.rule._replace(min_networks=1),
         )
@@ -294,7 +296,7 @@ class SpilloverController:
         self.only_networks: frozenset[int] = frozenset()
         self.cannot_forward = False
         self._outage = OutageDetector()
-        self._small: Outage | None = None  # the current outage, if it is a small one
+        self._small: SmallOutage | None = None  # the current outage, if it is a small one
         self._others: dict[str, _OtherRegion] = {}
         self._updated_at = math.inf
         self._worse_since = math.inf
@@ -342,41 +344,53 @@ class SpilloverController:
         self.reported_score = _widespread_part(self.score, precise, NETWORKS_MIN)
         self._others = {name: self._others.get(name) or _OtherRegion() for name in evidence.others}
 
-        self._detect_outage(evidence, elapsed_s, now)
-        if self._small is None or self._small.clients is None:
+        finding = self._detect_outage(evidence, elapsed_s, now)
+        if self._small is None:
+            counted = evidence
             self._step(evidence, precise, elapsed_s, now)
-            return self._find_stay(evidence, now)
+        else:
+            # A network that arrives in the outage is forwarded after its first failure. Once it has
+            # been served there, it is no scanner, and its votes count, too.
+            began_at, clients = self._small
+            votes = evidence.here.votes(now, began_at, PRECISE_VOTES)
+            failing = failing_networks(votes, evidence.rule)
+            clients = (clients | failing) & evidence.clients.networks(now) or clients
+            self._small = SmallOutage(began_at, clients)
 
-        began_at, clients = self._small.began_at, self._small.clients
-        theirs = evidence.limited_to(clients, began_at)
-        self.score = theirs.here.score(now)
-        self._step(theirs, self.score, elapsed_s, now)
-        # A client that arrives in the outage is forwarded after its first failure.
-        votes = evidence.here.votes(now, began_at, PRECISE_VOTES)
-        self.only_networks = clients | failing_networks(votes, evidence.rule)
-        self.trial_size = len(self.only_networks)
-        return self._find_stay(theirs, now)
+            counted = evidence.limited_to(self._small)
+            self.score = counted.here.score(now)
+            self.reported_score = Score()
+            self._step(counted, self.score, elapsed_s, now)
+            self.only_networks = clients | failing
+            self.trial_size = len(self.only_networks)
+        return self._find_stay(counted, finding, now) if needs_reason(evidence.here, now) else None
 
-    def _detect_outage(self, evidence: PoolEvidence, elapsed_s: float, now: float) -> None:
+    def _detect_outage(self, evidence: PoolEvidence, elapsed_s: float, now: float) -> OutageFinding:
         """Set `is_outage` and `_small`."""
         # Only forwarding can move selected networks.
         known = KnownClients() if evidence.is_dns_only else evidence.clients
-        outage = self._outage.update(evidence.here, evidence.rule, known, elapsed_s, now)
-        is_large = outage is not None and outage.clients is None
-        if self._small is not None and self.phase is not Phase.KEEPING:
-            self._review_small_outage(evidence, now, has_spread=is_large)
+        finding = self._outage.update(evidence.here, evidence.rule, known, elapsed_s, now)
+        is_large = isinstance(finding, LargeOutage)
+        small = finding if isinstance(finding, SmallOutage) else None
+        if self.phase is not Phase.KEEPING:
+            if self._small is not None:
+                self._review_small_outage(evidence, now, has_spread=is_large)
+            elif small is not None and not self.is_outage:
+                # A move for capacity or slowness would never believe so few networks.
+                self._keep_all("all its clients fail, so a trial begins")
 
         if self.phase is Phase.KEEPING:
-            self.is_outage = outage is not None
-            self._small = None if is_large else outage
-            if outage is not None:
-                self._forget_trials_of_others(outage.clients)
+            self.is_outage = is_large or small is not None
+            self._small = small
+            if self.is_outage:
+                self._forget_trials_of_others(small.clients if small else None)
         elif is_large and not self.is_outage:
             self.is_outage = True
             if self.phase is Phase.TRYING and not evidence.moved:
                 # Clients with a `geo`, `cidr` or `asn` rule may leave only in an outage. None has
                 # been forwarded so far, so the trial really begins now.
                 self._began_at = now
+        return finding
 
     def _review_small_outage(self, evidence: PoolEvidence, now: float, *, has_spread: bool) -> None:
         """End the special treatment of a few clients once the pool has many."""
@@ -427,7 +441,8 @@ class SpilloverController:
         self.only_networks = frozenset()
         for name, other in self._others.items():
             other.weight = float(name in destinations)
-            other.tried_by = self._small.clients if self._small else None
+            if name in destinations:
+                other.tried_by = self._small.clients if self._small else None
 
     def _keep_all(self, reason: str) -> None:
         self.reason = reason
@@ -455,7 +470,7 @@ class SpilloverController:
             if self.phase is Phase.MOVING and name in evidence.moved:
                 since = max(self._began_at, now - DESTINATION_S)
                 moved = evidence.moved[name].score(now, since, votes)
-                scores.append(_widespread_part(moved, moved, evidence.networks_min))
+                scores.append(_widespread_part(moved, moved, evidence.witnesses_min))
             if now < other.paused_until:
                 scores.append(other.known)
             expected[name] = _worst(*scores)
@@ -489,14 +504,14 @@ class SpilloverController:
     def _bad_networks_min(self, evidence: PoolEvidence, score: Score, now: float) -> float:
         """Return in how many networks a score of this pool must have bad requests to count."""
         if self.phase is not Phase.MOVING:
-            return evidence.networks_min if self.is_outage else evidence.rule.min_networks
+            return evidence.witnesses_min if self.is_outage else evidence.rule.min_networks
         # Late in a move, only a few networks are left here. Half of them are enough then, or they
         # could never leave. The very last one is believed while nobody at all is served here.
         if self.is_outage and score.bad_networks < LAST_NETWORKS_MIN:
             since_start = evidence.here.score(now, self._began_at, PRECISE_VOTES)
             if since_start.failed >= TOTAL_ERROR_RATE:
                 return 1
-        return min(evidence.networks_min, max(LAST_NETWORKS_MIN, score.networks / 2))
+        return min(evidence.witnesses_min, max(LAST_NETWORKS_MIN, score.networks / 2))
 
     # Reasons
 
@@ -509,18 +524,20 @@ class SpilloverController:
             self.cause = SpilloverCause.SLOW
             self.reason = "more requests are slow at its servers than elsewhere"
 
-    def _find_stay(self, evidence: PoolEvidence, now: float) -> Stay | None:
+    def _find_stay(self, evidence: PoolEvidence, finding: OutageFinding, now: float) -> Stay | None:
         """Return the obstacle to a move. Those that a move by hand would meet, too, come first."""
-        if not needs_reason(evidence.here, now):
-            return None
         if not evidence.others:
             return Stay(StayReason.NO_REGION)
         if self.phase is Phase.TRYING:
             return Stay(StayReason.TRIAL_RUNNING)
         elsewhere = self._find_obstacle_elsewhere(evidence, now)
-        if elsewhere is not None or self.phase is Phase.MOVING:
+        is_leaving = self.phase is Phase.MOVING and self.cause is not SpilloverCause.CAPACITY
+        if elsewhere is not None or is_leaving:
             return elsewhere
-        return Stay(self._find_obstacle_here(evidence, now))
+        if evidence.needs_outage and isinstance(finding, StayReason):
+            return Stay(finding)
+        lacks_means = evidence.is_dns_only and self.score.failed < FAILED_MIN_FOR_DNS
+        return Stay(StayReason.DNS_ONLY if lacks_means else StayReason.UNCLEAR)
 
     def _find_obstacle_elsewhere(self, evidence: PoolEvidence, now: float) -> Stay | None:
         """Return what speaks against the best other region, if anything does."""
@@ -545,15 +562,6 @@ class SpilloverController:
         is_as_bad = 2 * other.measured.failed > here.failed
         reason = StayReason.NO_BETTER if is_as_bad else StayReason.TRIAL_LOST
         return Stay(reason, name, other.measured.failed, next_trial_at)
-
-    def _find_obstacle_here(self, evidence: PoolEvidence, now: float) -> StayReason:
-        if evidence.is_dns_only and self.score.failed_networks < evidence.networks_min:
-            return StayReason.FEW_NETWORKS
-        if evidence.needs_outage and not self.is_outage:
-            return why_no_outage(evidence.here, evidence.rule, evidence.clients, now)
-        if evidence.is_dns_only and self.score.failed < FAILED_MIN_FOR_DNS:
-            return StayReason.DNS_ONLY
-        return StayReason.UNCLEAR
 
     # KEEPING
 
@@ -601,7 +609,7 @@ class SpilloverController:
         since_fault = evidence.against_us(
             evidence.here.score(now, self._worse_since, PRECISE_VOTES)
         )
-        if since_fault.bad_networks >= evidence.networks_min:
+        if since_fault.bad_networks >= evidence.witnesses_min:
             self._before = since_fault
 
         votes = {
@@ -637,7 +645,8 @@ class SpilloverController:
         if must_end or not self.destinations:
             # A full region is tried again as soon as it has room.
             for name in self.destinations.keys() - evidence.full:
-                self._others[name].pause(self._before, Score() if name in reached else None, now)
+                measured = Score.of(votes[name]) if name in reached else None
+                self._others[name].pause(self._before, measured, now)
             self._keep_all(_NO_BETTER if reached else _NOT_FORWARDED)
         else:
             networks = {vote.network for name in self.destinations for vote in votes.get(name, ())}
@@ -687,8 +696,8 @@ class SpilloverController:
         if is_better or (has_settled and _exceeds(before.failures, moved.failures, sigmas)):
             self.phase = Phase.MOVING
             other.known = Score()  # an earlier trial is refuted
-        elif is_overdue or (was_reached and _is_as_bad(moved, before, evidence.networks_min)):
-            known = _worst(before, _widespread_part(moved, moved, evidence.networks_min))
+        elif is_overdue or (was_reached and _is_as_bad(moved, before, evidence.witnesses_min)):
+            known = _worst(before, _widespread_part(moved, moved, evidence.witnesses_min))
             other.pause(known, moved if was_reached else None, now)
             other.weight = 0.0
 
@@ -742,7 +751,7 @@ class SpilloverController:
         votes = (one.votes(now, self._began_at, PRECISE_VOTES) for one in evidence.moved.values())
         there = Score.of(chain.from_iterable(votes)).failures
         # This takes the same evidence as the start of a trial, so it is as hard to forge.
-        fails_there = _is_worse_than_expected(there, Score(), START_SIGMAS, evidence.networks_min)
+        fails_there = _is_worse_than_expected(there, Score(), START_SIGMAS, evidence.witnesses_min)
         # The more clients have returned, the fewer fail there. So a fast return that has begun
         # continues without that evidence.
         is_urgent = fails_there or self.returns_fast
@@ -785,7 +794,7 @@ class SpilloverController:
             there = expected[name]
             window = evidence.moved.get(name, SampleWindow())
             moved = window.score(now, max(other.cut_at, now - DESTINATION_S), PRECISE_VOTES)
-            adds_failures = moved.failed_networks >= evidence.networks_min and _fails_more(
+            adds_failures = moved.failed_networks >= evidence.witnesses_min and _fails_more(
                 moved, evidence.here.score(now, enough=PRECISE_VOTES)
             )
             # However slow it is, it keeps the clients whose requests would fail everywhere else.
@@ -926,7 +935,7 @@ def _has_recovered(fault: Score, evidence: PoolEvidence, there: Score) -> bool:
     enough = math.ceil(OVER_BAD_VOTES / fault.bad)
     for votes in range(enough, enough + RECENT_VOTES):
         latest = evidence.here.latest_score(votes)
-        if latest.networks - latest.bad_networks >= evidence.networks_min:
+        if latest.networks - latest.bad_networks >= evidence.witnesses_min:
             return latest.bad < OVER_PART * fault.bad and latest.failed <= there.failed
     return False
 
@@ -945,7 +954,7 @@ def _without_scanners(votes: list[Vote], evidence: PoolEvidence) -> list[Vote]:
     """
     failing = {vote.network for vote in votes if vote.failed}
     failing -= {vote.network for vote in votes if vote.requests > vote.bad}
-    if len(failing) >= evidence.networks_min:
+    if len(failing) >= evidence.witnesses_min:
         return votes
     return [vote for vote in votes if vote.network not in failing]
 

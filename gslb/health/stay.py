@@ -11,9 +11,9 @@ from typing import NamedTuple
 
 from gslb.health.passive_checks import SampleWindow
 
-NOTICED_S = 10.0
-FAILURES_MIN = 2
-ERROR_RATE_MIN = 0.05  # the default of the alert `error_rate`
+SEEN_S = 10.0
+SEEN_FAILURES_MIN = 2
+SEEN_ERROR_RATE_MIN = 0.05  # the default of the alert `error_rate`
 
 
 class StayReason(StrEnum):
@@ -53,5 +53,5 @@ def needs_reason(here: SampleWindow, now: float) -> bool:
     """Whether the clients of a pool see enough errors for somebody to ask why they stay."""
     if here.is_hanging:
         return True
-    counts = here.counts(now - NOTICED_S)
-    return counts.failed >= FAILURES_MIN and counts.error_rate >= ERROR_RATE_MIN
+    counts = here.counts(now - SEEN_S)
+    return counts.failed >= SEEN_FAILURES_MIN and counts.error_rate >= SEEN_ERROR_RATE_MIN

@@ -4,7 +4,6 @@ test_outcomes.py has the figures under load.
 """
 
 import re
-import shlex
 from functools import partial
 
 import pytest
@@ -194,7 +193,7 @@ def test_dns_and_forwarding_take_the_same_networks_first(new_cluster):
 
 
 def test_requests_that_are_retried_count_as_served_but_the_fault_is_reported(new_cluster):
-    cluster = prepare(new_cluster, redis=True, service=ALWAYS | {"outage": {"for": "5m"}})
+    cluster = prepare(new_cluster, redis=True, service=ALWAYS | {"outage": {"for": "2m"}})
     visit(cluster, Crowd("dublin", 10, from_s=0, networks=3))
     set_servers(cluster, "dublin", status=500)
     assert error_rate(after(cluster, 0, for_s=35)) == 0
@@ -576,13 +575,12 @@ def test_a_lost_trial_is_explained_with_the_time_of_the_next(new_cluster):
     for region in cluster.topology.regions:
         set_servers(cluster, region, status=500)
     cluster.wait(35)
-    reason = "stay in dublin: virginia fails about as often (100 % at the servers)"
+    reason = "stay in dublin: virginia fails, too (100 % at the servers when last measured)"
     assert reason in failure_of(cluster).text
-    assert "drain" not in failure_of(cluster).command
 
     explained = " ".join(cluster.output("explain", NEAREST, "--client", "11.0.1.7").split())
     assert f"Clients {reason}." in explained
-    assert "`gslb drain dublin` moves all its clients." in explained
+    assert "`gslb drain dublin` moves the clients of all services." in explained
     wait_s = int(re.search(r"The next trial is in (\d+) s", explained)[1])
     set_servers(cluster, "virginia", status=200)
     cluster.wait(wait_s - 2)
@@ -592,25 +590,24 @@ def test_a_lost_trial_is_explained_with_the_time_of_the_next(new_cluster):
 
 @pytest.mark.parametrize("is_sticky", [False, True])
 def test_the_suggested_command_moves_clients_whose_errors_are_no_outage(new_cluster, is_sticky):
-    cluster = prepare(new_cluster, redis=True, service={"outage": {"error_rate": "60%"}})
+    cluster = prepare(new_cluster, redis=True, service={"outage": {"error_rate": "50%"}})
     if is_sticky:
         use_sticky_sessions(cluster)
     visit(cluster, Crowd("dublin", 8, from_s=0, networks=20, keeps_cookies=True, ignores_ttl=True))
-    set_servers(cluster, "dublin", error_share=0.3)
+    set_servers(cluster, "dublin", error_share=0.2)
     cluster.wait(35)
     problem = failure_of(cluster)
-    assert "is below 60 % (outage.error_rate)" in problem.text
-    cluster.output(*shlex.split(problem.command)[1:])
+    assert "is below 50 % (outage.error_rate)" in problem.text
+    cluster.output(*re.search(r"`gslb (.+?)`", problem.text)[1].split())
     assert error_rate(after(cluster, 3)) == 0
 
 
-def test_a_move_is_not_recommended_if_spillover_is_off(new_cluster):
+def test_the_problem_names_a_manual_failback_as_the_reason(new_cluster):
     cluster = prepare(new_cluster, redis=True, service={"failback": "manual"})
     visit(cluster, Crowd("dublin", 8, from_s=0))
     set_servers(cluster, "dublin", status=500)
     cluster.wait(25)
-    assert "clients stay in dublin: spillover is off for this service" in failure_of(cluster).text
-    assert "drain" not in failure_of(cluster).command
+    assert f"{NEAREST} has `spillover: off` or a manual failback" in failure_of(cluster).text
 
 
 def test_explain_knows_that_the_only_client_is_forwarded(new_cluster):

@@ -176,10 +176,10 @@ class LocationsSection(Section):
 class OutageSection(Section):
     """When failed requests are an outage, which moves clients. All three limits must be reached."""
 
-    error_rate: Annotated[Share, ShareRange("10%", "90%")] = Field(
+    error_rate: Annotated[Share, ShareRange("10%", "50%")] = Field(
         DEFAULT_OUTAGE_RULE.error_rate, description="at the servers, as a mean over client networks"
     )
-    for_: Annotated[Duration, DurationRange("2s", "10m")] = Field(
+    for_: Annotated[Duration, DurationRange("2s", "2m")] = Field(
         DEFAULT_OUTAGE_RULE.for_s,
         alias="for",
         description="how long the errors must last; choose more than a deployment takes",

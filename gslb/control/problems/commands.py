@@ -61,13 +61,8 @@ class CommandBuilder:
         command = shlex.join(["gslb", *arguments]) if arguments else ""
         details = problem.details
         if (stay := self._stay_of(problem)) is not None:
-            if problem.level != "page":  # the errors of a scanner are no reason for a drain
-                details += stay.clauses
-            elif stay.command and stay.is_recommended and problem.rule == "error_rate":
-                command = stay.command
-                details += stay.clauses
-            else:
-                details += stay.with_command
+            # The errors of a scanner are a ticket, and no reason for a drain.
+            details += stay.with_command if problem.level == "page" else stay.clauses
         return replace(problem, details=details, command=command, override=override)
 
     def _stay_of(self, problem: ClusterProblem) -> StayNote | None:

@@ -24,33 +24,23 @@ from gslb.steering.restrictions import follows_leader
 STAYS_MAX = 300  # services and pools of one node
 
 _TEXTS = {
-    StayReason.SPILLOVER_OFF: "spillover is off for this service",
+    StayReason.SPILLOVER_OFF: "{service} has `spillover: off` or a manual failback",
     StayReason.NO_REGION: "no other region may take them now",
     StayReason.BROKEN_URL: "the URL that fails has not been seen to work",
     StayReason.FEW_ERRORS: "the mean error rate of the client networks is below {limit:.0f} % "
     "(outage.error_rate)",
-    StayReason.FEW_NETWORKS: "fewer than {rule.min_networks} client networks have errors "
+    StayReason.FEW_NETWORKS: "fewer than {rule.min_networks} client networks keep failing "
     "(outage.min_networks)",
     StayReason.TOO_SHORT: "the errors have not yet lasted for {rule.for_:g} s (outage.for)",
     StayReason.UNCLEAR: "too few requests or client networks fail to rule out chance",
     StayReason.DNS_ONLY: "they can't be forwarded, and DNS moves them only from "
     f"{100 * FAILED_MIN_FOR_DNS:.0f} % errors",
     StayReason.FULL: "{other} is full",
-    StayReason.NO_BETTER: "{other} fails about as often ({error_rate:.0f} % at the servers)",
+    StayReason.NO_BETTER: "{other} fails, too ({error_rate:.0f} % at the servers when last measured)",
     StayReason.NOT_FORWARDED: "no request of the last trial could be forwarded to {other}",
     StayReason.TRIAL_RUNNING: "a trial is testing whether another region serves them better",
     StayReason.TRIAL_LOST: "the last trial did not show that {other} serves them better",
 }
-# With these, nothing speaks against another region: gslb only lacks the evidence or the means.
-_WORTH_A_MOVE = frozenset(
-    {
-        StayReason.FEW_ERRORS,
-        StayReason.FEW_NETWORKS,
-        StayReason.UNCLEAR,
-        StayReason.DNS_ONLY,
-        StayReason.NOT_FORWARDED,
-    }
-)
 
 
 class StayRow(NamedTuple):
@@ -80,7 +70,6 @@ class StayNote:
     Attributes:
         clauses: The reason, and when the next trial is.
         command: Moves the clients by hand. None if they have nowhere to go, or follow a leader.
-        is_recommended: Whether the command is likely to help.
     """
 
     region: str
@@ -88,11 +77,10 @@ class StayNote:
     pool: str
     clauses: tuple[str, ...]
     command: str | None
-    is_recommended: bool
 
     @property
     def with_command(self) -> tuple[str, ...]:
-        remedy = [f"`{self.command}` moves all its clients"] if self.command else []
+        remedy = [f"`{self.command}` moves the clients of all services"] if self.command else []
         return *self.clauses, *remedy
 
     @property
@@ -121,16 +109,16 @@ def stay_notes(
             # would leave open connections there, because it changes nothing but the answers.
             action = ["override", "force", "down"] if pools[row.pool].sticky else ["drain"]
             command = shlex.join(["gslb", *action, region])
-        is_recommended = row.reason in _WORTH_A_MOVE
-        yield StayNote(region, row.service, row.pool, tuple(clauses), command, is_recommended)
+        yield StayNote(region, row.service, row.pool, tuple(clauses), command)
 
 
 def _reason(row: StayRow, service: ServiceSection) -> str:
     if follows_leader(service.steering):
-        return "the service follows its leader"
+        return f"{row.service} follows its leader"
     return _TEXTS[row.reason].format(
         rule=service.outage,
         limit=100 * service.outage.error_rate,
+        service=row.service,
         other=row.other,
         error_rate=100 * row.error_rate,
     )

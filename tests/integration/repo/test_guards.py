@@ -386,8 +386,8 @@ GUARDS = [
     Guard(
         24,
         "gslb/health/spillover_controller.py",
-        "if evidence.needs_outage and not self.is_outage:\n            return None",
-        "pass",
+        "if evidence.needs_outage and not self.is_outage:",
+        "if False:",
         "tests/unit/health/test_spillover_controller.py",
     ),
     Guard(

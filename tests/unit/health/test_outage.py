@@ -4,8 +4,17 @@ import random
 
 import pytest
 
-from gslb.health.outage import CLIENT_S, CLIENTS_MAX, TOTAL_S, KnownClients, OutageDetector
+from gslb.health.outage import (
+    CLIENT_S,
+    CLIENTS_MAX,
+    TOTAL_S,
+    KnownClients,
+    LargeOutage,
+    OutageDetector,
+    SmallOutage,
+)
 from gslb.health.passive_checks import RequestGroup, SampleWindow, Vote, VoteTally
+from gslb.health.stay import StayReason
 from gslb.model.steering import DEFAULT_OUTAGE_RULE, OutageRule
 
 OUTAGE_S = DEFAULT_OUTAGE_RULE.for_s
@@ -27,7 +36,7 @@ def first_outage_s(
             tally.add_failure(network, b"/")
         window.add(tally.sample(RequestGroup("www", "web")), now)
         window.expire(now)
-        if detector.update(window, rule, KnownClients(), 1.0, now):
+        if isinstance(detector.update(window, rule, KnownClients(), 1.0, now), LargeOutage):
             return now
     return None
 
@@ -120,8 +129,10 @@ class Offices:
             self.window.add(sample, self.now)
             self.window.expire(self.now)
             self.known.add(sample.votes, self.now)
-            outage = self.detector.update(self.window, OutageRule(), self.known, 1.0, self.now)
-        return outage and outage.clients
+            self.finding = self.detector.update(
+                self.window, OutageRule(), self.known, 1.0, self.now
+            )
+        return self.finding.clients if isinstance(self.finding, SmallOutage) else None
 
 
 def test_it_is_an_outage_if_all_clients_fail_but_scanners_have_no_part_in_it():
@@ -143,6 +154,26 @@ def test_a_client_that_returns_in_the_morning_is_known_and_the_others_do_not_cou
     offices = Offices(1, 2)
     offices.now += 50 * CLIENT_S
     assert offices.run(OUTAGE_S, failing=(1,)) == {1}
+
+
+def test_a_client_with_a_new_address_counts_once_nobody_has_been_served_for_a_while():
+    offices = Offices(1)
+    assert offices.run(TOTAL_S, failing=(2,)) is None
+    assert offices.run(15, failing=(2,)) == {2}
+
+
+@pytest.mark.parametrize(
+    ("served", "failing", "reason"),
+    [
+        ((1, 2) * 7, (1, 2) * 2, StayReason.UNCLEAR),
+        ((2,) * 9, (1, 2), StayReason.FEW_NETWORKS),
+        ((1, 2) * 9, (1, 2), StayReason.FEW_ERRORS),
+    ],
+)
+def test_lasting_errors_that_are_no_outage_get_the_true_reason(served, failing, reason):
+    offices = Offices(1, 2)
+    offices.run(30, served=served, failing=failing)
+    assert offices.finding is reason
 
 
 def test_a_page_that_has_never_worked_is_no_outage():

@@ -709,6 +709,21 @@ def test_a_client_that_returns_too_early_leaves_again(small):
     assert script.run(3, (*ONE_FAILS, other), **small).weight < risen / 2
 
 
+def test_a_later_client_keeps_the_move_going_when_the_first_has_left(small):
+    script = Script()
+    script.run(15, ONE_FAILS, {"b": ONE_IS_SERVED}, **small)
+    small["clients"].add([ONE_IS_SERVED[0]._replace(network=1)], script.now)
+    assert script.run(20, (ONE_FAILS[0]._replace(network=1),), **small).weight == 0
+
+
+@pytest.mark.parametrize("load", [0.97, 2.0])
+def test_a_move_for_capacity_does_not_hide_a_small_outage(small, load):
+    script = Script()
+    assert script.run(4, ONE_IS_SERVED, load=1.1, **small).cause is SpilloverCause.CAPACITY
+    controller = script.run(20, ONE_FAILS, {"b": ONE_IS_SERVED}, load=load, **small)
+    assert (controller.cause, controller.weight) == (SpilloverCause.ERRORS, 0)
+
+
 def test_a_small_outage_never_moves_clients_by_dns(small):
     assert Script().run(60, ONE_FAILS, dns_ttl_s=10.0, **small).dns_weight == 1.0
 
@@ -722,7 +737,7 @@ def test_a_small_outage_never_moves_clients_by_dns(small):
         (5, FAILED, {}, Stay(StayReason.TOO_SHORT)),
         (5, ONE_FAILS, {}, Stay(StayReason.TOO_SHORT)),
         (20, votes(6), {}, Stay(StayReason.FEW_ERRORS)),
-        (20, (ONE_FAILS[0]._replace(network=7),), {}, Stay(StayReason.FEW_NETWORKS)),
+        (20, (ONE_FAILS[0]._replace(network=7), *ONE_IS_SERVED), {}, Stay(StayReason.FEW_NETWORKS)),
         (20, (ONE_FAILS[0]._replace(failed_path=b"/x"),), {}, Stay(StayReason.BROKEN_URL)),
         (20, ONE_FAILS, {"dns_ttl_s": 10}, Stay(StayReason.FEW_NETWORKS)),
         (20, votes(5, of=20), {}, Stay(StayReason.UNCLEAR)),

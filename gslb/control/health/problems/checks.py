@@ -56,7 +56,8 @@ def unclear_primary(
     details = _by_reason(results) or ("it has no servers",)
     if reached_by is not None:
         headline = f"Pool {pool} in {region} can't reach its primary, although {reached_by} can"
-        yield Problem("no_leader", subject, headline, details)
+        remedy = "check the link, or rename the pool if these are separate databases"
+        yield Problem("no_leader", subject, headline, (*details, remedy))
     elif primaries is Primaries.NONE:
         yield Problem("no_leader", subject, f"Pool {pool} in {region} has no primary", details)
     elif primaries is Primaries.SEVERAL:

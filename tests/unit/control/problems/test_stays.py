@@ -20,8 +20,8 @@ def texts(config, row, now=NOW):
 
 
 def test_the_time_until_the_next_trial_counts_down(config):
-    reason = "Clients stay in east: west fails about as often (31 % at the servers)."
-    remedy = "`gslb drain east` moves all its clients"
+    reason = "Clients stay in east: west fails, too (31 % at the servers when last measured)."
+    remedy = "`gslb drain east` moves the clients of all services"
     assert texts(config, ROW) == [f"{reason} The next trial is in 40 s. {remedy}"]
     assert texts(config, ROW, NOW + 41) == [f"{reason} {remedy}"]
 
