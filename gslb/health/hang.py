@@ -18,7 +18,14 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable
 
-from gslb.health.passive_checks import RECENT_VOTES, PathHistory, SampleWindow, Score, Vote
+from gslb.health.passive_checks import (
+    NETWORKS_MIN,
+    RECENT_VOTES,
+    PathHistory,
+    SampleWindow,
+    Score,
+    Vote,
+)
 
 OVERDUE_FACTOR = 5
 HANGING_SHARE = 0.5
@@ -77,10 +84,12 @@ def _overdue_shares(window: SampleWindow, paths: PathHistory, now: float) -> tup
         return 0.0, 0.0
     requests = [vote._replace(failed=0) for sample in samples for vote in sample.votes]
 
-    def share(votes: Iterable[Vote]) -> float:
+    def score(votes: Iterable[Vote]) -> Score:
         counted = [vote for vote in votes if not paths.has_never_worked(vote.failed_path)]
-        return Score.of(requests + counted).failed
+        return Score.of(requests + counted)
 
-    overdue = share(vote for sample in samples for vote in sample.overdue)
-    answered = share(vote for sample in samples for vote in sample.answered_late)
-    return overdue, answered
+    overdue = score(vote for sample in samples for vote in sample.overdue)
+    answered = score(vote for sample in samples for vote in sample.answered_late)
+    # The late responses that a few strangers ask for must not excuse the hang of all others.
+    is_widespread = answered.failed_networks >= min(NETWORKS_MIN, overdue.failed_networks)
+    return overdue.failed, answered.failed if is_widespread else 0.0

@@ -12,9 +12,11 @@ example, with clients in 100 networks:
 - 10 % fail for a minute. That is too few.
 
 An internal service may never have five networks. So a *small outage* is one in which fewer fail, but
-they are all the pool's clients. Anybody can be the only client of an idle standby, and provoke errors
-there. That is why a small outage moves only the networks that fail, and why neither DNS nor other
-regions learn of it. For example, with clients in three offices:
+they are all the pool's clients, or as many as a lower `min_networks` asks for.
+
+Anybody can be the only client of an idle standby, and provoke errors there. That is why a small
+outage moves only the networks that fail, and why neither DNS nor other regions learn of it. For
+example, with clients in three offices:
 
 - All three fail for 10 s. That is a small outage.
 - Two fail, and the third is served. That is none.
@@ -25,6 +27,7 @@ regions learn of it. For example, with clients in three offices:
 from __future__ import annotations
 
 import math
+from collections import defaultdict
 from collections.abc import Iterable
 from typing import NamedTuple, TypeVar
 
@@ -43,6 +46,7 @@ from gslb.health.stay import StayReason
 from gslb.model import OutageRule
 
 SCANNER_S = 10.0  # the networks that fail in this time may be scanners, if they are few
+VOTES_PER_NETWORK = RECENT_VOTES // NETWORKS_MIN
 CLIENT_S = 600.0  # a network that has been served is a client until it is silent for so long
 CLIENTS_MAX = 32  # more than the highest `min_networks`
 FAILURES_MIN = 5  # five networks have at least so many, and fewer networks need them, too
@@ -56,7 +60,7 @@ _Key = TypeVar("_Key")
 
 
 class LargeOutage:
-    """An outage in at least `min_networks` networks."""
+    """An outage in at least five networks, which may move all clients."""
 
 
 class SmallOutage(NamedTuple):
@@ -154,9 +158,12 @@ class OutageDetector:
         of_clients = self._find_of_clients(window, rule, known, elapsed_s, now)
         if isinstance(of_clients, StayReason):
             return of_clients if of_many is StayReason.FEW_NETWORKS else of_many
-        # One client and four scanners are five networks, but only the client can win a trial.
-        has_many_clients = len(known.networks(now)) >= rule.min_networks
-        return of_many if isinstance(of_many, LargeOutage) and has_many_clients else of_clients
+        # One client and four scanners are five networks, but only the client can win a trial. So the
+        # outage is large only if there are enough clients, or enough others.
+        clients = known.networks(now)
+        others = _with_failures(window.votes(now, now - SCANNER_S, PRECISE_VOTES)) - clients
+        has_many = max(len(clients), len(others)) >= large_from(rule)
+        return of_many if isinstance(of_many, LargeOutage) and has_many else of_clients
 
     def _find_of_many(
         self, window: SampleWindow, rule: OutageRule, elapsed_s: float, now: float
@@ -181,9 +188,14 @@ class OutageDetector:
             return StayReason.FEW_ERRORS
         if since_start.failed_networks < rule.min_networks:
             return StayReason.FEW_NETWORKS
-        has_many = since_start.failed_networks >= NETWORKS_MIN
-        is_certain = has_many or _keeps_failing(window, rule, began_at, now)
-        return LargeOutage() if is_certain else StayReason.UNCLEAR
+        if since_start.failed_networks >= NETWORKS_MIN:
+            return LargeOutage()
+
+        # The service has lowered `min_networks`.
+        clients = failing_networks(window.votes(now, began_at, PRECISE_VOTES), rule)
+        if not _keeps_failing(window.select(clients), rule, began_at, now):
+            return StayReason.UNCLEAR
+        return SmallOutage(began_at, clients)
 
     def _find_of_clients(
         self,
@@ -207,7 +219,9 @@ class OutageDetector:
         recent = _recent_votes(theirs, len(active), now)
         # The only user of the moment may keep reloading a page that is broken everywhere.
         score = Score.of(known.without_broken_paths(recent))
-        if missing := self._of_clients.update(score, rule, elapsed_s, now):
+        # Each must fail by itself, or one could prolong the short deployment of all others.
+        counted = Score() if active & well_served(latest, VOTES_PER_NETWORK) else score
+        if missing := self._of_clients.update(counted, rule, elapsed_s, now):
             if not active or not active <= _with_failures(latest):
                 return StayReason.FEW_NETWORKS
             return StayReason.BROKEN_URL if _with_failures(recent) and not score.failed else missing
@@ -221,8 +235,25 @@ class OutageDetector:
             return StayReason.FEW_NETWORKS
         if not _keeps_failing(theirs, rule, began_at, now):
             return StayReason.UNCLEAR
-        is_small = len(failing) < rule.min_networks
+        is_small = len(failing) < large_from(rule)
         return SmallOutage(began_at, failing) if is_small else LargeOutage()
+
+
+def large_from(rule: OutageRule) -> int:
+    """Return from how many networks an outage is large."""
+    return max(NETWORKS_MIN, rule.min_networks)
+
+
+def well_served(newest_first: Iterable[Vote], votes_each: int) -> set[int]:
+    """Return the networks whose own latest votes have only good requests."""
+    by_voter = defaultdict[int, list[Vote]](list)
+    for vote in newest_first:
+        by_voter[vote.network].append(vote)
+    return {
+        network
+        for network, own in by_voter.items()
+        if not any(vote.bad or vote.failed for vote in own[:votes_each])
+    }
 
 
 def _with_failures(votes: Iterable[Vote]) -> set[int]:
@@ -244,7 +275,7 @@ def _recent_votes(window: SampleWindow, networks: int, now: float) -> list[Vote]
     A network has one vote a second at each worker. So RECENT_VOTES of a single one could cover 20 s,
     and a deployment of 5 s would seem to fail for all that time.
     """
-    enough = RECENT_VOTES * min(networks, NETWORKS_MIN) // NETWORKS_MIN
+    enough = VOTES_PER_NETWORK * min(networks, NETWORKS_MIN)
     return window.votes(now, -math.inf, enough)
 
 

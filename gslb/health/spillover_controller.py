@@ -72,6 +72,8 @@ from gslb.health.outage import (
     OutageFinding,
     SmallOutage,
     failing_networks,
+    large_from,
+    well_served,
 )
 from gslb.health.passive_checks import (
     NETWORKS_MIN,
@@ -361,7 +363,9 @@ class SpilloverController:
             self.score = counted.here.score(now)
             self.reported_score = Score()
             self._step(counted, self.score, elapsed_s, now)
-            self.only_networks = clients | failing
+            # One that keeps failing must not keep the others from returning.
+            recovered = well_served(votes, RECOVERED_VOTES)
+            self.only_networks = (clients | failing) - recovered or clients
             self.trial_size = len(self.only_networks)
         return self._find_stay(counted, finding, now) if needs_reason(evidence.here, now) else None
 
@@ -370,6 +374,8 @@ class SpilloverController:
         # Only forwarding can move selected networks.
         known = KnownClients() if evidence.is_dns_only else evidence.clients
         finding = self._outage.update(evidence.here, evidence.rule, known, elapsed_s, now)
+        if evidence.is_dns_only and isinstance(finding, SmallOutage):
+            finding = LargeOutage()  # the service has lowered `min_networks`
         is_large = isinstance(finding, LargeOutage)
         small = finding if isinstance(finding, SmallOutage) else None
         if self.phase is not Phase.KEEPING:
@@ -397,11 +403,12 @@ class SpilloverController:
         votes = evidence.here.votes(now, self._began_at, PRECISE_VOTES)
         served = {vote.network for vote in votes if vote.was_served}
         served -= {vote.network for vote in votes if vote.bad or vote.failed}
-        if len(served) >= evidence.rule.min_networks:
+        # With a lower `min_networks`, the operator wants a few to be helped beside many others.
+        if len(served) >= evidence.rule.min_networks >= NETWORKS_MIN:
             self._keep_all("it serves its other clients")
         elif evidence.is_dns_only:  # after a reload
             self._keep_all(_NOT_FORWARDED)
-        elif has_spread and len(evidence.clients.networks(now)) >= evidence.rule.min_networks:
+        elif has_spread and len(evidence.clients.networks(now)) >= large_from(evidence.rule):
             if self.phase is Phase.TRYING:
                 self._keep_all("more clients fail, so the trial begins again")
             self._small = None
@@ -954,9 +961,9 @@ def _without_scanners(votes: list[Vote], evidence: PoolEvidence) -> list[Vote]:
     """
     failing = {vote.network for vote in votes if vote.failed}
     failing -= {vote.network for vote in votes if vote.requests > vote.bad}
-    if len(failing) >= evidence.witnesses_min:
-        return votes
-    return [vote for vote in votes if vote.network not in failing]
+    others = [vote for vote in votes if vote.network not in failing]
+    are_few = len(failing) < (NETWORKS_MIN if others else evidence.witnesses_min)
+    return others if are_few else votes
 
 
 def _trial_size(fault: Score) -> float:

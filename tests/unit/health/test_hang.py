@@ -66,6 +66,10 @@ def test_a_few_late_answers_do_not_hide_a_hang(pool, answered):
     assert pool.run(5, slow=ALL, overdue=ALL, answered=answered) == 1
 
 
+def test_four_networks_cannot_hide_the_hang_of_a_quiet_pool(pool):
+    assert pool.run(5, slow=ALL[:8], overdue=ALL[:8], answered=ALL[:4]) == 1
+
+
 def test_a_request_does_not_fail_again_when_it_times_out(pool):
     pool.run(2, slow=ALL, overdue=ALL)
     pool.run(2, timed_out=ALL)

@@ -36,7 +36,7 @@ def first_outage_s(
             tally.add_failure(network, b"/")
         window.add(tally.sample(RequestGroup("www", "web")), now)
         window.expire(now)
-        if isinstance(detector.update(window, rule, KnownClients(), 1.0, now), LargeOutage):
+        if not isinstance(detector.update(window, rule, KnownClients(), 1.0, now), StayReason):
             return now
     return None
 
@@ -184,6 +184,19 @@ def test_a_page_that_has_never_worked_does_not_turn_a_deployment_into_an_outage(
     offices = Offices(1)
     offices.run(100, failing=(1,), path=b"/report")
     assert offices.run(7, failing=(1,)) is None
+
+
+def test_one_client_cannot_turn_the_deployment_of_the_others_into_an_outage():
+    offices = Offices(1, 2, 9)
+    offices.run(8, served=(1, 2), failing=(9,))
+    assert offices.run(5, failing=(1, 2, 9)) is None
+    assert not any(offices.run(1, served=(1, 2), failing=(9,)) for _ in range(20))
+
+
+def test_the_only_known_client_does_not_hide_the_outage_of_many_new_ones():
+    offices = Offices(1)
+    offices.run(15, failing=range(1, 7))
+    assert isinstance(offices.finding, LargeOutage)
 
 
 def test_failures_before_a_pause_are_no_outage():

@@ -724,6 +724,23 @@ def test_a_move_for_capacity_does_not_hide_a_small_outage(small, load):
     assert (controller.cause, controller.weight) == (SpilloverCause.ERRORS, 0)
 
 
+def test_a_client_that_fails_everywhere_neither_keeps_another_here_nor_away(small):
+    fails, is_served = (one[0]._replace(network=1) for one in (ONE_FAILS, ONE_IS_SERVED))
+    small["clients"].add([is_served], 0.0)
+    script = Script()
+    controller = script.run(15, (*ONE_FAILS, fails), {"b": (*ONE_FAILS, is_served)}, **small)
+    assert (controller.phase, controller.only_networks) == (Phase.MOVING, {0, 1})
+    assert script.run(1, (*ONE_FAILS, is_served), **small).only_networks == {0}
+
+
+def test_a_lower_min_networks_moves_a_client_although_a_monitor_is_served(small):
+    here = (*ONE_FAILS, Vote(1, 1, 0, 0, 0))
+    rule = OutageRule(min_networks=1)
+    controller = Script().run(15, here, {"b": ONE_IS_SERVED}, rule=rule, **small)
+    assert (controller.phase, controller.only_networks) == (Phase.MOVING, {0})
+    assert Script().run(15, ONE_FAILS, rule=rule, dns_ttl_s=10.0, **small).dns_weight < 1
+
+
 def test_a_small_outage_never_moves_clients_by_dns(small):
     assert Script().run(60, ONE_FAILS, dns_ttl_s=10.0, **small).dns_weight == 1.0
 
