@@ -23,7 +23,6 @@ from gslb.edge.dns.wire import TXT
 from tests.simulation.cluster import Cluster, address
 from tests.simulation.network import network
 from tests.simulation.processes import UNIX_TIME_AT_START_S, clock, current_process
-from tests.simulation.programs import CLUSTER_KEY
 from tests.simulation.trace import NEAREST
 from tests.support.certificates import Authority
 from tests.support.config_file import parse
@@ -187,7 +186,7 @@ def _serial(chain: str) -> int:
 def use_automatic_certificates(cluster: Cluster) -> SimulatedCa:
     """Give each region an HTTPS listener for one service. The edges stand in for resolvers."""
     topology = cluster.topology
-    cluster.file("cluster.key").path.write_text(CLUSTER_KEY)
+    cluster.file("cluster.key").path.write_text(cluster.key)
     file = cluster.file("gslb.yaml")
     file.update(
         "",

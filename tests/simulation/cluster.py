@@ -37,6 +37,7 @@ from tests.simulation.event_loop import InlineThread, hash_by_creation, start_lo
 from tests.simulation.network import DNS_PORT, network
 from tests.simulation.processes import Host, Process, clock, current_process
 from tests.simulation.programs import (
+    CLUSTER_KEY,
     HTTP_PORT,
     REDIS_PORT,
     FrontBalancer,
@@ -89,14 +90,16 @@ class Cluster:
     Args:
         topology: The size of the cluster.
         folder: An empty directory for the files of all hosts.
-        seed: Determines all random numbers of the nodes and of the network.
+        seed: Determines the keys, and all random numbers of the nodes and of the network.
 
     Attributes:
+        key: The cluster key, which also decides which client networks leave a region first.
         trace: Has the log of all nodes, and the alerts that the webhook has received.
     """
 
     def __init__(self, topology: Topology, folder: Path, seed: int = 1) -> None:
         self.topology = topology
+        self.key = CLUSTER_KEY if seed == 1 else f"{seed:k>64}"
         self.trace = Trace()
         self._loop = start_loop(seed)
         watch(self._loop)
@@ -112,9 +115,9 @@ class Cluster:
         for region in topology.regions:
             for name in topology.nodes_of(region):
                 node_id = NodeId(region, name.removeprefix(f"{region}-"))
-                self.nodes[name] = Node(hosts[name], node_id, folder / name)
+                self.nodes[name] = Node(hosts[name], node_id, folder / name, self.key)
         for name in topology.edges:
-            self.nodes[name] = Node(hosts[name], NodeId(name), folder / name)
+            self.nodes[name] = Node(hosts[name], NodeId(name), folder / name, self.key)
         self.programs: dict[str, Program] = {
             **{name: Store(hosts[name]) for name in topology.stores},
             RECEIVER: Receiver(hosts[RECEIVER], self.trace),

@@ -13,7 +13,6 @@ from gslb.model import Plan
 from gslb.steering.geo.build_tables import build_tables
 from gslb.steering.geo.prefix_image import pack
 from tests.simulation.cluster import Cluster
-from tests.simulation.programs import CLUSTER_KEY
 from tests.simulation.trace import NEAREST
 from tests.support.mmdb_tree import tree_of
 from tests.support.small_geo import NEVER_OLD_S
@@ -43,7 +42,7 @@ def use_node_keys(cluster: Cluster) -> dict[str, str]:
     )
     for node in cluster.nodes.values():
         node.environment["NODE_KEY"] = pairs[node.node_id.name].private
-        node.environment["CLUSTER_KEY"] = CLUSTER_KEY
+        node.environment["CLUSTER_KEY"] = cluster.key
     return {name: pair.private for name, pair in pairs.items()}
 
 

@@ -128,7 +128,7 @@ class LoadScenario:
             " + ".join(map(str, self.workers.values())) + " workers" if self.workers else "",
             "max_connections" if self.has_max_connections else "",
             f"weight {self.weight:.0%}" if self.weight < 1 else "",
-            f"{self.crowds[0].networks} networks" if self.checks_share else "",
+            f"{self.crowds[0].networks} networks",
             "Redis" if self.has_redis else "no Redis",
             f"{topology.round_trip_s * 1000:g} ms" if topology.round_trip_s else "",
             f"{topology.loss:.0%} loss" if topology.loss else "",
@@ -305,6 +305,11 @@ def _random_topology(chance: random.Random, region_count: int) -> Topology:
     )
 
 
+def random_networks(chance: random.Random) -> int:
+    """Return a number of client networks from 1 to 100. A third of the results are below five."""
+    return round(100 ** chance.random())
+
+
 def generate_load(seed: int) -> LoadScenario:
     """Return the load scenario of a seed: one fault or none, in one region or in all."""
     chance = random.Random(seed)
@@ -334,6 +339,8 @@ def generate_load(seed: int) -> LoadScenario:
         edit = "harmless" if conditions else chance.choice(list(ROUTE_EDITS))
         changed = tuple(chance.sample(regions, chance.randint(2, region_count)))
         phase = replace(phase, name=f"{name}, {edit} change", change=Change(edit, changed))
+    networks = random_networks(chance)
+    crowds = [replace(crowd, networks=networks) for crowd in crowds]
     return LoadScenario(topology, tuple(crowds), (phase,), has_redis=has_redis, seed=seed)
 
 
@@ -348,7 +355,7 @@ def generate_untidy(seed: int) -> LoadScenario:
     users = Crowd(
         primary,
         chance.randint(5, 35),
-        networks=chance.choice((20, 60, 200)),
+        networks=random_networks(chance),
         has_logins=True,
         write_share=0.1,
         paths=PAGES,
@@ -392,7 +399,7 @@ def generate_incident(seed: int) -> list[LoadScenario]:
     users = Crowd(
         primary,
         chance.randint(15, 35),
-        networks=chance.choice((20, 60, 200)),
+        networks=random_networks(chance),
         has_logins=chance.random() < 0.4,
         write_share=0.1,
         paths=PAGES,
@@ -420,7 +427,7 @@ def generate_factors(seed: int) -> LoadScenario:
     topology = replace(_random_topology(chance, 2), servers_per_region=4)
     primary = topology.regions[0]
     factors = sorted(chance.sample(("weight", "health", "slow start", "outcome"), 2))
-    users = Crowd(primary, chance.randint(15, 28), networks=chance.randint(20, 300), paths=PAGES)
+    users = Crowd(primary, chance.randint(15, 28), networks=random_networks(chance), paths=PAGES)
 
     lost_in_the_end = chance.choice((2, 3)) if "health" in factors else 0
     phases = []

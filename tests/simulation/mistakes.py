@@ -21,7 +21,7 @@ from tests.simulation.crowds import PATIENCE_S, Crowd, locate_crowds, start_crow
 from tests.simulation.helpers import share_cookie_key, start
 from tests.simulation.invariants import Violation, check, no_exceptions
 from tests.simulation.load import CANARY_S, record_apply
-from tests.simulation.load_scenarios import ROUTE_EDITS
+from tests.simulation.load_scenarios import ROUTE_EDITS, random_networks
 from tests.simulation.network import network
 from tests.simulation.outcomes import between
 from tests.simulation.programs import BROKEN_PATH
@@ -208,7 +208,7 @@ def generate_mistake(seed: int) -> MistakeScenario:
         changed.discard(absent)
     if not changed or (changed == {idle} and edit in NEED_ONE_NETWORK | NEED_FIVE_NETWORKS):
         changed.add(busy)
-    networks = 30 if edit in NEED_FIVE_NETWORKS else chance.choice((1, 4, 30, 30))
+    networks = max(random_networks(chance), 5 if edit in NEED_FIVE_NETWORKS else 1)
     absence = chance.choice(get_args(Absence))
     return MistakeScenario(
         edit, (*sorted(changed),), idle, absent, absence, networks, topology, seed

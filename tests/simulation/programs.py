@@ -38,7 +38,7 @@ T = TypeVar("T")
 HTTP_PORT = 80
 REDIS_PORT = 6379
 TOKEN = "gslb_simulated-operator"
-CLUSTER_KEY = "k" * 64
+CLUSTER_KEY = "k" * 64  # that of the default seed, with which tests/recordings are signed
 
 # Of a FrontBalancer.
 CHECK_INTERVAL_S = 2.0
@@ -96,13 +96,13 @@ class Node(Program):
             does. There is no dry run, and no old worker.
     """
 
-    def __init__(self, host: Host, node_id: NodeId, folder: Path) -> None:
+    def __init__(self, host: Host, node_id: NodeId, folder: Path, key: str = CLUSTER_KEY) -> None:
         super().__init__(host)
         self.node_id = node_id
         self.config_directory = folder / "config"
         self.state_directory = folder / "state"
         self.environment: dict[str, str] = {}
-        self.cluster_key = CLUSTER_KEY
+        self.cluster_key = key
         self.restarts_in_place = False
         self._context: NodeContext | None = None
         self._stop = asyncio.Event()
