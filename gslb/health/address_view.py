@@ -35,6 +35,7 @@ from gslb.health.quorum import (
     collect_votes,
     decide_status,
     fails_from_outside,
+    is_up_only_on_its_host,
     votes_on,
 )
 from gslb.health.region_reports import FRESH_S, REASON_MAX
@@ -207,6 +208,8 @@ class AddressHealth:
         views = _states(votes, with_unconfirmed=False)
         if is_supported or {*views.values()} == {State.DOWN}:
             views = _states(votes, with_unconfirmed=True)
+        if not is_supported and self._is_disputed_by_one_host(key, views):
+            views = {vantage: state for vantage, state in views.items() if state is State.UP}
         status = decide_status(
             override=None,
             self_report=None,
@@ -227,6 +230,17 @@ class AddressHealth:
         if heard and all(vote.state is AddressState.DRAINING for vote in heard):
             return RegionStatus(State.DRAINING, heard[0].reason)
         return status
+
+    def _is_disputed_by_one_host(self, key: OwnedAddress, views: Mapping[str, State]) -> bool:
+        """Return whether an address is up from its own host, and down from just one other.
+
+        An edge and a region on that other host would win by two votes to one, because an address
+        has no self-report. But they share one path, which may be at fault (rule 5).
+        """
+        down = {vantage for vantage, state in views.items() if state is State.DOWN}
+        return is_up_only_on_its_host(views, self.on_its_host(key)) and any(
+            down <= {region, *others} for region, others in self.regions.shared_hosts.items()
+        )
 
     def _witnesses(self) -> set[_Witness]:
         """Return who sees which region up in which family, from outside its host."""

@@ -221,6 +221,14 @@ def test_5_hosts_that_see_only_each_other_down_keep_their_clients_and_page(new_c
         assert "no other host can reach dublin and virginia" in page.text
 
 
+def test_5_two_blocked_hosts_keep_both_address_families(new_cluster):
+    # The checks of the leader still pass. They confirm the failures of IPv4, but not those of IPv6.
+    cluster = started(new_cluster(**TWO_HOSTS, is_dual_stack=True), Feature.LEADER)
+    with cluster.firewall("dublin"), cluster.firewall("virginia"):
+        assert answered(cluster, 10, city="new-york") == {"virginia"}
+        assert cluster.resolve() == ["dublin"]
+
+
 def test_5_two_hosts_that_accuse_each_other_lose_no_clients_to_an_external_region(new_cluster):
     cluster = new_cluster(**TWO_HOSTS, region_count=3)
     use_other_balancer(cluster, "mumbai")

@@ -162,3 +162,20 @@ def test_one_observer_takes_no_address_from_its_own_host_without_a_witness():
     judge = Judge(eu={"edge-1"})
     votes = {"edge-1": {EU4: "up"}, "edge-2": {EU4: "down"}, "edge-3": {EU4B: "up"}}
     assert judge.count(votes) == judge.count(votes, now=ROUND_S) == []
+
+
+@pytest.mark.parametrize(
+    ("more", "is_omitted"),
+    [
+        ({}, False),
+        ({"edge-3": {EU4: "down"}}, True),
+        ({"edge-1": {EU4: "up", US4: "up"}}, True),
+        ({"edge-1": {EU4: "down"}}, True),
+    ],
+    ids=["alone", "with a third host", "with a witness", "with its own host"],
+)
+def test_two_observers_on_one_host_need_support_against_the_host_of_an_address(more, is_omitted):
+    judge = Judge(eu={"edge-1"}, us={"edge-2"})
+    votes = {"edge-1": {EU4: "up"}, "edge-2": {EU4: "down"}, "us/a": {EU4: "down"}} | more
+    judge.count(votes)
+    assert judge.count(votes, now=ROUND_S) == [EU4] * is_omitted
