@@ -9,7 +9,13 @@ from collections.abc import Iterator, Mapping
 from gslb.model import OutageRule
 from tests.simulation.crowds import PATIENCE_S
 from tests.simulation.invariants import Violation, check, no_exceptions
-from tests.simulation.load_scenarios import CAPACITY_PER_S, Condition, LoadScenario, Phase
+from tests.simulation.load_scenarios import (
+    CAPACITY_PER_S,
+    FAILOVER_MAX_S,
+    Condition,
+    LoadScenario,
+    Phase,
+)
 from tests.simulation.outcomes import (
     between,
     error_rate,
@@ -35,6 +41,7 @@ WINDOW_S = 10.0
 SWING_MAX = 0.2
 EXTERNAL_SWING_MAX = 0.3  # two of the steps by which DNS alone finds an external region's capacity
 UNDO_S = 15.0  # the aim for a change that breaks every request
+OUTAGE_RATE_MIN_PER_S = 2  # with fewer requests, a failover may take longer
 SIGMAS = 3  # chance exceeds this many standard deviations in about one of a thousand comparisons
 
 
@@ -68,6 +75,43 @@ def _is_outage(condition: Condition) -> bool:
         is_down
         or condition.error_share >= OutageRule().error_rate
         or condition.delay_s >= PATIENCE_S
+    )
+
+
+def total_outage_ends_within_a_minute(scenario: LoadScenario, trace: Trace) -> Iterator[str]:
+    """A minute after a region has begun to fail every request, its clients are served elsewhere."""
+    for phase in scenario.phases:
+        if not _must_fail_over(scenario, phase):
+            continue
+        late = between(trace.requests, phase.from_s + FAILOVER_MAX_S, phase.until_s)
+        requests = [one for one in late if one.is_measured and one.home in phase.conditions]
+        groups = {"all clients": requests}
+        for request in requests:  # one network that is left behind would hardly show in the total
+            groups.setdefault(request.network, []).append(request)
+        for name, group in groups.items():
+            failed = sum(request.has_failed for request in group)
+            allowed = len(group) * (AVOIDABLE_MAX + _chance(AVOIDABLE_MAX, len(group) or 1))
+            # Among a hundred small samples, one has a few of the requests that stay as evidence.
+            if failed > max(allowed, 4):
+                yield f"{phase.name}: {failed} of {len(group)} late requests of {name} failed"
+
+
+def _must_fail_over(scenario: LoadScenario, phase: Phase) -> bool:
+    """Whether one region fails all of enough requests, and the others may and can serve them.
+
+    Load scenarios have no fence, leader or manual failback.
+    """
+    if scenario.spillover == "off" or scenario.read_only or len(phase.conditions) != 1:
+        return False
+    ((region, fault),) = phase.conditions.items()
+    is_total = fault.is_dead or fault.error_share == 1 or fault.delay_s >= PATIENCE_S
+    room_per_s = HEALTHY_LOAD_MAX * CAPACITY_PER_S * (scenario.topology.region_count - 1)
+    lasting = [crowd for crowd in scenario.crowds if crowd.until_s >= phase.until_s]
+    sending = [crowd for crowd in lasting if crowd.home == region]
+    return (
+        is_total
+        and sum(crowd.requests_per_s for crowd in lasting) <= room_per_s
+        and sum(crowd.requests_per_s for crowd in sending) >= OUTAGE_RATE_MIN_PER_S
     )
 
 
@@ -180,6 +224,7 @@ def _chance(share: float, count: float) -> float:
 LOAD_INVARIANTS = (
     no_exceptions,
     failures_stay_near_the_unavoidable,
+    total_outage_ends_within_a_minute,
     healthy_cluster_moves_nobody,
     healthy_cluster_stays_quiet,
     shares_settle,

@@ -15,6 +15,7 @@ CAPACITY_PER_S = WORKERS_PER_REGION / COST_S  # of each region: 50
 FAULT_S = WARM_UP_S + 15.0
 SPILLOVERS = ("off", "outage", "always")
 REACTION_S = 20.0  # the aims leave out this much after a fault
+FAILOVER_MAX_S = 60.0  # by then, a total outage of one region has ended for its clients
 
 
 @dataclass(frozen=True, slots=True)
@@ -419,6 +420,33 @@ def generate_incident(seed: int) -> list[LoadScenario]:
         topology, (users,), (phase,), "failover", read_only=read_only, seed=seed
     )
     return [replace(scenario, spillover=spillover) for spillover in SPILLOVERS]
+
+
+def generate_outage(seed: int) -> LoadScenario:
+    """Return a lasting fault that fails every request in one region, but no health check."""
+    chance = random.Random(seed)
+    topology = _random_topology(chance, chance.choice((2, 2, 3)))
+    broken, *others = topology.regions
+    users = Crowd(
+        broken,
+        chance.choice((2, 2, 5, 20)),
+        networks=random_networks(chance),
+        resolvers=chance.choice((0, 0, 3)),
+        write_share=0.1,
+        paths=chance.choice((PAGES, ("/",))),
+    )
+    crowds = [users]
+    steering = chance.choice(("nearest", "failover"))
+    if steering == "nearest":
+        crowds += [replace(users, home=region, requests_per_s=2) for region in others]
+    fault = chance.choice((Condition(error_share=1.0), Condition(delay_s=chance.choice((8, 600)))))
+    from_s = FAULT_S + chance.uniform(0, 30)
+    until_s = from_s + FAILOVER_MAX_S + 45
+    phase = Phase(f"{broken} {fault}", from_s, until_s, {broken: fault}, 1, FAILOVER_MAX_S)
+    has_redis = chance.choice((False, True))
+    return LoadScenario(
+        topology, tuple(crowds), (phase,), steering, "outage", has_redis=has_redis, seed=seed
+    )
 
 
 def generate_factors(seed: int) -> LoadScenario:

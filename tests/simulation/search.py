@@ -22,6 +22,7 @@ from tests.simulation.load_scenarios import (
     generate_factors,
     generate_incident,
     generate_load,
+    generate_outage,
     generate_untidy,
 )
 from tests.simulation.mistakes import (
@@ -37,12 +38,15 @@ from tests.simulation.simulation import simulate
 from tests.simulation.trace import Trace
 
 LOAD_EVERY = 5  # in a search, seeds that are multiples of this also play a load and a mistake
+OUTAGE_EVERY = 2  # the same for a total outage
 GENERATORS = {
     "": lambda seed: [generate_load(seed)],
     "untidy": lambda seed: [generate_untidy(seed)],
     "incident": generate_incident,
     "factors": lambda seed: [generate_factors(seed)],
+    "outage": lambda seed: [generate_outage(seed)],
 }
+LOADS_IN_TURN = ("", "untidy:", "incident:", "factors:")
 PLAYERS = {Scenario: simulate, LoadScenario: simulate_load, MistakeScenario: simulate_mistake}
 
 real_clock = time.perf_counter  # the simulation doesn't replace this one
@@ -168,6 +172,16 @@ def report_mistake(seed: int, options: argparse.Namespace) -> bool:
     return bool(violated)
 
 
+def report_other_kinds(seed: int, options: argparse.Namespace) -> dict[str, bool]:
+    """Play what a search adds to a seed. Return whether each has failed, by its option."""
+    results = {}
+    loads = [f"outage:{seed}"] if seed % OUTAGE_EVERY == 0 else []
+    if seed % LOAD_EVERY == 0:
+        results[f"--mistake {seed // LOAD_EVERY}"] = report_mistake(seed // LOAD_EVERY, options)
+        loads.append(f"{LOADS_IN_TURN[seed % len(LOADS_IN_TURN)]}{seed}")
+    return results | {f"--load {name}": report_load(name, options) for name in loads}
+
+
 def search(options: argparse.Namespace) -> int:
     """Play the scenarios that the options ask for, and return the exit code."""
     if options.mistake:
@@ -178,7 +192,7 @@ def search(options: argparse.Namespace) -> int:
         return max(report_load(name, options) for name in options.load or NAMED)
     count = 0
     large = 0
-    failed = 0
+    replays: list[str] = []  # the option that replays each failure
     actions: list[Action] = []
     simulated_s = 0.0
     for scenario in scenarios(options):
@@ -186,7 +200,9 @@ def search(options: argparse.Namespace) -> int:
         violated = violations(scenario, trace)
         count += 1
         large += scenario.topology == LARGE
-        failed += bool(violated)
+        if violated:
+            given = f"--scenario '{scenario.to_json()}'"
+            replays.append(given if options.scenario else f"--seed {scenario.seed}")
         actions += [step.action for step in trace.steps]
         simulated_s += trace.duration_s
         if options.json:
@@ -199,18 +215,19 @@ def search(options: argparse.Namespace) -> int:
         if violated and not options.no_shrink:
             shortest = shrink(scenario, violated[0].invariant)
             print(f"    shrunk to: --scenario '{shortest.to_json()}'")
-        if options.minutes and not options.scenario and scenario.seed % LOAD_EVERY == 0:
-            count += 2
-            failed += report_mistake(scenario.seed // LOAD_EVERY, options)
-            kind = list(GENERATORS)[scenario.seed % len(GENERATORS)]
-            failed += report_load(f"{kind}:{scenario.seed}".removeprefix(":"), options)
+        if options.minutes and not options.scenario:
+            results = report_other_kinds(scenario.seed, options)
+            count += len(results)
+            replays += [option for option, has_failed in results.items() if has_failed]
     if not options.json:
         faults = sum(action in FAULTS for action in actions)
         cpu_s = sum(os.times()[:4])  # of this process and its children
         print(
-            f"{failed} of {count} scenarios failed; {large} of the {count} had "
+            f"{len(replays)} of {count} scenarios failed; {large} of the {count} had "
             f"{LARGE.edge_count} edges and {LARGE.region_count} regions; "
             f"{simulated_s / 3600:.2f} simulated hours, {faults} faults, "
             f"{len(actions) - faults} operations, {cpu_s / 60:.1f} minutes of CPU time"
         )
-    return 1 if failed else 0
+        for option in replays:
+            print(f"To replay: .venv/bin/python -m tests.simulation {option} --log")
+    return 1 if replays else 0

@@ -2,13 +2,18 @@
 
 import asyncio
 import socket
+import sys
 from dataclasses import replace
 
 import pytest
 
 from tests.simulation import search
+from tests.simulation.__main__ import parse_arguments
+from tests.simulation.crowds import Crowd
 from tests.simulation.invariant_limits import GROWTH_MAX, leaks, measure_usage
+from tests.simulation.invariant_outcomes import load_violations
 from tests.simulation.invariants import INVARIANTS, violations
+from tests.simulation.load_scenarios import TWO, A, Condition, LoadScenario, Phase, generate_outage
 from tests.simulation.scenario import LARGE, LARGE_EVERY, Action, Feature, Scenario, Step, generate
 from tests.simulation.topology import Topology
 from tests.simulation.trace import (
@@ -25,6 +30,7 @@ from tests.simulation.trace import (
     KnownLeader,
     Notification,
     ReachedLimit,
+    Request,
     ScopedAnswer,
     ScopeSample,
     ShownProblem,
@@ -241,6 +247,61 @@ def test_distance_and_loss_excuse_a_later_failover_but_no_false_one():
 def test_invariants_use_the_steps_as_they_were_played():
     delayed = replace(KILL_REGION, at_s=22)
     assert violated(Trace(steps=[delayed], answers=[LATE]), KILL_REGION) == []
+
+
+ERRORS = Phase("errors", 0, 100, {A: Condition(error_share=1)}, aim=1)
+OUTAGE = LoadScenario(TWO, (Crowd(A, 20),), (ERRORS,), spillover="outage")
+
+
+def outage_is_too_long(scenario, fails):
+    """Judge 20 requests a second from 99 networks. `fails` gets the number of each request."""
+    requests = [
+        Request(number / 20, f"11.0.{number % 99}.7", A, A, A, "500" if fails(number) else "200", 0)
+        for number in range(2000)
+    ]
+    found = load_violations(scenario, Trace(requests=requests))
+    return "total_outage_ends_within_a_minute" in {violation.invariant for violation in found}
+
+
+def test_a_total_outage_must_end_within_a_minute_for_every_network():
+    assert not outage_is_too_long(OUTAGE, lambda number: number < 60 * 20 or number % 50 == 0)
+    assert outage_is_too_long(OUTAGE, lambda number: number < 65 * 20)
+    assert outage_is_too_long(OUTAGE, lambda number: number % 99 == 0)
+
+
+@pytest.mark.parametrize(
+    "change", [{"spillover": "off"}, {"crowds": (Crowd(A, 1),)}, {"crowds": (Crowd(A, 60),)}]
+)
+def test_an_outage_may_last_without_spillover_enough_requests_or_room(change):
+    assert not outage_is_too_long(replace(OUTAGE, **change), lambda _: True)
+
+
+def test_every_random_outage_must_end():
+    for scenario in map(generate_outage, range(100)):
+        (phase,) = scenario.phases
+        (region,) = phase.conditions
+        failed = Request(phase.until_s - 1, "11.0.0.7", region, region, region, "500", 0)
+        (violation,) = load_violations(scenario, Trace(requests=[failed] * 10))
+        assert violation.invariant == "total_outage_ends_within_a_minute"
+
+
+def test_a_search_prints_commands_that_replay_its_failures(monkeypatch, capsys):
+    def run(scenario):
+        played.append(scenario)
+        return Trace(exceptions=["Traceback"])
+
+    def command(*arguments):
+        monkeypatch.setattr(sys, "argv", ["simulation", "--no-shrink", *arguments])
+        return search.search(parse_arguments())
+
+    played = []
+    monkeypatch.setattr(search, "run", run)
+    monkeypatch.setattr(search, "real_clock", lambda: 60 * len(played))
+    assert command("--minutes", "1", "--seed", "20") == 1
+    assert len(played) == 4
+    for line in capsys.readouterr().out.splitlines()[-4:]:
+        command(*line.partition("-m tests.simulation")[2].split())
+    assert played[4:] == played[:4]
 
 
 def test_a_scenario_is_determined_by_its_seed_and_survives_json():
