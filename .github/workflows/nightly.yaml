@@ -10,6 +10,19 @@ permissions:
   contents: read
 
 jobs:
+  # It begins at a random seed, and ends with a command that replays each failure on the same commit.
+  search:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 150
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - run: make simulate MINUTES=120 SIMULATE=--no-shrink
+
   all-checks:
     runs-on: ubuntu-24.04
     timeout-minutes: 200
