@@ -50,7 +50,7 @@ def test_a_random_scenario_keeps_the_invariants(new_cluster, seed):
     play(new_cluster, generate_load(seed))
 
 
-@pytest.mark.parametrize("seed", [6, 18])  # scanners at night, and two nodes with long polls
+@pytest.mark.parametrize("seed", [17, 28])  # scanners at night, and two nodes with long polls
 def test_a_healthy_but_untidy_cluster_moves_and_pages_nobody(new_cluster, seed):
     play(new_cluster, generate_untidy(seed))
 
@@ -62,7 +62,7 @@ def test_a_region_serves_the_product_of_two_factors(new_cluster, seed):
 
 @pytest.mark.rule(24)
 def test_mild_errors_cost_logins_only_if_the_service_allows_it(new_cluster):
-    off, outage, always = generate_incident(7)
+    off, outage, always = generate_incident(29)
     # A process has only one cluster, so the first two run in child processes.
     traces = {"off": run(off), "always": run(always), "outage": play(new_cluster, outage)}
     assert incident_violations(off, traces) == []
