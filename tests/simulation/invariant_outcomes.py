@@ -99,7 +99,8 @@ def total_outage_ends_within_a_minute(scenario: LoadScenario, trace: Trace) -> I
 def _must_fail_over(scenario: LoadScenario, phase: Phase) -> bool:
     """Whether one region fails all of enough requests, and the others may and can serve them.
 
-    Load scenarios have no fence, leader or manual failback.
+    Load scenarios have no fence, leader or manual failback. In each of them, all networks keep
+    sending, or at least `min_networks` do.
     """
     if scenario.spillover == "off" or scenario.read_only or len(phase.conditions) != 1:
         return False

@@ -104,6 +104,8 @@ def use_finite_servers(
 def _configure(scenario: LoadScenario, cluster: Cluster) -> None:
     regions = cluster.topology.regions
     service = {"regions": regions, "steering": [scenario.steering], "spillover": scenario.spillover}
+    if scenario.min_networks:
+        service["outage"] = {"min_networks": scenario.min_networks}
     cluster.file("gslb.yaml").set("services", {NEAREST: service})
     use_finite_servers(cluster, scenario.workers, has_max_connections=scenario.has_max_connections)
     locate_crowds(cluster)

@@ -93,6 +93,7 @@ class LoadScenario:
         phases: One follows the other. Before the first, the cluster is healthy.
         is_external: Whether each region's servers play a load balancer other than gslb.
             Such a region declares its `capacity`.
+        min_networks: That of the service's `outage`, instead of the default.
         read_only: The regions that fail all writes.
         workers: Those of each region, instead of WORKERS_PER_REGION.
         queues_without_limit: See FiniteServer.
@@ -107,6 +108,7 @@ class LoadScenario:
     phases: tuple[Phase, ...]
     steering: str = "nearest"
     spillover: str = "always"
+    min_networks: int | None = None
     read_only: tuple[str, ...] = ()
     workers: dict[str, int] | None = None
     queues_without_limit: bool = False
@@ -123,6 +125,7 @@ class LoadScenario:
         nodes = "external" if self.is_external else f"of {topology.nodes_per_region}"
         parts = [
             f"spillover: {self.spillover}",
+            f"min_networks: {self.min_networks}" if self.min_networks else "",
             f"{topology.region_count} regions {nodes}",
             "logins" if any(crowd.has_logins for crowd in self.crowds) else "",
             "a read-only standby" if self.read_only else "",
@@ -444,8 +447,18 @@ def generate_outage(seed: int) -> LoadScenario:
     until_s = from_s + FAILOVER_MAX_S + 45
     phase = Phase(f"{broken} {fault}", from_s, until_s, {broken: fault}, 1, FAILOVER_MAX_S)
     has_redis = chance.choice((False, True))
+    min_networks = chance.choice((1, 2, 5, 5, 5, 10))
+    if users.networks >= min_networks and chance.random() < 0.5:  # others leave before the fault
+        crowds.append(replace(users, requests_per_s=2, networks=100, until_s=from_s))
     return LoadScenario(
-        topology, tuple(crowds), (phase,), steering, "outage", has_redis=has_redis, seed=seed
+        topology,
+        tuple(crowds),
+        (phase,),
+        steering,
+        "outage",
+        min_networks,
+        has_redis=has_redis,
+        seed=seed,
     )
 
 
