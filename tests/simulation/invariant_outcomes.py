@@ -186,9 +186,10 @@ def a_region_serves_its_share(scenario: LoadScenario, trace: Trace) -> Iterator[
         return
     end_s, _ = trace.shares[-1]
     requests = between(trace.requests, end_s - WINDOW_S, end_s)
-    served = sum(one.destination == scenario.topology.regions[0] for one in requests) / len(
-        requests
-    )
+    # A small outage forwards its clients, but must not lower the share, which DNS follows.
+    is_small = scenario.crowds[0].networks < OutageRule().min_networks
+    regions = [one.by_dns if is_small else one.destination for one in requests]
+    served = regions.count(scenario.topology.regions[0]) / len(regions)
     # Resolvers keep their answers for a while, so any of the recent shares may apply.
     shares = [share for _, share in trace.shares]
     nearest = min(max(served, min(shares)), max(shares))

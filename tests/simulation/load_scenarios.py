@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from dataclasses import dataclass, fields, replace
 
+from gslb.health.passive_checks import NETWORKS_MIN
 from tests.simulation.crowds import Crowd
 from tests.simulation.programs import BROKEN_PATH, COST_S, POLL_PATH
 from tests.simulation.scenario import LOSSES, ROUND_TRIPS_S, WARM_UP_S
@@ -344,6 +345,11 @@ def generate_load(seed: int) -> LoadScenario:
         changed = tuple(chance.sample(regions, chance.randint(2, region_count)))
         phase = replace(phase, name=f"{name}, {edit} change", change=Change(edit, changed))
     networks = random_networks(chance)
+    # By design, it takes five networks to show that a pool is full, or that a change causes errors.
+    *_, second, busiest = sorted(crowd.requests_per_s for crowd in crowds)
+    fills_neighbour = len(conditions) == 1 and busiest + second > CAPACITY_PER_S
+    if fills_neighbour or name.endswith("surge") or (phase.change and not phase.change.is_harmless):
+        networks = max(networks, NETWORKS_MIN)
     crowds = [replace(crowd, networks=networks) for crowd in crowds]
     return LoadScenario(topology, tuple(crowds), (phase,), has_redis=has_redis, seed=seed)
 
