@@ -348,7 +348,10 @@ def generate_load(seed: int) -> LoadScenario:
     # By design, it takes five networks to show that a pool is full, or that a change causes errors.
     *_, second, busiest = sorted(crowd.requests_per_s for crowd in crowds)
     fills_neighbour = len(conditions) == 1 and busiest + second > CAPACITY_PER_S
-    if fills_neighbour or name.endswith("surge") or (phase.change and not phase.change.is_harmless):
+    if fills_neighbour or name.endswith("surge"):
+        # Whole networks move. One of five may be a third of a region's capacity, and fit nowhere.
+        networks = max(networks, 2 * NETWORKS_MIN)
+    elif phase.change and not phase.change.is_harmless:
         networks = max(networks, NETWORKS_MIN)
     crowds = [replace(crowd, networks=networks) for crowd in crowds]
     return LoadScenario(topology, tuple(crowds), (phase,), has_redis=has_redis, seed=seed)
