@@ -364,7 +364,7 @@ class SpilloverController:
             self.reported_score = Score()
             self._step(counted, self.score, elapsed_s, now)
             # One that keeps failing must not keep the others from returning.
-            recovered = well_served(votes, RECOVERED_VOTES)
+            recovered = well_served(votes, PRECISE_VOTES)
             self.only_networks = (clients | failing) - recovered or clients
             self.trial_size = len(self.only_networks)
         return self._find_stay(counted, finding, now) if needs_reason(evidence.here, now) else None
@@ -721,10 +721,23 @@ class SpilloverController:
             self._cut_for_fault(fault, self._expected(evidence, now), now)
         elif may_rise and self._should_return_fast(evidence, now):
             self._rise_fast(elapsed_s, now)
-        elif may_rise and not self._find_worse(evidence, CUT_SIGMAS, now):
+        elif may_rise and self._seems_well(evidence, now):
             self._rise_slowly(elapsed_s, now)
         else:
             self._held_at = now
+
+    def _seems_well(self, evidence: PoolEvidence, now: float) -> bool:
+        """Whether clients may return slowly.
+
+        A broken application may still redirect a moved user to its login page, which looks like a
+        success. Only a network that returns finds out. That is cheap if it is one of a hundred, but
+        in a small outage it may be all users. So that is tried at most once in PAUSE_MIN_S.
+        """
+        if self._small is not None:
+            since = now - PAUSE_MIN_S
+            if evidence.here.score(now, since, PRECISE_VOTES).failed >= evidence.rule.error_rate:
+                return False
+        return self._find_worse(evidence, CUT_SIGMAS, now) is None
 
     def _find_lasting_fault(self, evidence: PoolEvidence, now: float) -> Score | None:
         # Results from before the last cut has had its effect must not lead to another one.

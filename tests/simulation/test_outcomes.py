@@ -60,6 +60,11 @@ def test_a_region_serves_the_product_of_two_factors(new_cluster, seed):
     play(new_cluster, generate_factors(seed))
 
 
+def test_redirects_to_the_login_page_do_not_bring_two_offices_back_at_once(new_cluster):
+    _, by_default, _ = generate_incident(4)
+    play(new_cluster, by_default)
+
+
 @pytest.mark.rule(24)
 def test_mild_errors_cost_logins_only_if_the_service_allows_it(new_cluster):
     off, outage, always = generate_incident(29)
