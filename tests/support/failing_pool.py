@@ -17,12 +17,14 @@ from gslb.health.outage import KnownClients
 from gslb.health.passive_checks import RequestGroup, SampleWindow, Score, VoteTally
 from gslb.health.spillover_controller import Phase, PoolEvidence, SpilloverController
 from gslb.model.steering import DEFAULT_OUTAGE_RULE, OutageRule
+from gslb.steering.hashing import unit_share
 from gslb.steering.spillover import spillover_key
 from gslb.steering.traffic_weight import spills_over
 
 HERE = "madrid"
 STANDBY = "dublin"
 WARM_UP_S = 40
+TTL_S = 10
 
 
 @dataclass(frozen=True)
@@ -32,6 +34,7 @@ class Fault:
     Attributes:
         scanners: Further networks, whose one request a second fails always and everywhere.
         is_shared: Whether the standby has the fault, too.
+        nodes: Each network picks one of so many nodes every TTL_S. Only the first is modelled.
     """
 
     error_rate: float
@@ -41,6 +44,7 @@ class Fault:
     scanners: int = 0
     is_shared: bool = False
     rule: OutageRule = DEFAULT_OUTAGE_RULE
+    nodes: int = 1
 
 
 class FailingPool:
@@ -87,6 +91,8 @@ class FailingPool:
         self.now += 1
         while (at := at + self._chance.expovariate(fault.requests_per_s)) < self.now:
             network = self._chance.randrange(fault.networks)
+            if unit_share(network, str((at + network) // TTL_S), self._key) * fault.nodes >= 1:
+                continue
             region = self._region_of(network)
             is_affected = 0 <= at < fault.for_s and (region == HERE or fault.is_shared)
             if is_affected and self._chance.random() < fault.error_rate:
