@@ -10,10 +10,8 @@ from tests.simulation.applications import Application, Resolver
 from tests.simulation.cluster import address
 from tests.simulation.config_edits import remove_redis
 from tests.simulation.helpers import (
-    NEW_YORK,
     configure,
     node_status,
-    query,
     region_states,
     reload,
     start,
@@ -107,19 +105,23 @@ def test_a_reload_adds_a_dead_mirror_and_a_service(cluster):
     assert f"http://{address('m2')}/pub" in explanation
 
 
-def test_a_mirror_gets_neither_dns_answers_nor_forwarded_requests(new_cluster):
+def test_a_mirror_gets_no_forwarded_requests(new_cluster):
     cluster = new_cluster(edge_count=1, servers_per_region=1)
-    configure(cluster, regions=["m1", "dublin"], steering=["failover"])
+    configure(cluster)
+    service = {
+        "regions": ["m1", "dublin"],
+        "steering": ["failover"],
+        "frontdoor": {"mode": "redirect"},
+    }
+    cluster.file("gslb.yaml").set("services", {DOWNLOADS: service})
     add_mirror(cluster, "m1")
     start(cluster)
-    reply = request(cluster, "edge-1", path="/file", Accept="text/*")
+    reply = request(cluster, "edge-1", path="/file", Host=DOWNLOADS, Accept="text/*")
     assert reply.headers["location"] == f"http://{address('m1')}/pub/file"
-    assert query(subnet=NEW_YORK)[0] == [address("dublin-a")]
 
     cluster.kill("dublin-web-1")
     cluster.until(lambda: region_states(cluster)["dublin"] == "down", 30, poll_s=1)
-    assert query(subnet=NEW_YORK)[0] == [address("dublin-a")]
-    assert request(cluster, "dublin", path="/file").status >= 500
+    assert request(cluster, "dublin", path="/file", Host=DOWNLOADS).status >= 500
     assert {path for _, path in cluster.programs["m1"].requests} == {"/pub/"}
 
 

@@ -338,6 +338,17 @@ class RegionFile(Section):
     )
 
     @model_validator(mode="after")
+    def _has_no_unused_keys(self) -> RegionFile:
+        if self.balancer is not None and self.keep_scheme:
+            message = "'keep_scheme' can't be combined with 'balancer'"
+            raise refusal_at(("keep_scheme",), message, "remove it")
+        dns_keys = self.model_fields_set & {"answer", "internal"}
+        if dns_keys and self.is_mirror and not self.addresses:  # else `balancer` is missing
+            remedy = "remove this key; or give the region `targets`, and a `url` without a path"
+            raise refusal_at((min(dns_keys),), "DNS never answers for a mirror", remedy)
+        return self
+
+    @model_validator(mode="after")
     def _has_one_balancer(self) -> RegionFile:
         if self.balancer is not None and self.targets:
             message = "the region has a `balancer` of gslb, and `targets` that another one serves"

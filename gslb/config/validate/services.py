@@ -40,7 +40,7 @@ def check_services(
                 document.add_at((*path, "urls", region), *conflict)
         mirrors = service.mirrors(models)
         if mirrors:
-            _check_mirrors(document, cluster, name, mirrors)
+            _check_mirrors(document, cluster, name, models)
         in_dns = {region: models[region] for region in models.keys() - mirrors}
         if service.families == "together":
             _check_families(document, path, service, in_dns)
@@ -71,27 +71,42 @@ def check_region_names(document: Document, config: Config) -> None:
 
 
 def _check_mirrors(
-    document: Document, cluster: ClusterFile, name: str, mirrors: Sequence[str]
+    document: Document, cluster: ClusterFile, name: str, regions: Mapping[str, RegionFile]
 ) -> None:
-    """Report settings with which clients wouldn't be redirected to the mirrors of a service."""
+    """Report mirrors that would get no clients, and those that may be mirrors by mistake.
+
+    A forgotten key, a truncated file or a path such as /healthz makes a region a mirror. So the mode
+    `redirect` is implied only if no region of the service looks like the operator's own.
+    """
     service = cluster.services[name]
     path = path_of(document, "services", name)
-    message = f"{mirrors[0]} is a mirror, so it gets only redirects"
-    if not has_front_door(cluster):
-        remedy = (
-            "set `edge.frontdoor.listen`; or if it is your own region, give it a `balancer` or "
-            "`targets`, and a URL without a path"
-        )
-        document.add_at((*path, "regions"), f"{message}, but no edge has a front door", remedy)
-    elif len(mirrors) == len(service.regions) and zone_of(name, cluster.zones):
-        remedy = (
-            "give the service a name outside `zones`, such as mirrors.invalid, with "
-            f"`aliases: [{name}]`, and add records for {name} with the addresses of the edges"
-        )
-        document.add_at(path, "all its regions are mirrors, so DNS has no address for it", remedy)
+    mirrors = service.mirrors(regions)
+    files = [regions[region] for region in service.regions if region in regions]
+    implies_mode = not any(file.balancer or file.targets for file in files)
+    mode = service.frontdoor.mode
 
-    if service.frontdoor.mode not in {None, "redirect"}:
-        document.add_at((*path, "frontdoor", "mode"), message, "write `mode: redirect`")
+    if regions[mirrors[0]].targets:
+        reason = "its URL has a path"
+        repair = "remove the path"
+    else:
+        reason = "it has neither `balancer` nor `targets`"
+        repair = "add one of them"
+    message = f"{mirrors[0]} is a mirror, because {reason}. It gets only redirects"
+    otherwise = f"if it is your own region, {repair}; otherwise"
+
+    if not has_front_door(cluster):
+        remedy = f"{otherwise} set `edge.frontdoor.listen`"
+        document.add_at((*path, "regions"), f"{message}, but no edge has a front door", remedy)
+    elif zone_of(name, cluster.zones):
+        remedy = (
+            f"{otherwise} rename the service to mirrors.invalid, with `aliases: [{name}]`, and add "
+            f"records for {name} with the addresses of the edges"
+        )
+        document.add_at(path, f"{message}, but DNS would send nobody to the front door", remedy)
+    elif mode != "redirect" and (mode is not None or not implies_mode):
+        remedy = f"{otherwise} write `frontdoor: {{mode: redirect}}`"
+        document.add_at((*path, "frontdoor", "mode"), message, remedy)
+
     for mirror in sorted(service.addresses.keys() & mirrors):
         document.add_at((*path, "addresses", mirror), "DNS never answers for a mirror", "remove it")
 

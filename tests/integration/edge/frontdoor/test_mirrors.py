@@ -19,6 +19,7 @@ PLAIN = {"url": "http://plain.example.net"}
 SECURE = {"url": "https://secure.example.net/Pub/"}
 BOTH = {"url": "https://both.example.net", "keep_scheme": True}
 EXTERNAL = {"url": "https://lb.example.net", "targets": ["192.0.2.1"], "check": {"type": "tcp"}}
+REDIRECT = {"frontdoor": {"mode": "redirect"}}
 OWN = {
     "url": "http://own.example.net",
     "addresses": ["192.0.2.2"],
@@ -86,7 +87,7 @@ def redirect(request):
     ],
 )
 def test_schemes(plan_of, redirect, mirrors, by_http, by_https):
-    plan = plan_of(*mirrors)
+    plan = plan_of(*mirrors, **REDIRECT)
     assert (redirect(plan, b"http"), redirect(plan, b"https")) == (by_http, by_https)
 
 
@@ -119,13 +120,14 @@ def test_other_targets_are_appended_unchanged(plan_of, redirect):
 
 
 def test_a_path_in_the_urls_of_a_service_allows_only_redirects(plan_of, redirect):
-    plan = plan_of(EXTERNAL, urls={"m0": "https://lb.example.net/files/"})
+    plan = plan_of(EXTERNAL, urls={"m0": "https://lb.example.net/files/"}, **REDIRECT)
     assert redirect(plan) == "https://lb.example.net/files/f"
     assert plan.forwarding.mode_of(NAME) == "redirect"
     resolved = Status(addresses={"m0": RegionAddresses(("192.0.2.1",))})
     assert resolved.with_addresses(plan.services[NAME].regions[0]).ipv4 == ()
 
 
+INTERNAL = {"networks": ["10.0.0.0/8"], "addresses": ["10.0.0.1"]}
 ZONES = {"zones": {"example.org": {"nameservers": {"ns1": ["192.0.2.53"]}}}}
 
 
@@ -143,13 +145,35 @@ ZONES = {"zones": {"example.org": {"nameservers": {"ns1": ["192.0.2.53"]}}}}
         (BOTH, {"urls": {"m0": "https://m.example.net:8443"}}, "without a port"),
         (SECURE, {"frontdoor": {"mode": "auto"}}, "gets only redirects"),
         (SECURE, {"addresses": {"m0": ["192.0.2.9"]}}, "DNS never answers"),
-        (SECURE, {"cluster": ZONES}, "DNS has no address"),
+        (SECURE, {"cluster": ZONES}, "nobody to the front door"),
+        (EXTERNAL | SECURE, {}, "because its URL has a path"),
+        (EXTERNAL, {"urls": {"m0": SECURE["url"]}}, "because its URL has a path"),
+        (SECURE | {"answer": "cname"}, {}, "DNS never answers"),
+        (SECURE | {"internal": INTERNAL}, {}, "DNS never answers"),
+        (OWN | BOTH, {}, "'keep_scheme' can't be combined"),
         (SECURE, {"cluster": ZONES | {"edge": {}}}, "no edge has a front door"),
     ],
 )
 def test_invalid_settings(plan_of, region, settings, message):
     with pytest.raises(ConfigError, match=message):
         plan_of(region, **settings)
+
+
+@pytest.mark.parametrize("other", [OWN, EXTERNAL])
+@pytest.mark.parametrize(
+    ("region", "remedy"),
+    [
+        (PLAIN, "add one of them"),
+        (PLAIN | {"check": {"type": "tcp"}}, "add one of them"),
+        (EXTERNAL | {"url": "https://lb2.example.net/healthz"}, "remove the path"),
+    ],
+)
+def test_a_region_does_not_become_a_mirror_by_mistake(plan_of, other, region, remedy):
+    with pytest.raises(ConfigError, match=f"{remedy}; otherwise write `frontdoor"):
+        plan_of(other, region)
+    with pytest.raises(ConfigError, match=f"{remedy}; otherwise rename"):
+        plan_of(other, region, cluster=ZONES, **REDIRECT)
+    assert plan_of(other, region, **REDIRECT).services[NAME].regions[1].is_redirect_only
 
 
 def test_a_name_in_our_zones_can_be_an_alias(plan_of, redirect):
