@@ -13,7 +13,7 @@ from hashlib import sha256
 from urllib.parse import urlsplit
 
 from gslb.config.compile.plan import all_edges
-from gslb.config.files.zone_names import zone_of
+from gslb.config.files.zone_names import is_placeholder, zone_of
 from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.config import Config
 from gslb.edge.dns.updates.records import is_too_deep
@@ -99,6 +99,8 @@ def automatic_names(config: Config, plan: Plan) -> dict[str, AutomaticName]:
 
     hosts: dict[str, list[str]] = {}
     for host in dict.fromkeys((*regions, *at_front_door)):
+        if is_placeholder(host):
+            continue
         wildcard = wildcard_of(host)
         covers_regions = regions.get(host, set()) <= regions.get(wildcard, set())
         covers_front_door = host not in at_front_door or wildcard in at_front_door

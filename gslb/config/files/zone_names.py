@@ -63,3 +63,8 @@ def mailbox(contact: str, origin: str) -> str:
     if not at or domain.lower().removesuffix(".") == origin:
         return escaped
     return f"{escaped}.{domain.removesuffix('.')}."
+
+
+def is_placeholder(name: str) -> bool:
+    """Return whether a name can't exist (RFC 6761 §6.4), so that clients use only its aliases."""
+    return name.endswith(".invalid")

@@ -78,8 +78,8 @@ def _count_names(config: Config, regions: Sequence[str]) -> int:
     for name, service in config.services.items():
         if at_front_door or not set(regions).isdisjoint(service.regions):
             names.update((name, *service.aliases))
-            urls += service.urls.values()
-            urls += [config.regions[one].url for one in service.regions if one in config.regions]
+            own = (config.regions.keys() & service.regions) - set(service.mirrors(config.regions))
+            urls += [service.urls.get(one, config.regions[one].url) for one in own]
     return len(names.union(map(https_host, set(urls))) - {""})
 
 

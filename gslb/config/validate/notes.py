@@ -9,7 +9,7 @@ from gslb.common.patterns import wildcard_matcher
 from gslb.config.compile.plan import compile_plan
 from gslb.config.compile.region_names import is_defined
 from gslb.config.files.key_directory import KeyDirectory
-from gslb.config.files.zone_names import absolute, zone_of
+from gslb.config.files.zone_names import absolute, is_placeholder, zone_of
 from gslb.config.schema.config import Config
 from gslb.config.schema.plugins import suggest
 from gslb.config.schema.services import UpdateKeySection
@@ -381,7 +381,11 @@ def _address_hints(rdatas: Iterable[bytes]) -> Iterator[str]:
 
 def _note_services_outside_zones(config: Config) -> Iterator[str]:
     """Note services that only the front door serves. Their zone may be missing or mistyped."""
-    outside = [name for name in config.services if zone_of(name, config.zones) is None]
+    outside = [
+        name
+        for name in config.services
+        if zone_of(name, config.zones) is None and not is_placeholder(name)
+    ]
     if outside:
         yield (
             f"{_abbreviate(outside)}: in none of the `zones`, so only the front door steers "

@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 
 from gslb.config.compile.certificate_names import AutomaticName, certificate_name
+from gslb.config.files.zone_names import is_placeholder
 from gslb.control.certificates.acme.models import (
     INVENTORY,
     ISSUER,
@@ -162,10 +163,10 @@ def drain_services(
     for service in services if missing else ():
         if follows_leader(service.chain):
             continue
-        hosts = (service.name, *service.aliases)
+        hosts = [host for host in (service.name, *service.aliases) if not is_placeholder(host)]
         digests = [digest_of(certificate_name(host, names)) for host in hosts]
         for region in service.regions:
-            if not all(digest in missing.get(region.name, ()) for digest in digests):
+            if not digests or not all(digest in missing.get(region.name, ()) for digest in digests):
                 continue
             key = service_key(service.name, region.name)
             health = regions.get(region.name)

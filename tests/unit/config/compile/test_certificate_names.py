@@ -4,7 +4,10 @@ import pytest
 
 from gslb.config.compile.certificate_names import NAMES_MAX, automatic_names
 from gslb.config.compile.plan import compile_plan
+from gslb.config.load import load
 from gslb.config.validate.acme import planned_certificates
+from gslb.config.validate.notes import notes
+from tests.support.config_file import ConfigFile
 from tests.support.config_files import CLUSTER, changed, loaded, problems
 
 EAST = changed("east.yaml", '"0.0.0.0:80"', '{address: "0.0.0.0:443", tls: {certificates: auto}}')
@@ -78,3 +81,23 @@ def test_a_wildcard_covers_one_label_in_its_own_regions(tmp_path, regions, is_co
     names = automatic_names(config, compile_plan(config, generation=1, region=None, geo=None))
     assert {"*.example.com", "a.b.example.com"} <= names.keys()
     assert ("www.example.com" not in names) is is_covered
+
+
+def test_mirrors_and_a_placeholder_need_no_certificates(tmp_path):
+    mirrors = [f"m{number}" for number in range(NAMES_MAX)]
+    for name in mirrors:
+        location = {"latitude": 50, "longitude": 8}
+        mirror = {"region": name, "location": location, "url": f"https://{name}.example.net"}
+        ConfigFile(tmp_path / f"{name}.yaml").write(mirror)
+    listener = {"address": "0.0.0.0:443", "tls": {"certificates": "auto"}}
+    cluster = {
+        "cluster": "test",
+        "acme": {"agree_to_terms": True},
+        "edge": {"frontdoor": {"listen": [listener]}},
+        "zones": {"example.org": {"nameservers": {"ns1": ["192.0.2.53"]}}},
+        "services": {"mirrors.invalid": {"regions": mirrors, "aliases": ["dl.example.org"]}},
+    }
+    ConfigFile(tmp_path / "gslb.yaml").write(cluster)
+    config = load(tmp_path, environment={})
+    assert list(automatic_names(config, compile_plan(config))) == ["dl.example.org"]
+    assert "At your DNS provider" not in str(notes(config))
