@@ -53,7 +53,12 @@ def read_folder(directory: Path) -> ExistingFolder:
         region = config.regions.get(keys.get("region", ""))
         if region is not None:
             regions[region.region] = None
-        if region is not None and region.targets and region.internal is None:
+        if (
+            region is not None
+            and region.targets
+            and not region.is_mirror
+            and region.internal is None
+        ):
             is_cname = region.answer == "cname"
             regions[region.region] = ImportedRegion(
                 region.targets, keys["check"], is_cname, region.location

@@ -3,6 +3,8 @@
 import pytest
 
 from gslb.config.load import load
+from gslb.tools.migration.folder import read_folder
+from tests.support.config_file import ConfigFile
 from tests.support.config_files import FILES, write
 from tests.support.route53_exports import WWW, assert_same_answers, health_check, record, run_import
 
@@ -104,3 +106,12 @@ def test_inherited_name_servers_may_be_secondaries_of_the_first_zone(tmp_path, f
     result = run_import(tmp_path, [record(f"www.{SECOND}", ONE)], zone=SECOND)
     assert result.exit_code == 0, result.output
     assert ("has secondaries" in result.output) == bool(secondaries)
+
+
+@pytest.mark.parametrize("keys", [{}, {"check": {"type": "tcp"}}])
+def test_a_mirror_is_not_reused(folder, keys):
+    write(folder, FILES)
+    location = {"latitude": 50, "longitude": 8}
+    mirror = {"region": "m1", "location": location, "url": "http://m.example.net/pub"}
+    ConfigFile(folder / "m1.yaml").write(mirror | {"targets": [ONE], **keys})
+    assert read_folder(folder).regions["m1"] is None
