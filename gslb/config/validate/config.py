@@ -535,7 +535,7 @@ def _check_chain(
             region = min(shares, key=shares.__getitem__)
             message = (
                 f"{region} has {100 * shares[region]:.3g} % of the service's total weight, but "
-                "`by: answer` can't give a region less than 1 %"
+                "`by: answer` rounds it to a whole percent"
             )
             remedy = "write `by: client`, which allows any share, or change the weights"
             document.add_at(policy_path, message, remedy)

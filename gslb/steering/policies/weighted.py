@@ -6,7 +6,7 @@ sends no client subnet counts as one client, so all its users get the same regio
 
 `by: answer` rotates through at most 100 answers instead. This also spreads the users of such a
 resolver, but a client may get a different region with every answer. A share below 1 % would get no
-turn, so the configuration can't have one.
+turn, so the configuration can't have one, nor one that rounding changes by more than a fifth.
 
 The default weight is 1. A region of weight 0 is used only if no other is left.
 
@@ -29,6 +29,8 @@ from gslb.model.steering import ALTERNATIVES_MAX
 from gslb.steering.hashing import rendezvous
 from gslb.steering.policy import POLICIES
 
+ROUNDING_ERROR_MAX = 0.2  # relative to a region's share
+
 
 @POLICIES.register("weighted")
 @dataclass(frozen=True, slots=True)
@@ -47,19 +49,19 @@ class Weighted(Policy):
         return frozenset(self.weights)
 
     def too_small_shares(self, regions: Sequence[str]) -> dict[str, float]:
-        """Return the shares among `regions` that are less than one turn of the rotation.
-
-        Shares only grow when health or an earlier policy removes regions.
-        """
-        if self.by == "client":
+        """Return the shares among `regions` that are too small for the steps of the rotation."""
+        weights = [self.weights.get(name, 1) for name in regions]
+        total = sum(weights)
+        if self.by == "client" or not total:
             return {}
-        weights = {name: self.weights.get(name, 1) for name in regions}
-        total = sum(weights.values())
-        return {
-            name: weight / total
-            for name, weight in weights.items()
-            if 0 < weight * ALTERNATIVES_MAX < total
-        }
+        slots = _slots(weights)
+        period = sum(slots)
+        shares = {}
+        for name, weight, turns in zip(regions, weights, slots, strict=True):
+            exact = weight * period / total
+            if 0 < exact < 1 or abs(turns - exact) > ROUNDING_ERROR_MAX * exact:
+                shares[name] = weight / total
+        return shares
 
     def apply(
         self, candidates: tuple[Candidate, ...], view: Hashable, client: Client

@@ -957,6 +957,10 @@ def test_a_share_too_small_for_a_rotation_is_refused(tmp_path, chain):
     assert found.message.startswith("west has 0.2 % of the service's total weight")
     assert "by: client" in found.remedy
     assert check("by: client, weights: {east: 499}") == []
+    for weights in ("east: 986, west: 14", "east: 984, west: 16"):  # rounded down, and up
+        assert "whole percent" in check(f"by: answer, weights: {{{weights}}}")[0].message
+    assert check("by: answer, weights: {east: 989, west: 11}") == []
+    assert check("by: answer, weights: {east: 70}") == []  # 1.4 %, but exact
     assert check("by: answer, weights: {east: 99}") == []
     assert check("by: answer, weights: {east: 499, west: 0}") == []
 
