@@ -31,6 +31,9 @@ from gslb.edge.dns.wire import ALIAS, CNAME, HTTPS, MX, NS, SRV, SVCB, name_text
 from gslb.edge.dns.zone_builder import wire_name
 from gslb.edge.dns.zone_image import ZoneImage
 from gslb.edge.dns.zones import Zones
+from gslb.health.check import CheckRule
+from gslb.health.checks.exec import ExecCheck
+from gslb.health.checks.http import HttpCheck
 from gslb.model import Plan, Policy, Service
 from gslb.steering.distance import distance_km
 from gslb.steering.geo.centroids import centroid, radius_km
@@ -97,6 +100,7 @@ def notes(config: Config) -> list[str]:
         *_note_missing_families(config, plan),
         *_note_wildcard_urls(config),
         *_note_open_claims(config),
+        *_note_unchecked_mirrors(config),
         *access_notes(config, plan),
         *failover_notes(config, plan),
         *region_notes(config),
@@ -391,6 +395,21 @@ def _note_services_outside_zones(config: Config) -> Iterator[str]:
             f"{_abbreviate(outside)}: in none of the `zones`, so only the front door steers "
             "clients. At your DNS provider, point each name to the addresses of the edges"
         )
+
+
+def _note_unchecked_mirrors(config: Config) -> Iterator[str]:
+    """Note services with mirrors that would stay up although they refuse all downloads."""
+    for name, service in config.services.items():
+        checks = (config.regions[one].written_check for one in service.mirrors(config.regions))
+        if not _checks_content(service.check) and not all(map(_checks_content, checks)):
+            yield (
+                f"{name}: a mirror that responds with 403 keeps its clients. Check a file: "
+                "`check: {type: http, path: /FILE}`"
+            )
+
+
+def _checks_content(rule: CheckRule | None) -> bool:
+    return rule is not None and isinstance(rule.check, HttpCheck | ExecCheck)
 
 
 def _note_untrusted_proxies(config: Config) -> Iterator[str]:

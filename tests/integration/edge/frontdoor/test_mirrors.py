@@ -7,6 +7,7 @@ import pytest
 
 from gslb.config.compile.plan import compile_plan
 from gslb.config.load import load
+from gslb.config.validate.notes import notes
 from gslb.edge.frontdoor.frontdoor import FrontDoor
 from gslb.errors import ConfigError
 from gslb.model import RegionAddresses, Status, World
@@ -182,3 +183,22 @@ def test_a_name_in_our_zones_can_be_an_alias(plan_of, redirect):
     services = {"mirrors.invalid": {"regions": ["m0"], "aliases": [NAME]}}
     plan = plan_of(BOTH, cluster={"zones": zones, "services": services})
     assert redirect(plan) == "https://both.example.net/f"
+
+
+FILE_CHECK = {"check": {"type": "http", "path": "/TIME"}}
+
+
+@pytest.mark.parametrize(
+    ("regions", "service", "count"),
+    [
+        ([SECURE, BOTH], {}, 1),
+        ([SECURE | FILE_CHECK, BOTH], {}, 1),
+        ([SECURE], {"check": {"type": "tcp"}}, 1),
+        ([SECURE], FILE_CHECK, 0),
+        ([SECURE], {"check": {"type": "exec", "command": ["/bin/true"]}}, 0),
+        ([SECURE | FILE_CHECK], {}, 0),
+    ],
+)
+def test_mirrors_without_a_check_of_a_file_are_noted(plan_of, tmp_path, regions, service, count):
+    plan_of(*regions, **service)
+    assert str(notes(load(tmp_path, environment={}))).count("Check a file") == count
