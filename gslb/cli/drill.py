@@ -144,6 +144,11 @@ def _show_report(report: DrillReport, *, as_json: bool) -> int:
 def _run_local(directory: Path, spec: DrillSpec) -> DrillReport:
     texts = current_texts(directory)
     config = load_settings(texts)
+    if spec.region in config.mirrors:
+        raise click.UsageError(
+            f"{spec.region} is a mirror, but the clients of a local drill use DNS. To check that "
+            "other regions can replace it, add --live --dry-run"
+        )
     with _progress() as progress:
         return local_drill(StandIn(config, texts), spec, progress)
 

@@ -94,6 +94,15 @@ def test_clients_leave_a_silent_mirror_and_return(cluster):
     cluster.until(lambda: mirror_of(cluster) == "m1", 200, poll_s=5)
 
 
+def test_a_live_drill_probes_the_next_mirror_below_its_url(cluster):
+    cluster.file("gslb.yaml").add(f"services/{DOWNLOADS}/drill", {"path": "/file"})
+    start(cluster)
+    result = cluster.gslb("drill", "m1", "--live", "--for", "15s")
+    assert "inconclusive: probes only" in result.stdout
+    host = address("m2")
+    assert set(cluster.programs["m2"].requests) == {(host, "/pub/"), (host, "/pub/file")}
+
+
 def test_a_reload_adds_a_dead_mirror_and_a_service(cluster):
     start(cluster)
     add_mirror(cluster, "m5")

@@ -2,13 +2,17 @@
 
 import json
 
+import click
 import pytest
 
 from gslb.cli.cluster import load_settings
+from gslb.cli.drill import _run_local
 from gslb.config.files.texts import ConfigTexts
 from gslb.config.files.yaml_reader import read
 from gslb.config.load import load
+from gslb.tools.drill.report import DrillSpec
 from gslb.tools.drill.stand_in import StandIn
+from tests.support.config_files import FILES, write
 from tests.support.outside_contacts import OUTSIDE, write_with_outside_contacts
 
 
@@ -59,3 +63,10 @@ def test_a_future_setting_is_not_copied(texts, tmp_path):
         for name, text in texts.contents.items()
     }
     assert "leak" not in written(real, ConfigTexts(texts.directory, future), tmp_path / "drill")
+
+
+def test_a_mirror_has_no_local_drill(tmp_path):
+    mirror = "region: m1\nlocation: {latitude: 50, longitude: 8}\nurl: http://m.example.net\n"
+    write(tmp_path, FILES | {"m1.yaml": mirror})
+    with pytest.raises(click.UsageError, match="m1 is a mirror"):
+        _run_local(tmp_path, DrillSpec("m1", "kill", 10, 0))
