@@ -15,6 +15,7 @@ from gslb.config.compile.plan import compile_plan
 from gslb.config.files.key_directory import KeyDirectory
 from gslb.config.files.source import KeyChecks, Source
 from gslb.config.files.yaml_reader import Document
+from gslb.config.files.zone_names import is_placeholder
 from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.config import Config
 from gslb.config.schema.plugins import KeyPath
@@ -170,7 +171,7 @@ def _check_listeners(
         listener.tls is None and not listener.pool and not listener.redirect for listener in listen
     )
     for host in dict.fromkeys([*https_hosts, *(() if serves_plain_http else hosts)]):
-        if not {host, wildcard_of(host)} & names:
+        if not {host, wildcard_of(host)} & names and not is_placeholder(host):
             certificates_path = (*path, secure[0][0], "tls", "certificates")
             document.add_at(
                 certificates_path,

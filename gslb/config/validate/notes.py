@@ -521,8 +521,9 @@ def _note_public_names(config: Config, plan: Plan) -> Iterator[str]:
     zones = Zones(plan.zones.values(), ())
     for alias, service in plan.aliases.items():
         if alias != service and zone_of(alias, plan.zones) and not is_defined(alias, zones):
+            missing = "the edges' addresses" if is_placeholder(service) else f"a CNAME of {service}"
             yield (
-                f"{alias}: DNS doesn't answer this public name. Add a CNAME of {service} to the "
+                f"{alias}: DNS doesn't answer this public name. Add {missing} to the "
                 "`records` of its zone"
             )
 

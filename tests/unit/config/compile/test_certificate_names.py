@@ -100,4 +100,6 @@ def test_mirrors_and_a_placeholder_need_no_certificates(tmp_path):
     ConfigFile(tmp_path / "gslb.yaml").write(cluster)
     config = load(tmp_path, environment={})
     assert list(automatic_names(config, compile_plan(config))) == ["dl.example.org"]
-    assert "At your DNS provider" not in str(notes(config))
+    text = " ".join(notes(config))
+    assert "At your DNS provider" not in text
+    assert "Add the edges' addresses" in text

@@ -144,7 +144,8 @@ def test_one_url_with_https_is_enough_unless_it_is_a_standby(tmp_path, failback)
     for scheme in ("http", "https"):
         mirror = {"region": scheme, "location": location, "url": f"{scheme}://m.example.net"}
         ConfigFile(tmp_path / f"{scheme}.yaml").write(mirror)
-    services = {"dl.example.com": {"regions": ["http", "https"], "failback": failback}}
+    service = {"regions": ["http", "https"], "failback": failback, "aliases": ["dl.example.com"]}
+    services = {"mirrors.invalid": service}  # only its alias needs a certificate
     ConfigFile(tmp_path / "gslb.yaml").write(
         {"cluster": "test", "edge": {"frontdoor": {"listen": [listener]}}, "services": services}
     )
