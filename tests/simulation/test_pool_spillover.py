@@ -402,6 +402,19 @@ def test_the_only_client_of_a_standby_cannot_keep_others_from_moving_there(new_c
     assert error_rate([each for each in after(cluster, MOVE_S) if each.is_measured]) < 0.1
 
 
+def test_responses_that_break_off_are_errors(new_cluster):
+    def break_off(head, transport):
+        length = 0 if "/health" in head else 100
+        transport.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % length)
+        transport.close()
+
+    cluster = prepare(new_cluster)
+    visit(cluster)
+    set_servers(cluster, "dublin", receive=break_off)
+    assert error_rate(after(cluster, MOVE_S)) < 0.1
+    assert cluster.logged("dublin", "spill over to other regions")
+
+
 def test_a_service_can_wait_longer_before_it_moves_clients(new_cluster):
     cluster = prepare(new_cluster, service={"outage": {"for": "30s"}})
     visit(cluster, Crowd("dublin", 5, from_s=0))

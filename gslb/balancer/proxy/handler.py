@@ -224,8 +224,8 @@ class RequestHandler:
         self.exchange = NO_EXCHANGE
         self._connection.response_done()
 
-    def call_failed(self) -> None:
-        """Count a gRPC call that has failed after its head."""
+    def failed_after_head(self) -> None:
+        """Count a response that its server has cut off, or a gRPC call that has failed at its end."""
         self._meter.failed_after_head(self.exchange)
 
     # Slow downloads

@@ -6,7 +6,8 @@ A request has one outcome, at the first of these events:
 - It has waited for that head for `timeouts.slow`. The proxy's sweep notices this, so a region that
   hangs is found after seconds, and not when its requests finally time out.
 
-A slow request may fail later, and a gRPC call at its end. That is then added to the counts.
+A slow request may fail later, a response may be cut off, and a gRPC call may fail at its end. That is
+then added to the counts.
 """
 
 from __future__ import annotations

@@ -25,7 +25,12 @@ from gslb.balancer.proxy.phases import (
     WAITING,
 )
 from gslb.balancer.proxy.pool import ProxyPool
-from gslb.balancer.proxy.reports.outcome_reporter import ERROR_LABELS, SMALL_BYTES_MAX, blamed
+from gslb.balancer.proxy.reports.outcome_reporter import (
+    ERROR_LABELS,
+    SMALL_BYTES_MAX,
+    blamed,
+    is_server_failure,
+)
 from gslb.balancer.proxy.response_writer import ResponseWriter
 from gslb.balancer.proxy.runtime import Deadlines
 from gslb.balancer.proxy.upstream import ServerConnections, Upstream
@@ -87,7 +92,7 @@ class RequestOwner(Protocol):
     def protocol_switched(self, upstream: Upstream, data: bytes, head: ResponseHead) -> None: ...
     def response_done(self, status_line: bytes, seconds: float, server: Server | None) -> None: ...
     def server_finished(self, status_line: bytes, server: Server) -> bool: ...
-    def call_failed(self) -> None: ...
+    def failed_after_head(self) -> None: ...
     def fail(self, reason: str) -> None: ...
     def crashed(self) -> None: ...
     def cancelled(
@@ -653,7 +658,7 @@ class UpstreamRequest:
     def call_ended(self, status: int, *, has_failed_late: bool) -> None:
         """Count a gRPC call by its final status. See `StreamEvents`."""
         if has_failed_late:
-            self._handler.call_failed()
+            self._handler.failed_after_head()
         if status >= 500:
             self.count_failure(str(status))
 
@@ -810,6 +815,9 @@ class UpstreamRequest:
 
         if self.pool is not None:
             self.pool.failed("truncated")
+        was_success = upstream is not None and not is_server_failure(upstream.status_line)
+        if was_success and self.blamed("truncated"):
+            self._handler.failed_after_head()
         self.release_server("truncated", fault)
 
         self._handler.cancelled("truncated", "", server, upstream)
