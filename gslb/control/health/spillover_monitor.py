@@ -143,15 +143,9 @@ class SpilloverMonitor(Component):
 
     def stays(self) -> list[StayNote]:
         """Return why clients stay in failing regions, once for each service and pool of these."""
-        others = self._members.alive(time.monotonic())
-        reports = [(node.region, node.get(STAYS)) for node in others]
-        config = self._plans.config
-        notes = {
-            (note.region, note.service, note.pool): note
-            for region, rows in (*reports, (self._region, self._stay_rows()))
-            for note in stay_notes(region, rows, config, self._context.unix_s())
-        }
-        return [notes[key] for key in sorted(notes)]
+        reports = {node.node: node.get(STAYS) for node in self._members.alive(time.monotonic())}
+        reports[self._context.node] = tuple(self._stay_rows())
+        return stay_notes(reports, self._plans.config, self._context.unix_s())
 
     def _log_spillover(self) -> None:
         """Emit one event when the first service spills over, and one when the last has returned."""

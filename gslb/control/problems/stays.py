@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import math
 import shlex
-from collections.abc import Iterable, Iterator
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Annotated, NamedTuple
 
@@ -18,6 +19,7 @@ from gslb.config.schema.services import ServiceSection
 from gslb.health.region_reports import Fraction
 from gslb.health.spillover_controller import FAILED_MIN_FOR_DNS, PAUSE_MAX_S
 from gslb.health.stay import StayReason
+from gslb.model.identifiers import region_of_node
 from gslb.model.keys import FromText
 from gslb.steering.restrictions import follows_leader
 
@@ -90,7 +92,22 @@ class StayNote:
 
 
 def stay_notes(
-    region: str, rows: Iterable[StayRow], config: Config, unix_s: float
+    reports: Mapping[str, Iterable[StayRow]], config: Config, unix_s: float
+) -> list[StayNote]:
+    """Return one note for each service and pool of a region, given the rows of all live nodes."""
+    node_counts = Counter(map(region_of_node, reports))
+    notes: dict[tuple[str, str, str], StayNote] = {}
+    for node in sorted(reports):
+        region = region_of_node(node)
+        # Each node decides by its own requests, so another one may be moving its clients.
+        place = f"at {node}" if node_counts[region] > 1 else f"in {region}"
+        for note in _notes_of_node(region, place, reports[node], config, unix_s):
+            notes.setdefault((region, note.service, note.pool), note)
+    return list(notes.values())
+
+
+def _notes_of_node(
+    region: str, place: str, rows: Iterable[StayRow], config: Config, unix_s: float
 ) -> Iterator[StayNote]:
     """Describe the rows of a region's node, except those with names that this node doesn't know."""
     pools = config.balancers[region].pools if region in config.balancers else {}
@@ -98,7 +115,7 @@ def stay_notes(
         service = config.services.get(row.service)
         if service is None or row.pool not in pools or row.other not in {None, *service.regions}:
             continue
-        clauses = [f"clients stay in {region}: {_reason(row, service)}"]
+        clauses = [f"clients stay {place}: {_reason(row, service)}"]
         if row.next_trial_unix_s is not None and row.next_trial_unix_s > unix_s:
             wait_s = math.ceil(min(PAUSE_MAX_S, row.next_trial_unix_s - unix_s))
             clauses.append(f"the next trial is in {wait_s} s")

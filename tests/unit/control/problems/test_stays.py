@@ -16,7 +16,7 @@ def config(tmp_path_factory):
 
 
 def texts(config, row, now=NOW):
-    return [note.text for note in stay_notes("east", [row], config, now)]
+    return [note.text for note in stay_notes({"east/a": [row]}, config, now)]
 
 
 def test_the_time_until_the_next_trial_counts_down(config):
@@ -24,6 +24,11 @@ def test_the_time_until_the_next_trial_counts_down(config):
     remedy = "`gslb drain east` moves the clients of all services"
     assert texts(config, ROW) == [f"{reason} The next trial is in 40 s. {remedy}"]
     assert texts(config, ROW, NOW + 41) == [f"{reason} {remedy}"]
+
+
+def test_the_node_is_named_if_its_region_has_several(config):
+    [note] = stay_notes({"east/a": [], "east/b": [ROW]}, config, NOW)
+    assert note.text.startswith("Clients stay at east/b: ")
 
 
 @pytest.mark.parametrize("reason", StayReason)
