@@ -292,8 +292,9 @@ class StatusEvaluator:
         aliases = names.aliases()
         addresses = {}
         if self._context.role == "edge":
+            mirrors = self._components.plans.config.mirrors
             for name, region in self._components.plans.plan.regions.items():
-                if region.names and name not in old.addresses:
+                if region.names and name not in old.addresses and name not in mirrors:
                     addresses[name] = names.addresses(region)
         if addresses or aliases.keys() - old.aliases.keys():
             aliases.update(old.aliases)

@@ -6,6 +6,7 @@ import pytest
 from aiohttp import web
 
 from gslb.control.health.region_monitor import RegionMonitor
+from gslb.edge.frontdoor.frontdoor import FrontDoor
 from tests.simulation.applications import Application, Resolver
 from tests.simulation.cluster import address
 from tests.simulation.config_edits import remove_redis
@@ -63,6 +64,16 @@ def cluster(new_cluster):
     service = {"regions": MIRRORS, "steering": ["failover"]}
     cluster.file("gslb.yaml").set("services", {DOWNLOADS: service})
     return cluster
+
+
+@pytest.fixture
+def resolver(cluster):
+    """Gives m1 a host name."""
+    resolver = cluster.add("resolver", Resolver)
+    resolver.records["m1.example.net", "A"] = 6, [address("m1")]
+    cluster.file("gslb.yaml").add("probe/resolvers", [address("resolver")])
+    cluster.file("m1.yaml").set("url", "http://m1.example.net")
+    return resolver
 
 
 def test_each_check_runs_once_a_minute_below_the_url_of_the_mirror(cluster):
@@ -147,11 +158,7 @@ def test_mirrors_do_not_delay_the_detection_of_an_isolated_edge(new_cluster):
         assert set(region_states(cluster).values()) == {"up"}
 
 
-def test_only_a_new_address_of_a_mirror_rebuilds_the_probes(cluster):
-    resolver = cluster.add("resolver", Resolver)
-    resolver.records["m1.example.net", "A"] = 6, [address("m1")]
-    cluster.file("gslb.yaml").add("probe/resolvers", [address("resolver")])
-    cluster.file("m1.yaml").set("url", "http://m1.example.net")
+def test_only_a_new_address_of_a_mirror_rebuilds_the_probes(cluster, resolver):
     start(cluster)
 
     real = RegionMonitor._set_targets
@@ -161,3 +168,28 @@ def test_only_a_new_address_of_a_mirror_rebuilds_the_probes(cluster):
         resolver.records["m1.example.net", "A"] = 7, [address("m2")]
         cluster.until(lambda: ("m1.example.net", "/") in cluster.programs["m2"].requests, 10)
     assert spy.call_count == 1
+
+
+def statuses_during(cluster, seconds):
+    with mock.patch.object(FrontDoor, "swap", autospec=True, side_effect=FrontDoor.swap) as spy:
+        cluster.wait(seconds)
+    return [call.args[1].status for call in spy.call_args_list]
+
+
+def test_a_mirror_returns_with_its_full_weight_despite_dead_addresses(cluster, resolver):
+    start(cluster)
+    resolver.records["m1.example.net", "A"] = 6, [address("m1"), "10.0.0.201", "10.0.0.202"]
+    with cluster.partition("m1", "edge-1"):
+        cluster.until(lambda: mirror_of(cluster) == "m2", DETECTION_S, poll_s=1)
+    statuses = statuses_during(cluster, 120)
+    assert {status.regions["m1"].traffic_weight.total for status in statuses} == {1.0}
+    assert mirror_of(cluster) == "m1"
+
+
+def test_new_addresses_of_a_mirror_keep_the_cached_redirects(cluster, resolver):
+    start(cluster)
+    generations = set()
+    for hosts in (["m2"], ["m2", "resolver"], ["m3", "m4"]):
+        resolver.records["m1.example.net", "A"] = 6, list(map(address, hosts))
+        generations |= {status.generation for status in statuses_during(cluster, 20)}
+    assert len(generations) <= 1

@@ -28,6 +28,7 @@ class ObservedWeights:
         self.lost_targets = LostTargets()
         self._weights: dict[str, ObservedWeight] = {}
         self._external: Collection[str] = ()
+        self._mirrors: Collection[str] = ()
         # The regions of services without spillover. A lower weight wouldn't reduce their load, so
         # their failed probes are never excused as overload.
         self._unrelieved: set[str] = set()
@@ -35,10 +36,11 @@ class ObservedWeights:
         self._alternatives: dict[str, set[str]] = {}
         self._regions_by_service: dict[str, frozenset[str]] = {}  # of those with spillover
 
-    def configure(self, plan: Plan, external: Collection[str]) -> None:
+    def configure(self, plan: Plan, external: Collection[str], mirrors: Collection[str]) -> None:
         """Follow the regions of RegionHealth. Those in `external` have another balancer."""
         names = self._health.names
-        self._external = set(external)
+        self._external = set(external).difference(mirrors)
+        self._mirrors = mirrors
         self._regions_by_service = {}
         self._unrelieved = set()
         for service in plan.services.values():
@@ -94,6 +96,11 @@ class ObservedWeights:
 
         evidence = {}
         for name, status in statuses.items():
+            if name in self._mirrors:
+                # One reduced weight makes all decisions specific to the client's subnet, which
+                # defeats their cache. Among hundreds of mirrors, there would always be one.
+                evidence[name] = WeightEvidence()
+                continue
             observed = self._weights[name]
             observed.was_up |= name in health.restored
             was_fast = observed.returns_fast

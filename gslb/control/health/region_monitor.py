@@ -175,7 +175,7 @@ class RegionMonitor(Component):
         unprobed = {name for name in regions if home and home not in self.observers[name]}
         self.health.configure(tuple(regions), probe, region_options, unprobed)
         self.health.shared_hosts = shared_hosts(self._plans.config)
-        self._weights.configure(plan, external=rules.keys())
+        self._weights.configure(plan, external=rules.keys(), mirrors=self._mirrors)
         self.addresses.reach.keep(regions)
         hosts = {name: urlsplit(region.url).hostname or "" for name, region in regions.items()}
         self._url_addresses = {name: host for name, host in hosts.items() if parse_address(host)}
@@ -446,7 +446,10 @@ class RegionMonitor(Component):
             and regions[region.name].state is State.DOWN
             and self.names.problem(region)
         }
-        return usable if len(static_only) == len(plan.regions) else usable | static_only
+        if len(static_only) < len(plan.regions):
+            usable |= static_only
+        # No answer has the addresses of a mirror, and each change would discard cached decisions.
+        return {name: one for name, one in usable.items() if name not in self._mirrors}
 
     def recovered(self, regions: Mapping[str, RegionStatus]) -> list[str]:
         """Return the regions that have recovered from an outage.

@@ -13,7 +13,7 @@ def test_the_work_is_linear_while_many_regions_return():
         health.configure(list(by_name), ProbeOptions())
         weights = ObservedWeights(health)
         plan = Plan("c", 1, by_name, {"s": Service("s", regions, ())}, {})
-        weights.configure(plan, by_name)
+        weights.configure(plan, by_name, mirrors=())
         for now, state in (
             (0, State.UP),
             (1, State.DOWN),
