@@ -13,6 +13,7 @@ path can undo its own beginning: see `may_lose_prefix`.
 from __future__ import annotations
 
 import re
+from codecs import unicode_escape_decode
 from collections.abc import Container
 from urllib.parse import quote, unquote
 
@@ -31,6 +32,7 @@ _match_plain = re.compile(rf"(?:(?:/\.*+|(?:\.|%20)*){_TEXT})*/?", re.ASCII).mat
 
 _find_non_ascii = re.compile("%[89a-f]").search
 _ASCII_ESCAPE = re.compile("%(?![89a-f])")
+_ESCAPE_MARK = re.compile("%(?=[0-9a-fA-F][0-9a-fA-F])")
 _PRINTABLE = bytes(range(0x20, 0x7F))
 _CONTROL = re.compile(r"[\x00-\x1f]")
 _find_parent = re.compile(r"[/\\]\.\.(?:[/\\;?# ]|\Z)").search
@@ -89,8 +91,13 @@ def has_parent_segment(path: str) -> bool:
     """Return whether a server may find the segment `..` in a valid path."""
     if ".." not in path and "%" not in path:
         return False
+    # `unquote` loops over the escapes in Python. Only ASCII matters here, so they are rewritten
+    # as `\xNN`, which a codec decodes at once.
+    for _ in range(DECODINGS_MAX):
+        escaped = _ESCAPE_MARK.sub(r"\\x", path.replace("\\", "/"))
+        path = unicode_escape_decode(escaped.encode("latin-1", "backslashreplace"))[0]
     # Parsers of URLs skip tabs and line breaks.
-    return _find_parent(_CONTROL.sub("", _decoded(path))) is not None
+    return _find_parent(_CONTROL.sub("", path)) is not None
 
 
 def may_lose_prefix(path: str) -> bool:
