@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import logging
 import os
 import ssl
+from contextlib import nullcontext
 from dataclasses import replace
 from functools import lru_cache
 
@@ -22,11 +24,11 @@ from gslb.health.check import (
 )
 from gslb.health.load_report import FIELD, parse_report
 from gslb.health.probing.probes import (
-    CommandRunner,
     ProbeNotes,
     ProbeTarget,
     connect,
     exchange,
+    run_command,
     send_request,
 )
 from gslb.health.probing.timeout import ProbeTimeout
@@ -34,6 +36,8 @@ from gslb.http.tls.contexts import HTTP, client_contexts, tls_reason
 from gslb.http.tls.material import TlsSecrets
 from gslb.model import ServerTls
 
+# At most this many commands run at once. The wait for a slot doesn't count towards the timeout.
+COMMANDS_MAX = 16
 CONTEXTS_MAX = 1000
 EXCERPT_MAX_BYTES = 4096
 NOT_EVALUATED = ProbeResult(False, "its reply can't be evaluated: see this node's log")
@@ -52,7 +56,7 @@ class Prober:
     """
 
     def __init__(self) -> None:
-        self._commands = CommandRunner()
+        self._command_slots = asyncio.Semaphore(COMMANDS_MAX)
         self.keys = TlsSecrets()
         self._cached_context = lru_cache(CONTEXTS_MAX)(self._make_context)  # equal probes share it
 
@@ -92,7 +96,8 @@ class Prober:
         """Send the request, and evaluate the reply. I/O errors become failed results."""
         try:
             context = self._context_for(target, request)
-            async with timer.start():
+            slot = self._command_slots if isinstance(request, Command) else nullcontext()
+            async with slot, timer.start():
                 reply = await self._send(target, request, context)
         except TimeoutError:
             reason = timer.reason()
@@ -145,7 +150,7 @@ class Prober:
             name = action.server_name or target.server_name
             return await connect(replace(target, server_name=name), context)
         if isinstance(action, Command):
-            return await self._commands.run(target, action)
+            return await run_command(target, action)
         return await connect(target, None)
 
 

@@ -41,8 +41,6 @@ from gslb.http.tls.material import CertificateInfo
 from gslb.model import ServerTls
 from gslb.model.regions import UNKNOWN_HOST, OwnHost
 
-# At most this many commands run at once. The wait for a slot counts towards the timeout.
-COMMANDS_MAX = 16
 # At most this many 1xx responses may precede the final one.
 INTERIM_MAX = 10
 _READ_BYTES = 65_536
@@ -367,46 +365,39 @@ async def _read_more(reader: asyncio.StreamReader) -> bytes:
     return data
 
 
-class CommandRunner:
-    """Runs the commands of `exec` checks without a shell, and kills their child processes."""
+async def run_command(target: ProbeTarget, command: Command) -> ProbeReply:
+    """Run a command without a shell, kill its children, and return its exit status and output.
 
-    def __init__(self) -> None:
-        self._slots = asyncio.Semaphore(COMMANDS_MAX)
+    If a signal ended the command, the status is 128 plus the signal's number, as in a shell.
 
-    async def run(self, target: ProbeTarget, command: Command) -> ProbeReply:
-        """Run a command, and return its exit status and output.
+    Raises:
+        OSError: The command can't be started.
+    """
+    environment = {
+        "PATH": os.environ.get("PATH", os.defpath),
+        "GSLB_HOST": target.host,
+        "GSLB_PORT": str(urlsplit(target.url).port or ""),
+        "GSLB_URL": target.url,
+    }
 
-        If a signal ended the command, the status is 128 plus the signal's number, as in a shell.
+    process = await asyncio.create_subprocess_exec(
+        *command.arguments,
+        stdin=asyncio.subprocess.DEVNULL,
+        stdout=asyncio.subprocess.PIPE,
+        stderr=asyncio.subprocess.STDOUT,
+        env=environment,
+        cwd="/",
+        start_new_session=True,
+    )
 
-        Raises:
-            OSError: The command can't be started.
-        """
-        environment = {
-            "PATH": os.environ.get("PATH", os.defpath),
-            "GSLB_HOST": target.host,
-            "GSLB_PORT": str(urlsplit(target.url).port or ""),
-            "GSLB_URL": target.url,
-        }
+    assert process.stdout is not None
+    output = b""
+    try:
+        # Keep reading beyond the limit, or else the command could block on a full pipe.
+        while data := await process.stdout.read(_READ_BYTES):
+            output = (output + data)[:BODY_MAX_BYTES]
+        code = await process.wait()
+    finally:
+        await kill_process_group(process)
 
-        async with self._slots:
-            process = await asyncio.create_subprocess_exec(
-                *command.arguments,
-                stdin=asyncio.subprocess.DEVNULL,
-                stdout=asyncio.subprocess.PIPE,
-                stderr=asyncio.subprocess.STDOUT,
-                env=environment,
-                cwd="/",
-                start_new_session=True,
-            )
-
-            assert process.stdout is not None
-            output = b""
-            try:
-                # Keep reading beyond the limit, or else the command could block on a full pipe.
-                while data := await process.stdout.read(_READ_BYTES):
-                    output = (output + data)[:BODY_MAX_BYTES]
-                code = await process.wait()
-            finally:
-                await kill_process_group(process)
-
-        return ProbeReply(code if code >= 0 else 128 - code, body=output)
+    return ProbeReply(code if code >= 0 else 128 - code, body=output)

@@ -19,16 +19,21 @@ from collections.abc import Awaitable, Callable, Collection, Hashable, Iterable,
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import NamedTuple
+from weakref import WeakValueDictionary
 
 from gslb.common.distance import RoundTrip
 from gslb.common.tasks import Contained, keep_running
 from gslb.health.check import Check, PeerCertificate, ProbeResult
-from gslb.health.probing.prober import Prober
+from gslb.health.checks.exec import ExecCheck
+from gslb.health.probing.prober import COMMANDS_MAX, Prober
 from gslb.health.probing.probes import ProbeTarget
+from gslb.health.probing.timeout import DEFAULT_MAX_S
 from gslb.model import ServerTls
 
 # At most this many probes are in flight.
 CONCURRENT_MAX = 256
+# One command runs at most this many times at once for a URL, whatever addresses its host has.
+COMMANDS_PER_URL_MAX = 2
 TARGETS_MAX = 50_000
 # The interval varies randomly by this share, in both directions.
 JITTER = 0.1
@@ -111,7 +116,7 @@ class ProbeRunner:
         changing: Says whether the state of a key's target is changing.
         clock: Returns the time in seconds; by default, that of the monotonic clock.
         rng: The source of the jitter.
-        concurrent_max: The maximum number of probes in flight.
+        concurrent_max: The maximum number of probes in flight, apart from commands.
         rate_max: The maximum number of probes per second. Further probes wait for their turn.
         probe: Sends one probe; by default, from this process.
     """
@@ -134,6 +139,8 @@ class ProbeRunner:
         self._groups: dict[_GroupKey, _ProbeGroup] = {}
         self._watches: dict[Hashable, _Watch] = {}
         self._slots = asyncio.Semaphore(concurrent_max)
+        self._command_slots = asyncio.Semaphore(COMMANDS_MAX)
+        self._url_slots = WeakValueDictionary[tuple[Check, str], asyncio.Semaphore]()
         self._spacing_s = 1.0 / rate_max
         self._next_turn = -math.inf
         self._is_running = False
@@ -269,13 +276,12 @@ class ProbeRunner:
         await asyncio.sleep(delay_s)
         async with asyncio.TaskGroup() as probes:
             while True:
-                await self._wait_for_rate_limit()
-                await self._slots.acquire()
+                release = await self._acquire_slot(group.target)
 
                 # Run the probe as a task, so that a late one can go on while the next one starts.
                 started = self._clock()
                 probe = probes.create_task(self._probe_and_report(group, started))
-                probe.add_done_callback(lambda _: self._slots.release())
+                probe.add_done_callback(release)
 
                 done, _ = await asyncio.wait({probe}, timeout=group.late_after_s())
                 if done:
@@ -288,6 +294,34 @@ class ProbeRunner:
                 # Measure the interval from the start of the probe, so that results don't affect the
                 # rate.
                 await _sleep_until_due(group.due_event, started + interval_s - self._clock())
+
+    async def _acquire_slot(self, target: ProbeTarget) -> Callable[[asyncio.Task[None]], None]:
+        """Wait until a probe may start. Return the callback for the end of its task.
+
+        Commands have their own queue. If hundreds waited in the prober instead, they would count as
+        late or lost, and take the slots of all other probes.
+        """
+        await self._wait_for_rate_limit()
+        if not isinstance(target.check, ExecCheck):
+            await self._slots.acquire()
+            return lambda _: self._slots.release()
+
+        key = target.check, target.url
+        url_slots = self._url_slots.setdefault(key, asyncio.Semaphore(COMMANDS_PER_URL_MAX))
+        await url_slots.acquire()
+        try:
+            await self._command_slots.acquire()
+        except asyncio.CancelledError:
+            url_slots.release()
+            raise
+
+        def release(probe: asyncio.Task[None]) -> None:
+            self._command_slots.release()
+            # A new address cancels the probe, but its command goes on in the prober process.
+            delay_s = (target.timeout_s or DEFAULT_MAX_S) if probe.cancelled() else 0.0
+            probe.get_loop().call_later(delay_s, url_slots.release)
+
+        return release
 
     async def _wait_for_rate_limit(self) -> None:
         """Wait until `rate_max` allows the next probe."""

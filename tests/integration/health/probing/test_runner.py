@@ -10,11 +10,13 @@ from dataclasses import replace
 import pytest
 import uvloop
 
-from gslb.health.check import BODY_MAX_BYTES, ProbeResult
+from gslb.health.check import BODY_MAX_BYTES, ProbeReply, ProbeResult
+from gslb.health.checks.exec import ExecCheck
 from gslb.health.checks.http import HttpCheck
 from gslb.health.checks.tcp import TcpCheck
+from gslb.health.probing.prober import COMMANDS_MAX, Prober
 from gslb.health.probing.probes import ProbeTarget
-from gslb.health.probing.runner import ProbeRunner
+from gslb.health.probing.runner import COMMANDS_PER_URL_MAX, ProbeRunner
 from tests.support.faulty_server import faulty_servers
 from tests.support.probe_runner import running, until
 from tests.support.sandbox import free_port
@@ -441,3 +443,49 @@ async def test_a_target_that_somebody_else_saw_fail_is_probed_at_once():
             await until(lambda: len(results) == 2)
             runner.hurry({"/a", "/unknown"})
             await until(lambda: [key for key, *_ in results[2:]] == ["/a"])
+
+
+def command_target(number, timeout_s=30):
+    return target(f"http://m{number}.invalid", ExecCheck(("/bin/true",)), 60, timeout_s)
+
+
+@pytest.fixture
+def commands(monkeypatch):
+    """Lets each command take 0.2 s on the test's clock, and lists those that have started."""
+    started = []
+
+    async def run(target, _command):
+        started.append(target.url)
+        await asyncio.sleep(0.2)
+        return ProbeReply(0)
+
+    monkeypatch.setattr("gslb.health.probing.prober.run_command", run)
+    return started
+
+
+@pytest.mark.usefixtures("commands")
+async def test_the_timeout_of_a_command_excludes_the_wait_for_a_slot():
+    prober = Prober()
+    probes = [prober.probe(command_target(number, 0.5)) for number in range(5 * COMMANDS_MAX)]
+    assert all(result.ok for result in await asyncio.gather(*probes))
+
+
+async def test_hundreds_of_commands_pass_without_delaying_other_probes(commands):
+    targets = {number: command_target(number, 1) for number in range(530)}
+    async with backend() as server:
+        targets["http"] = target(server.url, interval_s=60, timeout_s=30)
+        async with running(targets) as (_, results):
+            await until(lambda: len(results) == len(targets))
+    assert len(commands) == 530
+    assert all(ok for _, ok, *_ in results)
+    assert [key for key, *_ in results].index("http") < 250
+
+
+async def test_a_host_that_keeps_changing_its_address_gets_few_commands(commands):
+    async with running({}) as (runner, results):
+        for number in range(20):
+            moved = replace(command_target(0, 2), addresses=(f"192.0.2.{number}",))
+            runner.set_targets({"mirror": moved})
+            await asyncio.sleep(0.01)
+        assert len(commands) == COMMANDS_PER_URL_MAX
+        await until(lambda: results)
