@@ -549,7 +549,9 @@ class RegionMonitor(Component):
         if is_edge:
             problems = self._find_steering_problems(snapshot)
             services = snapshot.plan.services.values()
-            yield from with_mirror_tickets(problems, self._mirrors, services, status)
+            yield from with_mirror_tickets(
+                problems, self._mirrors, services, status, is_starting=snapshot.is_starting
+            )
 
     def _find_steering_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         """Find the problems that only edges report."""

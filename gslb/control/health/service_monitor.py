@@ -379,7 +379,12 @@ class ServiceMonitor(Component):
             if region.state is State.DOWN:
                 down_at[name] = now
         self._region_down_at = down_at
-        yield from services_down(snapshot.plan.services.values(), snapshot.status, down_at)
+        yield from services_down(
+            snapshot.plan.services.values(),
+            snapshot.status,
+            down_at,
+            is_starting=snapshot.is_starting,
+        )
 
         # The check of a `leader` service is meant to fail at all addresses but one.
         ignored = {

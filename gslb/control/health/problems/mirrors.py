@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from gslb.model import Region, Service, State, Status
 from gslb.model.problems import Problem
+from gslb.steering.restrictions import fenced_groups
 
 # With fewer, the next failure would affect clients.
 SUBSTITUTES_MIN = 2
@@ -19,6 +20,8 @@ def with_mirror_tickets(
     mirrors: Collection[str],
     services: Collection[Service],
     status: Status,
+    *,
+    is_starting: bool,
 ) -> Iterator[Problem]:
     """Turn the problems of a mirror into tickets if all its services can do without it."""
     for problem in problems:
@@ -27,7 +30,7 @@ def with_mirror_tickets(
             name in mirrors
             and problem.rule in _RULES
             and all(
-                has_substitutes(service, region, status)
+                has_substitutes(service, region, status, is_starting=is_starting)
                 for service in services
                 for region in service.regions
                 if region.name == name
@@ -36,15 +39,19 @@ def with_mirror_tickets(
         yield replace(problem, level="ticket") if can_wait else problem
 
 
-def has_substitutes(service: Service, mirror: Region, status: Status) -> bool:
-    """Return whether enough other regions can take all clients of a mirror, also those with TLS."""
+def has_substitutes(service: Service, mirror: Region, status: Status, *, is_starting: bool) -> bool:
+    """Return whether enough regions can take a mirror's clients, also those with TLS or a fence."""
     needs_tls = service.url_of(mirror).startswith("https:")
-    count = 0
+    fences = [group for group in fenced_groups(service) if mirror.name in group]
+    substitutes = set()
     for region in service.regions:
         if region.name == mirror.name or (needs_tls and service.url_of(region).startswith("http:")):
             continue
         health = status.of(service.name, region.name)
-        count += health is None or health.state in {State.UP, State.UNKNOWN}
-        if count >= SUBSTITUTES_MIN:
-            return True
+        state = health.state if health else State.UNKNOWN
+        if state is State.UP or (is_starting and state is State.UNKNOWN):
+            substitutes.add(region.name)
+            fewest = min((len(group & substitutes) for group in fences), default=len(substitutes))
+            if fewest >= SUBSTITUTES_MIN:
+                return True
     return False

@@ -54,7 +54,11 @@ def _why_unserved(service: Service, status: Status, new: Collection[str]) -> str
 
 
 def services_down(
-    services: Iterable[Service], status: Status, recovering: Collection[str] = ()
+    services: Iterable[Service],
+    status: Status,
+    recovering: Collection[str] = (),
+    *,
+    is_starting: bool = False,
 ) -> Iterator[Problem]:
     """Report each region in which a service is down without an override, except `recovering` ones.
 
@@ -70,14 +74,16 @@ def services_down(
                 continue
             result = status.services.get(service_key(service.name, region.name))
             if result is not None and result.state is State.DOWN and not result.forced:
-                yield _service_down(service, region, result.reason, status)
+                yield _service_down(service, region, result.reason, status, is_starting=is_starting)
 
 
-def _service_down(service: Service, region: Region, reason: str, status: Status) -> Problem:
+def _service_down(
+    service: Service, region: Region, reason: str, status: Status, *, is_starting: bool
+) -> Problem:
     remaining = _usable_regions(service, status)
     pages = len(remaining) <= 1
     if region.is_redirect_only:
-        pages = not has_substitutes(service, region, status)
+        pages = not has_substitutes(service, region, status, is_starting=is_starting)
     headline = f"Service {service.name} is down in region {region.name}"
     if not remaining:
         headline += ", and has no region left"

@@ -5,6 +5,7 @@ from gslb.control.health.problems.services import services_down
 from gslb.model import Location, Region, RegionStatus, Service, State, Status
 from gslb.model.identifiers import service_key
 from gslb.model.problems import Problem, Subject
+from gslb.steering.policies.fence import Fence
 
 SCHEMES = {"plain": "http", "a": "https", "b": "https"}
 MIRRORS = tuple(
@@ -12,11 +13,16 @@ MIRRORS = tuple(
     for name, scheme in SCHEMES.items()
 )
 SERVICE = Service("dl.example.org", MIRRORS, ())
+UP = dict.fromkeys(SCHEMES, RegionStatus(State.UP))
 
 
-def level(region, rule="address_down", mirrors=SCHEMES, services=(SERVICE,)):
+def level(
+    region, rule="address_down", mirrors=SCHEMES, services=(SERVICE,), regions=UP, starting=False
+):
     page = Problem(rule, Subject(region=region), "It fails", level="page")
-    [problem] = with_mirror_tickets([page], mirrors, services, Status())
+    [problem] = with_mirror_tickets(
+        [page], mirrors, services, Status(regions=regions), is_starting=starting
+    )
     return problem.level
 
 
@@ -34,6 +40,23 @@ def test_our_own_regions_and_mass_failures_still_page():
 
 @pytest.mark.parametrize(("region", "pages"), [("plain", False), ("a", True)])
 def test_the_same_holds_for_the_check_of_a_service(region, pages):
-    status = Status(services={service_key(SERVICE.name, region): RegionStatus(State.DOWN)})
+    status = Status(
+        regions=UP, services={service_key(SERVICE.name, region): RegionStatus(State.DOWN)}
+    )
     [problem] = services_down([SERVICE], status)
     assert (problem.level == "page") == pages
+
+
+@pytest.mark.parametrize(
+    ("fence", "expected"),
+    [(("plain", "a"), "page"), (("a",), "ticket"), (tuple(SCHEMES), "ticket")],
+)
+def test_substitutes_must_be_within_the_fences_of_the_mirror(fence, expected):
+    service = Service(SERVICE.name, MIRRORS, (Fence(countries={"DE": fence}),))
+    assert level("plain", services=[service]) == expected
+
+
+def test_an_unchecked_mirror_is_a_substitute_only_at_the_start():
+    regions = UP | {"a": RegionStatus(State.UNKNOWN)}
+    assert level("plain", regions=regions, starting=True) == "ticket"
+    assert level("plain", regions=regions) == "page"
