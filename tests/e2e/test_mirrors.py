@@ -168,3 +168,14 @@ def test_downloads_continue_when_mirrors_die_or_become_stale(network, tmp_path):
 def is_ready(network):
     url = "http://127.0.0.1:9470/readyz"
     return network.run("edge", "curl", "-f", "--noproxy", "*", url).returncode == 0
+
+
+def test_the_script_uses_the_given_address_and_refuses_a_future_time(network, tmp_path):
+    def passes(host):
+        variables = f"GSLB_HOST={MIRRORS[host]} GSLB_URL=https://tokyo.example.net"
+        return not run(network, f"{variables} ./mirror-is-fresh || echo failed")
+
+    until(lambda: passes("tokyo"), 60, "the mirror has started")
+    assert not passes("boston")
+    (tmp_path / "tokyo/www/TIME").write_text(f"{time.time() + 3600:.0f}\n")
+    assert not passes("tokyo")

@@ -7,6 +7,7 @@ from aiohttp import web
 
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.edge.frontdoor.frontdoor import FrontDoor
+from gslb.health.probing.prober import Prober
 from tests.simulation.applications import Application, Resolver
 from tests.simulation.cluster import address
 from tests.simulation.config_edits import remove_redis
@@ -193,3 +194,19 @@ def test_new_addresses_of_a_mirror_keep_the_cached_redirects(cluster, resolver):
         resolver.records["m1.example.net", "A"] = 6, list(map(address, hosts))
         generations |= {status.generation for status in statuses_during(cluster, 20)}
     assert len(generations) <= 1
+
+
+@pytest.mark.parametrize("answer", ["127.0.0.1", "169.254.169.254", "::ffff:169.254.169.254"])
+def test_a_mirror_with_a_local_address_is_down_without_any_probe(cluster, resolver, answer):
+    cluster.file("gslb.yaml").add(f"services/{DOWNLOADS}/check", {"type": "http", "path": "/TIME"})
+    with mock.patch.object(Prober, "probe", autospec=True, side_effect=Prober.probe) as spy:
+        start(cluster)
+        resolver.records.clear()
+        resolver.records["m1.example.net", "AAAA" if ":" in answer else "A"] = 6, [answer]
+        cluster.until(lambda: mirror_of(cluster) == "m2", DETECTION_S, poll_s=1)
+        cluster.wait(5)
+    targets = [call.args[1] for call in spy.call_args_list]
+    assert {one.host for one in targets if "m1.example.net" in one.url} == {address("m1")}
+
+    resolver.records["m1.example.net", "A"] = 6, [address("m1")]
+    cluster.until(lambda: mirror_of(cluster) == "m1", 200, poll_s=5)

@@ -142,6 +142,8 @@ class ServiceMonitor(Component):
         targets: dict[Hashable, ProbeTarget] = {}
         for pair, probe in probes.items():
             _, region = pair
+            if self._lacks_address(region):
+                continue  # the region is down, and so are its services
             target = replace(
                 service_target(self._plans.config, plan, region, probe),
                 interval_s=max(probe.options.interval_s, interval_min_s),
@@ -155,6 +157,13 @@ class ServiceMonitor(Component):
                     targets[key] = replace(target, addresses=(address,))
         self._target_keys = tuple(targets)
         self.probes.set_targets(targets)
+
+    def _lacks_address(self, region: str) -> bool:
+        """Return whether a region is a mirror without a usable address.
+
+        It must not be checked: the probe would resolve its name, and reach a rejected address.
+        """
+        return self._reachable.get(region) == () and self._plans.config.regions[region].is_mirror
 
     def destinations(self, region: Region) -> tuple[str, ...]:
         """Return where a check connects. `region` has the URL of the check."""

@@ -27,6 +27,7 @@ from gslb.control.health.responses import ResolvedTarget, TargetNamesSection
 from gslb.control.plans.component import Plans
 from gslb.edge.dns.aliases import alias_targets, host_names, unproven_aliases, unproven_services
 from gslb.errors import ConfigProblem
+from gslb.http.client_address import parse_address
 from gslb.model import TTL_MAX_S, Plan, Region, RegionAddresses, Service
 from gslb.model.problems import Problem, Subject
 from gslb.model.units import port_of
@@ -252,11 +253,13 @@ class TargetNames(Component):
     def _is_usable(self, address: str, region: Region) -> bool:
         """Return whether clients can use an address.
 
-        It must not be this node itself, and may be a loopback address only if the region's `url` is
-        one, too.
+        It must not be this node itself or link-local, and may be a loopback address only if the
+        region's `url` is one, too.
         """
         url = urlsplit(region.url)
-        parsed = ipaddress.ip_address(address)
+        parsed = parse_address(address)
+        if parsed is None or parsed.is_link_local:
+            return False
         port = port_of(url)
         is_local = is_loopback(address) and not is_loopback(url.hostname or "")
         is_this_node = is_own_address(address, port, self._plans.own_addresses)
