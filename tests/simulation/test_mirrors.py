@@ -93,6 +93,7 @@ def test_a_dead_mirror_pages_only_if_few_are_left(cluster):
     cluster.wait(60)
     assert levels(cluster) == {("region_down", "m1"): "ticket"}
     assert {alert.rule for alert in cluster.trace.notifications} == {"region_down"}
+    assert "an earlier redirect may still try m1" in cluster.status().impact.unknown[0]
 
     cluster.kill("m2", "m3")
     cluster.until(lambda: levels(cluster).get(("region_down", "m3")) == "page", 200, poll_s=5)

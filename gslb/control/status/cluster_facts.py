@@ -58,6 +58,7 @@ class RegionFacts:
     state: State
     is_managed: bool
     region: Region
+    is_mirror: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

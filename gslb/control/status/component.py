@@ -233,6 +233,7 @@ class ClusterMonitor(Component):
         health = self._regions.health
         plan = self._plans.plan
         balancers = self._plans.config.balancers
+        mirrors = self._plans.config.mirrors
         for name in plan.regions:
             default = State.UP if name == self._context.region else State.UNKNOWN
             override = self._overrides.of_region(name, self._context.now_ms())
@@ -250,7 +251,9 @@ class ClusterMonitor(Component):
                 state, _ = self._by_health(name) or (default, "")
             else:
                 state = State.DRAINING
-            regions[name] = RegionFacts(state, name in balancers, plan.regions[name])
+            regions[name] = RegionFacts(
+                state, name in balancers, plan.regions[name], name in mirrors
+            )
         return regions
 
     def _by_health(self, region: str) -> tuple[State, str] | None:

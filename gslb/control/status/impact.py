@@ -609,7 +609,8 @@ def _gaps(facts: ClusterFacts) -> Iterator[tuple[str, str]]:
         if name in counted:
             continue
         if name in down:
-            yield name, "Clients with a cached DNS answer may still try {}, which isn't measured"
+            source = "an earlier redirect" if region.is_mirror else "a cached DNS answer"
+            yield name, f"Clients with {source} may still try {{}}, which isn't measured"
             continue
         if not region.is_managed:
             reason = "an external load balancer is in use"
