@@ -57,6 +57,7 @@ TOTAL_S = 30.0
 RELAPSE_S = 120.0
 
 _Key = TypeVar("_Key")
+_Value = TypeVar("_Value")
 
 
 class LargeOutage:
@@ -83,13 +84,15 @@ class KnownClients:
 
     def __init__(self) -> None:
         self._seen_at: dict[int, float] = {}
-        self._paths: dict[bytes, float] = {}
+        self._was_quick: dict[bytes, bool] = {}  # by path; False if it has only been slow
 
     def add(self, votes: Iterable[Vote], now: float) -> None:
         for vote in votes:
             if vote.was_served:
                 _remember(self._seen_at, vote.network, now, CLIENTS_MAX)
-                _remember(self._paths, vote.good_path or vote.slow_path, now, PATHS_MAX)
+                path = vote.good_path or vote.slow_path
+                was_quick = bool(vote.good_path) or self._was_quick.get(path, False)
+                _remember(self._was_quick, path, was_quick, PATHS_MAX)
             elif vote.network in self._seen_at:
                 self._seen_at[vote.network] = now
 
@@ -99,15 +102,19 @@ class KnownClients:
 
     def without_broken_paths(self, votes: Iterable[Vote]) -> list[Vote]:
         """Return the votes without their failures for paths that have never been served."""
-        return [
-            vote if (vote.failed_path or vote.slow_path) in self._paths else vote._replace(failed=0)
-            for vote in votes
-        ]
+        return [vote if self._is_new_failure(vote) else vote._replace(failed=0) for vote in votes]
+
+    def _is_new_failure(self, vote: Vote) -> bool:
+        was_quick = self._was_quick.get(vote.failed_path or vote.slow_path)
+        if was_quick is None:
+            return False
+        # Clients have always given up on a long poll, but an immediate error is new.
+        return was_quick or vote.failed == vote.failed_at_once
 
 
-def _remember(entries: dict[_Key, float], key: _Key, now: float, limit: int) -> None:
+def _remember(entries: dict[_Key, _Value], key: _Key, value: _Value, limit: int) -> None:
     entries.pop(key, None)
-    entries[key] = now
+    entries[key] = value
     if len(entries) > limit:
         del entries[next(iter(entries))]
 

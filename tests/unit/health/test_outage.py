@@ -205,6 +205,14 @@ def test_failures_before_a_pause_are_no_outage():
     assert offices.run(5) is None
 
 
+def test_only_immediate_errors_count_for_a_path_that_has_always_been_slow():
+    known = KnownClients()
+    known.add([Vote(1, 1, 1, 1, 0, slow_path=b"/poll")], 0.0)
+    abandoned = Vote(1, 0, 0, 0, 1, failed_path=b"/poll")
+    refused = Vote(1, 1, 1, 0, 1, failed_path=b"/poll")
+    assert [vote.failed for vote in known.without_broken_paths([abandoned, refused])] == [0, 1]
+
+
 def test_only_the_last_networks_are_remembered_and_a_404_makes_no_client():
     known = KnownClients()
     known.add((Vote(network, 1, 0, 0, 0, refused=network % 2) for network in range(1000)), 0.0)
