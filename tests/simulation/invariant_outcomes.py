@@ -155,13 +155,14 @@ def healthy_cluster_stays_quiet(scenario: LoadScenario, trace: Trace) -> Iterato
     """Everyday errors start no trial, and page nobody."""
     if scenario.is_healthy:
         yield from (line for line in trace.log if "spillover trial" in line)
-        # Scanners share the networks of users. If they are in all of them, every client of the
-        # service has lasting errors as far as gslb can tell, and that is worth a page.
+        # Scanners share the networks of users. If they may be in half of those that a node sees,
+        # that many clients have lasting errors as far as it can tell, which is worth a page.
         users, *others = scenario.crowds
         scanners = (crowd for crowd in others if crowd.paths[0].startswith(BROKEN_PATH))
-        all_fail = any(crowd.networks >= users.networks for crowd in scanners)
+        at_one_node = users.networks / scenario.topology.nodes_per_region
+        many_fail = any(2 * crowd.networks >= at_one_node for crowd in scanners)
         pages = (one for one in trace.notifications if one.level == "page")
-        yield from (str(one) for one in pages if not (all_fail and one.rule == "error_rate"))
+        yield from (str(one) for one in pages if not (many_fail and one.rule == "error_rate"))
 
 
 def shares_settle(scenario: LoadScenario, trace: Trace) -> Iterator[str]:
