@@ -22,7 +22,7 @@ from __future__ import annotations
 import math
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
-from gslb.health.region_view import RegionHealth
+from gslb.health.region_view import RegionHealth, RegionObservation
 from gslb.model import RegionStatus, Service, State, Status, WhenAllDown
 
 # A region counts as dead if its last answer is this much older than another region's. This allows
@@ -89,7 +89,7 @@ def _answering_regions(names: Collection[str], health: RegionHealth, now: float)
     for name in names:
         observation = health.observations.get(name)
         if observation is not None and observation.last.answered_at is not None:
-            times[name] = observation.last.answered_at
+            times[name] = min(now, observation.last.answered_at + _grace_s(observation))
     newest = max(times.values(), default=-math.inf)
     if now - newest > SILENT_S:
         return ()
@@ -98,3 +98,13 @@ def _answering_regions(names: Collection[str], health: RegionHealth, now: float)
     if with_servers or len(answering) == len(names):
         return with_servers
     return answering
+
+
+def _grace_s(observation: RegionObservation) -> float:
+    """Return for how long a region's last answer counts as new; 0 at the default interval.
+
+    A region that is probed once a minute isn't silent in between: nobody has asked it. So unless it
+    is known to be dead, it falls behind the others only when its next answer is overdue.
+    """
+    is_alive = observation.ok or observation.tracker.state is State.UP
+    return max(0.0, observation.round_s - BEHIND_S) if is_alive else 0.0

@@ -136,6 +136,7 @@ class RegionMonitor(Component):
         self._state_changes = StateChanges()
         self.failover_services: Mapping[str, Service] = {}
         self._fences: Fences = {}
+        self._logged_down: set[str] = set()  # the services that the log says have no region
         self._mirrors: frozenset[str] = frozenset()
         self._url_addresses: dict[str, str] = {}  # of the regions whose URL has one
         self._active_passive: set[str] = set()  # the regions of services that are never split
@@ -475,17 +476,17 @@ class RegionMonitor(Component):
     def last_resort(
         self, plan: Plan, status: Status, now: float, served_last: Mapping[str, tuple[str, ...]]
     ) -> Mapping[str, tuple[str, ...]]:
-        """Return `Status.last_resort`, and log when a service starts or stops using it.
+        """Return `Status.last_resort`, and log when a service starts using it or recovers.
 
         `served_last` has the entries for services with a manual failback, which take precedence.
         """
-        previous = self._publisher.status.last_resort
         current = last_resort(
             self.failover_services.values(), status, self.health, now, self._fences
         )
         current.update(served_last)
         services = {name for name, service in plan.services.items() if not service.home}
-        for name in services & (current.keys() - previous.keys()):
+        for name in services & (current.keys() - self._logged_down):
+            self._logged_down.add(name)
             text = f"no region of {name} is up: clients get the regions of last resort"
             emit(
                 log,
@@ -496,8 +497,13 @@ class RegionMonitor(Component):
                 level=logging.ERROR,
                 regions=", ".join(current[name]),
             )
-        for name in services & (previous.keys() - current.keys()):
-            emit(log, "service", name, "up", f"a region of {name} is up again")
+        self._logged_down &= services
+        # A service also loses its entry when the last of its regions stops answering.
+        for name in self._logged_down - current.keys():
+            results = (status.of(name, region.name) for region in plan.services[name].regions)
+            if not self.health.isolated and any(one and one.state is State.UP for one in results):
+                self._logged_down.remove(name)
+                emit(log, "service", name, "up", f"a region of {name} is up again")
         return current
 
     def restore(self, saved: SavedRegions) -> None:
