@@ -605,6 +605,11 @@ def _gaps(facts: ClusterFacts) -> Iterator[tuple[str, str]]:
     counted = facts.counted_regions()
     down = _regions_down(facts.problems)
     reporting = {node.region for node in facts.nodes.values() if node.is_reporting}
+    with_failed_service = {
+        OverrideTarget.parse(key).region
+        for key, status in facts.status.services.items()
+        if status.state is State.DOWN and not status.forced
+    }
     for name, region in facts.regions.items():
         if name in counted:
             continue
@@ -612,13 +617,18 @@ def _gaps(facts: ClusterFacts) -> Iterator[tuple[str, str]]:
             source = "an earlier redirect" if region.is_mirror else "a cached DNS answer"
             yield name, f"Clients with {source} may still try {{}}, which isn't measured"
             continue
-        if not region.is_managed:
+        if region.is_mirror:
+            reason = "gslb doesn't see the requests to mirrors"
+        elif not region.is_managed:
             reason = "an external load balancer is in use"
         elif name in reporting:
             reason = "no node has reported traffic yet"
         else:
             reason = facts.isolation_reason or "no node there is reporting"
-        yield name, f"{_HEALTH_TEXTS[region.state]}; the error rate is unknown: {reason}"
+        health = _HEALTH_TEXTS[region.state]
+        if region.state is State.UP and name in with_failed_service:
+            health = "The check of a service fails in {}"
+        yield name, f"{health}; the error rate is unknown: {reason}"
     unreachable = [
         name
         for name, node in sorted(facts.nodes.items())
