@@ -30,10 +30,11 @@ class Mirror(Application):
     def __init__(self, host):
         super().__init__(host)
         self.requests = []
+        self.is_stale = False
 
     async def respond(self, request):
         self.requests.append((request.host, request.path))
-        return web.Response()
+        return web.Response(status=404 if self.is_stale and "TIME" in request.path else 200)
 
 
 def add_mirror(cluster, name):
@@ -114,6 +115,75 @@ def test_a_live_drill_probes_the_next_mirror_below_its_url(cluster):
     assert "inconclusive: probes only" in result.stdout
     host = address("m2")
     assert set(cluster.programs["m2"].requests) == {(host, "/pub/"), (host, "/pub/file")}
+
+
+def make_stale(cluster, *names):
+    for name in names:
+        cluster.programs[name].is_stale = True
+    problems = {("service_down", f"{DOWNLOADS}@{name}") for name in names}
+    cluster.until(lambda: problems <= levels(cluster).keys(), 200, poll_s=5)
+
+
+@pytest.mark.parametrize("are_mirrors", [True, False])
+def test_stale_regions_are_preferred_to_a_dead_one_between_slow_probes(cluster, are_mirrors):
+    cluster.file("gslb.yaml").add(f"services/{DOWNLOADS}/check", {"type": "http", "path": "/TIME"})
+    for name in () if are_mirrors else MIRRORS:
+        file = cluster.file(f"{name}.yaml")
+        file.set("url", f"http://{address(name)}")
+        file.add("targets", [address(name)])
+        file.add("check", {"type": "http", "interval": "30s"})
+    start(cluster)
+    cluster.kill("m1")
+    cluster.until(lambda: region_states(cluster)["m1"] == "down", DETECTION_S, poll_s=5)
+    make_stale(cluster, "m2", "m3", "m4")
+    for _ in range(40):
+        cluster.wait(3)
+        assert mirror_of(cluster) == "m2"
+
+    cluster.kill("m2")
+    cluster.until(lambda: mirror_of(cluster) == "m3", DETECTION_S, poll_s=5)
+
+
+def test_the_log_reports_a_recovery_only_when_a_check_passes(cluster):
+    cluster.file("gslb.yaml").add(f"services/{DOWNLOADS}/check", {"type": "http", "path": "/TIME"})
+    start(cluster)
+    make_stale(cluster, *MIRRORS)
+    cluster.kill(*MIRRORS)
+    cluster.wait(DETECTION_S)
+    recovery = f"a region of {DOWNLOADS} is up again"
+    assert not cluster.logged("edge-1", recovery)
+
+    cluster.programs["m2"].is_stale = False
+    cluster.start("m2")
+    cluster.until(lambda: cluster.logged("edge-1", recovery), 200, poll_s=5)
+
+
+def test_the_status_does_not_say_that_a_stale_mirror_passes_its_checks(cluster):
+    cluster.file("gslb.yaml").add(f"services/{DOWNLOADS}/check", {"type": "http", "path": "/TIME"})
+    start(cluster)
+    make_stale(cluster, "m1")
+    unknown = "the error rate is unknown: gslb doesn't see the requests to mirrors"
+    assert list(cluster.status().impact.unknown) == [
+        f"The check of a service fails in m1; {unknown}",
+        f"Health checks pass for m2, m3 and m4; {unknown}",
+    ]
+
+    make_stale(cluster, *MIRRORS)
+    impact = cluster.status().impact
+    assert impact.text == f"No healthy region is left for {DOWNLOADS}"
+    assert not any("pass" in text for text in impact.unknown)
+
+
+def test_a_check_with_its_own_url_watches_port_80_of_an_https_mirror(cluster):
+    file = cluster.file("m1.yaml")
+    file.set("url", f"https://{address('m1')}/pub")
+    file.add("keep_scheme", True)
+    file.add("check", {"type": "http", "url": f"http://{address('m1')}", "path": "/TIME"})
+    start(cluster)
+    assert cluster.programs["m1"].requests[0] == (address("m1"), "/pub/TIME")
+    cluster.kill("m1")
+    cluster.until(lambda: ("region_down", "m1") in levels(cluster), DETECTION_S, poll_s=5)
+    assert mirror_of(cluster) == "m2"
 
 
 def test_a_reload_adds_a_dead_mirror_and_a_service(cluster):
