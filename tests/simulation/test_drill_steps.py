@@ -135,6 +135,8 @@ def test_a_session_that_began_at_a_broken_standby_does_not_stay_there(cluster):
     start_crowds(cluster, users(10, networks=10, keeps_cookies=True))
     assert serving_regions(cluster, after_s=1) == {"virginia"}
     assert "forward dublin 100%" in cluster.gslb("status").stdout
+    start_crowds(cluster, users(20, networks=10, keeps_cookies=True))  # they begin as it ends
+    cluster.wait(0.2)
     cluster.output("undrain", "dublin")
     assert serving_regions(cluster, after_s=1) == {"dublin"}
 

@@ -40,6 +40,7 @@ from gslb.model.drills import DrillStep
 # The limits of a worker's cache of Cookie lines.
 LINES_MAX = 16_384
 LINES_BYTES_MAX = 4 << 20
+AFTER_DRILL_S = 5.0  # the drilled region may learn of the end this much later
 
 _find_cookie_line = re.compile(rb"\r\n(?i:cookie):[^\r]*+").search
 _HEAD_END = b"\r\n\r\n"
@@ -59,7 +60,6 @@ class StickySessions:
 
     Attributes:
         session_share: The share of the sessions that stay during a drain. See Status.
-        drill: `Status.drill`.
     """
 
     def __init__(
@@ -74,7 +74,8 @@ class StickySessions:
         self._lookups = lookups
         self._used_sessions = used_sessions
         self.session_share = 1.0
-        self.drill: DrillStep | None = None
+        self._drilled_region: str | None = None
+        self._drilled_until = -math.inf
 
     def configure(self, balancer: Balancer, pools: Mapping[str, ProxyPool]) -> None:
         forget_verified()
@@ -315,8 +316,7 @@ class StickySessions:
             session = exchange.session.session or stickiness.begin(
                 server, wall_s, os.urandom(ID_BYTES)
             )
-            if self.drill:
-                session = _owned_in_drill(self.drill, exchange, session)
+            session = self._owned_in_drill(exchange, session)
             return _with_session(exchange, head, stickiness, session, wall_s)
 
         # If the server sets its session cookie, learn it and add our own cookie for it. Otherwise
@@ -330,21 +330,29 @@ class StickySessions:
                     self._sessions.send_soon()
                 changed = stickiness.cookie.begin_for(value, server, wall_s)
             if changed is not None:
-                if self.drill:
-                    changed = _owned_in_drill(self.drill, exchange, changed)
+                changed = self._owned_in_drill(exchange, changed)
                 return _with_session(exchange, head, stickiness.cookie, changed, wall_s)
 
         return head
 
+    def follow_drill(self, drill: DrillStep | None) -> None:
+        """Apply `Status.drill`."""
+        if drill and drill.percent and drill.forwards_sessions:
+            self._drilled_region = drill.region
+            self._drilled_until = math.inf
+        else:
+            self._drilled_until = min(self._drilled_until, self._runtime.clock() + AFTER_DRILL_S)
 
-def _owned_in_drill(drill: DrillStep, exchange: HttpExchange, session: Session) -> Session:
-    """Give the drilled region a session that begins with a request which it has forwarded.
+    def _owned_in_drill(self, exchange: HttpExchange, session: Session) -> Session:
+        """Give the drilled region a session that begins with a request which it has forwarded.
 
-    Otherwise the cookie would keep its user here, even after the drill has found this region broken.
-    """
-    is_forwarding = drill.percent and drill.forwards_sessions
-    is_visiting = is_forwarding and exchange.hop and exchange.hop.keeps_session
-    return replace(session, region=drill.region) if is_visiting else session
+        Otherwise the cookie would keep its user here, even after the drill has found this region
+        broken. That includes the requests that are on their way or running as the drill ends.
+        """
+        is_visiting = exchange.hop and exchange.hop.keeps_session
+        if self._drilled_region and is_visiting and exchange.request.started < self._drilled_until:
+            return replace(session, region=self._drilled_region)
+        return session
 
 
 def _with_session(
