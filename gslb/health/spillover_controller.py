@@ -667,7 +667,9 @@ class SpilloverController:
         has_room = bool(self.destinations.keys() - evidence.full)
         is_short = len(networks) < evidence.tried_networks_min
         is_due = _has_passed(WIDEN_S, max(self._began_at, self._cut_at), now)
-        if self.is_outage and has_room and is_short and is_due:
+        # With `spillover: always`, an early trial may have left too few networks here for an outage.
+        is_urgent = self.is_outage or self.score.failed >= TOTAL_ERROR_RATE
+        if is_urgent and has_room and is_short and is_due:
             self.weight = max(0.0, 1.0 - 2 * (1.0 - self.weight))
             self._cut_at = now
 
@@ -731,9 +733,9 @@ class SpilloverController:
 
         A broken application may still redirect a moved user to its login page, which looks like a
         success. Only a network that returns finds out. That is cheap if it is one of a hundred, but
-        in a small outage it may be all users. So that is tried at most once in PAUSE_MIN_S.
+        one of a few may have all the users. So that is tried at most once in PAUSE_MIN_S.
         """
-        if self._small is not None:
+        if self.is_outage and 0 < self._before.networks < TRIAL_NETWORKS:
             since = now - PAUSE_MIN_S
             if evidence.here.score(now, since, PRECISE_VOTES).failed >= evidence.rule.error_rate:
                 return False

@@ -194,7 +194,8 @@ def a_region_serves_its_share(scenario: LoadScenario, trace: Trace) -> Iterator[
     end_s, _ = trace.shares[-1]
     requests = between(trace.requests, end_s - WINDOW_S, end_s)
     # A small outage forwards its clients, but must not lower the share, which DNS follows.
-    is_small = scenario.crowds[0].networks < OutageRule().min_networks
+    at_one_node = scenario.crowds[0].networks / scenario.topology.nodes_per_region
+    is_small = at_one_node < OutageRule().min_networks
     regions = [one.by_dns if is_small else one.destination for one in requests]
     served = regions.count(scenario.topology.regions[0]) / len(regions)
     # Resolvers keep their answers for a while, so any of the recent shares may apply.

@@ -483,7 +483,7 @@ def test_a_trial_without_requests_ends(here, evidence):
 )
 def test_in_an_outage_a_trial_grows_until_it_can_be_judged(here, moved, evidence, weight):
     script = Script()
-    script.run(12, here)
+    script.run(3, here)
     controller = script.run(int(WIDEN_S), here, {"b": moved}, **evidence)
     assert controller.weight == pytest.approx(weight)
 
