@@ -30,7 +30,7 @@ from tests.simulation.trace import NEAREST, Request, Trace
 
 BASELINE_S = 15.0  # also long enough for an absent region to count as silent
 RECOVERY_S = 12.0  # for a region to pass its checks again, or to catch up
-AFTERWARDS_S = 5.0
+AFTERWARDS_S = 20.0  # long enough for a request from one of the few clients that a rule denies
 RESTART_S = 4.0  # from the switch to a revision until the node listens again
 PATHS = ("/",) * 19 + ("/checkout",)
 OFFICE = ["172.16.0.0/12"]  # no client is in it

@@ -184,7 +184,7 @@ def test_four_networks_whose_requests_all_fail_page_within_30_s(new_cluster):
     cluster.wait(15)
     cluster.servers["dublin-web-1"].statuses["/"] = 500
     [alert] = cluster.until(lambda: cluster.trace.notifications, within_s=30)
-    assert (alert.rule, alert.level) == ("error_rate", "page")
+    assert (alert.rule, alert.level) == ("region_degraded", "page")  # they have been moved
 
 
 def test_the_maintenance_of_a_drained_region_pages_nobody(new_cluster):

@@ -30,6 +30,7 @@ from gslb.control.plans import prefix_tables
 from gslb.control.status.history import database
 from gslb.control.traffic.history.database import SIZE_MAX_BYTES
 from gslb.edge.dns.transfers.serials import ZONES_MAX
+from gslb.health.outage import CLIENTS_MAX
 from gslb.health.overrides import OVERRIDES_MAX
 from gslb.model.identifiers import NodeId
 from gslb.store.encoding import NODES_MAX
@@ -87,6 +88,7 @@ HISTORIES = {
     "SeriesTable._removed": 3,  # a table for each width, whose cells are reused beyond LEFT_MAX
     # Caches of clients and their sessions.
     "the file known-resolvers": resolvers.ENTRIES_MAX,
+    "KnownClients._seen_at": CLIENTS_MAX,
     "CounterTable._places": PLACES_MAX,
     "StickTable._table": stickiness.ENTRIES_MAX,
     "StickTable._lookup_answers": stickiness.ANSWERS_MAX,

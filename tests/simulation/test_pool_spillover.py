@@ -73,7 +73,7 @@ def test_a_slow_region_is_left_and_says_so_and_its_clients_return(new_cluster):
     assert error_rate(after(cluster, 25)) == 0
     headline = cluster.status().impact.text
     assert headline.startswith(("dublin is slow. 9", "dublin is slow. 100 %"))
-    assert " % of its clients are served by virginia, and " in headline
+    assert " % of its clients are served by virginia, with " in headline
     assert ("region_degraded", "dublin/web") in cluster.problems()
     assert cluster.logged(
         "dublin", f"dublin is slow: clients of {NEAREST} spill over to other regions"

@@ -4,6 +4,7 @@ import shlex
 
 import pytest
 
+from tests.simulation.helpers import configure
 from tests.simulation.invariant_problems import (
     DETECTION_S,
     INVARIANTS,
@@ -96,7 +97,10 @@ def send_requests(cluster, until):
 
 
 def test_the_command_for_a_failing_server_drains_it_from_an_edge(new_cluster):
-    cluster = started(new_cluster)
+    cluster = new_cluster()
+    configure(cluster, spillover="off")  # or its only client would be moved
+    cluster.start()
+    cluster.wait_ready()
     cluster.servers["dublin-web-1"].status = 500
     problem = send_requests(cluster, lambda: shown(cluster, "server_failing"))
     assert problem.command == "gslb drain dublin/web/dublin-web-1"

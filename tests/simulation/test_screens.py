@@ -391,7 +391,7 @@ def test_a_spillover_is_one_incident_with_its_steps(new_cluster):
     [entry] = re.findall(r"^  \d.*", incidents, re.MULTILINE)
     assert "to now    page    dublin fails requests" in entry
     assert re.search(r"(?s)page: pool web.*spillover trial.*spill over.*DNS sends", incidents)
-    assert "ended" not in incidents
+    assert not re.search(r"ended at .*: dublin fails", incidents)  # the errors of clients may end
     assert other_events == ""
 
 

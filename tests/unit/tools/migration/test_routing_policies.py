@@ -393,8 +393,8 @@ def test_a_tree_that_explodes_is_refused(tmp_path, monkeypatch):
 
 
 def test_too_many_regions_are_refused(tmp_path):
-    records = [record(WWW, f"10.0.{at >> 8}.{at & 255}", Weight=1) for at in range(1001)]
-    assert "more than 1000 different targets" in run_import(tmp_path, records).stderr
+    records = [record(WWW, f"10.0.{at >> 8}.{at & 255}", Weight=1) for at in range(601)]
+    assert "more than 600 different targets" in run_import(tmp_path, records).stderr
 
 
 @pytest.mark.slow
