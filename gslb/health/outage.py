@@ -196,7 +196,10 @@ class OutageDetector:
         if since_start.failed_networks < rule.min_networks:
             return StayReason.FEW_NETWORKS
         if since_start.failed_networks >= NETWORKS_MIN:
-            return LargeOutage()
+            # Even that includes a deployment that ended some seconds ago.
+            newest = _with_failures(window.votes(now, now - RECENT_S, PRECISE_VOTES))
+            is_current = bool(newest - self._scanners)
+            return LargeOutage() if is_current else StayReason.UNCLEAR
 
         # The service has lowered `min_networks`.
         clients = failing_networks(window.votes(now, began_at, PRECISE_VOTES), rule)

@@ -235,6 +235,7 @@ def test_a_total_outage_moves_its_clients_with_any_key(networks, scanners):
     "fault",
     [
         Fault(1.0, 2, networks=1, for_s=5),
+        Fault(1.0, 2, networks=60, for_s=7, scanners=2),
         Fault(1.0, 50, networks=1, for_s=5),
         Fault(1.0, 2, networks=3, for_s=5, scanners=1),
         Fault(1.0, 2, networks=1, for_s=5, rule=OutageRule(min_networks=1)),
