@@ -30,6 +30,7 @@ _ERRORS = re.compile(
     r"(?P<kind>errors seen by clients|of the requests get a 4xx status) \(last \d+ s\)"
     r"(, mostly from \w+)?(; also in .+)?"
 )
+_SPILLOVER = re.compile(r"(?P<region>\S+) .+, with [\d.]+ % errors seen by clients \(.+\)")
 _NO_REGION = re.compile(r"No healthy region is left( for (?P<service>\S+)( in .+)?|, or .+)?")
 
 
@@ -135,6 +136,10 @@ def _invented(verdict: Verdict, visits: Sequence[Visit]) -> Iterator[str]:
         )
         if verdict.level == "page" or (of_service and is_served):
             yield "its regions may serve it, or are known to"
+    elif verdict.level == "page" and (spillover := _SPILLOVER.fullmatch(verdict.text)):
+        recent = _between(visits, at_s - MEMORY_S, at_s)
+        if all(0 < visit.status < 500 for visit in recent if visit.region == spillover["region"]):
+            yield "no request has failed in that region"
     elif verdict.level == "page":  # other headlines state a problem: see invariant_problems.py
         yield "nothing that clients got supports this claim"
 
