@@ -1,6 +1,6 @@
 """Combines the passive health checks of a region node's workers, and derives the spillover.
 
-This module decides who may go where. health/spillover_controller.py decides how many do.
+This module decides who may go where. health/passive/spillover_controller.py decides how many do.
 """
 
 from __future__ import annotations
@@ -13,10 +13,10 @@ from typing import NamedTuple
 
 from gslb.balancer.routing.pool_services import PoolServices
 from gslb.balancer.self_report import checked_capacity, has_servers
-from gslb.health.full_pool import NOTICED_S, is_full
-from gslb.health.hang import HangDetector
-from gslb.health.outage import KnownClients
-from gslb.health.passive_checks import (
+from gslb.health.passive.full_pool import NOTICED_S, is_full
+from gslb.health.passive.hang import HangDetector
+from gslb.health.passive.outage import KnownClients
+from gslb.health.passive.passive_checks import (
     COUNTED_S,
     NETWORKS_MIN,
     PRECISE_VOTES,
@@ -31,9 +31,14 @@ from gslb.health.passive_checks import (
     Served,
     Vote,
 )
+from gslb.health.passive.spillover_controller import (
+    MARGIN,
+    Phase,
+    PoolEvidence,
+    SpilloverController,
+)
+from gslb.health.passive.stay import Stay, StayReason, needs_reason
 from gslb.health.region_reports import PoolReport, RegionReports
-from gslb.health.spillover_controller import MARGIN, Phase, PoolEvidence, SpilloverController
-from gslb.health.stay import Stay, StayReason, needs_reason
 from gslb.model import (
     Destination,
     OutageRule,
@@ -195,7 +200,7 @@ class PassiveHealth:
         return summed_by(lambda key: key.pool, delivered)
 
     def hanging(self) -> set[ServicePool]:
-        """Return the services and pools whose servers hang. See health/hang.py.
+        """Return the services and pools whose servers hang. See health/passive/hang.py.
 
         Guests don't count, because one client with a forged field may be the only one.
         """

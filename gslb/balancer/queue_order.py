@@ -15,7 +15,7 @@ from __future__ import annotations
 import math
 from typing import NamedTuple
 
-from gslb.health.passive_checks import NETWORKS_MIN
+from gslb.health.passive.passive_checks import NETWORKS_MIN
 
 # The order is reversed if NETWORKS_MIN of the last client networks have given up. Fewer suffice only
 # if they are the majority, as in a load test.

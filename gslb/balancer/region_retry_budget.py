@@ -11,7 +11,7 @@ from __future__ import annotations
 import math
 from collections.abc import Hashable, Iterable
 
-from gslb.health.passive_checks import (
+from gslb.health.passive.passive_checks import (
     PRECISE_VOTES,
     PathHistory,
     RequestSample,

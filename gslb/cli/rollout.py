@@ -38,7 +38,7 @@ from gslb.control.rollout.commit import (
 from gslb.control.rollout.models import ProbeRound, RolloutOverview, TargetResult
 from gslb.control.rollout.readiness import ROUND_MAX_S, WaveReadiness
 from gslb.errors import GslbError
-from gslb.health.client_errors import SeenTraffic
+from gslb.health.passive.client_errors import SeenTraffic
 from gslb.model.findings import ConfigFinding
 from gslb.model.identifiers import region_of_node
 

@@ -27,7 +27,7 @@ import math
 from dataclasses import dataclass
 from enum import Enum, auto
 
-from gslb.health.outage import RELAPSE_S
+from gslb.health.passive.outage import RELAPSE_S
 from gslb.model import RegionStatus, State
 
 WEIGHTS = (0.1, 0.25, 0.4, 0.55, 0.7, 0.85, 1.0)

@@ -18,8 +18,8 @@ from gslb.common.report_fields import (
     Row,
     declare_field,
 )
+from gslb.health.passive.spillover_controller import DNS_ONLY_STEP, MARGIN
 from gslb.health.quorum import SelfReportState
-from gslb.health.spillover_controller import DNS_ONLY_STEP, MARGIN
 from gslb.model import Factor, PoolSpillover, ServicePool, SpilloverCause, State, TrafficWeight
 from gslb.model.keys import FromText
 from gslb.model.regions import REGIONS_MAX

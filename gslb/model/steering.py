@@ -108,7 +108,7 @@ class Spillover(StrEnum):
 
 
 class OutageRule(NamedTuple):
-    """When the failures of a service in a region are an outage: see health/outage.py.
+    """When the failures of a service in a region are an outage: see health/passive/outage.py.
 
     A move may log users out, or send their writes to a read-only copy. A deployment that answers 502
     for some seconds costs less than that, and so does an error rate below the default.

@@ -142,7 +142,7 @@ class PoolSpillover:
         is_trial: The destinations are still being tested, so no sticky session moves.
         only_networks: If there are any, no other network is forwarded.
         destinations: Where the other networks are forwarded, by region. Empty if none are.
-        is_full: The pool has no room for the clients of other regions; see health/full_pool.py.
+        is_full: The pool has no room for the clients of other regions; see health/passive/full_pool.py.
     """
 
     score: float = 0.0

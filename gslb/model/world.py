@@ -226,7 +226,7 @@ class Status:
         paused: The services whose new requests wait at this region node, because of `gslb pause`.
         timing_out: The servers that have requests, and whose last check has timed out. Workers
             report whether their clients give up. It has the form of `fail_open`.
-        overloaded: The servers that count as full (health/load_shedding.py), in the same form.
+        overloaded: The servers that count as full (health/passive/load_shedding.py), in the same form.
         keep_open: The servers that are down, but exempt from `close_on_down`, in the same form.
         drill: The step of a live drill of any region; always None at an edge.
         limit_shares: The pools whose slots the region's other nodes are using, too.

@@ -30,8 +30,8 @@ from gslb.control.plans import prefix_tables
 from gslb.control.status.history import database
 from gslb.control.traffic.history.database import SIZE_MAX_BYTES
 from gslb.edge.dns.transfers.serials import ZONES_MAX
-from gslb.health.outage import CLIENTS_MAX
 from gslb.health.overrides import OVERRIDES_MAX
+from gslb.health.passive.outage import CLIENTS_MAX
 from gslb.model.identifiers import NodeId
 from gslb.store.encoding import NODES_MAX
 from gslb.tools.demo.clients import get

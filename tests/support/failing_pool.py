@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from statistics import median_high
 
 from gslb.balancer.proxy.spillover import EVIDENCE_EVERY
-from gslb.health.outage import KnownClients
-from gslb.health.passive_checks import RequestGroup, SampleWindow, Score, VoteTally
-from gslb.health.spillover_controller import Phase, PoolEvidence, SpilloverController
+from gslb.health.passive.outage import KnownClients
+from gslb.health.passive.passive_checks import RequestGroup, SampleWindow, Score, VoteTally
+from gslb.health.passive.spillover_controller import Phase, PoolEvidence, SpilloverController
 from gslb.model.steering import DEFAULT_OUTAGE_RULE, OutageRule
 from gslb.steering.hashing import unit_share
 from gslb.steering.spillover import spillover_key

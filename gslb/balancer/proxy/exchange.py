@@ -202,7 +202,7 @@ class HttpExchange(Request):
 
     is_slow = False  # the RequestMeter has counted it as slow
     is_delay_excused = False  # it never will, because the request has waited for a primary
-    is_overdue = False  # see health/hang.py
+    is_overdue = False  # see health/passive/hang.py
     has_failed_session = False  # it is among the failures of its sticky session
 
     # These are for the access log. The metrics also need `sent_status`.

@@ -39,7 +39,7 @@ from gslb.balancer.sessions.stickiness import (
 from gslb.common.metrics import REGION_RETRIES
 from gslb.common.tasks import Contained
 from gslb.common.telemetry import Counters
-from gslb.health.passive_checks import RequestSample, Served
+from gslb.health.passive.passive_checks import RequestSample, Served
 from gslb.http.paths import path_prefix
 from gslb.http.request_head import method_overrides
 from gslb.http.response_head import ResponseHead, bad_response

@@ -1,4 +1,4 @@
-"""Judges each request of a worker by what its client gets. See health/passive_checks.py.
+"""Judges each request of a worker by what its client gets. See health/passive/passive_checks.py.
 
 A request has one outcome, at the first of these events:
 
@@ -25,8 +25,14 @@ from gslb.balancer.proxy.reports.outcome_reporter import is_server_failure
 from gslb.balancer.proxy.service_cells import HOST_MAX
 from gslb.balancer.routing.new_denials import DENIALS, NewDenials
 from gslb.balancer.routing.pool_services import PoolServices
-from gslb.health.hang import OVERDUE_FACTOR
-from gslb.health.passive_checks import RequestCounts, RequestGroup, RequestSample, Served, VoteTally
+from gslb.health.passive.hang import OVERDUE_FACTOR
+from gslb.health.passive.passive_checks import (
+    RequestCounts,
+    RequestGroup,
+    RequestSample,
+    Served,
+    VoteTally,
+)
 from gslb.http.client_address import NOBODY, parse_address
 from gslb.model import Plan, PoolSpillover, Server, ServicePool, Status
 from gslb.steering.hashing import client_unit

@@ -1,6 +1,6 @@
 """Forwards some of a pool's clients to other regions while it fails, is slow, or is over capacity.
 
-Control decides how many (health/spillover_controller.py), and this module applies that to each
+Control decides how many (health/passive/spillover_controller.py), and this module applies that to each
 request. The pool's *weight* is the fraction of the client networks (/24 or /48) that it keeps. A hash
 of the network says which ones, so that all workers agree, and a client doesn't switch back and forth.
 

@@ -8,7 +8,7 @@ from typing import Final, Literal, NamedTuple
 
 from gslb.common.json_documents import from_json
 from gslb.config.files.texts import Revision
-from gslb.health.client_errors import ErrorLevel, SeenTraffic
+from gslb.health.passive.client_errors import ErrorLevel, SeenTraffic
 from gslb.store.directory import StateDirectory
 
 STATE_FILE: Final = "configuration"

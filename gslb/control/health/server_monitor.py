@@ -34,11 +34,11 @@ from gslb.control.health.responses import (
     MonitoredServer,
     ServerHealthSection,
 )
-from gslb.health.busy_pool import BusyPool
 from gslb.health.check import ProbeResult
 from gslb.health.checks.http import HTTPS_REDIRECT, HttpCheck
 from gslb.health.load_report import LoadReport
-from gslb.health.load_shedding import LoadShedder
+from gslb.health.passive.busy_pool import BusyPool
+from gslb.health.passive.load_shedding import LoadShedder
 from gslb.health.primaries import (
     Primaries,
     Role,

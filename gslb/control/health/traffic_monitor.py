@@ -62,8 +62,8 @@ from gslb.control.traffic.summary import (
     response_times,
     server_changes,
 )
-from gslb.health import passive_checks
-from gslb.health.passive_checks import RequestCounts, RequestGroup, Served
+from gslb.health.passive import passive_checks
+from gslb.health.passive.passive_checks import RequestCounts, RequestGroup, Served
 from gslb.health.region_reports import traffic_shares
 from gslb.http.client_address import parse_address
 from gslb.http.request import host_name

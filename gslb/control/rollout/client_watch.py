@@ -33,7 +33,13 @@ from gslb.control.plans.component import Plans
 from gslb.control.rollout import judgement
 from gslb.control.rollout.models import CONFIGURATION, NAMES_MAX
 from gslb.errors import ConfigError
-from gslb.health.client_errors import DeliveredVotes, ErrorLevel, SeenTraffic, TrafficCounter, Votes
+from gslb.health.passive.client_errors import (
+    DeliveredVotes,
+    ErrorLevel,
+    SeenTraffic,
+    TrafficCounter,
+    Votes,
+)
 from gslb.model import Balancer, Plan
 from gslb.model.findings import ConfigFinding
 from gslb.runtime.publisher import Publisher

@@ -1,7 +1,7 @@
 """Decides whether a revision has raised a node's error rate. client_watch.py collects the facts.
 
 A service's *level* is its error rate, averaged over client networks. A *vote* is what one network got
-in one sample. health/client_errors.py has the statistics. For example, www has clients in 40 networks,
+in one sample. health/passive/client_errors.py has the statistics. For example, www has clients in 40 networks,
 and a level of 1 % before the trial:
 
 - With the candidate, all networks get 404 for a third of their requests. The level has risen by over
@@ -26,7 +26,7 @@ from gslb.balancer.routing.pool_services import PoolServices
 from gslb.common.text import counted
 from gslb.config.files.revisions import Baseline
 from gslb.config.schema.config import Config
-from gslb.health.client_errors import (
+from gslb.health.passive.client_errors import (
     ALL_SERVICES,
     ErrorLevel,
     Votes,
@@ -35,7 +35,7 @@ from gslb.health.client_errors import (
     main_error,
     rise_of,
 )
-from gslb.health.passive_checks import NETWORKS_MIN
+from gslb.health.passive.passive_checks import NETWORKS_MIN
 from gslb.model import Client, ClientNetwork, Plan, Status
 from gslb.model.findings import ConfigFinding, is_accepted, unaccepted
 from gslb.steering.engine import decide, views

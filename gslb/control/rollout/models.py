@@ -15,7 +15,7 @@ from pydantic import Strict
 from gslb.common.report_fields import Count, Displayed, Name, ReportField, declare_field
 from gslb.config.files.bundle import manifest_of
 from gslb.config.files.revisions import VERSION_MAX, CandidatePhase, CandidateRevision
-from gslb.health.client_errors import ErrorLevel, SeenTraffic
+from gslb.health.passive.client_errors import ErrorLevel, SeenTraffic
 from gslb.model.keys import doc
 
 TEXT_MAX = 1000  # characters

@@ -452,7 +452,7 @@ def _summary(
     if (other := _forwarded_to(steering, selected[0], regions, inputs.pool_reports)) is not None:
         text += f", which forwards its requests to {other}"
     elif has_all_clients and selected[0].name in inputs.forwarding_regions(steering.service.name):
-        # As in a small outage (health/outage.py), whose networks only the region knows.
+        # As in a small outage (health/passive/outage.py), whose networks only the region knows.
         text += ", which forwards its requests if they fail there"
     else:
         text += ", and is served there"

@@ -3,7 +3,7 @@
 Each symptom of each service is compared with what the same cohorts (health/drill_counts.py) got
 before the drill. A sum would hide a missing route among the usual redirects. There are two tests:
 
-- The test of health/client_errors.py gives each cohort the same influence, and needs five that
+- The test of health/passive/client_errors.py gives each cohort the same influence, and needs five that
   fare worse. Its thresholds here are tighter than those for a revision.
 - A plain limit on the additional requests with the symptom protects services with few client
   networks. If only a small part of the cohorts has them, the cause may as well be a crawler. The
@@ -24,15 +24,15 @@ from itertools import pairwise
 from statistics import fmean, pvariance
 from typing import NamedTuple
 
-from gslb.health.client_errors import (
+from gslb.health.drill_counts import DrillCounts, DrillGroup, Example, Place, Symptom
+from gslb.health.passive.client_errors import (
     ALL_SERVICES,
     Rise,
     level_of,
     proportion_error,
     rise_of,
 )
-from gslb.health.drill_counts import DrillCounts, DrillGroup, Example, Place, Symptom
-from gslb.health.passive_checks import NETWORKS_MIN, Vote
+from gslb.health.passive.passive_checks import NETWORKS_MIN, Vote
 
 MARGIN = 0.03  # the least rise of a symptom's share that counts
 SLOW_MARGIN = 0.1  # forwarding adds a round trip, which takes some pages over the limit

@@ -9,8 +9,8 @@ from itertools import accumulate
 
 from gslb.common.text import counted, quoted
 from gslb.control.traffic.latency import BUCKETS, percentile
-from gslb.health.client_errors import ALL_SERVICES
 from gslb.health.drill_counts import DrillCounts, Symptom
+from gslb.health.passive.client_errors import ALL_SERVICES
 from gslb.model.drills import Verdict
 from gslb.tools.drill.judge import Fault
 

@@ -21,8 +21,8 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from gslb.common.text import counted, quoted, some_names
-from gslb.health.client_errors import ALL_SERVICES
 from gslb.health.drill_counts import OTHER_SERVICES, DrillCounts, DrillGroup, Place, Symptom
+from gslb.health.passive.client_errors import ALL_SERVICES
 from gslb.model.drills import Verdict
 from gslb.tools.drill.judge import (
     ALL_CLIENTS,

@@ -10,7 +10,7 @@ from gslb.balancer.region_retry_budget import (
     TOKENS_MAX,
     RegionRetryBudget,
 )
-from gslb.health.passive_checks import RequestGroup, VoteTally
+from gslb.health.passive.passive_checks import RequestGroup, VoteTally
 
 
 def retries(budget, results, now=0.0, sources=None):

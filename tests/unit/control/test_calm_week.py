@@ -30,7 +30,7 @@ from gslb.control.problems import component as problem_list
 from gslb.control.traffic.sampler import TrafficSampler
 from gslb.control.traffic.summary import PoolSample, TrafficSample, summary
 from gslb.health.overrides import Overrides
-from gslb.health.passive_checks import RequestCounts, RequestGroup, RequestSample
+from gslb.health.passive.passive_checks import RequestCounts, RequestGroup, RequestSample
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.region_view import RegionHealth
 from gslb.model import Balancer, Location, Plan, Pool, Region, Route, Server, Service, State, Status

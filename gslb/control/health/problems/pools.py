@@ -15,8 +15,8 @@ from gslb.config.schema.alerts import RulesSection
 from gslb.control.health.problems.servers import BAD_MIN
 from gslb.control.traffic.models import RequestStatistics, TrafficSummary
 from gslb.control.traffic.summary import PERCENTILES
-from gslb.health.hang import OVERDUE_FACTOR
-from gslb.health.passive_checks import COUNTED_S, RequestCounts, Vote, has_few_sources
+from gslb.health.passive.hang import OVERDUE_FACTOR
+from gslb.health.passive.passive_checks import COUNTED_S, RequestCounts, Vote, has_few_sources
 from gslb.model import ServicePool, Spillover
 from gslb.model.problems import Problem, ProblemState, Subject
 

@@ -11,7 +11,7 @@ from h2.errors import ErrorCodes
 
 from gslb.balancer.proxy.http2 import connection
 from gslb.balancer.proxy.http2.connection import RESETS_MAX, ServerConnection
-from gslb.health.passive_checks import Score
+from gslb.health.passive.passive_checks import Score
 from gslb.http.http2 import codec, multiplexer
 from gslb.model import BreakerRule, Connections, Retries
 from tests.support import sandbox

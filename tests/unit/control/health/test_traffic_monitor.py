@@ -8,7 +8,7 @@ from gslb.balancer.passive_health import PassiveHealth
 from gslb.balancer.server_stats import PoolCounters
 from gslb.control.health.traffic_monitor import COMPARE_S, TrafficMonitor
 from gslb.control.traffic.summary import PoolSample, TrafficSample
-from gslb.health.passive_checks import RequestCounts, RequestGroup, RequestSample
+from gslb.health.passive.passive_checks import RequestCounts, RequestGroup, RequestSample
 from gslb.model import (
     Balancer,
     BreakerPhase,

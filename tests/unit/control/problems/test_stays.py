@@ -3,7 +3,7 @@
 import pytest
 
 from gslb.control.problems.stays import StayRow, stay_notes
-from gslb.health.stay import StayReason
+from gslb.health.passive.stay import StayReason
 from tests.support.config_files import loaded
 
 NOW = 1000

@@ -13,7 +13,7 @@ from gslb.control.health.problems.pools import (
     without_strangers,
 )
 from gslb.control.traffic.models import RequestStatistics, TrafficSummary
-from gslb.health.passive_checks import RequestCounts, RequestGroup, RequestSample, Vote
+from gslb.health.passive.passive_checks import RequestCounts, RequestGroup, RequestSample, Vote
 from gslb.model import Spillover
 from tests.support.region_failover_plans import region_plan
 

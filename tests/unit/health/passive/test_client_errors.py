@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from gslb.health.client_errors import (
+from gslb.health.passive.client_errors import (
     ALL_SERVICES,
     DeliveredVotes,
     ErrorLevel,
@@ -12,7 +12,7 @@ from gslb.health.client_errors import (
     main_error,
     rise_of,
 )
-from gslb.health.passive_checks import SAMPLED_MAX, VOTES_S, Served, Vote, VoteTally
+from gslb.health.passive.passive_checks import SAMPLED_MAX, VOTES_S, Served, Vote, VoteTally
 from tests.support.client_votes import levels, random_votes, sample, votes
 
 

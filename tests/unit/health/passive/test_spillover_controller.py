@@ -6,8 +6,8 @@ from itertools import pairwise
 
 import pytest
 
-from gslb.health.outage import RELAPSE_S, KnownClients
-from gslb.health.passive_checks import (
+from gslb.health.passive.outage import RELAPSE_S, KnownClients
+from gslb.health.passive.passive_checks import (
     RequestCounts,
     RequestGroup,
     RequestSample,
@@ -16,7 +16,7 @@ from gslb.health.passive_checks import (
     Vote,
     VoteTally,
 )
-from gslb.health.spillover_controller import (
+from gslb.health.passive.spillover_controller import (
     DNS_LAG_S,
     PAUSE_MAX_S,
     RETURN_S,
@@ -28,7 +28,7 @@ from gslb.health.spillover_controller import (
     PoolEvidence,
     SpilloverController,
 )
-from gslb.health.stay import Stay, StayReason
+from gslb.health.passive.stay import Stay, StayReason
 from gslb.model import OutageRule, SpilloverCause
 from tests.support.failing_pool import FailingPool, Fault, table_row
 from tests.support.sandbox import ROOT

@@ -63,7 +63,7 @@ from enum import Enum, auto
 from functools import partial
 from itertools import chain
 
-from gslb.health.outage import (
+from gslb.health.passive.outage import (
     RELAPSE_S,
     TOTAL_ERROR_RATE,
     KnownClients,
@@ -75,7 +75,7 @@ from gslb.health.outage import (
     large_from,
     well_served,
 )
-from gslb.health.passive_checks import (
+from gslb.health.passive.passive_checks import (
     NETWORKS_MIN,
     PRECISE_VOTES,
     RECENT_VOTES,
@@ -83,7 +83,7 @@ from gslb.health.passive_checks import (
     Score,
     Vote,
 )
-from gslb.health.stay import Stay, StayReason, needs_reason
+from gslb.health.passive.stay import Stay, StayReason, needs_reason
 from gslb.model.steering import DEFAULT_OUTAGE_RULE, OutageRule
 from gslb.model.traffic_weights import SpilloverCause
 
@@ -180,7 +180,7 @@ class PoolEvidence:
         here: The results of those that it serves itself.
         moved: The results of those that the controller has moved, by region.
         others: The regions that may take them, each with the score that it reports for its own.
-        full: Those of them that have no room now (health/full_pool.py).
+        full: Those of them that have no room now (health/passive/full_pool.py).
         load: The region's load as a share of its `capacity`; 0 without one.
         dns_ttl_s: How long DNS takes to move them, if the node can't forward them.
         needs_outage: Whether the service has `spillover: outage`, and not `always`.

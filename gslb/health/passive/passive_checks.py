@@ -122,7 +122,7 @@ class Vote(NamedTuple):
         slow_path: The same for a slow request.
         failed_path: The same for a failure.
         abandoned: The failures in which the client has given up waiting.
-        refused: The good requests with a 4xx status. Only health/client_errors.py counts them.
+        refused: The good requests with a 4xx status. Only health/passive/client_errors.py counts them.
         new_denials: Those of them that are due to the rules of a revision on trial.
     """
 
@@ -156,7 +156,7 @@ class RequestSample(NamedTuple):
         load: Like `counts.requests`, but with a limit for each network; 0 without a `capacity`.
         votes: Those of all networks, or of an even selection of them.
         networks_per_vote: How many networks each vote stands for: 3 if every third was selected.
-        overdue: The requests that have just become overdue (health/hang.py), in votes of their own
+        overdue: The requests that have just become overdue (health/passive/hang.py), in votes of their own
             that count them as `failed`. These are selected at the same rate as `votes`.
         answered_late: The overdue requests that have just got a good response, in the same form.
     """
@@ -556,7 +556,7 @@ class SampleWindow:
 
     Attributes:
         ignored_paths: Their bad requests have no votes. See `PathHistory.always_bad`.
-        is_hanging: Whether its slow requests vote as failed. See health/hang.py.
+        is_hanging: Whether its slow requests vote as failed. See health/passive/hang.py.
         networks_per_vote: That of the last sample.
     """
 

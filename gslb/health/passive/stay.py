@@ -9,7 +9,7 @@ from __future__ import annotations
 from enum import StrEnum, auto
 from typing import NamedTuple
 
-from gslb.health.passive_checks import SampleWindow
+from gslb.health.passive.passive_checks import SampleWindow
 
 SEEN_S = 10.0
 SEEN_FAILURES_MIN = 2

@@ -4,7 +4,7 @@ from typing import NamedTuple
 
 import pytest
 
-from gslb.health.busy_pool import ANSWER_S, WAIT_S, BusyPool
+from gslb.health.passive.busy_pool import ANSWER_S, WAIT_S, BusyPool
 
 SECONDS = 60
 

@@ -4,7 +4,7 @@ from collections import defaultdict
 
 import pytest
 
-from gslb.health.passive_checks import (
+from gslb.health.passive.passive_checks import (
     PATHS_MAX,
     PRECISE_VOTES,
     SAMPLED_MAX,

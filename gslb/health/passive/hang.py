@@ -6,7 +6,7 @@ quick. Spillover and the alert `error_rate` then take its slow requests for fail
 themselves go on.
 
 For example, a pool responds in 50 ms until its database locks up. Its requests are slow after 2 s, and
-overdue after 10 s. Another 10 s later, that is an outage (health/outage.py). The first real failure
+overdue after 10 s. Another 10 s later, that is an outage (health/passive/outage.py). The first real failure
 would come only after five minutes, with `timeouts.first_byte`.
 
 If its responses take 15 s instead, it looks the same at first. But they begin to arrive before that
@@ -18,7 +18,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable
 
-from gslb.health.passive_checks import (
+from gslb.health.passive.passive_checks import (
     NETWORKS_MIN,
     RECENT_VOTES,
     PathHistory,

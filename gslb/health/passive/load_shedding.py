@@ -18,8 +18,13 @@ from __future__ import annotations
 
 import math
 
-from gslb.health.busy_pool import ANSWER_S
-from gslb.health.passive_checks import NETWORKS_MIN, PRECISE_VOTES, RequestSample, SampleWindow
+from gslb.health.passive.busy_pool import ANSWER_S
+from gslb.health.passive.passive_checks import (
+    NETWORKS_MIN,
+    PRECISE_VOTES,
+    RequestSample,
+    SampleWindow,
+)
 
 TIMEOUTS_MIN = 3  # checks in a row
 RISE = 2  # checks in a row that end in time

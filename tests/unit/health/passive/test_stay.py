@@ -1,7 +1,12 @@
 import pytest
 
-from gslb.health.passive_checks import RequestCounts, RequestGroup, RequestSample, SampleWindow
-from gslb.health.stay import needs_reason
+from gslb.health.passive.passive_checks import (
+    RequestCounts,
+    RequestGroup,
+    RequestSample,
+    SampleWindow,
+)
+from gslb.health.passive.stay import needs_reason
 
 
 @pytest.mark.parametrize(

@@ -4,8 +4,8 @@ import math
 
 import pytest
 
-from gslb.health.hang import QUICK_UPDATES_MAX, HangDetector
-from gslb.health.passive_checks import PathHistory, RequestGroup, SampleWindow, VoteTally
+from gslb.health.passive.hang import QUICK_UPDATES_MAX, HangDetector
+from gslb.health.passive.passive_checks import PathHistory, RequestGroup, SampleWindow, VoteTally
 
 ALL = range(20)
 

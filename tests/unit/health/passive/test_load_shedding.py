@@ -2,8 +2,8 @@
 
 import pytest
 
-from gslb.health.load_shedding import SILENCE_MAX_S, LoadShedder
-from gslb.health.passive_checks import RequestGroup, VoteTally
+from gslb.health.passive.load_shedding import SILENCE_MAX_S, LoadShedder
+from gslb.health.passive.passive_checks import RequestGroup, VoteTally
 
 MANY = range(10)
 

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from gslb.health.passive_checks import NETWORKS_MIN, Score, Vote
+from gslb.health.passive.passive_checks import NETWORKS_MIN, Score, Vote
 
 SATURATED_UPDATES = 3  # in a row; random arrivals often occupy all servers for a moment
 NOTICED_S = 5.0  # the votes of this time count

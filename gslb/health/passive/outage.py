@@ -31,7 +31,7 @@ from collections import defaultdict
 from collections.abc import Iterable
 from typing import NamedTuple, TypeVar
 
-from gslb.health.passive_checks import (
+from gslb.health.passive.passive_checks import (
     NETWORKS_MIN,
     PATHS_MAX,
     PRECISE_VOTES,
@@ -42,7 +42,7 @@ from gslb.health.passive_checks import (
     Vote,
     by_network,
 )
-from gslb.health.stay import StayReason
+from gslb.health.passive.stay import StayReason
 from gslb.model import OutageRule
 
 SCANNER_S = 10.0  # the networks that fail in this time may be scanners, if they are few

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from gslb.health.outage import (
+from gslb.health.passive.outage import (
     CLIENT_S,
     CLIENTS_MAX,
     TOTAL_S,
@@ -13,8 +13,8 @@ from gslb.health.outage import (
     OutageDetector,
     SmallOutage,
 )
-from gslb.health.passive_checks import RequestGroup, SampleWindow, Vote, VoteTally
-from gslb.health.stay import StayReason
+from gslb.health.passive.passive_checks import RequestGroup, SampleWindow, Vote, VoteTally
+from gslb.health.passive.stay import StayReason
 from gslb.model.steering import DEFAULT_OUTAGE_RULE, OutageRule
 
 OUTAGE_S = DEFAULT_OUTAGE_RULE.for_s

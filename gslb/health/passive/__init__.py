@@ -1,0 +1,21 @@
+"""Judges a pool by the outcomes of real requests, and decides how many of its clients it keeps.
+
+Once a second, each worker reports what became of its requests. From there:
+
+1. passive_checks.py turns these samples into rates of failed and slow requests. It counts client
+   networks, so that one client can't distort them.
+2. outage.py tells an outage from the errors that any application has. hang.py says when slow
+   requests count as errors, too.
+3. spillover_controller.py compares the pool with other regions, and sets the share of the clients
+   that leave. If they stay although the pool fails, stay.py has the reason.
+
+The workers then forward those clients (balancer/proxy/regions/spillover.py).
+docs/concepts/outcomes.md follows one incident through these steps.
+
+The same samples answer other questions:
+
+- May other regions send their clients here? full_pool.py
+- Has a server failed its check only because the pool is busy? busy_pool.py
+- Does a server only work for clients that have left? load_shedding.py
+- Do clients get more errors with a new configuration? client_errors.py
+"""
