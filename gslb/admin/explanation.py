@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Annotated
 
-from gslb.health.evidence import RegionEvidence
+from gslb.health.regions.evidence import RegionEvidence
 from gslb.model import State, TrafficWeight
 from gslb.model.keys import doc
 

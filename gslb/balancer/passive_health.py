@@ -38,7 +38,7 @@ from gslb.health.passive.spillover_controller import (
     SpilloverController,
 )
 from gslb.health.passive.stay import Stay, StayReason, needs_reason
-from gslb.health.region_reports import PoolReport, RegionReports
+from gslb.health.regions.region_reports import PoolReport, RegionReports
 from gslb.model import (
     Destination,
     OutageRule,

@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import replace
 
 from gslb.balancer.availability import eligible, of_pool, out_of_use, without
-from gslb.health.region_reports import HEALTHY, POOLS, WITHDRAWN, for_probes, pool_reports
+from gslb.health.regions.region_reports import HEALTHY, POOLS, WITHDRAWN, for_probes, pool_reports
 from gslb.model import Balancer, BreakerState, Pool, Server, Status
 
 

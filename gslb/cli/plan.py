@@ -40,7 +40,7 @@ from gslb.health.checks.tcp import TcpCheck
 from gslb.health.probing.prober import Prober
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.probing.timeout import DEFAULT_MAX_S
-from gslb.health.region_check import RegionCheck
+from gslb.health.regions.region_check import RegionCheck
 from gslb.model import GeoSource, OverrideTarget, Plan, ServerTls, host_of
 from gslb.model.answer_sample import AnswersResponse
 from gslb.steering.geo.database import AsnDatabase, Database

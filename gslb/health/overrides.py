@@ -55,7 +55,7 @@ FAILBACK = "failback"
 # These actions set the state of their target.
 STATES = {"drain": State.DRAINING, "up": State.UP, "down": State.DOWN}
 
-# Those of them that apply to a single node. See health/serving.py.
+# Those of them that apply to a single node. See health/regions/serving.py.
 NODE_ACTIONS = frozenset({"drain", "up"})
 
 # An action that sets a weight has this prefix, followed by a percentage or "auto".

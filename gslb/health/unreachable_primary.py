@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from typing import Annotated
 
 from gslb.common.report_fields import Entries, Name, Quantity, ReportField, declare_field
-from gslb.health.region_reports import FRESH_S, Voter
+from gslb.health.regions.region_reports import FRESH_S, Voter
 
 # Further pools, and larger ones, aren't reported. Their requests always wait.
 POOLS_MAX = 100

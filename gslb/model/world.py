@@ -196,10 +196,10 @@ class Status:
         generation: Changes only with something that steering uses (`steers` in steering/engine.py).
         servers: The servers that are not UP, by ``pool/server id``.
         last_resort: The regions to answer with, for each service that has no usable region
-            (health/last_resort.py).
+            (health/regions/last_resort.py).
         draining: Whether this node is draining.
         is_withdrawn: Whether it leaves its clients to the other nodes of its region
-            (health/serving.py). Unlike with `draining`, it forwards none to another region.
+            (health/regions/serving.py). Unlike with `draining`, it forwards none to another region.
         sibling_pools: The pools that another node of its region serves, even if this one can't.
         stale: Whether these are only the last known states.
         breakers: The servers whose breaker has ever opened, by ``pool/server

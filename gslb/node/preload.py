@@ -18,7 +18,7 @@ from gslb.steering.geo import centroids
 
 _EVERY_NODE = (
     "gslb.control.health.prober_process",
-    "gslb.health.region_check",  # the prober unpickles it
+    "gslb.health.regions.region_check",  # the prober unpickles it
     "gslb.node.worker.worker",
 )
 # These load nghttp2, which a node without HTTP/2 must not have in its memory: see SECURITY.md. A

@@ -11,7 +11,7 @@ import shutil
 
 import pytest
 
-from gslb.health.observed_weight import AWAY_MIN_S
+from gslb.health.regions.observed_weight import AWAY_MIN_S
 from gslb.tools.demo.clients import NoAnswer, query_dns
 from tests.simulation.cluster import address
 from tests.simulation.faults import set_primary

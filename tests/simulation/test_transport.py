@@ -9,7 +9,7 @@ import pytest
 from gslb.control.cluster.sync.endpoint import RENEW_S
 from gslb.control.cluster.sync.store_sync import LocalNode, StoreSync
 from gslb.control.rollout.bundles.models import BUNDLE_TEXTS, CONFIRMATION
-from gslb.health.region_reports import VIEW
+from gslb.health.regions.region_reports import VIEW
 from gslb.model import State
 from gslb.store.redis import RedisStore
 from gslb.store.signatures import Signer

@@ -1,10 +1,10 @@
 """An edge that judges the addresses of two dual-stack regions by given votes."""
 
 from gslb.control.cluster.members import Members
-from gslb.health.address_view import REGION_ADDRESSES, AddressHealth, ReportedVote
-from gslb.health.probe_options import ProbeOptions
-from gslb.health.region_view import RegionHealth
-from gslb.health.targets import AddressSet, AddressState
+from gslb.health.regions.address_view import REGION_ADDRESSES, AddressHealth, ReportedVote
+from gslb.health.regions.probe_options import ProbeOptions
+from gslb.health.regions.region_view import RegionHealth
+from gslb.health.regions.targets import AddressSet, AddressState
 from gslb.model import RegionAddresses
 from tests.support.members import hear
 

@@ -12,8 +12,8 @@ VARIABLE = "GSLB_TEST_CONSTANTS"
 NO_PREFIX_TABLES = {"control.plans.prefix_table_builder.TIMEOUT_S": 0}
 # It takes a minute after each outage. `spillover: off` would also turn off all other shares.
 NO_GRADUAL_RETURN = {
-    "health.observed_weight.AWAY_MIN_S": 1e9,
-    "health.observed_weight.RELAPSE_AWAY_MIN_S": 1e9,
+    "health.regions.observed_weight.AWAY_MIN_S": 1e9,
+    "health.regions.observed_weight.RELAPSE_AWAY_MIN_S": 1e9,
 }
 
 

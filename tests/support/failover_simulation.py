@@ -9,9 +9,9 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from gslb.common.distance import connect_timeout_s
-from gslb.health.last_resort import last_resort
-from gslb.health.probe_options import ProbeOptions
-from gslb.health.region_view import RegionHealth
+from gslb.health.regions.last_resort import last_resort
+from gslb.health.regions.probe_options import ProbeOptions
+from gslb.health.regions.region_view import RegionHealth
 from gslb.model import Location, Region, Service, State, Status, WhenAllDown
 from tests.support.votes import hear_votes
 

@@ -55,9 +55,9 @@ from gslb.health.checks.tcp import TcpCheck
 from gslb.health.load_report import REPORT_BYTES_MAX, parse_report
 from gslb.health.name_server_check import NameServerCheck
 from gslb.health.overrides import Overrides
-from gslb.health.probe_options import ProbeOptions
-from gslb.health.region_view import RegionHealth
-from gslb.health.targets import AddressSet, Reach, Targets
+from gslb.health.regions.probe_options import ProbeOptions
+from gslb.health.regions.region_view import RegionHealth
+from gslb.health.regions.targets import AddressSet, Reach, Targets
 from gslb.http import grpc
 from gslb.http.access_lines import AccessLines, Details
 from gslb.http.chunked import ChunkDecoder, ChunkedBody, ChunkedEncoder, ObservedChunks

@@ -2,7 +2,7 @@
 
 from gslb.common.report_fields import DECLARED_FIELDS
 from gslb.control.cluster.members import Member
-from gslb.health.region_view import RegionHealth
+from gslb.health.regions.region_view import RegionHealth
 
 
 def hear_votes(health: RegionHealth, node: str, report, now: float) -> None:

@@ -1,4 +1,4 @@
-"""Works out which edges and regions run on the same host, for the vote in health/quorum.py.
+"""Works out which edges and regions run on the same host, for the vote in health/regions/quorum.py.
 
 No setting says so, and a host behind NAT doesn't know its public address. But two nodes are on one
 host if the configuration gives them the same key in `node_keys`, or the same address. An edge has

@@ -32,7 +32,7 @@ from gslb.config.schema.services import (
     different_keys,
 )
 from gslb.health.overrides import SafetyRule
-from gslb.health.probe_options import ProbeOptions
+from gslb.health.regions.probe_options import ProbeOptions
 from gslb.model import AdminAccess, Buffers, FrontDoorMode, Timeouts
 from gslb.model.keys import Hint, Section, WrittenAs, refusal
 from gslb.model.regions import REGIONS_MAX

@@ -14,7 +14,7 @@ from gslb.config.schema.pool import PoolSection
 from gslb.config.schema.region import BalancerSection
 from gslb.config.validate.hosts import routes_serving, serves
 from gslb.config.validate.urls import takes_all
-from gslb.health.probe_options import RESPONSE_TIMEOUT_S
+from gslb.health.regions.probe_options import RESPONSE_TIMEOUT_S
 from gslb.model.regions import is_private
 from gslb.model.server_address import server_address
 

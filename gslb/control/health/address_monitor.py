@@ -1,4 +1,4 @@
-"""Applies health/address_view.py to the probes of a monitor, and logs the addresses that it omits."""
+"""Applies health/regions/address_view.py to the probes of a monitor, and logs the addresses that it omits."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from collections.abc import Callable, Iterable, Mapping
 from gslb.common.events import emit
 from gslb.control.cluster.members import Members
 from gslb.control.health.problems.addresses import owner_text
-from gslb.health.address_view import AddressHealth, OwnedAddress, VotesField
-from gslb.health.probe_options import ProbeOptions
-from gslb.health.region_view import RegionHealth
-from gslb.health.targets import AddressSet, AddressState, Reach, Targets
+from gslb.health.regions.address_view import AddressHealth, OwnedAddress, VotesField
+from gslb.health.regions.probe_options import ProbeOptions
+from gslb.health.regions.region_view import RegionHealth
+from gslb.health.regions.targets import AddressSet, AddressState, Reach, Targets
 from gslb.model import RegionAddresses, State
 from gslb.model.problems import Subject
 

@@ -20,9 +20,9 @@ from gslb.control.health.region_monitor import region_target
 from gslb.control.plans.component import Plans
 from gslb.health.check import ProbeReply, ProbeResult, Result
 from gslb.health.checks.http import HttpCheck
-from gslb.health.probe_options import ProbeOptions
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.probing.runner import SendProbe
+from gslb.health.regions.probe_options import ProbeOptions
 from gslb.model import Plan, Region, Service, State
 from gslb.model.problems import Problem, Subject
 from gslb.model.units import is_address

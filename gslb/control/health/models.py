@@ -11,9 +11,9 @@ from typing import Annotated, NamedTuple
 
 from gslb.common.report_fields import Displayed, Entries, Name, ReportField, Row, declare_field
 from gslb.control.health.problems.name_servers import TRANSPORTS
-from gslb.health.address_view import OwnedAddress
+from gslb.health.regions.address_view import OwnedAddress
+from gslb.health.regions.uptimes import SavedUptimes
 from gslb.health.services.probes import Pair
-from gslb.health.uptimes import SavedUptimes
 from gslb.model import State
 
 ADDRESSES_MAX = 32  # of name servers that a node checks

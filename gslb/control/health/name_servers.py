@@ -24,9 +24,9 @@ from gslb.control.health.problems.name_servers import (
 from gslb.control.plans.component import Plans
 from gslb.health.check import ProbeResult
 from gslb.health.name_server_check import NameServerCheck
-from gslb.health.observers import name_server_observers
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.probing.runner import SendProbe
+from gslb.health.regions.observers import name_server_observers
 from gslb.health.tracker import Tracker
 from gslb.model import Plan, State
 from gslb.model.problems import Problem

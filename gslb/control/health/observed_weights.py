@@ -7,9 +7,9 @@ from collections.abc import Collection, Mapping
 
 from gslb.common.events import emit
 from gslb.health.check import ProbeResult
-from gslb.health.observed_weight import Cause, ObservedWeight
-from gslb.health.region_reports import is_worse, passive_health_factor
-from gslb.health.region_view import RegionHealth
+from gslb.health.regions.observed_weight import Cause, ObservedWeight
+from gslb.health.regions.region_reports import is_worse, passive_health_factor
+from gslb.health.regions.region_view import RegionHealth
 from gslb.model import Factor, Plan, RegionStatus, Spillover, State, TrafficWeight
 from gslb.steering.traffic_weight import OUTAGE_BELOW, LostTargets, WeightEvidence
 

@@ -18,7 +18,7 @@ def with_nat64(probe: SendProbe, get_prefix: Callable[[], IPv6Network | None]) -
     """Let a host without a route to an IPv4 address probe it through its NAT64 gateway.
 
     This must cover all regions and services. Once one IPv4 address answers, the node takes the
-    failures of the others for real (health/targets.py).
+    failures of the others for real (health/regions/targets.py).
     """
 
     async def send(target: ProbeTarget) -> ProbeResult:

@@ -1,6 +1,6 @@
-"""Monitors regions: an edge probes all of them, a region node those of health/observers.py.
+"""Monitors regions: an edge probes all of them, a region node those of health/regions/observers.py.
 
-This module passes the results of probes and the reports of other nodes to health/region_view.py,
+This module passes the results of probes and the reports of other nodes to health/regions/region_view.py,
 which evaluates them. Region nodes of gslb are probed at `/.well-known/gslb`. A region with another
 balancer is probed with its own `check`.
 """
@@ -43,22 +43,22 @@ from gslb.control.health.responses import MonitoredRegion, RegionHealthSection
 from gslb.control.health.target_names import TargetNames
 from gslb.control.plans.component import Plans
 from gslb.control.traffic.models import reported_rate
-from gslb.health.address_view import REGION_ADDRESSES
 from gslb.health.check import CheckRule, ProbeResult
-from gslb.health.evidence import OWN_PROBE, Evidence
-from gslb.health.last_resort import Fences, last_resort
-from gslb.health.observers import region_observers
-from gslb.health.probe_options import ProbeOptions
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.probing.runner import SendProbe
-from gslb.health.quorum import SelfReportState
-from gslb.health.region_check import RegionCheck
-from gslb.health.region_reports import FAILURES, REGION_STATE, VIEW
-from gslb.health.region_view import RegionHealth
-from gslb.health.serving import HANDOVER_S, HEARTBEAT_DELAY_S, may_be_handover
-from gslb.health.targets import AddressSet, Reach, healthy_fraction, options_of
+from gslb.health.regions.address_view import REGION_ADDRESSES
+from gslb.health.regions.evidence import OWN_PROBE, Evidence
+from gslb.health.regions.last_resort import Fences, last_resort
+from gslb.health.regions.observers import region_observers
+from gslb.health.regions.probe_options import ProbeOptions
+from gslb.health.regions.quorum import SelfReportState
+from gslb.health.regions.region_check import RegionCheck
+from gslb.health.regions.region_reports import FAILURES, REGION_STATE, VIEW
+from gslb.health.regions.region_view import RegionHealth
+from gslb.health.regions.serving import HANDOVER_S, HEARTBEAT_DELAY_S, may_be_handover
+from gslb.health.regions.targets import AddressSet, Reach, healthy_fraction, options_of
+from gslb.health.regions.uptimes import LostRegions
 from gslb.health.tracker import Tracker
-from gslb.health.uptimes import LostRegions
 from gslb.http.client_address import parse_address
 from gslb.model import (
     Plan,

@@ -50,7 +50,7 @@ from gslb.health.primaries import (
 from gslb.health.probing.prober import uses_tcp
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.probing.runner import SendProbe
-from gslb.health.region_reports import HEALTHY, REGION, REGION_STATE
+from gslb.health.regions.region_reports import HEALTHY, REGION, REGION_STATE
 from gslb.health.tracker import Tracker, server_state
 from gslb.health.unreachable_primary import PrimaryView
 from gslb.http.request import host_name

@@ -28,11 +28,13 @@ from gslb.control.health.problems.addresses import address_problems
 from gslb.control.health.problems.services import services_down
 from gslb.control.health.region_monitor import RegionMonitor, token_for
 from gslb.control.plans.component import Plans
-from gslb.health.address_view import SERVICE_ADDRESSES
 from gslb.health.check import ProbeResult
-from gslb.health.probe_options import ProbeOptions
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.probing.runner import SendProbe
+from gslb.health.regions.address_view import SERVICE_ADDRESSES
+from gslb.health.regions.probe_options import ProbeOptions
+from gslb.health.regions.serving import HEARTBEAT_DELAY_S, SERVER_CHECK_DELAY_S
+from gslb.health.regions.uptimes import LostRegions
 from gslb.health.services.probes import (
     NO_SERVER,
     Pair,
@@ -43,8 +45,6 @@ from gslb.health.services.probes import (
 )
 from gslb.health.services.reports import SERVICE_CHECKS
 from gslb.health.services.service_view import ServiceHealth
-from gslb.health.serving import HEARTBEAT_DELAY_S, SERVER_CHECK_DELAY_S
-from gslb.health.uptimes import LostRegions
 from gslb.model import Leadership, Plan, Region, RegionAddresses, RegionStatus, ServerTls, State
 from gslb.model.identifiers import OverrideTarget, service_key
 from gslb.model.problems import Problem

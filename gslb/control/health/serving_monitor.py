@@ -1,4 +1,4 @@
-"""Reports what this region node can serve, and withdraws it. health/serving.py has the rules."""
+"""Reports what this region node can serve, and withdraws it. health/regions/serving.py has the rules."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from gslb.common.text import some_names
 from gslb.control.cluster.members import Members
 from gslb.control.health.server_monitor import ServerMonitor
 from gslb.health.overrides import Override
-from gslb.health.serving import (
+from gslb.health.regions.serving import (
     HANDOVER_S,
     SERVING,
     NodeReport,

@@ -27,7 +27,7 @@ from gslb.control.plans.component import Plans
 from gslb.control.problems.stays import STAYS, STAYS_MAX, StayNote, StayRow, stay_notes
 from gslb.health.passive.client_errors import DeliveredVotes
 from gslb.health.passive.spillover_controller import Phase
-from gslb.health.region_reports import FRESH_S, POOLS, SERVED_PER_S, pool_reports
+from gslb.health.regions.region_reports import FRESH_S, POOLS, SERVED_PER_S, pool_reports
 from gslb.model import Plan, PoolSpillover, ServicePool, Status
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot

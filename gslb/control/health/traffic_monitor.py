@@ -64,7 +64,7 @@ from gslb.control.traffic.summary import (
 )
 from gslb.health.passive import passive_checks
 from gslb.health.passive.passive_checks import RequestCounts, RequestGroup, Served
-from gslb.health.region_reports import traffic_shares
+from gslb.health.regions.region_reports import traffic_shares
 from gslb.http.client_address import parse_address
 from gslb.http.request import host_name
 from gslb.model import WHOLE_LIMIT, BreakerPhase, Plan, ServicePool, State

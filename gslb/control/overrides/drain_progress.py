@@ -17,9 +17,9 @@ from gslb.control.health.serving_monitor import ServingMonitor
 from gslb.control.overrides.models import DRAINED, INTERNAL_CONNECTIONS, DrainReport, DrainStatus
 from gslb.control.overrides.node_wait import NodeEvidence
 from gslb.control.plans.component import Plans
-from gslb.health.address_view import REGION_ADDRESSES
-from gslb.health.region_reports import VIEW
-from gslb.health.targets import AddressState
+from gslb.health.regions.address_view import REGION_ADDRESSES
+from gslb.health.regions.region_reports import VIEW
+from gslb.health.regions.targets import AddressState
 from gslb.model import State
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext

@@ -25,8 +25,8 @@ from gslb.control.overrides.manual_failback import (
 from gslb.control.overrides.models import HEALTH_CHANGED, SavedServing
 from gslb.control.overrides.problems import failback_pending, only_held_left
 from gslb.control.plans.component import Plans
-from gslb.health.region_reports import FRESH_S, VIEW
-from gslb.health.region_view import RegionHealth
+from gslb.health.regions.region_reports import FRESH_S, VIEW
+from gslb.health.regions.region_view import RegionHealth
 from gslb.model import OverrideTarget, Plan, Service, State, Status
 from gslb.model.identifiers import NodeId
 from gslb.model.problems import Problem

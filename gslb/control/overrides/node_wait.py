@@ -12,8 +12,8 @@ from dataclasses import dataclass
 
 from gslb.common.text import some_names
 from gslb.control.overrides.server_wait import Condition, WaitProgress
-from gslb.health.region_reports import FRESH_S
-from gslb.health.serving import HANDOVER_S
+from gslb.health.regions.region_reports import FRESH_S
+from gslb.health.regions.serving import HANDOVER_S
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

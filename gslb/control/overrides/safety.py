@@ -20,8 +20,8 @@ from gslb.health.overrides import (
     SafetyRule,
     violated_rule,
 )
+from gslb.health.regions.serving import NodeReport, serving_nodes
 from gslb.health.services.leadership import possible_leaders
-from gslb.health.serving import NodeReport, serving_nodes
 from gslb.model import Leadership, OverrideTarget, Plan, State, Status
 from gslb.model.identifiers import region_of_node
 from gslb.model.steering import ClaimReadiness, Claims, RegionClaim, Service

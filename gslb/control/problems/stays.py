@@ -18,7 +18,7 @@ from gslb.config.schema.config import Config
 from gslb.config.schema.services import ServiceSection
 from gslb.health.passive.spillover_controller import FAILED_MIN_FOR_DNS, PAUSE_MAX_S
 from gslb.health.passive.stay import StayReason
-from gslb.health.region_reports import Fraction
+from gslb.health.regions.region_reports import Fraction
 from gslb.model.identifiers import region_of_node
 from gslb.model.keys import FromText
 from gslb.steering.restrictions import follows_leader

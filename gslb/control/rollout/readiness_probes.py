@@ -18,7 +18,7 @@ from gslb.control.rollout.readiness import ROUND_MAX_S
 from gslb.control.rollout.server_precheck import ServerPreCheck
 from gslb.health.check import ProbeResult
 from gslb.health.probing.probes import ProbeTarget
-from gslb.health.region_check import RegionCheck
+from gslb.health.regions.region_check import RegionCheck
 from gslb.health.services.probes import LOOPBACK
 from gslb.model import Plan
 from gslb.model.findings import ConfigFinding

@@ -32,10 +32,10 @@ from gslb.control.plans.component import Plans
 from gslb.control.rollout.empty_pools import lost_pools
 from gslb.errors import KubernetesError, TlsError
 from gslb.health.check import CHECKS, ProbeResult
-from gslb.health.probe_options import ProbeOptions
 from gslb.health.probing.prober import Prober
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.probing.timeout import DEFAULT_MAX_S
+from gslb.health.regions.probe_options import ProbeOptions
 from gslb.health.tracker import Tracker
 from gslb.http.tls.material import TlsSecrets
 from gslb.model import UNIX, HealthCheck, Plan, Pool, Server, ServerKey, ServerTls, State

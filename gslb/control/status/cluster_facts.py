@@ -10,7 +10,7 @@ from gslb.control.rollout.models import ConfigurationState
 from gslb.control.status.cluster_responses import ClusterNodeState, ClusterOverride, ClusterSilence
 from gslb.control.status.history.models import EventResponse
 from gslb.control.traffic.models import TrafficReport
-from gslb.health.serving import NodeCondition
+from gslb.health.regions.serving import NodeCondition
 from gslb.model import Region, Service, State, Status
 
 

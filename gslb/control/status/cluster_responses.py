@@ -13,7 +13,7 @@ from typing import Annotated, Literal
 from gslb.control.problems.merge import ClusterProblem
 from gslb.control.status.history.models import EventResponse
 from gslb.control.traffic.models import REPORTED_S
-from gslb.health.serving import NodeCondition
+from gslb.health.regions.serving import NodeCondition
 from gslb.model import State
 from gslb.model.keys import doc
 from gslb.model.problems import Subject

@@ -42,9 +42,9 @@ from gslb.control.status.models import HEALTH_TEXT_MAX, OVERRIDDEN_HEALTH, QUERY
 from gslb.control.status.traffic_flows import spillovers
 from gslb.control.traffic.models import TRAFFIC
 from gslb.health.overrides import Override, Overrides
-from gslb.health.quorum import SelfReportState
-from gslb.health.region_reports import REGION_STATE
-from gslb.health.serving import SERVING, fresh_reports, node_conditions
+from gslb.health.regions.quorum import SelfReportState
+from gslb.health.regions.region_reports import REGION_STATE
+from gslb.health.regions.serving import SERVING, fresh_reports, node_conditions
 from gslb.model import State
 from gslb.model.identifiers import OverrideTarget, region_of_node
 from gslb.runtime.component import Component

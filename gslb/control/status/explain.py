@@ -34,8 +34,8 @@ from gslb.edge.dns.wire import AAAA, CLASS_IN, A
 from gslb.edge.dns.zone_builder import wire_name
 from gslb.edge.dns.zones import Zones
 from gslb.errors import GslbError
-from gslb.health.evidence import RegionEvidence
-from gslb.health.region_reports import RegionReports
+from gslb.health.regions.evidence import RegionEvidence
+from gslb.health.regions.region_reports import RegionReports
 from gslb.model import (
     Client,
     Decision,

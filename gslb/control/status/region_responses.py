@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Annotated
 
 from gslb.control.traffic.server_table import RegionServer
-from gslb.health.evidence import RegionEvidence
+from gslb.health.regions.evidence import RegionEvidence
 from gslb.model.keys import doc
 
 

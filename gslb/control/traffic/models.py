@@ -23,7 +23,7 @@ from gslb.common.report_fields import (
     declare_field,
 )
 from gslb.control.traffic.latency import BUCKETS, is_histogram
-from gslb.health.region_reports import Voter
+from gslb.health.regions.region_reports import Voter
 from gslb.model import SpilloverCause
 from gslb.model.keys import FromText, doc
 

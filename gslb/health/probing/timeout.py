@@ -16,8 +16,8 @@ from gslb.common.distance import (
     travel_allowance_s,
 )
 from gslb.common.time_limit import TimeLimit
-from gslb.health.probe_options import RESPONSE_TIMEOUT_S
 from gslb.health.probing.probes import ProbeTarget
+from gslb.health.regions.probe_options import RESPONSE_TIMEOUT_S
 
 # No probe without a configured timeout takes longer.
 DEFAULT_MAX_S = connect_timeout_s(None) + RESPONSE_TIMEOUT_S + travel_allowance_s(None)

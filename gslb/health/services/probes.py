@@ -23,8 +23,8 @@ from urllib.parse import urlsplit
 from gslb.health.check import CheckRule, Command, HostCheck, ProbeReply, ProbeRequest, Result
 from gslb.health.checks.grpc import GrpcCheck
 from gslb.health.checks.http import HttpCheck
-from gslb.health.probe_options import ProbeOptions
-from gslb.health.targets import AddressSet, options_of
+from gslb.health.regions.probe_options import ProbeOptions
+from gslb.health.regions.targets import AddressSet, options_of
 from gslb.http import probe_token, region_hop
 from gslb.http.probe_token import check_signature
 from gslb.model import Listener, Region, RegionAddresses, Service, host_of

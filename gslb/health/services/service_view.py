@@ -25,9 +25,9 @@ from hashlib import blake2b
 
 from gslb.common.json_documents import JsonObject
 from gslb.common.text import quoted
-from gslb.health.probe_options import ProbeOptions
-from gslb.health.quorum import best_state_first, collect_votes, decide_status, votes_on
-from gslb.health.region_reports import FRESH_S, Voter
+from gslb.health.regions.probe_options import ProbeOptions
+from gslb.health.regions.quorum import best_state_first, collect_votes, decide_status, votes_on
+from gslb.health.regions.region_reports import FRESH_S, Voter
 from gslb.health.services.probes import Pair
 from gslb.health.services.reports import (
     SERVICE_CHECKS,

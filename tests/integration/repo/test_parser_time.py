@@ -20,8 +20,8 @@ from gslb.common.resolver.dns_query import RECORDS_MAX, DnsTarget
 from gslb.control.balancing.servers.dns_records import servers_at_targets
 from gslb.health.check import BODY_MAX_BYTES
 from gslb.health.checks.grpc import GrpcCheck
-from gslb.health.probe_options import ProbeOptions
-from gslb.health.region_view import RegionHealth
+from gslb.health.regions.probe_options import ProbeOptions
+from gslb.health.regions.region_view import RegionHealth
 from gslb.model.regions import REGIONS_MAX
 from tests.support import cpu_time
 from tests.support.cpu_time import LIMIT_S, grows_too_fast

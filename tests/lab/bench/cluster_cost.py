@@ -33,8 +33,8 @@ from gslb.config.load import load
 from gslb.control.cluster.sync.endpoint import StoreEndpoint
 from gslb.control.cluster.sync.store_sync import LocalNode, StoreSync
 from gslb.control.health.region_monitor import region_target
-from gslb.health.observers import name_server_observers, region_observers
 from gslb.health.probing.prober import Prober
+from gslb.health.regions.observers import name_server_observers, region_observers
 from gslb.health.services.reports import write_report
 from gslb.health.services.service_view import choose
 from gslb.model import State

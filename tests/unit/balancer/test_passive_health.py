@@ -5,7 +5,7 @@ import pytest
 from gslb.balancer.passive_health import ClusterEvidence, PassiveHealth
 from gslb.config.compile.plan import compile_plan
 from gslb.health.passive.passive_checks import VOTES_S, RequestGroup, Served, VoteTally
-from gslb.health.region_reports import PoolReport, pool_reports
+from gslb.health.regions.region_reports import PoolReport, pool_reports
 from gslb.model import RegionStatus, ServicePool, SpilloverCause, State, Status
 from tests.support.config_files import loaded
 from tests.support.traffic_weights import traffic_weight_with

@@ -31,8 +31,8 @@ from gslb.control.traffic.sampler import TrafficSampler
 from gslb.control.traffic.summary import PoolSample, TrafficSample, summary
 from gslb.health.overrides import Overrides
 from gslb.health.passive.passive_checks import RequestCounts, RequestGroup, RequestSample
-from gslb.health.probe_options import ProbeOptions
-from gslb.health.region_view import RegionHealth
+from gslb.health.regions.probe_options import ProbeOptions
+from gslb.health.regions.region_view import RegionHealth
 from gslb.model import Balancer, Location, Plan, Pool, Region, Route, Server, Service, State, Status
 from tests.support.manual_clock import ManualClock
 from tests.support.members import hear

@@ -7,9 +7,9 @@ from dataclasses import replace
 
 import pytest
 
-from gslb.health.last_resort import last_resort
-from gslb.health.probe_options import ProbeOptions
-from gslb.health.region_view import RegionHealth
+from gslb.health.regions.last_resort import last_resort
+from gslb.health.regions.probe_options import ProbeOptions
+from gslb.health.regions.region_view import RegionHealth
 from gslb.model import (
     Client,
     ClientNetwork,

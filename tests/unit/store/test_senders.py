@@ -9,7 +9,7 @@ import gslb.node.components  # noqa: F401 - declares the report fields of all fe
 from gslb.common.report_fields import DECLARED_FIELDS
 from gslb.control.health.models import NAME_SERVERS
 from gslb.control.status.models import SERVER_TABLE, WANTED_TABLES
-from gslb.health.region_reports import FAILURES
+from gslb.health.regions.region_reports import FAILURES
 from gslb.store.senders import Senders
 
 OVERRIDES = [

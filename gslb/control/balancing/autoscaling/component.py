@@ -37,7 +37,7 @@ from gslb.control.cluster.nodes.old_worker_feed import OldWorkerFeed
 from gslb.control.health.serving_monitor import ServingMonitor
 from gslb.control.hooks import HookFailed, call
 from gslb.errors import ChangeRefused, GslbError
-from gslb.health.serving import unserving_nodes
+from gslb.health.regions.serving import unserving_nodes
 from gslb.model import MAINTENANCE, Balancer, Plan, ServerKey
 from gslb.model.problems import Problem, Subject
 from gslb.model.units import iso_time

@@ -54,7 +54,7 @@ class PoolView:
         discovered: The number of servers that were found through DNS.
         has_old_workers: Whether workers from before a restart still have uncounted requests.
         peers: The reports of the region's other nodes that scale this pool.
-        serving_peers: Those of them that serve the pool: see health/serving.py.
+        serving_peers: Those of them that serve the pool: see health/regions/serving.py.
         leader: The one of them that decides; "" if this node does.
         is_following: Whether the leader's servers arrive through the registry.
     """

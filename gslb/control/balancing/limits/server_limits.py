@@ -19,7 +19,7 @@ from gslb.common.report_fields import Entries, Name, ReportField, Row, declare_f
 from gslb.common.telemetry import Counters
 from gslb.control.cluster.members import Member, Members
 from gslb.control.plans.component import Plans
-from gslb.health.region_reports import FRESH_S
+from gslb.health.regions.region_reports import FRESH_S
 from gslb.model import WHOLE_LIMIT, Balancer, LimitShare, Plan, Pool, ServerKey, Status
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext

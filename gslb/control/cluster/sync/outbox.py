@@ -8,7 +8,7 @@ from typing import NamedTuple
 from gslb.common.report_fields import DECLARED_FIELDS, ReportField
 from gslb.common.tasks import Contained
 from gslb.control.cluster.members import STOPPED_BY
-from gslb.health.region_reports import HEALTHY, REGION, REGION_STATE, VIEW
+from gslb.health.regions.region_reports import HEALTHY, REGION, REGION_STATE, VIEW
 from gslb.store.encoding import Heartbeat, ValueKey, encode_heartbeat, encode_value, value_id
 from gslb.store.replay import ReplayGuard
 from gslb.store.signatures import Signer

@@ -19,7 +19,7 @@ from gslb.control.cluster.members import DISCOVERY_S, Members
 from gslb.control.cluster.sync.inbox import Inbox
 from gslb.control.cluster.sync.models import StoreEndpointStatus
 from gslb.control.cluster.sync.outbox import Outbox
-from gslb.health.region_reports import VIEW
+from gslb.health.regions.region_reports import VIEW
 from gslb.model import State
 from gslb.model.identifiers import region_of_node
 from gslb.model.regions import UNKNOWN_HOST, OwnHost

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 
 from gslb.common.text import quoted, some_names
-from gslb.health.address_view import AddressHealth
-from gslb.health.targets import AddressState
+from gslb.health.regions.address_view import AddressHealth
+from gslb.health.regions.targets import AddressState
 from gslb.model import State
 from gslb.model.identifiers import OverrideTarget
 from gslb.model.problems import Problem, Subject

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 
 from gslb.common.text import some_names
-from gslb.health.region_view import RegionHealth
+from gslb.health.regions.region_view import RegionHealth
 from gslb.model import Region, State, Status
 from gslb.model.alerts import AlertLevel
 from gslb.model.problems import Problem, Subject

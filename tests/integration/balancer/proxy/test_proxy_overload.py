@@ -16,7 +16,7 @@ from gslb.balancer.proxy.phases import CONNECTING, WAITING
 from gslb.balancer.proxy.proxy import BACKLOG_S
 from gslb.health.probing.prober import Prober
 from gslb.health.probing.probes import ProbeTarget
-from gslb.health.region_check import RegionCheck
+from gslb.health.regions.region_check import RegionCheck
 from gslb.http.http2 import multiplexer
 from gslb.http.listeners.acceptor import ProtocolServer
 from gslb.http.listeners.client_connections import ClientConnections

@@ -1,6 +1,6 @@
 from gslb.control.health.observed_weights import ObservedWeights
-from gslb.health.probe_options import ProbeOptions
-from gslb.health.region_view import RegionHealth
+from gslb.health.regions.probe_options import ProbeOptions
+from gslb.health.regions.region_view import RegionHealth
 from gslb.model import Plan, RegionStatus, Service, State, Status
 from gslb.steering.traffic_weight import with_traffic_weights
 from tests.support.many_regions import assert_linear

@@ -2,8 +2,8 @@
 
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.health.check import ProbeResult
-from gslb.health.probe_options import ProbeOptions
-from gslb.health.targets import AddressSet
+from gslb.health.regions.probe_options import ProbeOptions
+from gslb.health.regions.targets import AddressSet
 from gslb.model import RegionAddresses, RegionStatus, State, Status
 from tests.support.members import hear
 

@@ -7,8 +7,8 @@ import pytest
 from gslb.common.resolver.names import ResolvedName
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.health.check import ProbeResult
-from gslb.health.probe_options import ProbeOptions
-from gslb.health.targets import AddressSet
+from gslb.health.regions.probe_options import ProbeOptions
+from gslb.health.regions.targets import AddressSet
 from gslb.model import Location, Region, RegionAddresses, RegionStatus, State
 
 HOST = "lb.example.net"

@@ -11,7 +11,7 @@ from gslb.control.problems.component import ProblemList
 from gslb.control.status.component import ClusterMonitor
 from gslb.control.status.history.component import History
 from gslb.health.overrides import Overrides
-from gslb.health.probe_options import ProbeOptions
+from gslb.health.regions.probe_options import ProbeOptions
 from gslb.model import State, Status
 from tests.support.members import hear
 from tests.support.votes import hear_votes

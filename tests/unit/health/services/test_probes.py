@@ -6,7 +6,7 @@ from gslb.health.check import CheckRule, ProbeReply, Result
 from gslb.health.checks.grpc import GrpcCheck
 from gslb.health.checks.http import HttpCheck
 from gslb.health.checks.tcp import TcpCheck
-from gslb.health.probe_options import ProbeOptions
+from gslb.health.regions.probe_options import ProbeOptions
 from gslb.health.services.probes import NO_SERVER, listener_address, service_probe, shared
 from gslb.model import Listener, Location, Region, Service
 

@@ -5,8 +5,8 @@ import json
 import pytest
 
 from gslb.control.cluster.members import Members
-from gslb.health.probe_options import ProbeOptions
-from gslb.health.region_reports import FRESH_S
+from gslb.health.regions.probe_options import ProbeOptions
+from gslb.health.regions.region_reports import FRESH_S
 from gslb.health.services.reports import SERVICE_CHECKS
 from gslb.health.services.service_view import RESPONSES_AFTER_SILENCE, ServiceHealth
 from gslb.model import Location, Region, RegionStatus, Service, State

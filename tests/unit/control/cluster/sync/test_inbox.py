@@ -6,7 +6,7 @@ import pytest
 
 from gslb.control.cluster.sync.inbox import HEDGE_S, OVERDUE_S, READS_MAX, RETRY_S
 from gslb.control.rollout.bundles.models import BUNDLE_TEXTS, CONFIRMATION
-from gslb.health.region_reports import VIEW
+from gslb.health.regions.region_reports import VIEW
 from gslb.model import State
 from gslb.store.encoding import Rejected, encode_value
 from gslb.store.signatures import Signer

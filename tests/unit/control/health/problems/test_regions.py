@@ -9,8 +9,8 @@ from gslb.control.health.problems.regions import (
     cluster_capacity_short,
     missing_evidence,
 )
-from gslb.health.probe_options import ProbeOptions
-from gslb.health.region_view import RegionHealth
+from gslb.health.regions.probe_options import ProbeOptions
+from gslb.health.regions.region_view import RegionHealth
 from gslb.model import (
     Location,
     Region,

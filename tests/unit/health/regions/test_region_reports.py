@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from gslb.health.region_reports import (
+from gslb.health.regions.region_reports import (
     POOLS,
     POOLS_BYTES_MAX,
     PoolReport,

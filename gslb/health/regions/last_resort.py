@@ -22,7 +22,7 @@ from __future__ import annotations
 import math
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
-from gslb.health.region_view import RegionHealth, RegionObservation
+from gslb.health.regions.region_view import RegionHealth, RegionObservation
 from gslb.model import RegionStatus, Service, State, Status, WhenAllDown
 
 # A region counts as dead if its last answer is this much older than another region's. This allows

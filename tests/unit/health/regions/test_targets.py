@@ -4,8 +4,8 @@ import pytest
 
 from gslb.config.schema.region import by_family
 from gslb.health.check import CheckRule, ProbeResult
-from gslb.health.probe_options import ProbeOptions
-from gslb.health.targets import AddressSet, Reach, Targets, healthy_fraction, options_of
+from gslb.health.regions.probe_options import ProbeOptions
+from gslb.health.regions.targets import AddressSet, Reach, Targets, healthy_fraction, options_of
 from gslb.model import RegionAddresses, State
 
 A = "192.0.2.1"

@@ -11,8 +11,8 @@ from collections import Counter
 
 import pytest
 
-from gslb.health.probe_options import ProbeOptions
-from gslb.health.region_view import RegionHealth
+from gslb.health.regions.probe_options import ProbeOptions
+from gslb.health.regions.region_view import RegionHealth
 from gslb.model import State
 from tests.support.votes import hear_votes
 

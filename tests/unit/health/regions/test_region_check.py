@@ -5,9 +5,9 @@ import pytest
 from gslb.health.check import ProbeReply
 from gslb.health.checks.http import HttpCheck
 from gslb.health.probing.prober import EXCERPT_MAX_BYTES
-from gslb.health.quorum import SelfReportState
-from gslb.health.region_check import RegionCheck
-from gslb.health.region_view import parse_self_report
+from gslb.health.regions.quorum import SelfReportState
+from gslb.health.regions.region_check import RegionCheck
+from gslb.health.regions.region_view import parse_self_report
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from gslb.health.probe_options import ProbeOptions
+from gslb.health.regions.probe_options import ProbeOptions
 from tests.support.failover_simulation import LOST, MOVED_S, Setup, Simulation
 
 EVENTS = ("store", "network", "region", "all")
@@ -22,7 +22,7 @@ SETTLED_S = 6.0  # between two events
 
 def table() -> dict[frozenset[str], tuple[str, ...]]:
     """The table in docs/reference/health.md: whether a lost region leaves the answers, by what was lost before it."""
-    text = (Path(__file__).parents[3] / "docs/reference/health.md").read_text()
+    text = (Path(__file__).parents[4] / "docs/reference/health.md").read_text()
     rows = text.partition("| lost before |")[2].partition("\n\n")[0].splitlines()[2:]
     events = {
         "nothing": "",

@@ -9,8 +9,8 @@ from typing import ClassVar
 from gslb.common.text import quoted
 from gslb.health.check import ProbeReply, Result
 from gslb.health.checks.http import HttpCheck
-from gslb.health.region_reports import HEALTHY, POOLS, WITHDRAWN, for_probes
-from gslb.health.region_view import parse_self_report
+from gslb.health.regions.region_reports import HEALTHY, POOLS, WITHDRAWN, for_probes
+from gslb.health.regions.region_view import parse_self_report
 
 
 @dataclass(frozen=True, slots=True)

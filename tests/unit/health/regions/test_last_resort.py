@@ -4,10 +4,10 @@ import random
 
 import pytest
 
-from gslb.health.last_resort import BEHIND_S, SILENT_S, last_resort
-from gslb.health.probe_options import ProbeOptions
-from gslb.health.region_view import RegionHealth
-from gslb.health.uptimes import GOOD_S
+from gslb.health.regions.last_resort import BEHIND_S, SILENT_S, last_resort
+from gslb.health.regions.probe_options import ProbeOptions
+from gslb.health.regions.region_view import RegionHealth
+from gslb.health.regions.uptimes import GOOD_S
 from gslb.model import Location, Region, RegionStatus, Service, State, Status, WhenAllDown
 from tests.support.failover_simulation import LOST, MOVED_S, TICK_S, Setup, Simulation
 

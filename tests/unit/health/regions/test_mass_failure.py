@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gslb.health.mass_failure import IN_FLIGHT_S, LastProbes, MassFailureGuard
+from gslb.health.regions.mass_failure import IN_FLIGHT_S, LastProbes, MassFailureGuard
 from gslb.model import RegionStatus, State
 
 NAMES = ("eu", "us", "ap", "sa")

@@ -23,9 +23,9 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from gslb.health.check import CheckRule, ProbeResult
-from gslb.health.probe_options import ProbeOptions
-from gslb.health.quorum import SelfReportState
-from gslb.health.region_view import parse_self_report
+from gslb.health.regions.probe_options import ProbeOptions
+from gslb.health.regions.quorum import SelfReportState
+from gslb.health.regions.region_view import parse_self_report
 from gslb.health.tracker import Tracker
 from gslb.model import RegionAddresses, State
 from gslb.model.regions import family_of, is_private

@@ -1,6 +1,6 @@
 """How regions are probed."""
 
-from gslb.health.probe_options import ProbeOptions
+from gslb.health.regions.probe_options import ProbeOptions
 from gslb.model import State
 
 

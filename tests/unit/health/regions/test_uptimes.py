@@ -4,7 +4,14 @@ import pytest
 from pydantic import ValidationError
 
 from gslb.common.json_documents import from_json, to_json
-from gslb.health.uptimes import AWAY_MAX_S, GOOD_S, WINDOW_S, LostRegions, SavedUptimes, Uptimes
+from gslb.health.regions.uptimes import (
+    AWAY_MAX_S,
+    GOOD_S,
+    WINDOW_S,
+    LostRegions,
+    SavedUptimes,
+    Uptimes,
+)
 from gslb.model import State
 
 NAMES = ("eu", "us", "ap")

@@ -34,11 +34,11 @@ from statistics import fmean
 
 from gslb.common.distance import RoundTrip
 from gslb.common.text import quoted
-from gslb.health.evidence import OWN_PROBE, Evidence
-from gslb.health.mass_failure import LastProbes, MassFailureGuard
-from gslb.health.observers import FULL_MESH_MAX
-from gslb.health.probe_options import RESPONSE_TIMEOUT_S, ProbeOptions
-from gslb.health.quorum import (
+from gslb.health.regions.evidence import OWN_PROBE, Evidence
+from gslb.health.regions.mass_failure import LastProbes, MassFailureGuard
+from gslb.health.regions.observers import FULL_MESH_MAX
+from gslb.health.regions.probe_options import RESPONSE_TIMEOUT_S, ProbeOptions
+from gslb.health.regions.quorum import (
     OutsideFailures,
     SelfReportState,
     best_state_first,
@@ -48,7 +48,7 @@ from gslb.health.quorum import (
     is_up_only_on_its_host,
     votes_on,
 )
-from gslb.health.region_reports import (
+from gslb.health.regions.region_reports import (
     FAILURES,
     FRESH_S,
     HEALTHY,
@@ -63,9 +63,9 @@ from gslb.health.region_reports import (
     Voter,
     mean_of_nodes,
 )
-from gslb.health.serving import by_last_checks, fresh_reports, unserving_nodes
+from gslb.health.regions.serving import by_last_checks, fresh_reports, unserving_nodes
+from gslb.health.regions.uptimes import Uptimes
 from gslb.health.tracker import Tracker
-from gslb.health.uptimes import Uptimes
 from gslb.model import RegionStatus, State
 
 BODY_MAX_BYTES = 4096

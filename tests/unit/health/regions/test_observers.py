@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from gslb.health.observers import name_server_observers, region_observers
+from gslb.health.regions.observers import name_server_observers, region_observers
 from gslb.model import Location, Region
 
 

@@ -7,7 +7,7 @@ import random
 
 import pytest
 
-from gslb.health.observed_weight import OVERLOAD_S, REFUSAL_S, ObservedWeight
+from gslb.health.regions.observed_weight import OVERLOAD_S, REFUSAL_S, ObservedWeight
 from gslb.model import RegionStatus, State
 
 UP = RegionStatus(State.UP, "up")

@@ -19,7 +19,7 @@ from gslb.common.report_fields import (
     declare_field,
 )
 from gslb.health.passive.spillover_controller import DNS_ONLY_STEP, MARGIN
-from gslb.health.quorum import SelfReportState
+from gslb.health.regions.quorum import SelfReportState
 from gslb.model import Factor, PoolSpillover, ServicePool, SpilloverCause, State, TrafficWeight
 from gslb.model.keys import FromText
 from gslb.model.regions import REGIONS_MAX

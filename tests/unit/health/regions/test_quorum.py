@@ -4,7 +4,7 @@ from itertools import product
 
 import pytest
 
-from gslb.health.quorum import SelfReportState, decide_status, fails_from_outside
+from gslb.health.regions.quorum import SelfReportState, decide_status, fails_from_outside
 from gslb.model import State
 
 UP = State.UP

@@ -29,7 +29,7 @@ from typing import Annotated, Literal
 from pydantic import Strict
 
 from gslb.common.report_fields import Entries, Name, ReportField, declare_field
-from gslb.health.region_reports import FRESH_S, LAST_REPORT_S, Voter
+from gslb.health.regions.region_reports import FRESH_S, LAST_REPORT_S, Voter
 
 POOLS_MAX = 1000  # as many as a region can have
 # The time that a shared address gets to leave a node. With their defaults, keepalived needs 4 s to

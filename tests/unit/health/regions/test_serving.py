@@ -3,7 +3,7 @@
 import pytest
 
 from gslb.control.cluster.members import Member
-from gslb.health.serving import (
+from gslb.health.regions.serving import (
     SERVING,
     NodeReport,
     PoolPath,

@@ -30,7 +30,7 @@ from gslb.common.report_fields import (
     declare_field,
 )
 from gslb.common.text import quoted
-from gslb.health.quorum import (
+from gslb.health.regions.quorum import (
     OutsideFailures,
     collect_votes,
     decide_status,
@@ -38,9 +38,9 @@ from gslb.health.quorum import (
     is_up_only_on_its_host,
     votes_on,
 )
-from gslb.health.region_reports import FRESH_S, REASON_MAX
-from gslb.health.region_view import RegionHealth
-from gslb.health.targets import AddressSet, AddressState, AddressVote, Targets
+from gslb.health.regions.region_reports import FRESH_S, REASON_MAX
+from gslb.health.regions.region_view import RegionHealth
+from gslb.health.regions.targets import AddressSet, AddressState, AddressVote, Targets
 from gslb.model import RegionAddresses, RegionStatus, State
 from gslb.model.keys import FromText
 from gslb.model.regions import family_of

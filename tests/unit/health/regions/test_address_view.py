@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from gslb.health.address_view import OwnedAddress, usable_addresses
-from gslb.health.probe_options import ProbeOptions
-from gslb.health.targets import AddressSet, Reach, Targets
+from gslb.health.regions.address_view import OwnedAddress, usable_addresses
+from gslb.health.regions.probe_options import ProbeOptions
+from gslb.health.regions.targets import AddressSet, Reach, Targets
 from gslb.model import RegionAddresses, State
 from tests.support.address_votes import EU4, EU4B, EU6, ROUND_S, SETS, US4, US6, Judge
 

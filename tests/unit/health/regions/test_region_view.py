@@ -6,10 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gslb.health.evidence import Evidence
-from gslb.health.quorum import SelfReportState
-from gslb.health.region_reports import POOLS, PoolReport
-from gslb.health.region_view import (
+from gslb.health.regions.evidence import Evidence
+from gslb.health.regions.quorum import SelfReportState
+from gslb.health.regions.region_reports import POOLS, PoolReport
+from gslb.health.regions.region_view import (
     FRESH_S,
     LAST_REPORT_S,
     RISE_AFTER_ISOLATION,
@@ -17,7 +17,7 @@ from gslb.health.region_view import (
     RegionHealth,
     parse_self_report,
 )
-from gslb.health.uptimes import GOOD_S
+from gslb.health.regions.uptimes import GOOD_S
 from gslb.model import SpilloverCause, State
 from tests.support.votes import hear_votes
 
