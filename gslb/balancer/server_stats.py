@@ -22,7 +22,7 @@ ACTIVE = 7  # active requests; written at least once a second
 # The load that the server reports, in millionths plus one; 0 if it reports none.
 CPU = 8
 MEMORY = 9
-QUEUE_RANK = 10  # of the sessions that wait for it: see proxy/request_queue.py
+QUEUE_RANK = 10  # of the sessions that wait for it: see proxy/servers/request_queue.py
 SLOTLESS = 11  # those of the active requests that hold no slot: see proxy/streams.py
 # The remaining cells are a histogram of response times. Each covers four buckets of TIMES.
 TIMES_FIRST = SERVER_CELLS - len(SERVER_TIMES) - 1

@@ -24,8 +24,8 @@ _EVERY_NODE = (
 # These load nghttp2, which a node without HTTP/2 must not have in its memory: see SECURITY.md. A
 # reload that turns HTTP/2 on or off restarts the node in place.
 _HTTP2 = (
-    "gslb.balancer.proxy.http2.connection",
-    "gslb.balancer.proxy.http2.upstream",
+    "gslb.balancer.proxy.servers.http2.connection",
+    "gslb.balancer.proxy.servers.http2.upstream",
     "gslb.http.listeners.http2_connection",
 )
 # A reload can turn on zstd. The first such request must not import it in a worker's event loop.

@@ -13,9 +13,9 @@ from typing import NamedTuple
 import zstandard
 
 from gslb.balancer.failed_requests import FailureTable
-from gslb.balancer.proxy.protocols import UpstreamProtocol, needs_alternative
-from gslb.balancer.proxy.sni import server_name_for
-from gslb.balancer.proxy.upstream import ServerConnections
+from gslb.balancer.proxy.servers.protocols import UpstreamProtocol, needs_alternative
+from gslb.balancer.proxy.servers.sni import server_name_for
+from gslb.balancer.proxy.servers.upstream import ServerConnections
 from gslb.balancer.routing.access import AccessControl
 from gslb.balancer.routing.location import (
     LocationRewrite,

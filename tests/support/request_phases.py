@@ -1,8 +1,8 @@
 """Checks each change of a phase in the proxy against the tables of phases.py."""
 
 from gslb.balancer.proxy.phases import REQUEST_TRANSITIONS, UPSTREAM_TRANSITIONS
-from gslb.balancer.proxy.upstream import Upstream
-from gslb.balancer.proxy.upstream_request import UpstreamRequest
+from gslb.balancer.proxy.servers.upstream import Upstream
+from gslb.balancer.proxy.servers.upstream_request import UpstreamRequest
 
 
 def watch_phases(monkeypatch) -> set[tuple[str, str]]:

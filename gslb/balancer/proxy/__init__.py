@@ -10,11 +10,11 @@ The life of a request:
 2. `handler.py`: `RequestHandler.dispatch` finds the route, and runs its steps. If the body is incomplete,
    `bodies/uploads.py` buffers it first, so that a slow client occupies no server.
 3. `rules.py` has compiled these steps for each Plan: access rules, limits (`limiter.py`), breaker,
-   rewrite, split, and the choice of a server (`sticky.py`, `pool.py`). A route has only those that
-   it needs. If all servers are full, the request waits in `request_queue.py`.
-4. `upstream_request.py`: the `UpstreamRequest` sends the request on an idle connection, or on a new
-   one from `connector.py`. If a try fails, it chooses another server.
-5. `upstream.py`: this connection, an `Upstream`, reads the response.
+   rewrite, split, and the choice of a server (`sticky.py`, `servers/pool.py`). A route has only those that
+   it needs. If all servers are full, the request waits in `servers/request_queue.py`.
+4. `servers/upstream_request.py`: the `UpstreamRequest` sends the request on an idle connection, or on a new
+   one from `servers/connector.py`. If a try fails, it chooses another server.
+5. `servers/upstream.py`: this connection, an `Upstream`, reads the response.
 6. `RequestHandler.send_head` runs the route's response steps, and `response_writer.py` writes the result.
    If the client falls behind, `bodies/downloads.py` buffers the rest.
 7. `response_done` goes back up: the UpstreamRequest counts the response, the RequestHandler logs it and

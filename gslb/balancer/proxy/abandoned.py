@@ -16,9 +16,9 @@ from __future__ import annotations
 import asyncio
 
 from gslb.balancer.proxy.phases import REQUEST_SENT, WAITING
-from gslb.balancer.proxy.pool import ProxyPool
-from gslb.balancer.proxy.upstream import Upstream
-from gslb.balancer.proxy.upstream_request import UpstreamRequest
+from gslb.balancer.proxy.servers.pool import ProxyPool
+from gslb.balancer.proxy.servers.upstream import Upstream
+from gslb.balancer.proxy.servers.upstream_request import UpstreamRequest
 from gslb.model import Server
 
 

@@ -7,7 +7,7 @@ read on the network, and would let a stranger hide any request.
 from __future__ import annotations
 
 from gslb.balancer.proxy.exchange import SWITCHING_PROTOCOLS, HttpExchange
-from gslb.balancer.proxy.pool import ProxyPool
+from gslb.balancer.proxy.servers.pool import ProxyPool
 from gslb.common.metrics import CLIENT_CLOSED
 from gslb.http.access_lines import Details
 from gslb.model import Server

@@ -9,13 +9,13 @@ from dataclasses import replace
 from gslb.balancer.proxy.phases import STREAMING, WAITING
 from gslb.balancer.proxy.response_writer import BufferedBody, ResponseWriter
 from gslb.balancer.proxy.runtime import Runtime
-from gslb.balancer.proxy.tunnel import Tunnel
-from gslb.balancer.proxy.upstream import WRITE_BUFFER_HIGH_BYTES, Upstream
-from gslb.balancer.proxy.upstream_request import (
+from gslb.balancer.proxy.servers.upstream import WRITE_BUFFER_HIGH_BYTES, Upstream
+from gslb.balancer.proxy.servers.upstream_request import (
     NOT_CONNECTED,
     SLOW_SERVER,
     UpstreamRequest,
 )
+from gslb.balancer.proxy.tunnel import Tunnel
 from gslb.common.fair_share import Progress
 from gslb.common.keepalive import enable_keepalive
 from gslb.http.chunked import ChunkedBody, ObservedChunks

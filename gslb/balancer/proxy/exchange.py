@@ -12,10 +12,10 @@ from gslb.balancer.proxy.bodies.downloads import Download
 from gslb.balancer.proxy.bodies.mirror import MirroredRequest
 from gslb.balancer.proxy.bodies.uploads import UnfinishedRequest
 from gslb.balancer.proxy.client_side import ClientSide
-from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.reports.pause_tally import PauseTally
 from gslb.balancer.proxy.reports.sessions import Lookup
 from gslb.balancer.proxy.runtime import Deadlines
+from gslb.balancer.proxy.servers.pool import ProxyPool
 from gslb.balancer.routing.actions import RouteActions
 from gslb.balancer.routing.rewrite import HeaderEdits
 from gslb.balancer.sessions.stickiness import NONE, SessionLookup

@@ -18,7 +18,6 @@ from gslb.balancer.proxy.bodies.mirror import MirroredRequest, Mirrors
 from gslb.balancer.proxy.bodies.spool import SpoolStorage
 from gslb.balancer.proxy.bodies.uploads import UnfinishedRequest
 from gslb.balancer.proxy.client_side import ClientSide
-from gslb.balancer.proxy.connector import Connector
 from gslb.balancer.proxy.exchange import (
     NO_EXCHANGE,
     SWITCHING_PROTOCOLS,
@@ -36,19 +35,20 @@ from gslb.balancer.proxy.exchange import (
     WaitForStreams,
 )
 from gslb.balancer.proxy.phases import BEFORE_RESPONSE, COLLECTING, HELD, QUEUED, STREAMING, WAITING
-from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.primary import PrimaryGate
 from gslb.balancer.proxy.region_failover import UNSENT, RegionFailover, may_be_sent_again
 from gslb.balancer.proxy.region_retry import OVERLOAD_ERRORS, SAFE_METHODS, RegionRetries
 from gslb.balancer.proxy.reports.outcome_reporter import ERROR_LABELS, is_server_failure
 from gslb.balancer.proxy.request_meter import RequestMeter, network_of
-from gslb.balancer.proxy.request_queue import Held
 from gslb.balancer.proxy.rules import Rules
 from gslb.balancer.proxy.runtime import Runtime
+from gslb.balancer.proxy.servers.connector import Connector
+from gslb.balancer.proxy.servers.pool import ProxyPool
+from gslb.balancer.proxy.servers.request_queue import Held
+from gslb.balancer.proxy.servers.upstream import Upstream
+from gslb.balancer.proxy.servers.upstream_request import UpstreamRequest
 from gslb.balancer.proxy.sticky import StickySessions
 from gslb.balancer.proxy.streams import tunnel_opened, upload_ended
-from gslb.balancer.proxy.upstream import Upstream
-from gslb.balancer.proxy.upstream_request import UpstreamRequest
 from gslb.balancer.routing.rewrite import HeaderEdits
 from gslb.balancer.sessions.stickiness import MOVES, STAYS
 from gslb.errors import HttpError

@@ -23,14 +23,11 @@ from gslb.balancer.proxy.bodies.mirror import Mirrors
 from gslb.balancer.proxy.bodies.spool import SpoolStorage
 from gslb.balancer.proxy.client_side import CLIENT_LEFT
 from gslb.balancer.proxy.connection import Connection
-from gslb.balancer.proxy.connector import Connector
 from gslb.balancer.proxy.handler import SharedComponents
 from gslb.balancer.proxy.limiter import Limiter
 from gslb.balancer.proxy.pauses import Pauses
 from gslb.balancer.proxy.phases import QUEUED, STREAMING
-from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.primary import PrimaryGate
-from gslb.balancer.proxy.protocols import protocols_of
 from gslb.balancer.proxy.region_failover import RegionFailover
 from gslb.balancer.proxy.region_retry import RegionRetries
 from gslb.balancer.proxy.reports.channel import NO_CONTROL, ControlChannel
@@ -40,13 +37,16 @@ from gslb.balancer.proxy.request_meter import RequestMeter
 from gslb.balancer.proxy.resources import ResourceGuard
 from gslb.balancer.proxy.rules import Rules
 from gslb.balancer.proxy.runtime import Runtime
+from gslb.balancer.proxy.servers.connector import Connector
+from gslb.balancer.proxy.servers.pool import ProxyPool
+from gslb.balancer.proxy.servers.protocols import protocols_of
+from gslb.balancer.proxy.servers.sni import ConnectionsByName
+from gslb.balancer.proxy.servers.upstream import ConnectionSettings, ServerConnections
 from gslb.balancer.proxy.service_cells import ServiceCells
-from gslb.balancer.proxy.sni import ConnectionsByName
 from gslb.balancer.proxy.spillover import SpilloverForwarder
 from gslb.balancer.proxy.sticky import StickySessions
 from gslb.balancer.proxy.streams import report_blocking_streams
 from gslb.balancer.proxy.tunnel import TunnelDrain
-from gslb.balancer.proxy.upstream import ConnectionSettings, ServerConnections
 from gslb.balancer.selection.inflight import InflightCounters
 from gslb.balancer.self_report import self_report
 from gslb.balancer.server_stats import clear_loads

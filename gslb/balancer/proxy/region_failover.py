@@ -43,9 +43,9 @@ from gslb.balancer.proxy.exchange import (
     RegionRedirect,
     ServedHere,
 )
-from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.runtime import Runtime
-from gslb.balancer.proxy.upstream_request import UpstreamRequest
+from gslb.balancer.proxy.servers.pool import ProxyPool
+from gslb.balancer.proxy.servers.upstream_request import UpstreamRequest
 from gslb.balancer.routing.pool_services import PoolServices
 from gslb.balancer.routing.router import Router
 from gslb.balancer.self_report import has_servers

@@ -22,15 +22,15 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable
 from http import HTTPStatus
 
-from gslb.balancer.proxy.connector import Connector
 from gslb.balancer.proxy.exchange import Forward, HttpExchange
 from gslb.balancer.proxy.region_failover import RegionFailover
 from gslb.balancer.proxy.request_meter import RequestMeter, network_of
 from gslb.balancer.proxy.response_writer import ResponseWriter
 from gslb.balancer.proxy.runtime import Runtime
+from gslb.balancer.proxy.servers.connector import Connector
+from gslb.balancer.proxy.servers.upstream import Upstream
+from gslb.balancer.proxy.servers.upstream_request import UpstreamRequest
 from gslb.balancer.proxy.sticky import StickySessions
-from gslb.balancer.proxy.upstream import Upstream
-from gslb.balancer.proxy.upstream_request import UpstreamRequest
 from gslb.balancer.region_retry_budget import RegionRetryBudget
 from gslb.balancer.routing.pool_services import PoolServices
 from gslb.balancer.sessions.stickiness import (

@@ -20,8 +20,8 @@ from http import HTTPStatus
 from gslb.balancer.proxy.drill_meter import DrillMeter
 from gslb.balancer.proxy.exchange import HttpExchange
 from gslb.balancer.proxy.phases import BEFORE_RESPONSE, CONNECTING, WAITING
-from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.reports.outcome_reporter import is_server_failure
+from gslb.balancer.proxy.servers.pool import ProxyPool
 from gslb.balancer.proxy.service_cells import HOST_MAX
 from gslb.balancer.routing.new_denials import DENIALS, NewDenials
 from gslb.balancer.routing.pool_services import PoolServices

@@ -12,8 +12,8 @@ from typing import NamedTuple
 
 from gslb.balancer.limits.buffers import BufferMemory, DiskQuota
 from gslb.balancer.proxy.client_side import ClientSide
-from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.runtime import Runtime
+from gslb.balancer.proxy.servers.pool import ProxyPool
 from gslb.common.fair_share import Evictable, eviction_order
 from gslb.http.sweeper import Sweep, surviving
 from gslb.model import BuiltinLimit

@@ -10,9 +10,9 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from gslb.balancer.proxy.exchange import CompiledRoute, HttpExchange
-from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.reports.sessions import SessionLookups, SessionSender, UsedSessionSender
 from gslb.balancer.proxy.runtime import Runtime
+from gslb.balancer.proxy.servers.pool import ProxyPool
 from gslb.balancer.routing.split import TrafficSplitter
 from gslb.balancer.sessions.session import (
     ID_BYTES,

@@ -22,8 +22,8 @@ from collections.abc import Collection
 from gslb.balancer.proxy.client_side import ClientSide
 from gslb.balancer.proxy.exchange import HttpExchange, Refusal, WaitForStreams
 from gslb.balancer.proxy.phases import STREAMING
-from gslb.balancer.proxy.pool import ProxyPool
-from gslb.balancer.proxy.upstream_request import UpstreamRequest
+from gslb.balancer.proxy.servers.pool import ProxyPool
+from gslb.balancer.proxy.servers.upstream_request import UpstreamRequest
 from gslb.http.sweeper import Sweep, surviving
 from gslb.model import BuiltinLimit
 

@@ -16,7 +16,7 @@ from collections import deque
 from typing import Protocol
 
 from gslb.balancer.proxy.runtime import Runtime
-from gslb.balancer.proxy.upstream import Upstream
+from gslb.balancer.proxy.servers.upstream import Upstream
 from gslb.http.scheduler import LARGE_READ_BYTES
 from gslb.http.socket_reader import LONG_READ_BYTES, SLOW_SINK, SocketReader
 from gslb.http.websocket import CLOSE, frame_end, frames_end

@@ -28,12 +28,12 @@ from gslb.balancer.proxy.exchange import (
 )
 from gslb.balancer.proxy.handler import RequestHandler
 from gslb.balancer.proxy.phases import WAITING
-from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.proxy import Proxy
 from gslb.balancer.proxy.region_failover import LOSSES_MAX, UNSENT
 from gslb.balancer.proxy.reports.channel import ControlChannel
 from gslb.balancer.proxy.reports.outcome_reporter import ERROR_LABELS
 from gslb.balancer.proxy.rules import Rules
+from gslb.balancer.proxy.servers.pool import ProxyPool
 from gslb.balancer.routing.location import has_mark, without_mark
 from gslb.balancer.routing.rewrite import own_response_edits
 from gslb.balancer.sessions.session import forget_verified
@@ -164,7 +164,7 @@ class ForwardingProxy(Proxy):
 
         Idle connections are closed, and requests that may be sent twice go to another region. The
         other requests may still get their response, since a region is also down while it only lacks
-        servers. If it is unreachable, balancer/proxy/dead_peers.py ends them.
+        servers. If it is unreachable, balancer/proxy/servers/dead_peers.py ends them.
         """
         # Close the idle connections.
         for pool in self.pools.values():

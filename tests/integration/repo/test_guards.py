@@ -462,14 +462,14 @@ GUARDS = [
     ),
     Guard(
         29,
-        "gslb/balancer/proxy/stream_share.py",
+        "gslb/balancer/proxy/servers/stream_share.py",
         " + others",
         "",
         "tests/integration/balancer/proxy/test_proxy_streams.py -k last_quarter",
     ),
     Guard(
         29,
-        "gslb/balancer/proxy/request_queue.py",
+        "gslb/balancer/proxy/servers/request_queue.py",
         "client = request.client_key()",
         'client = b""',
         "tests/integration/balancer/proxy/test_proxy_queue_order.py -k greedy",

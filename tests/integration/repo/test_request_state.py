@@ -14,7 +14,7 @@ from gslb.balancer.proxy.exchange import HttpExchange
 from gslb.balancer.proxy.handler import RequestHandler
 from gslb.balancer.proxy.phases import COLLECTING, STREAMING
 from gslb.balancer.proxy.response_writer import ResponseWriter
-from gslb.balancer.proxy.upstream_request import RequestRetries, UpstreamRequest
+from gslb.balancer.proxy.servers.upstream_request import RequestRetries, UpstreamRequest
 from gslb.edge.frontdoor.forwarding import ForwardedExchange
 from tests.support.request_phases import watch_phases
 

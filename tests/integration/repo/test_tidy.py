@@ -44,10 +44,10 @@ MAY_CATCH_ALL = {
     "gslb/store/redis_client.py": 1,
     # These pass the exception on to the `contained` of a request, which a hot path enters only then.
     "gslb/balancer/proxy/connection.py": 2,
-    "gslb/balancer/proxy/connector.py": 2,
+    "gslb/balancer/proxy/servers/connector.py": 2,
     "gslb/balancer/proxy/proxy.py": 1,
     "gslb/balancer/proxy/tcp/forwarder.py": 1,
-    "gslb/balancer/proxy/upstream.py": 1,
+    "gslb/balancer/proxy/servers/upstream.py": 1,
     "gslb/edge/frontdoor/frontdoor.py": 1,
     "gslb/http/listeners/http_server.py": 1,
 }
@@ -59,7 +59,7 @@ MAY_START_TASKS = {  # all others use gslb/common/tasks.py, which starts them ag
     "gslb/http/listeners/handshakes.py",  # one for each connection, like the next two
     "gslb/control/rollout/component.py",  # whoever asked for the reload awaits it
     "gslb/control/balancing/servers/component.py",  # the same for a change
-    "gslb/balancer/proxy/connector.py",
+    "gslb/balancer/proxy/servers/connector.py",
     "gslb/balancer/proxy/tcp/forwarder.py",
     "gslb/common/tasks.py",
 }

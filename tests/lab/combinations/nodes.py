@@ -24,7 +24,7 @@ WAIT_S = 20.0  # `until` extends it on a busy machine
 CONSTANTS = {
     "health.passive.spillover_controller.START_S": OUTAGE_S,
     "health.regions.observed_weight.SLOW_S": 1e9,  # late probes move no clients
-    "balancer.proxy.connector.POLL_S": 120.0,  # no request leaves a server that is slow to accept
+    "balancer.proxy.servers.connector.POLL_S": 120.0,  # no request leaves a server that is slow to accept
     "balancer.algorithms.peak_ewma.STALE_S": 2.0,  # after which it tries a slower server again
 }
 REQUEST_COUNTERS = (

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from gslb.balancer.proxy.bodies.spool import Spool, SpoolStorage
 from gslb.balancer.proxy.client_side import ClientSide
-from gslb.balancer.proxy.upstream_request import UpstreamRequest
+from gslb.balancer.proxy.servers.upstream_request import UpstreamRequest
 from gslb.http.forwarding import is_stream_response
 from gslb.http.socket_reader import SLOW_SINK
 from gslb.model import Server

@@ -13,8 +13,8 @@ from collections.abc import Callable, Sequence
 from gslb.balancer.proxy.bodies.spool import Spool, SpoolStorage
 from gslb.balancer.proxy.client_side import ClientSide
 from gslb.balancer.proxy.phases import COLLECTING
-from gslb.balancer.proxy.pool import ProxyPool
-from gslb.balancer.proxy.upstream_request import SLOW_SERVER, UpstreamRequest
+from gslb.balancer.proxy.servers.pool import ProxyPool
+from gslb.balancer.proxy.servers.upstream_request import SLOW_SERVER, UpstreamRequest
 from gslb.http import grpc
 from gslb.http.chunked import ChunkDecoder
 from gslb.http.forwarding import (

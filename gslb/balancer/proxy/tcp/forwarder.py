@@ -22,10 +22,10 @@ from aiohappyeyeballs import start_connection
 
 from gslb.balancer.own_address import HostPort
 from gslb.balancer.primary_wait import RequestWait
-from gslb.balancer.proxy.connector import refuse_admin
-from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.request_meter import RequestMeter
-from gslb.balancer.proxy.request_queue import Held
+from gslb.balancer.proxy.servers.connector import refuse_admin
+from gslb.balancer.proxy.servers.pool import ProxyPool
+from gslb.balancer.proxy.servers.request_queue import Held
 from gslb.balancer.proxy.tcp.drain import TcpDrain
 from gslb.balancer.proxy.tcp.relay import Relay
 from gslb.balancer.server_stats import TOOK_US

@@ -13,14 +13,14 @@ from gslb.balancer.pool import PoolState
 from gslb.balancer.proxy.bodies import mirror
 from gslb.balancer.proxy.bodies.uploads import UnfinishedRequest
 from gslb.balancer.proxy.connection import Connection
-from gslb.balancer.proxy.connector import Connector, _Dial
 from gslb.balancer.proxy.handler import RequestHandler
-from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.request_meter import RequestMeter
 from gslb.balancer.proxy.response_writer import ResponseWriter
 from gslb.balancer.proxy.rules import Rules
-from gslb.balancer.proxy.upstream import COMPRESS_BYTES_MAX, ServerConnections, Upstream
-from gslb.balancer.proxy.upstream_request import UpstreamRequest
+from gslb.balancer.proxy.servers.connector import Connector, _Dial
+from gslb.balancer.proxy.servers.pool import ProxyPool
+from gslb.balancer.proxy.servers.upstream import COMPRESS_BYTES_MAX, ServerConnections, Upstream
+from gslb.balancer.proxy.servers.upstream_request import UpstreamRequest
 from gslb.balancer.retry_policy import RetryState
 from gslb.edge.frontdoor.forwarding import ForwardingHandler
 from gslb.edge.frontdoor.frontdoor import FrontDoorConnection

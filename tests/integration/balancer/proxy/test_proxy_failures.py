@@ -10,7 +10,7 @@ from dataclasses import replace
 
 import pytest
 
-from gslb.balancer.proxy.upstream_request import SLOW_SERVER
+from gslb.balancer.proxy.servers.upstream_request import SLOW_SERVER
 from gslb.model import Route, State, Status, World
 from tests.support.proxy_harness import (
     FAST,

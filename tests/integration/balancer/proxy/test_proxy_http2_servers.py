@@ -9,8 +9,8 @@ from dataclasses import replace
 import pytest
 from h2.errors import ErrorCodes
 
-from gslb.balancer.proxy.http2 import connection
-from gslb.balancer.proxy.http2.connection import RESETS_MAX, ServerConnection
+from gslb.balancer.proxy.servers.http2 import connection
+from gslb.balancer.proxy.servers.http2.connection import RESETS_MAX, ServerConnection
 from gslb.health.passive.passive_checks import Score
 from gslb.http.http2 import codec, multiplexer
 from gslb.model import BreakerRule, Connections, Retries

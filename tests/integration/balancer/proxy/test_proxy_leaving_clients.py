@@ -12,7 +12,7 @@ import pytest
 
 from gslb.balancer.proxy.connection import LEAVE_S
 from gslb.balancer.proxy.phases import QUEUED
-from gslb.balancer.proxy.upstream_request import SLOW_SERVER
+from gslb.balancer.proxy.servers.upstream_request import SLOW_SERVER
 from gslb.model import Queue, Timeouts
 from tests.support.proxy_harness import (
     OK,

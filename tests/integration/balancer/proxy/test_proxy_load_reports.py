@@ -9,7 +9,7 @@ from dataclasses import replace
 
 import pytest
 
-from gslb.balancer.proxy.pool import LOADS_MAX_S
+from gslb.balancer.proxy.servers.pool import LOADS_MAX_S
 from gslb.balancer.selection.algorithm import ALGORITHMS
 from gslb.http.listeners.client_socket import RESET_ON_CLOSE
 from gslb.model import Hook, ScalingRule, Status, Thresholds, World

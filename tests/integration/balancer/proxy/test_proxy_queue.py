@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import pytest
 
-from gslb.balancer.proxy import request_queue
+from gslb.balancer.proxy.servers import request_queue
 from gslb.balancer.server_stats import ACTIVE
 from gslb.model import BreakerRule, Limits, Queue, State, Status, World
 from gslb.model.limits import ConcurrencyLimit

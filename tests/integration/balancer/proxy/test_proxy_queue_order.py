@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from gslb.balancer.proxy import request_queue
+from gslb.balancer.proxy.servers import request_queue
 from gslb.model import Queue, State, Status, Sticky, World
 from tests.support.proxy_harness import OK, one_response, plan_of, pool_of, read_head, until
 from tests.support.sticky_sessions import SECRET

@@ -10,8 +10,8 @@ import pytest
 
 from gslb.balancer.proxy.region_retry import RegionRetry
 from gslb.balancer.proxy.request_meter import RequestMeter
+from gslb.balancer.proxy.servers.upstream import Upstream
 from gslb.balancer.proxy.spillover import EVIDENCE_EVERY
-from gslb.balancer.proxy.upstream import Upstream
 from gslb.balancer.region_retry_budget import LOSSES_MAX
 from gslb.http.listeners.http2_connection import Http2Connection
 from gslb.model import (

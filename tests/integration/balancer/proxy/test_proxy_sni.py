@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from gslb.balancer.proxy import sni
+from gslb.balancer.proxy.servers import sni
 from gslb.balancer.server_stats import LOST
 from gslb.control.health.server_monitor import _probe_target
 from gslb.health.checks.http import HttpCheck

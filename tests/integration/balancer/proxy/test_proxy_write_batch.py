@@ -10,7 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from gslb.balancer.proxy.upstream import Upstream
+from gslb.balancer.proxy.servers.upstream import Upstream
 from tests.support.proxy_harness import (
     OK,
     busy_turn,

@@ -12,7 +12,7 @@ import time
 import aiohttp
 import pytest
 
-from gslb.balancer.proxy.connector import refuse_admin
+from gslb.balancer.proxy.servers.connector import refuse_admin
 from gslb.common import logs
 from gslb.common.tasks import Contained, NodeLocal, keep_thread, run_once, watch
 from gslb.config.files.zone_cache import ZoneCache

@@ -8,7 +8,7 @@ import httptools
 import pytest
 
 from gslb.balancer.proxy.connection import Connection
-from gslb.balancer.proxy.upstream import Upstream
+from gslb.balancer.proxy.servers.upstream import Upstream
 from gslb.http import forwarding
 from gslb.http.chunked import ChunkedBody, ChunkedEncoder
 from tests.lab.fuzz.framing.conversation import Conversation

@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.proxy import Proxy
+from gslb.balancer.proxy.servers.pool import ProxyPool
 from gslb.balancer.proxy.tcp.forwarder import Forwarder, TcpSession
 from gslb.balancer.proxy.tcp.relay import BULK_AFTER, READ_BYTES_MAX, RelayDirection
 from gslb.balancer.selection.algorithm import ALGORITHMS

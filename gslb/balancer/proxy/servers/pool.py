@@ -12,11 +12,11 @@ from gslb.balancer.availability import of_pool
 from gslb.balancer.pool import PoolState
 from gslb.balancer.primary_wait import PrimaryTimer
 from gslb.balancer.proxy.reports.outcome_reporter import OutcomeRecorder, OutcomeReporter
-from gslb.balancer.proxy.request_queue import Held, QueuedRequest, RequestQueue, Waiter
 from gslb.balancer.proxy.runtime import Runtime
+from gslb.balancer.proxy.servers.request_queue import Held, QueuedRequest, RequestQueue, Waiter
+from gslb.balancer.proxy.servers.stream_share import StreamShare
+from gslb.balancer.proxy.servers.upstream import ServerConnections
 from gslb.balancer.proxy.service_cells import ServiceCells
-from gslb.balancer.proxy.stream_share import StreamShare
-from gslb.balancer.proxy.upstream import ServerConnections
 from gslb.balancer.request_key import RequestKey, parse_key
 from gslb.balancer.retry_policy import RetryBudget
 from gslb.balancer.selection.inflight import ALL, InflightCounters

@@ -2,7 +2,11 @@
 
 import pytest
 
-from gslb.balancer.proxy.protocols import SHARED_HEAD_BYTES_MAX, UpstreamProtocol, needs_alternative
+from gslb.balancer.proxy.servers.protocols import (
+    SHARED_HEAD_BYTES_MAX,
+    UpstreamProtocol,
+    needs_alternative,
+)
 
 GRPC = b"Content-Type: application/grpc\r\n"
 CHUNKED = b"Transfer-Encoding: chunked\r\n"

@@ -15,9 +15,9 @@ import ssl
 from collections.abc import Awaitable, Callable
 from typing import cast
 
-from gslb.balancer.proxy.protocols import UpstreamProtocol
 from gslb.balancer.proxy.runtime import Runtime
-from gslb.balancer.proxy.upstream import ServerConnections, Upstream
+from gslb.balancer.proxy.servers.protocols import UpstreamProtocol
+from gslb.balancer.proxy.servers.upstream import ServerConnections, Upstream
 from gslb.common.logs import is_repeat
 from gslb.http import grpc
 from gslb.http.http2.codec import (

@@ -26,9 +26,9 @@ from gslb.balancer.proxy.phases import (
     READING_HEAD,
     REQUEST_SENT,
 )
-from gslb.balancer.proxy.protocols import UpstreamProtocol, needs_alternative
 from gslb.balancer.proxy.response_writer import ResponseWriter
 from gslb.balancer.proxy.runtime import Deadlines, Runtime
+from gslb.balancer.proxy.servers.protocols import UpstreamProtocol, needs_alternative
 from gslb.balancer.routing.rewrite import with_host
 from gslb.common.tasks import Contained, Recovering
 from gslb.errors import HttpError

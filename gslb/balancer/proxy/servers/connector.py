@@ -17,11 +17,11 @@ from functools import partial
 from aiohappyeyeballs import start_connection
 
 from gslb.balancer.own_address import HostPort, is_admin_socket, is_reached
-from gslb.balancer.proxy.dead_peers import DeadPeerDetector
 from gslb.balancer.proxy.phases import DISCONNECTED
-from gslb.balancer.proxy.pool import FAULTS_APART_S, ProxyPool
 from gslb.balancer.proxy.runtime import Runtime
-from gslb.balancer.proxy.upstream import (
+from gslb.balancer.proxy.servers.dead_peers import DeadPeerDetector
+from gslb.balancer.proxy.servers.pool import FAULTS_APART_S, ProxyPool
+from gslb.balancer.proxy.servers.upstream import (
     PRIVATE,
     ConnectionWaiter,
     ReportingUpstream,
@@ -276,8 +276,8 @@ class Connector:
         # Upgrades use HTTP/1.1, because few servers accept WebSockets over HTTP/2.
         if connections.http2 and not (request is not None and request.wants_upgrade):
             # A node without HTTP/2 must not load nghttp2: see node/preload.py.
-            from gslb.balancer.proxy.http2.connection import open_stream  # noqa: PLC0415 - see above
-            from gslb.balancer.proxy.http2.upstream import Http2Upstream  # noqa: PLC0415 - see above
+            from gslb.balancer.proxy.servers.http2.connection import open_stream  # noqa: PLC0415 - see above
+            from gslb.balancer.proxy.servers.http2.upstream import Http2Upstream  # noqa: PLC0415 - see above
 
             stream = Http2Upstream(connections)
             stream.keep_until = keep_until

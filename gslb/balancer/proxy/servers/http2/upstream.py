@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from gslb.balancer.proxy.http2.connection import ResponseStream, StreamReset
 from gslb.balancer.proxy.phases import DISCONNECTED, REQUEST_SENT
 from gslb.balancer.proxy.reports.outcome_reporter import is_server_failure
-from gslb.balancer.proxy.upstream import ReportingUpstream, ResponseReceiver
+from gslb.balancer.proxy.servers.http2.connection import ResponseStream, StreamReset
+from gslb.balancer.proxy.servers.upstream import ReportingUpstream, ResponseReceiver
 from gslb.http.http2.frames import INTERNAL_ERROR, REFUSED_STREAM
 from gslb.http.response_head import ResponseHead
 

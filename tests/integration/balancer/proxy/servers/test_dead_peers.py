@@ -9,7 +9,7 @@ import pytest
 # In a network of its own. The slow connections begin first, so they would also end first.
 PROGRAM = """
 import asyncio, socket, subprocess, uvloop
-from gslb.balancer.proxy import dead_peers
+from gslb.balancer.proxy.servers import dead_peers
 
 dead_peers.SILENT_S = 2
 detector = dead_peers.DeadPeerDetector()

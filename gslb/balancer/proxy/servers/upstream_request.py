@@ -9,12 +9,6 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import Protocol
 
-from gslb.balancer.proxy.connector import (
-    Connector,
-    PrivateConnections,
-    discard_closed,
-    has_safe_idle,
-)
 from gslb.balancer.proxy.phases import (
     COLLECTING,
     CONNECTING,
@@ -24,7 +18,6 @@ from gslb.balancer.proxy.phases import (
     STREAMING,
     WAITING,
 )
-from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.reports.outcome_reporter import (
     ERROR_LABELS,
     SMALL_BYTES_MAX,
@@ -33,7 +26,14 @@ from gslb.balancer.proxy.reports.outcome_reporter import (
 )
 from gslb.balancer.proxy.response_writer import ResponseWriter
 from gslb.balancer.proxy.runtime import Deadlines
-from gslb.balancer.proxy.upstream import ServerConnections, Upstream
+from gslb.balancer.proxy.servers.connector import (
+    Connector,
+    PrivateConnections,
+    discard_closed,
+    has_safe_idle,
+)
+from gslb.balancer.proxy.servers.pool import ProxyPool
+from gslb.balancer.proxy.servers.upstream import ServerConnections, Upstream
 from gslb.balancer.retry_policy import IDEMPOTENT, RetryState, Successor
 from gslb.common.tasks import Contained, Recovering
 from gslb.errors import HttpError
