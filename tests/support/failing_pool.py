@@ -12,7 +12,7 @@ from collections import defaultdict
 from dataclasses import dataclass
 from statistics import median_high
 
-from gslb.balancer.proxy.spillover import EVIDENCE_EVERY
+from gslb.balancer.proxy.regions.spillover import EVIDENCE_EVERY
 from gslb.health.passive.outage import KnownClients
 from gslb.health.passive.passive_checks import RequestGroup, SampleWindow, Score, VoteTally
 from gslb.health.passive.spillover_controller import Phase, PoolEvidence, SpilloverController

@@ -35,9 +35,9 @@ from gslb.balancer.proxy.exchange import (
     WaitForStreams,
 )
 from gslb.balancer.proxy.phases import BEFORE_RESPONSE, COLLECTING, HELD, QUEUED, STREAMING, WAITING
-from gslb.balancer.proxy.primary import PrimaryGate
-from gslb.balancer.proxy.region_failover import UNSENT, RegionFailover, may_be_sent_again
-from gslb.balancer.proxy.region_retry import OVERLOAD_ERRORS, SAFE_METHODS, RegionRetries
+from gslb.balancer.proxy.regions.primary import PrimaryGate
+from gslb.balancer.proxy.regions.region_failover import UNSENT, RegionFailover, may_be_sent_again
+from gslb.balancer.proxy.regions.region_retry import OVERLOAD_ERRORS, SAFE_METHODS, RegionRetries
 from gslb.balancer.proxy.reports.outcome_reporter import ERROR_LABELS, is_server_failure
 from gslb.balancer.proxy.request_meter import RequestMeter, network_of
 from gslb.balancer.proxy.rules import Rules

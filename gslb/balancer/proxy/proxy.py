@@ -25,11 +25,12 @@ from gslb.balancer.proxy.client_side import CLIENT_LEFT
 from gslb.balancer.proxy.connection import Connection
 from gslb.balancer.proxy.handler import SharedComponents
 from gslb.balancer.proxy.limiter import Limiter
-from gslb.balancer.proxy.pauses import Pauses
 from gslb.balancer.proxy.phases import QUEUED, STREAMING
-from gslb.balancer.proxy.primary import PrimaryGate
-from gslb.balancer.proxy.region_failover import RegionFailover
-from gslb.balancer.proxy.region_retry import RegionRetries
+from gslb.balancer.proxy.regions.pauses import Pauses
+from gslb.balancer.proxy.regions.primary import PrimaryGate
+from gslb.balancer.proxy.regions.region_failover import RegionFailover
+from gslb.balancer.proxy.regions.region_retry import RegionRetries
+from gslb.balancer.proxy.regions.spillover import SpilloverForwarder
 from gslb.balancer.proxy.reports.channel import NO_CONTROL, ControlChannel
 from gslb.balancer.proxy.reports.outcome_reporter import OutcomeReporter
 from gslb.balancer.proxy.reports.sessions import SessionLookups, SessionSender, UsedSessionSender
@@ -43,7 +44,6 @@ from gslb.balancer.proxy.servers.protocols import protocols_of
 from gslb.balancer.proxy.servers.sni import ConnectionsByName
 from gslb.balancer.proxy.servers.upstream import ConnectionSettings, ServerConnections
 from gslb.balancer.proxy.service_cells import ServiceCells
-from gslb.balancer.proxy.spillover import SpilloverForwarder
 from gslb.balancer.proxy.sticky import StickySessions
 from gslb.balancer.proxy.streams import report_blocking_streams
 from gslb.balancer.proxy.tunnel import TunnelDrain

@@ -22,12 +22,12 @@ from gslb.balancer.proxy.exchange import (
     Verdict,
 )
 from gslb.balancer.proxy.limiter import Limiter
-from gslb.balancer.proxy.primary import PrimaryGate
-from gslb.balancer.proxy.region_failover import RegionFailover
+from gslb.balancer.proxy.regions.primary import PrimaryGate
+from gslb.balancer.proxy.regions.region_failover import RegionFailover
+from gslb.balancer.proxy.regions.spillover import SpilloverForwarder
 from gslb.balancer.proxy.resources import ResourceGuard
 from gslb.balancer.proxy.runtime import RouteDeadlines, Runtime
 from gslb.balancer.proxy.servers.pool import ProxyPool
-from gslb.balancer.proxy.spillover import SpilloverForwarder
 from gslb.balancer.proxy.sticky import StickySessions
 from gslb.balancer.proxy.streams import admit_stream, notice_event_stream
 from gslb.balancer.routing.access import AccessControl

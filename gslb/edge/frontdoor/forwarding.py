@@ -29,7 +29,7 @@ from gslb.balancer.proxy.exchange import (
 from gslb.balancer.proxy.handler import RequestHandler
 from gslb.balancer.proxy.phases import WAITING
 from gslb.balancer.proxy.proxy import Proxy
-from gslb.balancer.proxy.region_failover import LOSSES_MAX, UNSENT
+from gslb.balancer.proxy.regions.region_failover import LOSSES_MAX, UNSENT
 from gslb.balancer.proxy.reports.channel import ControlChannel
 from gslb.balancer.proxy.reports.outcome_reporter import ERROR_LABELS
 from gslb.balancer.proxy.rules import Rules

@@ -250,7 +250,7 @@ GUARDS = [
     ),
     Guard(
         16,
-        "gslb/balancer/proxy/region_failover.py",
+        "gslb/balancer/proxy/regions/region_failover.py",
         " if permitted is None or name in permitted",
         "",
         FENCE_PROPERTY,
@@ -280,7 +280,7 @@ GUARDS = [
     ),
     Guard(
         19,
-        "gslb/balancer/proxy/region_failover.py",
+        "gslb/balancer/proxy/regions/region_failover.py",
         "return hop.is_unserved",
         "return False",
         f"{LAST_CAPACITY_TESTS} -k first_region_has_no_servers",
@@ -392,14 +392,14 @@ GUARDS = [
     ),
     Guard(
         25,
-        "gslb/balancer/proxy/region_failover.py",
+        "gslb/balancer/proxy/regions/region_failover.py",
         "of_route = exchange.route.service",
         'of_route = next(iter(rule.services), "")',
         OTHER_HOSTS_TESTS,
     ),
     Guard(
         25,
-        "gslb/balancer/proxy/region_failover.py",
+        "gslb/balancer/proxy/regions/region_failover.py",
         "return self._router.choose(exchange, host) is self._router.choose(exchange)",
         "return True",
         OTHER_HOSTS_TESTS,
@@ -441,7 +441,7 @@ GUARDS = [
     ),
     Guard(
         28,
-        "gslb/balancer/proxy/primary.py",
+        "gslb/balancer/proxy/regions/primary.py",
         " or not exchange.is_unsent",
         "",
         f"{PRIMARY_TESTS} -k has_read",
@@ -504,7 +504,7 @@ GUARDS = [
     ),
     Guard(
         32,
-        "gslb/balancer/proxy/spillover.py",
+        "gslb/balancer/proxy/regions/spillover.py",
         "keeps_session=drill.forwards_sessions",
         "keeps_session=False",
         "tests/simulation/test_drill_steps.py -k session_that_began",

@@ -192,7 +192,7 @@ def test_a_timer_that_repeats_itself_starts_again_before_its_work() -> None:
         f"{name}: {node.name}" for name in timed for node in functions(name) if repeats_late(node)
     }
     assert late == {
-        "gslb/balancer/proxy/region_retry.py: _expire",  # it either waits again, or ends
+        "gslb/balancer/proxy/regions/region_retry.py: _expire",  # it either waits again, or ends
         "gslb/balancer/proxy/reports/sessions.py: _test",  # all of its work comes after this
     }
 

@@ -8,10 +8,10 @@ from typing import NamedTuple
 
 import pytest
 
-from gslb.balancer.proxy.region_retry import RegionRetry
+from gslb.balancer.proxy.regions.region_retry import RegionRetry
+from gslb.balancer.proxy.regions.spillover import EVIDENCE_EVERY
 from gslb.balancer.proxy.request_meter import RequestMeter
 from gslb.balancer.proxy.servers.upstream import Upstream
-from gslb.balancer.proxy.spillover import EVIDENCE_EVERY
 from gslb.balancer.region_retry_budget import LOSSES_MAX
 from gslb.http.listeners.http2_connection import Http2Connection
 from gslb.model import (

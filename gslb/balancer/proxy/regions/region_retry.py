@@ -23,7 +23,7 @@ from collections.abc import Callable, Collection, Iterable
 from http import HTTPStatus
 
 from gslb.balancer.proxy.exchange import Forward, HttpExchange
-from gslb.balancer.proxy.region_failover import RegionFailover
+from gslb.balancer.proxy.regions.region_failover import RegionFailover
 from gslb.balancer.proxy.request_meter import RequestMeter, network_of
 from gslb.balancer.proxy.response_writer import ResponseWriter
 from gslb.balancer.proxy.runtime import Runtime

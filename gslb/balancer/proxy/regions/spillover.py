@@ -22,7 +22,7 @@ A live drill also forwards a share of the networks, but that of all pools: see `
 from __future__ import annotations
 
 from gslb.balancer.proxy.exchange import Forward, HttpExchange
-from gslb.balancer.proxy.region_failover import RegionFailover
+from gslb.balancer.proxy.regions.region_failover import RegionFailover
 from gslb.balancer.proxy.request_meter import RequestMeter, network_of
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.sticky import StickySessions

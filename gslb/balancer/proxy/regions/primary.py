@@ -21,9 +21,9 @@ from collections.abc import Iterable, Mapping
 
 from gslb.balancer.primary_wait import PrimaryTimer, lacks_leader
 from gslb.balancer.proxy.exchange import Forward, HttpExchange, Unserved, Wait
-from gslb.balancer.proxy.pauses import Pauses
 from gslb.balancer.proxy.phases import BEFORE_RESPONSE, QUEUED
-from gslb.balancer.proxy.region_failover import UNSENT, RegionFailover
+from gslb.balancer.proxy.regions.pauses import Pauses
+from gslb.balancer.proxy.regions.region_failover import UNSENT, RegionFailover
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.model import BuiltinLimit, Leadership
 
