@@ -102,4 +102,4 @@ uvloop.run(main())
 @pytest.mark.needs("namespaces", "unshare", "ip", "nft")
 def test_silent_clients_learn_that_their_server_has_vanished():
     command = ["unshare", "--net", sys.executable, "-c", SUBSCRIBERS]
-    subprocess.run(command, cwd=Path(__file__).parents[4], check=True, timeout=60)
+    subprocess.run(command, cwd=Path(__file__).parents[5], check=True, timeout=60)
