@@ -156,7 +156,7 @@ class PassiveHealth:
         assert plan.balancer is not None
         self._plan = plan
         self._balancer = plan.balancer
-        self._services = PoolServices(plan)
+        self._services = PoolServices.of(plan)
         self._pools_by_region = pools
         self._tcp_pools = plan.balancer.tcp_pools
         self._scopes: dict[ServicePool, _Scope] = {}

@@ -37,7 +37,7 @@ def service_of(name: str, services: Mapping[str, str]) -> str:
     return services.get(closest(name, services), "")
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, weakref_slot=True)
 class Plan:
     """The validated and compiled configuration of a node.
 

@@ -24,7 +24,7 @@ from gslb.balancer.proxy.reports.outcome_reporter import is_server_failure
 from gslb.balancer.proxy.servers.pool import ProxyPool
 from gslb.balancer.proxy.service_cells import HOST_MAX
 from gslb.balancer.routing.new_denials import DENIALS, NewDenials
-from gslb.balancer.routing.pool_services import PoolServices
+from gslb.balancer.routing.pool_services import PoolServices, service_of_host
 from gslb.health.passive.hang import OVERDUE_FACTOR
 from gslb.health.passive.passive_checks import (
     RequestCounts,
@@ -94,7 +94,7 @@ class RequestMeter:
     def configure(self, plan: Plan) -> None:
         assert plan.balancer is not None
         self._plan = plan
-        self._services = PoolServices(plan)
+        self._services = PoolServices.of(plan)
         references = plan.reference_rules
         self._new_denials = NewDenials(plan.balancer, references) if references else None
         region = plan.regions.get(plan.balancer.region)
@@ -361,7 +361,7 @@ class RequestMeter:
 
     def service_of(self, host: str) -> str:
         """Return the service of a request without a pool; "" if its Host names none."""
-        return self._services.of_request(host, "")
+        return service_of_host(self._plan, host)
 
     def key_of(self, exchange: HttpExchange) -> ServicePool:
         """Return the service and the pool of a request that has been routed to a pool."""
@@ -369,7 +369,8 @@ class RequestMeter:
         host = exchange.host
         key = self._keys.get((pool, host))
         if key is None:
-            key = ServicePool(self._services.of_request(host, pool.name), pool.name)
+            service = self.service_of(host) or self._services.only_service(pool.name)
+            key = ServicePool(service, pool.name)
             if len(host) <= HOST_MAX:
                 self._keys[pool, host] = key
         return key

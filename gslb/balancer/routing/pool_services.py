@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
+import weakref
 from collections.abc import Iterator, Mapping
 from ipaddress import ip_address
 
+from gslb.balancer.routing.router import RoutesByHost
 from gslb.http.request import host_name
 from gslb.model import Plan, Route
 from gslb.model.listeners import UNIX
 from gslb.model.regions import is_private
 from gslb.model.units import split_host_port
 
+_by_plan_id: dict[int, PoolServices] = {}  # a Plan isn't hashable
+
 
 class PoolServices:
-    """Tells which services a region's requests are for, under one Plan.
+    """Tells which services a region's requests are for, under one Plan. Get it with `of`.
 
     Attributes:
         local: The services that have this region.
@@ -21,7 +25,6 @@ class PoolServices:
     """
 
     def __init__(self, plan: Plan) -> None:
-        self._plan = plan
         region = plan.balancer.region if plan.balancer is not None else ""
         self.local = frozenset(
             name
@@ -30,14 +33,19 @@ class PoolServices:
         )
         self.by_pool = _services_by_pool(plan, self.local)
 
+    @classmethod
+    def of(cls, plan: Plan) -> PoolServices:
+        """Return the instance of a Plan. It is built on first use, and freed with the Plan."""
+        key = id(plan)
+        if key not in _by_plan_id:
+            _by_plan_id[key] = cls(plan)
+            weakref.finalize(plan, _by_plan_id.pop, key)
+        return _by_plan_id[key]
+
     def only_service(self, pool: str) -> str:
         """Return the service of a pool; "" if several share it, or none is known."""
         services = self.by_pool.get(pool, ())
         return next(iter(services)) if len(services) == 1 else ""
-
-    def of_request(self, host: str, pool: str) -> str:
-        """Return the service of a request by its Host, or else by its pool; "" if neither tells."""
-        return service_of_host(self._plan, host) or self.only_service(pool)
 
 
 def service_of_host(plan: Plan, host: str) -> str:
@@ -58,7 +66,7 @@ def services_of_pools(plan: Plan) -> Mapping[str, str]:
 
     The value is "pool NAME" if several services share the pool, or none is known.
     """
-    services = PoolServices(plan)
+    services = PoolServices.of(plan)
     return {pool: services.only_service(pool) or f"pool {pool}" for pool in services.by_pool}
 
 
@@ -100,24 +108,23 @@ def _services_by_pool(plan: Plan, local: frozenset[str]) -> Mapping[str, frozens
         **{name: name for name in local},
         **{alias: name for alias, name in plan.aliases.items() if name in local},
     }
+    routes = balancer.routes
+    by_route = [
+        {plan.service_of(host) for host in _hosts(route) if not host.startswith("*")}
+        for route in routes
+    ]
+    # A wildcard doesn't get the services whose requests all go to another route.
     fully_routed = {
-        plan.service_of(host)
-        for route in balancer.routes
-        if route.takes_any
-        for host in _hosts(route)
+        plan.service_of(host) for route in routes if route.takes_any for host in _hosts(route)
     }
+    by_host = RoutesByHost([Route(hosts=tuple(_hosts(route))) for route in routes])
+    for name, service in service_by_name.items():
+        if service not in fully_routed:
+            for index in by_host.matching(name):
+                by_route[index].add(service)
+
     by_pool = dict.fromkeys(balancer.pools, frozenset[str]())
-    for route in balancer.routes:
-        services = set[str]()
-        for host in _hosts(route) or ("*",):
-            if host.startswith("*"):
-                matching = {
-                    service for name, service in service_by_name.items() if name.endswith(host[1:])
-                }
-                # A wildcard doesn't get the services whose requests all go to another route.
-                services |= matching - fully_routed
-            else:
-                services.add(plan.service_of(host))
+    for route, services in zip(routes, by_route, strict=True):
         for pool in route.pools:
             by_pool[pool] = by_pool.get(pool, frozenset()) | (services - {""})
     return by_pool

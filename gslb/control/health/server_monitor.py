@@ -327,7 +327,7 @@ class ServerMonitor(Component):
     def _configure_busy_pools(self, plan: Plan, pools: Iterable[Pool]) -> None:
         # One client can make a broken pool seem busy, and without spillover its users would be stuck.
         unsplit = {name for name, one in plan.services.items() if one.spillover is Spillover.OFF}
-        services = PoolServices(plan).by_pool if unsplit else {}
+        services = PoolServices.of(plan).by_pool if unsplit else {}
         previous = self._busy_pools
         self._busy_pools = {}
         for pool in pools:

@@ -266,5 +266,5 @@ class ClientWatch:
 
 def _served(levels: Mapping[str, ErrorLevel], plan: Plan) -> dict[str, tuple[int, ...]]:
     """Return `Baseline.served`. Requests for names that the region doesn't have may be denied."""
-    local = PoolServices(plan).local
+    local = PoolServices.of(plan).local
     return {name: level.served for name, level in levels.items() if level.served and name in local}

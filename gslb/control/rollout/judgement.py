@@ -84,7 +84,7 @@ def levels_to_watch(
             case ["region-down", other] if other == region:
                 excused.update(levels)
             case ["no-servers", other, pool] if other == region:
-                excused.update(PoolServices(plan).by_pool.get(pool, ()), [""])
+                excused.update(PoolServices.of(plan).by_pool.get(pool, ()), [""])
     return {
         service: level
         for service, level in levels.items()

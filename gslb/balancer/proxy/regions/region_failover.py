@@ -188,7 +188,7 @@ class RegionFailover:
 
         if previous is None or previous.plan is not world.plan:
             self._rule = balancer.region_failover
-            self._pool_services = PoolServices(world.plan).by_pool
+            self._pool_services = PoolServices.of(world.plan).by_pool
             self._secret = world.plan.session_secret
             self._old_secrets = world.plan.old_session_secrets
             self._bind_metrics(counters)

@@ -80,7 +80,7 @@ class RegionRetries:
         self._services = {name for name in services if services[name].spillover is Spillover.ALWAYS}
         # The meter uses the key "" if it can't tell a request's service, as for the region's own name.
         # Such a request may be copied only if all services of the region allow that.
-        if self._services and self._services == PoolServices(plan).local:
+        if self._services and self._services == PoolServices.of(plan).local:
             self._services.add("")
         for key in list(self._budgets):
             if key.service not in self._services or key.pool not in plan.balancer.pools:

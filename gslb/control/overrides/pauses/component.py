@@ -52,28 +52,22 @@ class PauseControl(Component):
         self._services = services
         self._old_workers = old_workers
         self._plan: Plan
-        self._pool_services: PoolServices | None = None  # built when a pause needs it
         self._pauses: dict[str, NodePause] = {}  # by id, the oldest first
         publisher.on(PauseProgress, self._record_progress)
         publisher.on_lost(self._forget_worker)
 
     def configure(self, plan: Plan) -> None:
         self._plan = plan
-        self._pool_services = None
-
-    def _routing(self) -> PoolServices:
-        self._pool_services = self._pool_services or PoolServices(self._plan)
-        return self._pool_services
 
     def _pools_of(self, service: str) -> list[Pool]:
         """Return the pools of a service's routes, and the primaries that it may reach over TCP."""
         balancer = self._plan.balancer
-        if balancer is None or service not in self._routing().local:
+        if balancer is None or service not in PoolServices.of(self._plan).local:
             return []
         return [
             pool
             for name, pool in balancer.pools.items()
-            if service in self._routing().by_pool[name]
+            if service in PoolServices.of(self._plan).by_pool[name]
             or (pool.role and name in balancer.tcp_pools)
         ]
 
@@ -112,7 +106,7 @@ class PauseControl(Component):
     def _begin(self, key: str, override: Override, now: float) -> None:
         service = override.parsed_target.service
         balancer = self._plan.balancer
-        if balancer is None or service not in self._routing().local:
+        if balancer is None or service not in PoolServices.of(self._plan).local:
             return
         # Two edges may each have accepted a pause. Confirming one at a time lets one command run.
         if any(other.service == service for other in self._running().values()):
@@ -128,7 +122,7 @@ class PauseControl(Component):
         ]
         now_ms = self._context.now_ms()
         expires_at = now + (override.expires_ms - now_ms) / 1000
-        by_pool = self._routing().by_pool
+        by_pool = PoolServices.of(self._plan).by_pool
         sharing = {other for pool in self._pools_of(service) for other in by_pool[pool.name]}
         self._pauses[key] = NodePause(
             override, now_ms, expires_at, pools, unpaused_services=sharing

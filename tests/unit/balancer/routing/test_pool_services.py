@@ -1,6 +1,10 @@
+import weakref
+from dataclasses import replace
+
 import pytest
 
 from gslb.balancer.routing.pool_services import (
+    PoolServices,
     internal_pools,
     services_of_pools,
 )
@@ -65,6 +69,15 @@ def test_a_pool_has_the_service_of_its_routes(routes, expected):
         balancer=balancer,
     )
     assert services_of_pools(plan) == expected
+
+
+def test_each_plan_has_one_instance_that_is_freed_with_it():
+    plan = Plan("c", 1, {}, {}, {})
+    services = weakref.ref(PoolServices.of(plan))
+    assert PoolServices.of(plan) is services()
+    assert PoolServices.of(replace(plan)) is not services()
+    del plan
+    assert services() is None
 
 
 def test_an_edge_has_no_pools():
