@@ -1,0 +1,229 @@
+"""Where a request is served: its states, and the ways between them.
+
+Nearly every request begins and ends HERE. The others wait, or go to one other region:
+
+      this region                         another region
+
+    ┌────► HERE ──────────┬─────────────► AT_LEADER
+    │      │ ▲            ├─────────────► EVACUATED
+    │      │ │            ├─────────────► AT_SESSION ──┐
+    │      │ │            ├─────────────► OFFERED ─────┤
+    │      │ │            ├─────────────► MOVED ───────┤
+    │      │ └────────────│──── that region fails ─────┘
+    │      ▼              ├─────────────► FAILED_OVER ─┐
+    │  FAILING_OPEN ◄─────│──── that region fails ─────┘
+    │                     └─────────────► COPY_WON
+    │
+    ON_HOLD ◄─── from each state but COPY_WON, while no server has received the request
+
+TRANSITIONS says when each way is taken. A request ends in any state, with a server's response, or
+with an error if no way applies. Three rules of ARCHITECTURE.md can be read from the table:
+
+- A request keeps its route (25). If only the other region can tell that, the request is OFFERED.
+- A request for a service with a `leader` is served only in the region that leads (27). No drain,
+  failure or spillover takes it out of that region. Each wait ends HERE, so the leader is asked anew.
+- Only an *unsent* request, which no server has received, waits (28). Its method doesn't matter. A
+  POST that a server has received goes nowhere else, since it may have been committed.
+
+This is independent of phases.py, which follows the tries at the servers of one region. As there, the
+tests check each change against the table (tests/support/request_phases.py).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from enum import Enum, auto
+from typing import Literal, NamedTuple
+
+from gslb.balancer.primary_wait import RequestWait
+
+
+class PlacementState(Enum):
+    """Where a request is, and why. The reason decides what follows if it fails there."""
+
+    HERE = auto()  # in the steps of its route, in the queue, or at a server
+    ON_HOLD = auto()  # waits here for a leader, for a pool's primary, or for the end of a pause
+    FAILING_OPEN = auto()  # at a server here whose check fails
+    AT_LEADER = auto()  # in the region that leads its service
+    EVACUATED = auto()  # in another region, because this one is out of service
+    OFFERED = auto()  # the same, but that region may have another route for its Host
+    MOVED = auto()  # in another region, although this one could serve it
+    AT_SESSION = auto()  # in the region of its sticky session
+    FAILED_OVER = auto()  # in another region, because no server here could take it
+    COPY_WON = auto()  # gets the response to a copy that went to another region
+
+
+(
+    HERE,
+    ON_HOLD,
+    FAILING_OPEN,
+    AT_LEADER,
+    EVACUATED,
+    OFFERED,
+    MOVED,
+    AT_SESSION,
+    FAILED_OVER,
+    COPY_WON,
+) = PlacementState
+
+_MUST_WAIT = "it has failed unsent, and a pause has begun or its pool has lost its primary"
+_POOL_IS_GONE = "it has failed unsent, after a reload has removed the pool of the other regions"
+_COPY_WINS = "a copy of a failed or slow GET has a good response"
+
+# For each state, those that may follow it, and when. The first that applies is taken.
+TRANSITIONS: Mapping[PlacementState, Mapping[PlacementState, str]] = {
+    # Each way to another region also needs the consent of `choose_region` (regions/destinations.py).
+    HERE: {
+        AT_LEADER: "another region leads its service, which isn't paused",
+        EVACUATED: "this region awaits a manual failback, or drains and keeps no session for it",
+        OFFERED: "instead of EVACUATED in a drain, if its Host names neither service nor region",
+        MOVED: "a drill or spillover takes its client, and it hasn't been turned back before",
+        ON_HOLD: "it is unsent, and its service is paused, or its leader or primary is missing",
+        AT_SESSION: "its sticky session lives in another region",
+        FAILING_OPEN: "all servers fail their checks, and no other region could serve it",
+        FAILED_OVER: "no server has taken it: they are down, unreachable or full",
+        COPY_WON: _COPY_WINS,
+    },
+    # Nothing else ends a wait: a drain or spillover that begins meanwhile applies only after it.
+    ON_HOLD: {
+        HERE: "the wait is over, or has timed out; the ways from HERE are tried from the top",
+        COPY_WON: _COPY_WINS,
+    },
+    FAILING_OPEN: {
+        ON_HOLD: "as from HERE",
+        COPY_WON: _COPY_WINS,
+    },
+    AT_LEADER: {
+        ON_HOLD: "it is unsent, and that region is unreachable, hands it back or no longer leads",
+    },
+    EVACUATED: {
+        ON_HOLD: _MUST_WAIT,
+        FAILED_OVER: _POOL_IS_GONE,
+    },
+    OFFERED: {
+        ON_HOLD: _MUST_WAIT,
+        HERE: "it is *turned back*: that region is unreachable, or hands it back unsent",
+    },
+    MOVED: {
+        ON_HOLD: _MUST_WAIT,
+        HERE: "it is turned back, as from OFFERED",
+    },
+    AT_SESSION: {
+        ON_HOLD: _MUST_WAIT,
+        FAILED_OVER: _POOL_IS_GONE,
+        HERE: "it has failed, and is unsent or safe to repeat; its session stays there",
+    },
+    FAILED_OVER: {
+        ON_HOLD: _MUST_WAIT,
+        FAILING_OPEN: "it has failed unsent there, too, and its pool here may fail open",
+    },
+    COPY_WON: {},
+}
+
+
+class RegionCopy(NamedTuple):
+    """The one copy that a request may have in another region: see regions/region_retry.py."""
+
+    kind: Literal["retry", "hedge"]
+    is_pending: bool = True  # it has yet to win or lose
+
+
+class RequestHistory(NamedTuple):
+    """What must not happen to a request twice. Unlike the rest of its placement, this outlasts a state.
+
+    Attributes:
+        wait: Its waits, which share one timeout; None before the first.
+        has_passed_limits: The rate limits have counted it before a wait.
+        was_received: A server had received it before it left, so it is no longer unsent.
+        was_turned_back: It isn't OFFERED or MOVED again.
+        copy: It gets no second one.
+    """
+
+    wait: RequestWait | None = None
+    has_passed_limits: bool = False
+    was_received: bool = False
+    was_turned_back: bool = False
+    copy: RegionCopy | None = None
+
+
+class RequestPlacement(NamedTuple):
+    """The state of one request. It is immutable: each event returns the next value.
+
+    Attributes:
+        region: The other region of its first try there. None in the three states of this region.
+        local_message: What it is sent as if it comes back. Empty in this region.
+        local_error: Why it has FAILED_OVER, as a key of `own_responses.ERRORS`. The client gets this
+            error if the other region has no server either. FAILING_OPEN keeps it.
+    """
+
+    state: PlacementState = HERE
+    history: RequestHistory = RequestHistory()
+    region: str | None = None
+    local_message: bytes = b""
+    local_error: str | None = None
+
+    @property
+    def is_on_hold(self) -> bool:
+        return self.state is ON_HOLD
+
+    @property
+    def awaits_copy(self) -> bool:
+        return self.history.copy is not None and self.history.copy.is_pending
+
+    @property
+    def retried_as(self) -> str:
+        """The kind of its copy if that has won, for the access log. Otherwise it is empty."""
+        copy = self.history.copy
+        return copy.kind if copy is not None and self.state is COPY_WON else ""
+
+    # Transitions
+
+    def forwarded(
+        self,
+        state: PlacementState,
+        region: str,
+        local_message: bytes,
+        local_error: str | None,
+        *,
+        was_received: bool,
+    ) -> RequestPlacement:
+        history = self.history._replace(was_received=True) if was_received else self.history
+        return RequestPlacement(state, history, region, local_message, local_error)
+
+    def came_back(self) -> RequestPlacement:
+        """Return from another region that couldn't serve the request."""
+        if self.state is FAILED_OVER:
+            return self.failed_open()
+        if self.state in MAY_TURN_BACK:
+            return RequestPlacement(HERE, self.history._replace(was_turned_back=True))
+        return RequestPlacement(HERE, self.history)
+
+    def failed_open(self) -> RequestPlacement:
+        return RequestPlacement(FAILING_OPEN, self.history, local_error=self.local_error)
+
+    def held(self, now: float) -> RequestPlacement:
+        history = self.will_wait(now).history
+        if self.region is None:  # the steps that forward a request precede the limits
+            history = history._replace(has_passed_limits=True)
+        return RequestPlacement(ON_HOLD, history)
+
+    def resumed(self) -> RequestPlacement:
+        return RequestPlacement(HERE, self.history)
+
+    def copy_won(self, region: str) -> RequestPlacement:
+        return RequestPlacement(COPY_WON, self.history, region)
+
+    # Events that only add to the history
+
+    def will_wait(self, now: float) -> RequestPlacement:
+        wait = self.history.wait or RequestWait(now)
+        return self._replace(history=self.history._replace(wait=wait))
+
+    def copy_changed(self, copy: RegionCopy) -> RequestPlacement:
+        return self._replace(history=self.history._replace(copy=copy))
+
+
+MAY_TURN_BACK = OFFERED, MOVED
+
+# All requests begin with this one value, so those that are simply served here allocate nothing.
+INITIAL_PLACEMENT = RequestPlacement()
