@@ -12,7 +12,7 @@ few that are left, and if most servers look unhealthy, the checks themselves may
 
 For the same reason, a pool in which no server passes its check fails open, to the servers in
 `Status.fail_open`. Unlike in panic mode, they are held back for the requests that no other region
-can serve (see `RegionFailover.is_last_resort`). They don't count as available, so the region is
+can serve (see `local_service.is_last_resort`). They don't count as available, so the region is
 still reported as down.
 
 Requests wait while a worker applies a change. So this module loops only over the few servers that

@@ -20,11 +20,8 @@ The life of a request:
 7. `response_done` goes back up: the UpstreamRequest counts the response, the RequestHandler logs it and
    releases its limits, and the connection (`client_side.py`) waits for the next request.
 
-If the region drains or has no server left, `region_failover.py` chooses another region. So it does
-for the clients that `spillover.py` sends away, by what `request_meter.py` has measured, and for
-the copies of failed and slow requests that `region_retry.py` sends.
-`primary.py` forwards requests to the leader of their service, and lets them wait while there is no
-primary, or during a pause (`pauses.py`).
+A request may also go to another region, or wait for a primary. `placement.py` has the table of these
+ways, and `regions/` makes the decisions.
 After a 101 response, `tunnel.py` takes over both connections. Each HTTP/2 stream has a Connection of its own
 (`gslb/http/http2/`). The front door takes the same path, with steps that choose a region.
 
@@ -32,7 +29,8 @@ Each object changes only its own state, in methods that are named after events
 (tests/integration/repo/test_request_state.py checks this). These hold that of a request:
 
 - The `HttpExchange` has what the client has sent, and what was decided about it. Each request gets a
-  new one, so this is the place for the state of a new feature: it never has to be reset.
+  new one, so this is the place for the state of a new feature: it never has to be reset. Where the
+  request is served is one value, its `placement`.
 - The `UpstreamRequest` has the message to forward, the current try, and the deadline. `phases.py`
   has its phases, with a diagram. It is reused, and `begin` resets it. What lasts only as long as
   the tries in one region belongs in its `RequestRetries`, which is then dropped as a whole.

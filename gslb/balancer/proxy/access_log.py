@@ -26,17 +26,16 @@ def log_response(
         return
 
     number_or_details: int | Details = request.number
-    retries = request.retries
     if (
-        retries is not None
+        request.retries is not None
         or exchange.assigned_id
-        or exchange.retried_as
+        or exchange.placement.history.copy
         or log.lines.has_variables
     ):
-        details = Details(exchange.request_id, region_retry=exchange.retried_as)
-        if retries is not None:
+        details = Details(exchange.request_id, region_retry=exchange.placement.retried_as)
+        if request.retries is not None:
             retry_s = request.tried_at - request.started
-            details = details._replace(tries=len(retries.tried), retry_seconds=retry_s)
+            details = details._replace(tries=len(request.retries.tried), retry_seconds=retry_s)
         if log.lines.has_variables:
             details = log.lines.with_variables(details, exchange.variables())
         number_or_details = details
@@ -102,7 +101,7 @@ def log_unserved(
         return
 
     details = Details(
-        exchange.request_id, reason, len(exchange.tried), region_retry=exchange.retried_as
+        exchange.request_id, reason, len(exchange.tried), region_retry=exchange.placement.retried_as
     )
     if log.lines.has_variables:
         details = log.lines.with_variables(details, exchange.variables())

@@ -87,18 +87,18 @@ class DrillMeter:
         return counts
 
     def _served_by(self, exchange: HttpExchange) -> str:
-        if not exchange.forwarded_to:
+        if not exchange.placement.region:
             return self._region
         # A retry may have gone to another region than the first try.
         server = exchange.request.server
-        return exchange.forwarded_to if server is None else server.id
+        return exchange.placement.region if server is None else server.id
 
     def _place_of(self, exchange: HttpExchange) -> Place | None:
         """Return None for a request that another region counts."""
         step = self.step
         if self._region != step.region:
             return None if exchange.is_from_region else Place.DIRECT
-        if exchange.forwarded_to:
+        if exchange.placement.region:
             return Place.MOVED
         has_kept_session = not step.forwards_sessions and self._session_of(exchange) is not None
         if exchange.is_from_region:

@@ -12,6 +12,13 @@ from gslb.balancer.proxy.bodies.downloads import Download
 from gslb.balancer.proxy.bodies.mirror import MirroredRequest
 from gslb.balancer.proxy.bodies.uploads import UnfinishedRequest
 from gslb.balancer.proxy.client_side import ClientSide
+from gslb.balancer.proxy.placement import (
+    INITIAL_PLACEMENT,
+    MAY_TURN_BACK,
+    PlacementState,
+    RegionCopy,
+    RequestPlacement,
+)
 from gslb.balancer.proxy.reports.pause_tally import PauseTally
 from gslb.balancer.proxy.reports.sessions import Lookup
 from gslb.balancer.proxy.runtime import Deadlines
@@ -59,7 +66,7 @@ class Forward(NamedTuple):
     pool: ProxyPool
     server: Server
     request: bytes  # with the signed hop field
-    may_turn_back: bool = False  # it is served here if that region doesn't take it
+    state: PlacementState  # of the request from then on
 
 
 class RegionRedirect(NamedTuple):
@@ -158,6 +165,7 @@ class HttpExchange(Request):
     client: Address = NOBODY  # the verified address, if a step needs it
     checked_for: CompiledRoute | None = None  # the route whose access rules were applied
     is_body_limited = False
+    original = b""  # the message before a step changed it; see `as_received`
     key: bytes | None = None  # what the pool's algorithm hashes
     server: Server | None = None  # None if all servers are full, or the session is not here
     session = NONE
@@ -180,26 +188,10 @@ class HttpExchange(Request):
     response_head: bytes | None = None  # of a response that is forwarded in parts
     download: Download | None = None  # once the client has fallen behind
 
-    # These are for region failover.
-    original = b""  # the message before a step changed it: another region applies its own rules
-    local_message = b""  # the message for this region, while another one has the request
-    reason = ""  # why the request has left
-    has_failed_open = False  # it goes to servers that fail their checks, and to no other region
-    forwarded_to = ""  # the region that has the request
-    is_moved = False  # it has left because its pool keeps only a share of its clients
-    may_turn_back = False  # see Forward
-    was_turned_back = False  # it has left, but the other region couldn't take it
-    region_retry = ""  # "retry" or "hedge", once a copy of it has been sent to another region
-    awaits_region_retry = False  # that copy has yet to win or lose
-    retried_as = ""  # `region_retry`, if the copy has won
+    placement: RequestPlacement = INITIAL_PLACEMENT  # where it is served
 
-    # These are for primary.py.
-    wait: RequestWait | None = None  # once it has had to wait
-    is_waiting = False
-    has_passed_limits = False  # before a wait
-    pause: PauseTally | None = None  # that counts its outcome
-    was_received_here = False  # by a server, before it left the region
-
+    # These are for counting its outcome.
+    pause: PauseTally | None = None  # of the `gslb pause` that it has met
     is_slow = False  # the RequestMeter has counted it as slow
     is_delay_excused = False  # it never will, because the request has waited for a primary
     is_overdue = False  # see health/passive/hang.py
@@ -250,8 +242,14 @@ class HttpExchange(Request):
     def is_unsent(self) -> bool:
         """Whether none of its earlier tries has reached a server, and it can still be sent."""
         retries = self.request.retries
-        was_received = self.was_received_here or (retries is not None and retries.was_received)
-        return bool(self.request.message) and not was_received
+        if self.placement.history.was_received or (retries is not None and retries.was_received):
+            return False
+        return bool(self.request.message)
+
+    @property
+    def as_received(self) -> bytes:
+        """The message before our rules changed it. Another region applies its own."""
+        return self.original or self.request.message
 
     @property
     def is_past_server(self) -> bool:
@@ -274,7 +272,7 @@ class HttpExchange(Request):
     # The head
 
     def specials_found(self, head: RequestHead, hop: Peer | None) -> None:
-        """Evaluate the special fields. `hop` is the result of `RegionFailover.forwarded_client`."""
+        """Evaluate the special fields. `hop` is the result of `HopSigner.forwarded_client`."""
         runtime = self.request.runtime
         peer = self.connection.peer
         self.specials = head.specials
@@ -406,81 +404,59 @@ class HttpExchange(Request):
             self.stream_of.stream_ended(self.request)
             self.stream_of = None
 
-    # Other regions
+    # Where it is served: see placement.py
 
-    def failed_here(self, reason: str) -> None:
-        """Prepare to leave the region for one of `own_responses.ERRORS`."""
-        self.reason = reason
-        self.local_message = self.request.message
-
-    def follows_session(self) -> None:
-        """Prepare to leave for the region of the session."""
-        self.local_message = self.request.message
-
-    def moved(self) -> None:
-        """Note that it leaves because the pool keeps only a share of its clients."""
-        self.is_moved = True
-
-    def forwarded(self, decision: Forward) -> None:
+    def forwarded(self, decision: Forward, local_error: str | None) -> None:
         self.stream_ended()
-        self.forwarded_to = decision.server.id
         self.queued_at = None
-        self.may_turn_back = decision.may_turn_back
-        self.was_received_here = not self.is_unsent
-        self.original = self.original or self.request.message
-        if decision.may_turn_back:
-            self.local_message = self.original
+        self.original = self.as_received
+        # If it is turned back, it takes the steps of its route again. Otherwise it has passed them.
+        local_message = self.original if decision.state in MAY_TURN_BACK else self.request.message
+        self.placement = self.placement.forwarded(
+            decision.state,
+            decision.server.id,
+            local_message,
+            local_error,
+            was_received=not self.is_unsent,
+        )
         self.request.rerouted(decision.request)
 
     def came_back(self) -> None:
         """Serve the request here after all, because the other region can't."""
-        self.forwarded_to = ""
-        self.request.rerouted(self.local_message, self.key)
-
-    def turned_back(self) -> None:
-        """Like `came_back`, for a request that `may_turn_back`. It isn't moved again."""
-        self.is_moved = self.may_turn_back = False
-        self.was_turned_back = True
-        self.came_back()
-
-    def region_retry_began(self, kind: str) -> None:
-        self.region_retry = kind
-        self.awaits_region_retry = True
-
-    def region_retry_ended(self) -> None:
-        self.awaits_region_retry = False
-
-    def region_retry_won(self, region: str) -> None:
-        """Let the response of the other region replace that of this one."""
-        self.retried_as = self.region_retry
-        self.forwarded_to = region
-        self.request.rerouted(b"")
+        self.request.rerouted(self.placement.local_message, self.key)
+        self.placement = self.placement.came_back()
 
     def failed_open(self) -> None:
-        self.has_failed_open = True
+        self.placement = self.placement.failed_open()
 
-    # Waiting for a primary
+    def copy_changed(self, copy: RegionCopy) -> None:
+        self.placement = self.placement.copy_changed(copy)
 
-    def begin_wait(self, now: float) -> RequestWait:
-        self.wait = self.wait or RequestWait(now)
-        return self.wait
+    def copy_won(self, region: str) -> None:
+        """Let the response of the other region replace that of this one."""
+        self.placement = self.placement.copy_won(region)
+        self.request.rerouted(b"")
+
+    def will_wait(self, now: float) -> RequestWait:
+        self.placement = self.placement.will_wait(now)
+        assert self.placement.history.wait is not None
+        return self.placement.history.wait
 
     def held(self, now: float) -> None:
         """Undo what the steps have decided, because they run again after the wait."""
-        self.begin_wait(now)
-        self.is_waiting = self.is_delay_excused = True
-        self.has_passed_limits |= not self.forwarded_to  # forwarding precedes the limits
+        self.placement = self.placement.held(now)
+        self.is_delay_excused = True
         self.release()
-        self.request.rerouted(self.original or self.request.message)
-        self.original = self.local_message = b""
-        self.forwarded_to = self.reason = ""
-        self.is_moved = self.may_turn_back = self.has_failed_open = False
+        self.request.rerouted(self.as_received)
+        self.original = b""
         self.server = self.lookup = self.queued_at = None
         self.session = NONE
 
     def resumed(self) -> None:
-        self.is_waiting = False
+        self.placement = self.placement.resumed()
         self.request.wait_ended()
+
+    # Its outcome
 
     def delay_excused(self) -> None:
         self.is_delay_excused = True

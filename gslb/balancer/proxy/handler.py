@@ -35,6 +35,14 @@ from gslb.balancer.proxy.exchange import (
     WaitForStreams,
 )
 from gslb.balancer.proxy.phases import BEFORE_RESPONSE, COLLECTING, HELD, QUEUED, STREAMING, WAITING
+from gslb.balancer.proxy.placement import (
+    AT_SESSION,
+    FAILED_OVER,
+    FAILING_OPEN,
+    MAY_TURN_BACK,
+    MOVED,
+)
+from gslb.balancer.proxy.regions.destinations import ForServers
 from gslb.balancer.proxy.regions.primary import PrimaryGate
 from gslb.balancer.proxy.regions.region_failover import UNSENT, RegionFailover, may_be_sent_again
 from gslb.balancer.proxy.regions.region_retry import OVERLOAD_ERRORS, SAFE_METHODS, RegionRetries
@@ -43,7 +51,6 @@ from gslb.balancer.proxy.request_meter import RequestMeter, network_of
 from gslb.balancer.proxy.rules import Rules
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.servers.connector import Connector
-from gslb.balancer.proxy.servers.pool import ProxyPool
 from gslb.balancer.proxy.servers.request_queue import Held
 from gslb.balancer.proxy.servers.upstream import Upstream
 from gslb.balancer.proxy.servers.upstream_request import UpstreamRequest
@@ -271,10 +278,10 @@ class RequestHandler:
         """Evaluate the special fields of a head, and return the head to forward."""
         exchange = self.exchange
         connection = self._connection
-        failover = self._shared.failover
+        signer = self._shared.failover.hop
 
         # An edge or another region names the original client in a signed field.
-        hop = failover.forwarded_client(head, host, connection.peer)
+        hop = signer.forwarded_client(head, host, connection.peer)
         exchange.specials_found(head, hop)
         connection.client_named(exchange.address)
         if hop is not None:
@@ -285,7 +292,7 @@ class RequestHandler:
             is_marked = only_reads and is_check(head.specials)
             if is_marked and has_token(data, self._runtime.clients.probe_tokens):
                 self.request.check_recognized()
-                if failover.has_signed_check(exchange):
+                if signer.has_signed_check(exchange):
                     exchange.signed_check_recognized()
 
         return request_head(
@@ -301,8 +308,8 @@ class RequestHandler:
         )
 
     def is_misdirected(self) -> bool:
-        """See `RegionFailover.is_misdirected`."""
-        return self._shared.failover.is_misdirected(self.exchange)
+        """See `SiteFinder.is_misdirected`."""
+        return self._shared.failover.sites.is_misdirected(self.exchange)
 
     # Uploads and upgrades
 
@@ -400,8 +407,8 @@ class RequestHandler:
         # Upgrades and logins depend on their connection, so they are never mirrored.
         if exchange.upgrade or request.private:
             return
-        if exchange.wait is not None:  # it may have been mirrored before it had to wait
-            return
+        if exchange.placement.history.wait is not None:
+            return  # it may have been mirrored before it had to wait
         if actions is None or actions.mirror_pool not in self._rules.pools:
             return  # a reload has removed that pool while the request waited
         if actions.mirror is not None and actions.mirror.next():
@@ -428,7 +435,6 @@ class RequestHandler:
         if exchange.session.away is not None:
             decision = self._shared.failover.decide_by_session(exchange)
             if not isinstance(decision, ServedHere):
-                exchange.follows_session()
                 self._carry_out(decision)
                 return False
             self._shared.sticky.pick(exchange, decision.session)
@@ -536,8 +542,8 @@ class RequestHandler:
     def _resume(self) -> None:
         self._shared.primary_gate.wait_ended(self.exchange)
         route = self._rules.find(self.exchange)
-        steps = route.resumed_steps if self.exchange.has_passed_limits else route.shedding_steps
-        self._run_again(route, steps)
+        has_passed_limits = self.exchange.placement.history.has_passed_limits
+        self._run_again(route, route.resumed_steps if has_passed_limits else route.shedding_steps)
 
     def _run_again(self, route: CompiledRoute, steps: Sequence[Step]) -> None:
         exchange = self.exchange
@@ -549,15 +555,15 @@ class RequestHandler:
         """Keep a request that is on its way from reaching a region that no longer leads."""
         request = self.request
         exchange = self.exchange
-        if request.phase not in BEFORE_RESPONSE or exchange.is_waiting:
+        if request.phase not in BEFORE_RESPONSE or exchange.placement.is_on_hold:
             return
-        if request.phase == WAITING and exchange.upgrade and not exchange.forwarded_to:
+        if request.phase == WAITING and exchange.upgrade and not exchange.placement.region:
             request.cancel()  # its tunnel would stay at the standby
             self.fail("upstream_closed")
             return
         if request.phase == WAITING:
             # Another region may still hand it back, and keeps it from its own servers.
-            if not exchange.forwarded_to:
+            if not exchange.placement.region:
                 request.last_try_began()
             return
 
@@ -582,7 +588,7 @@ class RequestHandler:
         if head.status > 400:
             if is_server_failure(data):
                 self._start_region_retry(is_hedge=False)
-                if self.exchange.awaits_region_retry:
+                if self.exchange.placement.awaits_copy:
                     return False
             request.error_received(data, head)
             self._count_for_pause(head.status)
@@ -650,14 +656,13 @@ class RequestHandler:
 
     def _region_retry_ended(self, exchange: HttpExchange, copy: UpstreamRequest | None) -> bool:
         """Forward the response to a copy that has won, or else ours. Return whether it is the copy's."""
-        exchange.region_retry_ended()
         # Meanwhile, the request may have been answered, cancelled, or forwarded for another reason.
         if exchange is not self.exchange or self.request.phase not in BEFORE_RESPONSE:
             return False
         request = self.request
         local = request.upstream
         has_failed = local is not None and local.phase == HELD
-        if copy is None or exchange.forwarded_to:
+        if copy is None or exchange.placement.region:
             if local is not None and has_failed:
                 local.release(request)
             return False
@@ -666,7 +671,7 @@ class RequestHandler:
         assert copy.upstream is not None
         self._meter.retried(exchange, copy.server.id, has_failed=has_failed)
         request.release_server("refused_status" if has_failed else "")
-        exchange.region_retry_won(copy.server.id)
+        exchange.copy_won(copy.server.id)
         upstream = copy.upstream
         request.take_over(copy)
         request.body_moved()
@@ -695,12 +700,12 @@ class RequestHandler:
             self._waited_in_vain()
 
         # Another region can take the request only while all of it is still buffered.
-        if self._shared.failover.pools and request.message and self._try_elsewhere(reason, pool):
+        if self._shared.failover.pools and request.message and self._try_elsewhere(reason):
             return
 
         if reason == "no_healthy_server":
             # If this answer came from another region, report why the request left this one.
-            reason = self.exchange.reason or reason
+            reason = self.exchange.placement.local_error or reason
         status, detail = ERRORS[reason]
         hands_back = self._hands_back(reason)
 
@@ -742,21 +747,14 @@ class RequestHandler:
     def can_leave_region(self) -> bool:
         """Whether another region could take the request if no server here accepts a connection."""
         failover = self._shared.failover
-        request = self.request
+        state = self.exchange.placement.state
 
         # If the other region is unreachable, these requests can still be served here.
-        if failover.is_session_pool(request.pool) or self.exchange.is_moved:
+        if state in (AT_SESSION, MOVED):
             return True
-
-        if self.exchange.has_failed_open or not failover.may_leave(self.exchange):
+        if state is FAILING_OPEN or not failover.may_leave(self.exchange):
             return False
-
-        # A request that came from another region is never forwarded a second time.
-        return (
-            failover.has_reachable_other
-            and not self.exchange.is_from_region
-            and failover.applies("connect_timeout", request)
-        )
+        return failover.has_reachable_other and failover.applies("connect_timeout", self.request)
 
     def passes_on_region_error(self) -> bool:
         """Whether the client gets the error of a region that hands the request back.
@@ -765,79 +763,88 @@ class RequestHandler:
         """
         return False
 
-    def _try_elsewhere(self, reason: str, pool: ProxyPool | None) -> bool:
+    def _try_elsewhere(self, reason: str) -> bool:
         """Send a failed request to another region, or from there back to this one.
 
         Returns:
             Whether the request is handled. Otherwise the client gets the error.
         """
-        request = self.request
-        failover = self._shared.failover
-        exchange = self.exchange
-
-        if exchange.has_failed_open:
+        state = self.exchange.placement.state
+        if state is FAILING_OPEN:
             return False
-        if exchange.may_turn_back and may_be_sent_again(reason, request):
+        if state in MAY_TURN_BACK and may_be_sent_again(reason, self.request):
             self._turn_back()
             return True
+        if reason in OVERLOAD_ERRORS or self._shared.failover.applies(reason, self.request):
+            return self._fail_over(reason)
+        if state is AT_SESSION:
+            return self._stand_in_for_session(reason)
+        if state is FAILED_OVER:
+            return self._return_to_fail_open(reason)
+        return False
 
+    def _fail_over(self, reason: str) -> bool:
+        exchange = self.exchange
+        decision: Forward | RegionRedirect | None
         if reason in OVERLOAD_ERRORS:
-            forward = self._shared.region_retries.divert(exchange)
-            if forward is not None:
-                exchange.failed_here(reason)
-                self._meter.passed_on(exchange)
-                self._send_to_region(forward)
-            return forward is not None
-
-        if failover.applies(reason, request):
-            exchange.failed_here(reason)
+            decision = self._shared.region_retries.divert(exchange)
+        else:
             # The session moves only if its server is down.
             stays = reason != "no_healthy_server" or exchange.session.spill
-            decision = failover.leave(exchange, keeps_session=stays)
-            if decision is None:
-                return False
-            # The health checks tell of a pool without servers, but not of one that is unreachable.
-            if reason != "no_healthy_server":
-                self._meter.passed_on(exchange)
-            self._send_to_region(decision)
-            return True
+            purpose = ForServers(exchange.pool.name if exchange.pool else None)
+            decision = self._shared.failover.leave(exchange, purpose, keeps_session=stays)
+        if decision is None:
+            return False
 
-        # If the region of the session has failed, serve this request here, but don't move the
-        # session. If the request has left for lack of servers, those that are held back are its last.
-        is_session_lost = failover.serves_again(reason, pool, repeatable=request.repeatable)
-        fails_open = (
-            bool(exchange.reason)
-            and reason in UNSENT
-            and exchange.pool.state.holds_back
-            and failover.is_last_resort(exchange, has_returned=True)
-        )
-        if not is_session_lost and not fails_open:
+        # The health checks tell of a pool without servers, but not of one that is unreachable or full.
+        if reason != "no_healthy_server":
+            self._meter.passed_on(exchange)
+        self._send_to_region(decision, local_error=reason)
+        return True
+
+    def _stand_in_for_session(self, reason: str) -> bool:
+        """Serve a request here that the region of its session has failed, but leave the session there."""
+        exchange = self.exchange
+        may_repeat = self.request.repeatable and reason == "upstream_closed"
+        if reason not in UNSENT and not may_repeat:
+            return False
+
+        self._shared.failover.session_region_failed()
+        exchange.came_back()
+        self._shared.sticky.pick(exchange, STAYS)
+        goes_on = exchange.server is not None or self._wait_or_fail()
+        if goes_on and exchange.server is not None:
+            self.request.try_next(exchange.pool, exchange.server)
+        return True
+
+    def _return_to_fail_open(self, reason: str) -> bool:
+        """Use the servers that fail their checks, because the other region has none either."""
+        exchange = self.exchange
+        if reason not in UNSENT or not exchange.pool.state.holds_back:
+            return False
+        if not self._shared.failover.is_last_resort(exchange):
             return False
 
         exchange.came_back()
-        if is_session_lost:
-            self._shared.sticky.pick(exchange, STAYS)
-            goes_on = exchange.server is not None or self._wait_or_fail()
-        else:
-            goes_on = self._fail_open()
-
-        if goes_on and exchange.server is not None:
-            request.try_next(exchange.pool, exchange.server)
+        if self._fail_open() and exchange.server is not None:
+            self.request.try_next(exchange.pool, exchange.server)
         return True
 
     def _turn_back(self) -> None:
         """Serve a request here after all, because the region to which it was sent can't take it."""
         exchange = self.exchange
         self._meter.passed_on(exchange)
-        exchange.turned_back()
+        exchange.came_back()
         route = self._rules.find(exchange)  # a reload may have removed the pools of the old one
         self._run_again(route, route.steps)
 
-    def _send_to_region(self, decision: Forward | RegionRedirect) -> None:
+    def _send_to_region(
+        self, decision: Forward | RegionRedirect, local_error: str | None = None
+    ) -> None:
         """Carry out the decision to forward the request or to redirect the client."""
         request = self.request
         if isinstance(decision, Forward):
-            self.exchange.forwarded(decision)
+            self.exchange.forwarded(decision, local_error)
             # Unlike `try_server`, this resumes reading the body, which a failed connect may have
             # paused.
             request.try_next(decision.pool, decision.server)

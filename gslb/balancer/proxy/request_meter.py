@@ -20,6 +20,7 @@ from http import HTTPStatus
 from gslb.balancer.proxy.drill_meter import DrillMeter
 from gslb.balancer.proxy.exchange import HttpExchange
 from gslb.balancer.proxy.phases import BEFORE_RESPONSE, CONNECTING, WAITING
+from gslb.balancer.proxy.placement import COPY_WON, MOVED
 from gslb.balancer.proxy.reports.outcome_reporter import is_server_failure
 from gslb.balancer.proxy.servers.pool import ProxyPool
 from gslb.balancer.proxy.service_cells import HOST_MAX
@@ -88,7 +89,7 @@ class RequestMeter:
         self._keys: dict[tuple[ProxyPool, str], ServicePool] = {}
         self._tallies_here: dict[tuple[ProxyPool, str], VoteTally] = {}
         self._session_failures: dict[bytes, int] = {}
-        self._refusals = Counter[tuple[ServicePool, str]]()  # by pool and region
+        self._refusals = Counter[tuple[ServicePool, str | None]]()  # by pool and region
         self._waiting = Counter[ServicePool]()
 
     def configure(self, plan: Plan) -> None:
@@ -175,7 +176,7 @@ class RequestMeter:
 
         tally = self._tally_of(exchange)
         network = network_of(exchange.address)
-        refusals = self._count_refusal(exchange, head) if exchange.is_moved else 0
+        refusals = self._count_refusal(exchange, head) if exchange.placement.state is MOVED else 0
         if not refusals:
             tally.add_good(network, exchange.target)
             if head[9] == _CLIENT_ERROR:
@@ -189,7 +190,7 @@ class RequestMeter:
         One that doesn't know the service must not win the trial by refusing requests quickly. But
         most services have some 4xx responses everywhere, so the first ones are no evidence.
         """
-        destination = self.key_of(exchange), exchange.forwarded_to
+        destination = self.key_of(exchange), exchange.placement.region
         is_refusal = head[9] == _CLIENT_ERROR and head[9:12] != _UNAUTHORIZED  # it asks for a login
         if is_refusal and self.spillover_of(exchange).is_trial:
             self._refusals[destination] += 1
@@ -323,8 +324,8 @@ class RequestMeter:
         self._waiting = Counter(
             self.key_of(exchange)
             for exchange in exchanges
-            if exchange.request.phase in BEFORE_RESPONSE and not exchange.forwarded_to
-            if exchange.is_waiting or exchange.is_delay_excused
+            if exchange.request.phase in BEFORE_RESPONSE and not exchange.placement.region
+            if exchange.placement.is_on_hold or exchange.is_delay_excused
         )
 
     def count_connection(self, pool: ProxyPool, address: bytes, *, has_server: bool) -> None:
@@ -347,9 +348,10 @@ class RequestMeter:
             return False
 
         # Another region isn't blamed for its distance, or for the handshakes with which a trial begins.
-        destination = self.spillover_of(exchange).destinations.get(exchange.forwarded_to)
+        region = exchange.placement.region
+        destination = self.spillover_of(exchange).destinations.get(region) if region else None
         # If the connection fails, the request is served here, and `passed_on` counts that.
-        is_unsent = exchange.is_moved and request.phase == CONNECTING
+        is_unsent = exchange.placement.state is MOVED and request.phase == CONNECTING
         sent_at = now if is_unsent else max(request.completed_at, request.connected_at)
         if destination is not None and now - sent_at <= slow_s + destination.round_trip_s:
             return False
@@ -388,11 +390,11 @@ class RequestMeter:
 
     def _tally_of(self, exchange: HttpExchange) -> VoteTally:
         key = self.key_of(exchange)
-        if exchange.forwarded_to:
+        if exchange.placement.region:
             # A retry may have gone to another region than the first try.
             server = exchange.request.server
-            region = exchange.forwarded_to if server is None else server.id
-            served = Served.MOVED if exchange.is_moved else Served.ELSEWHERE
+            region = exchange.placement.region if server is None else server.id
+            served = Served.MOVED if exchange.placement.state is MOVED else Served.ELSEWHERE
             return self._tallies[RequestGroup(*key, served, region)]
 
         # This includes a forged field. It keeps a request here, which must then have no vote.
@@ -424,7 +426,7 @@ class RequestMeter:
         return self._session_failures.get(session, 0) >= SESSION_FAILURES
 
     def _count_session_failure(self, exchange: HttpExchange) -> None:
-        if exchange.forwarded_to or not self.spillover_of(exchange).destinations:
+        if exchange.placement.region or not self.spillover_of(exchange).destinations:
             return
         failures = self._session_failures
         session = self._session_of(exchange)
@@ -444,4 +446,6 @@ def _by_node(service: str) -> RequestGroup:
 
 def _is_counted(exchange: HttpExchange) -> bool:
     """Whether a request is a client's, has been routed to a pool, and wasn't counted as `retried`."""
-    return exchange.pool is not None and not exchange.request.is_check and not exchange.retried_as
+    if exchange.pool is None or exchange.request.is_check:
+        return False
+    return exchange.placement.state is not COPY_WON

@@ -22,6 +22,7 @@ from gslb.balancer.proxy.exchange import (
     Verdict,
 )
 from gslb.balancer.proxy.limiter import Limiter
+from gslb.balancer.proxy.regions.destinations import ForDrain, ForFailback
 from gslb.balancer.proxy.regions.primary import PrimaryGate
 from gslb.balancer.proxy.regions.region_failover import RegionFailover
 from gslb.balancer.proxy.regions.spillover import SpilloverForwarder
@@ -275,7 +276,7 @@ class Rules:
         """Keep a request from servers whose data may be stale, even if no other region takes it."""
         if not self._failover.must_leave(exchange):
             return None
-        return self._failover.leave(exchange, is_excluded=True) or Refusal.of("failback_pending")
+        return self._failover.leave(exchange, ForFailback()) or Refusal.of("failback_pending")
 
     def _leave_in_drain(self, exchange: HttpExchange) -> Verdict | None:
         """Send a request to another region, if there is one and no session or login keeps it here."""
@@ -284,7 +285,7 @@ class Rules:
         private = exchange.request.private
         if private is not None and private.knows(exchange.route.config.pools):
             return None
-        return self._failover.leave(exchange)
+        return self._failover.leave(exchange, ForDrain())
 
     def _restrict_client(self, exchange: HttpExchange) -> Refusal | None:
         """Refuse a client that holds too much of a scarce resource."""
@@ -304,7 +305,7 @@ class Rules:
         exchange.pool_chosen(self._sticky.choose_split_pool(split, exchange))
         if (forward := self._spillover.move(exchange)) is not None:
             return forward
-        if exchange.has_passed_limits:  # see `resumed_steps`
+        if exchange.placement.history.has_passed_limits:  # see `resumed_steps`
             return None
         for step in pool_steps.get(exchange.pool.name, ()):
             if (verdict := step(exchange)) is not None:

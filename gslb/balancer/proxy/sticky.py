@@ -10,6 +10,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from gslb.balancer.proxy.exchange import CompiledRoute, HttpExchange
+from gslb.balancer.proxy.placement import FAILING_OPEN
 from gslb.balancer.proxy.reports.sessions import SessionLookups, SessionSender, UsedSessionSender
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.servers.pool import ProxyPool
@@ -181,7 +182,11 @@ class StickySessions:
             guest: MOVES or STAYS to serve a session of another region here. See
                 `CookieStickiness.find`.
         """
-        actions = exchange.route.actions if guest and not exchange.has_failed_open else None
+        actions = (
+            exchange.route.actions
+            if guest and exchange.placement.state is not FAILING_OPEN
+            else None
+        )
         split = actions.split if actions is not None else None
         # A reload may have removed a pool while the request was in another region.
         if split is not None and self._pools.keys() >= {*split.pools, *split.unweighted}:

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from functools import partial
 
 from gslb.balancer.proxy.proxy import Proxy
+from gslb.balancer.proxy.regions.local_service import is_held_as_a_whole, must_all_clients_leave
 from gslb.balancer.proxy.reports.channel import ControlChannel
 from gslb.balancer.proxy.tcp.forwarder import Forwarder
 from gslb.common.telemetry import Counters
@@ -89,8 +90,8 @@ class RegionPlane(DataPlane):
                 lambda: proxy.pools,
                 self._listeners.clients,
                 proxy.meter,
-                proxy.failover.is_held_as_a_whole,
-                proxy.failover.must_all_clients_leave,
+                lambda: is_held_as_a_whole(proxy.failover.regions),
+                lambda: must_all_clients_leave(proxy.failover.regions),
             )
             # Its access rules must apply to the first connection.
             forwarder.swap(world.plan, Counters(self._row.cells, world.plan.counters))

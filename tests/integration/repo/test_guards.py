@@ -250,7 +250,7 @@ GUARDS = [
     ),
     Guard(
         16,
-        "gslb/balancer/proxy/regions/region_failover.py",
+        "gslb/balancer/proxy/regions/destinations.py",
         " if permitted is None or name in permitted",
         "",
         FENCE_PROPERTY,
@@ -281,8 +281,8 @@ GUARDS = [
     Guard(
         19,
         "gslb/balancer/proxy/regions/region_failover.py",
-        "return hop.is_unserved",
-        "return False",
+        "came_unserved or ",
+        "",
         f"{LAST_CAPACITY_TESTS} -k first_region_has_no_servers",
     ),
     Guard(
@@ -392,14 +392,14 @@ GUARDS = [
     ),
     Guard(
         25,
-        "gslb/balancer/proxy/regions/region_failover.py",
+        "gslb/balancer/proxy/regions/sites.py",
         "of_route = exchange.route.service",
         'of_route = next(iter(rule.services), "")',
         OTHER_HOSTS_TESTS,
     ),
     Guard(
         25,
-        "gslb/balancer/proxy/regions/region_failover.py",
+        "gslb/balancer/proxy/regions/sites.py",
         "return self._router.choose(exchange, host) is self._router.choose(exchange)",
         "return True",
         OTHER_HOSTS_TESTS,

@@ -19,7 +19,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gslb.balancer.proxy.exchange import CompiledRoute, Forward, RegionRedirect
+from gslb.balancer.proxy.placement import INITIAL_PLACEMENT
 from gslb.balancer.proxy.proxy import Proxy
+from gslb.balancer.proxy.regions.destinations import ForDrain
 from gslb.balancer.sessions.session import Session, seal
 from gslb.config.compile.plan import compile_plan
 from gslb.config.load import load
@@ -267,16 +269,16 @@ def check_region(random, cluster, proxy):
                 path=b"/",
                 hop=None,
                 is_from_region=False,
-                was_turned_back=False,
+                placement=INITIAL_PLACEMENT,
                 route=route,
-                original=message,
+                as_received=message,
                 connection=SimpleNamespace(peer=Peer(client.encode(), trusted=False)),
                 request=SimpleNamespace(is_check=False),
                 session=SimpleNamespace(away=random_session(random)),
                 pool=SimpleNamespace(stickiness=SimpleNamespace(sticky=Sticky(failback_s=1.0))),
             )
             permitted = cluster.permitted(client)
-            assert destinations(proxy.failover.decide(exchange)) <= permitted
+            assert destinations(proxy.failover.decide(exchange, ForDrain())) <= permitted
             assert destinations(proxy.failover.decide_by_session(exchange)) <= permitted
 
 

@@ -1,7 +1,19 @@
 """Decides which region serves a request. The RequestHandler carries that out.
 
-If the region drains or has no server left, region_failover.py chooses another one. So it does for
-the clients that spillover.py sends away, and for the copies of failed and slow requests that
-region_retry.py sends. primary.py forwards requests to the leader of their service, and lets them
-wait while there is no primary, or during a pause (pauses.py).
+Begin with the table in ../placement.py. These modules notice that a request should leave, or wait:
+
+- primary.py: another region leads its service, none does, or it is paused (pauses.py).
+- spillover.py: its pool keeps only a share of the clients, or a drill moves them.
+- region_retry.py: it has failed or is slow, and a copy may do better elsewhere.
+
+So do ../rules.py in a drain, and ../handler.py if it gets no server, or its session is elsewhere.
+
+All of them ask region_failover.py, which takes three steps:
+
+1. sites.py finds the site that the request is for.
+2. destinations.py decides whether it may leave, and where it goes. local_service.py decides whether
+   it may stay. Both are functions of the values in facts.py.
+3. hop.py signs it, so that the other region knows its client.
+
+The other regions are the servers of special pools, so ../servers/ sends the request like any other.
 """

@@ -64,8 +64,9 @@ class Pauses:
             for exchange in own:
                 if is_paused:
                     exchange.met_pause(tally)
-                if exchange.wait and exchange.is_waiting and exchange.pause is tally:
-                    tally.add_wait(self._clock() - exchange.wait.began)
+                wait = exchange.placement.history.wait
+                if wait and exchange.placement.is_on_hold and exchange.pause is tally:
+                    tally.add_wait(self._clock() - wait.began)
 
             in_flight = Counter(_path(each) for each in own if _is_in_flight(each))
             counts = PauseCounts(
@@ -88,7 +89,7 @@ def _path(exchange: HttpExchange) -> str:
 
 def _is_in_flight(exchange: HttpExchange) -> bool:
     """Whether a pause must wait for this request. If it was forwarded, the other region tells."""
-    return not (exchange.is_waiting or exchange.forwarded_to or _is_stream(exchange))
+    return not (exchange.placement.is_on_hold or exchange.placement.region or _is_stream(exchange))
 
 
 def _is_stream(exchange: HttpExchange) -> bool:

@@ -101,12 +101,12 @@ class PrimaryGate:
     def is_at_standby(self, exchange: HttpExchange) -> bool:
         """Whether a request is meant for the servers of a region, although another one leads."""
         leader = self._leader_of(exchange)
-        destination = exchange.forwarded_to or self._runtime.balancer.region
+        destination = exchange.placement.region or self._runtime.balancer.region
         return leader is not None and leader != destination
 
     def recalls(self, exchange: HttpExchange) -> bool:
         """Whether a request that waits for a free slot should wait for its service instead."""
-        if exchange.request.phase != QUEUED or exchange.is_waiting:
+        if exchange.request.phase != QUEUED or exchange.placement.is_on_hold:
             return False
         return exchange.is_unsent and self._awaits_service(exchange)
 
@@ -121,7 +121,7 @@ class PrimaryGate:
             return True
 
         # A region that hands a request back appears as `no_healthy_server`.
-        if exchange.forwarded_to:
+        if exchange.placement.region:
             is_for_primary = self._leader_of(exchange) is not None
             may_be_moving = reason in _UNREACHABLE or reason == "no_healthy_server"
         else:
@@ -130,7 +130,7 @@ class PrimaryGate:
         if not (is_for_primary and may_be_moving):
             return False
         now = self._runtime.clock()
-        return exchange.begin_wait(now).schedule_retry(now, self._runtime.timeouts.primary_s)
+        return exchange.will_wait(now).schedule_retry(now, self._runtime.timeouts.primary_s)
 
     def excuse(self, exchanges: Iterable[HttpExchange], *, is_database_missing: bool) -> None:
         """Keep requests from counting as slow if they probably wait somewhere else.
@@ -142,7 +142,7 @@ class PrimaryGate:
         for exchange in exchanges:
             if exchange.request.phase not in BEFORE_RESPONSE:
                 continue
-            waits_there = bool(exchange.forwarded_to) and self._awaits_service(exchange)
+            waits_there = bool(exchange.placement.region) and self._awaits_service(exchange)
             if is_database_missing or waits_there:
                 exchange.delay_excused()
             if waits_there:
@@ -159,18 +159,20 @@ class PrimaryGate:
         pause = self._pauses.of(exchange)
         if pause is not None:
             exchange.met_pause(pause)
-        if exchange.pause is not None and exchange.wait is None:
+        if exchange.pause is not None and exchange.placement.history.wait is None:
             exchange.pause.waited += 1
         exchange.held(self._runtime.clock())
 
     def may_resume(self, exchange: HttpExchange) -> bool:
-        assert exchange.wait is not None
-        return self._runtime.clock() >= exchange.wait.retry_at and not self._must_wait(exchange)
+        wait = exchange.placement.history.wait
+        assert wait is not None
+        return self._runtime.clock() >= wait.retry_at and not self._must_wait(exchange)
 
     def wait_ended(self, exchange: HttpExchange) -> None:
-        assert exchange.wait is not None
+        wait = exchange.placement.history.wait
+        assert wait is not None
         if exchange.pause is not None:
-            exchange.pause.add_wait(self._runtime.clock() - exchange.wait.began)
+            exchange.pause.add_wait(self._runtime.clock() - wait.began)
         service = self._failover.leader_service(exchange)
         if service is not None and self._timers[service].lost_at is not None:
             self._runtime.limit_log.reached(BuiltinLimit.PRIMARY_TIMEOUT, service=service)

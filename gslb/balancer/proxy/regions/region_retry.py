@@ -23,6 +23,8 @@ from collections.abc import Callable, Collection, Iterable
 from http import HTTPStatus
 
 from gslb.balancer.proxy.exchange import Forward, HttpExchange
+from gslb.balancer.proxy.placement import FAILED_OVER, HERE, ON_HOLD, RegionCopy
+from gslb.balancer.proxy.regions.destinations import ForSpillover
 from gslb.balancer.proxy.regions.region_failover import RegionFailover
 from gslb.balancer.proxy.request_meter import RequestMeter, network_of
 from gslb.balancer.proxy.response_writer import ResponseWriter
@@ -119,18 +121,21 @@ class RegionRetries:
         if not budget.allows(sources, now):
             self._runtime.limit_log.reached(BuiltinLimit.REGION_RETRY_BUDGET, pool=key.pool)
             return
-        forward = self._failover.move(exchange, key.service, spillover, keeps_session=True)
+        forward = self._failover.move(exchange, ForSpillover(key, spillover), keeps_session=True)
         if forward is None:
             return
 
+        sent = RegionCopy("hedge" if is_hedge else "retry")
+
         def end(copy: UpstreamRequest | None) -> None:
+            exchange.copy_changed(sent._replace(is_pending=False))
             has_won = on_end(exchange, copy)
             budget.settle(sources, self._runtime.clock(), has_won=has_won)
             result = "won" if has_won else "lost"
-            self._cells[self._result_cells[f"{exchange.region_retry}_{result}"]] += 1
+            self._cells[self._result_cells[f"{sent.kind}_{result}"]] += 1
 
         budget.withdraw(sources, now)
-        exchange.region_retry_began("hedge" if is_hedge else "retry")
+        exchange.copy_changed(sent)
         RegionRetry(exchange, self._connector, end).send(forward)
 
     def divert(self, exchange: HttpExchange) -> Forward | None:
@@ -139,10 +144,10 @@ class RegionRetries:
         With `spillover: outage`, that is allowed only while the pool moves clients anyway.
         """
         request = exchange.request
-        # Other regions are no way around a pause.
-        if exchange.is_waiting or request.is_check:
+        # This also rules out ON_HOLD, because other regions are no way around a pause.
+        if exchange.placement.state is not HERE or request.is_check:
             return None
-        if exchange.forwarded_to or exchange.was_turned_back or not exchange.is_unsent:
+        if exchange.placement.history.was_turned_back or not exchange.is_unsent:
             return None
         if request.private is not None or self._has_session(exchange):
             return None
@@ -152,17 +157,18 @@ class RegionRetries:
         is_moving = bool(spillover.destinations) and not spillover.is_trial
         if not is_moving and key.service not in self._services:
             return None
-        forward = self._failover.move(exchange, key.service, spillover, keeps_session=True)
-        return None if forward is None else forward._replace(may_turn_back=False)
+        forward = self._failover.move(exchange, ForSpillover(key, spillover), keeps_session=True)
+        return None if forward is None else forward._replace(state=FAILED_OVER)
 
     def _is_safe(self, exchange: HttpExchange) -> bool:
         """Whether a request may be sent twice, and could be answered by any region."""
         request = exchange.request
         # A server has died with this request, which may have killed it.
         is_suspect = request.retries is not None and bool(request.retries.lost_at)
-        has_left = bool(exchange.forwarded_to or exchange.reason or exchange.was_turned_back)
+        history = exchange.placement.history
         return (
-            not (exchange.region_retry or has_left or exchange.has_failed_open or is_suspect)
+            exchange.placement.state in (HERE, ON_HOLD)
+            and not (history.copy or history.was_turned_back or is_suspect)
             and exchange.method in SAFE_METHODS
             and not method_overrides(request.message)
             and exchange.route.config.region_retry

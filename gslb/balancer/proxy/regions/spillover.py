@@ -22,6 +22,8 @@ A live drill also forwards a share of the networks, but that of all pools: see `
 from __future__ import annotations
 
 from gslb.balancer.proxy.exchange import Forward, HttpExchange
+from gslb.balancer.proxy.placement import MOVED
+from gslb.balancer.proxy.regions.destinations import ForDrain, ForSpillover
 from gslb.balancer.proxy.regions.region_failover import RegionFailover
 from gslb.balancer.proxy.request_meter import RequestMeter, network_of
 from gslb.balancer.proxy.runtime import Runtime
@@ -93,9 +95,9 @@ class SpilloverForwarder:
             return None
         request = exchange.request
         # Checks must keep showing the state of this region.
-        if request.is_check or request.private is not None or exchange.was_turned_back:
+        if request.is_check or request.private is not None:
             return None
-        if exchange.is_from_region or not self._failover.may_leave(exchange):
+        if exchange.placement.history.was_turned_back or not self._failover.may_leave(exchange):
             return None
         session = self._sticky.session_on(exchange.route, exchange)
         if isinstance(session, RemoteSession):
@@ -103,15 +105,12 @@ class SpilloverForwarder:
         if isinstance(session, LocalSession) and not drill.forwards_sessions:
             return None
 
-        forward = self._failover.leave(exchange, keeps_session=drill.forwards_sessions)
-        if not isinstance(forward, Forward):
-            return None
-        exchange.moved()
-        return Forward(forward.pool, forward.server, forward.request, may_turn_back=True)
+        forward = self._failover.leave(exchange, ForDrain(), keeps_session=drill.forwards_sessions)
+        return forward._replace(state=MOVED) if isinstance(forward, Forward) else None
 
     def move(self, exchange: HttpExchange) -> Forward | None:
         """Forward a request whose network spills over from its pool, unless something keeps it."""
-        if not self.is_moving or exchange.was_turned_back:
+        if not self.is_moving or exchange.placement.history.was_turned_back:
             return None
         key = self._meter.key_of(exchange)
         if key not in self._leaving:
@@ -141,10 +140,8 @@ class SpilloverForwarder:
 
         # A trial of the other region may be undone, so it moves the request, but not its session.
         keeps_session = isinstance(session, LocalSession) and spillover.is_trial
-        forward = self._failover.move(exchange, key.service, spillover, keeps_session=keeps_session)
-        if forward is not None:
-            exchange.moved()
-        return forward
+        purpose = ForSpillover(key, spillover)
+        return self._failover.move(exchange, purpose, keeps_session=keeps_session)
 
     def _may_move(self, session: SessionLocation) -> bool:
         match session:

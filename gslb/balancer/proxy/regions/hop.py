@@ -1,0 +1,104 @@
+"""Writes and reads the *hop field*, a signed header field that tells another region who the client is.
+
+http/region_hop.py has its format. The edges' front doors send the same field.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from gslb.balancer.proxy.exchange import HttpExchange
+from gslb.balancer.proxy.regions.facts import RequestSite
+from gslb.balancer.proxy.runtime import Runtime
+from gslb.http import region_hop
+from gslb.http.client_address import LISTS, NOBODY
+from gslb.http.client_certificate import forwarded_certificate
+from gslb.http.forwarding import Peer, client_scheme, uses_tls
+from gslb.http.probe_token import is_signed_check
+from gslb.http.request_head import RequestHead, request_specials
+from gslb.model import Plan
+
+
+class HopSigner:
+    """Signs and verifies forwarded requests with the secrets of one Plan."""
+
+    def __init__(self, runtime: Runtime, plan: Plan) -> None:
+        self._runtime = runtime
+        self._secret = plan.session_secret
+        self._old_secrets = plan.old_session_secrets
+
+    # To another region
+
+    def client_of(self, exchange: HttpExchange) -> region_hop.RegionHop:
+        """Return the client's address and scheme, from the headers if the peer is trusted."""
+        peer = exchange.hop or exchange.connection.peer
+        digest = peer.certificate.digest
+        if not peer.trusted:
+            return region_hop.RegionHop(peer.address, peer.scheme, certificate_digest=digest)
+
+        request = exchange.as_received
+        specials = request_specials(request[: request.index(b"\r\n\r\n") + 4])
+        # If a trusted proxy doesn't name its client, sign NOBODY and not the proxy's address, which
+        # the other region's access rules might allow. The head has already been rewritten for our
+        # servers, so only a list such as X-Forwarded-For still shows that the client is unknown.
+        header = peer.real_ip_header if peer.real_ip_header in LISTS else "x-forwarded-for"
+        address, forwarded_scheme = self._runtime.client_end(peer, specials, NOBODY, header)
+        has_tls = uses_tls(client_scheme(specials, peer, forwarded_scheme))
+        return region_hop.RegionHop(
+            address, b"https" if has_tls else b"http", certificate_digest=digest
+        )
+
+    def sign(
+        self, exchange: HttpExchange, client: region_hop.RegionHop, site: RequestSite
+    ) -> bytes:
+        """Return the request for another region, with the signed hop field."""
+        runtime = self._runtime
+        request = exchange.as_received
+        host = site.public_name.encode() if site.public_name else b""
+        if site.is_by_route:
+            client = client._replace(service=site.service)
+        return region_hop.sign(
+            request, runtime.balancer.region, client, self._secret, runtime.wall_s, host
+        )
+
+    # From another region
+
+    def forwarded_client(self, head: RequestHead, host: bytes, peer: Peer) -> Peer | None:
+        """Return the client of a request that an edge or another region has forwarded.
+
+        Returns:
+            None if the request has no hop field, and `peer` itself if its signature is invalid.
+        """
+        for field in head.specials:
+            if field.name != region_hop.FIELD:
+                continue
+
+            client = region_hop.verify(
+                field.value,
+                head.method,
+                host,
+                head.target,
+                self._secret,
+                self._runtime.wall_s,
+                self._old_secrets,
+            )
+            if client is None:
+                return peer
+
+            return replace(
+                peer,
+                address=client.address,
+                scheme=client.scheme,
+                keeps_session=client.keeps_session,
+                trusted=False,
+                from_edge=client.from_edge,
+                is_unserved=client.is_unserved,
+                service=client.service,
+                has_waited=client.has_waited,
+                certificate=forwarded_certificate(head.specials, client.certificate_digest),
+            )
+        return None
+
+    def has_signed_check(self, exchange: HttpExchange) -> bool:
+        """Whether a request has the signature of a service's check."""
+        return is_signed_check(exchange, (self._secret, *self._old_secrets))
