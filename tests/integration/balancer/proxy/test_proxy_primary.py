@@ -489,6 +489,32 @@ async def test_a_request_outlasts_a_primary_that_stops_before_its_check_notices(
     assert (east.paths, west.paths) == (["/"], [])
 
 
+@pytest.mark.parametrize(("leader", "counts"), [("east", (1, 0)), ("west", (0, 1))])
+async def test_a_post_that_waits_during_a_drain_goes_to_the_leader(regions, leader, counts):
+    east, west = await regions()
+    east.sees()
+    request = await east.queue()
+    east.sees(draining=True)
+    await east.advance(1)
+    assert east.waiting == 1
+    west.sees(leader)
+    east.sees(leader, draining=True)
+    assert await request == 200
+    assert (len(east.paths), len(west.paths)) == counts
+
+
+async def test_without_a_leader_it_leaves_the_draining_region_after_its_wait(regions):
+    east, west = await regions(pool=ROLE)
+    east.sees("east", servers=DOWN)
+    request = await east.queue(host=BLOG)
+    east.sees("east", servers=DOWN, draining=True)
+    await east.advance(1)
+    assert east.waiting == 1
+    east.sees("east", draining=True)
+    assert await request == 200
+    assert (east.paths, west.paths) == ([], ["/"])
+
+
 async def test_a_connect_to_a_silent_primary_ends_when_it_is_down(regions):
     with unresponsive_port() as port:
         east, _ = await regions(server={"port": port}, pool=ROLE | {"close_on_down": True})
