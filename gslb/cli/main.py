@@ -21,7 +21,7 @@ from gslb.cli.options import config_option, state_option, together
 from gslb.cli.process import normalize_process, prepare_node_process
 from gslb.common import linux
 from gslb.common.host_errors import describe_os_error, describe_shortage
-from gslb.errors import ConfigError, GslbError
+from gslb.errors import ConfigError, GslbError, UnknownName
 
 # The default of 700 slows the start by a tenth: the collector keeps scanning imported modules.
 GC_THRESHOLD = 10_000
@@ -99,7 +99,11 @@ class Commands(click.Group):
         is_completing = context.resilient_parsing
         if args[0] in START_NODES and not wants_help and not is_completing:
             linux.require_linux()
-        return super().resolve_command(context, args)
+        try:
+            return super().resolve_command(context, args)
+        except click.NoSuchCommand as error:
+            # Click suggests subcommands by itself, but doesn't know the ones that load lazily.
+            raise UnknownName("command", error.command_name, MODULES) from None
 
     def format_commands(self, context: click.Context, formatter: click.HelpFormatter) -> None:
         width = max(map(len, MODULES))

@@ -13,8 +13,6 @@ from typing import TypeVar
 import click
 from click.core import ParameterSource
 
-from gslb.model.units import parse_duration
-
 DIRECTORY = click.Path(file_okay=False, path_type=Path)
 FILE = click.Path(dir_okay=False, path_type=Path)
 F = TypeVar("F", bound=Callable[..., int | None])
@@ -78,6 +76,8 @@ def has_subcommand() -> bool:
 
 def duration(_context: click.Context, option: click.Parameter, text: str | None) -> float | None:
     """Convert the value of an option to seconds. For use as a click callback."""
+    from gslb.model.units import parse_duration  # noqa: PLC0415 - keeps pydantic out of --help
+
     try:
         return parse_duration(text) if text else None
     except ValueError as error:

@@ -2,6 +2,8 @@
 
 import json
 import re
+import subprocess
+import sys
 import textwrap
 from pathlib import Path
 from types import SimpleNamespace
@@ -48,6 +50,28 @@ def test_help_lists_the_commands_by_task_without_importing_them(run, monkeypatch
     assert "Move traffic:\n  drain " in output
     for name in cli.list_commands(click.Context(cli)):
         assert f"\n  {name} " in output
+
+
+def test_help_imports_no_slow_library():
+    command = [sys.executable, "-X", "importtime", "-m", "gslb", "--help"]
+    report = subprocess.run(command, capture_output=True, text=True, check=True).stderr
+    imported = {line.split()[-1] for line in report.splitlines()}
+    assert "gslb.cli.main" in imported
+    assert imported & {"pydantic", "rich", "asyncio"} == set()
+
+
+@pytest.mark.parametrize(
+    ("line", "message"),
+    [
+        ("stauts", "unknown command 'stauts'; did you mean 'status'?"),
+        ("zone imprt", "No such command 'imprt'. Did you mean 'import'?"),
+        ("xyzzy", "unknown command 'xyzzy'; known: alerts, apply,"),
+    ],
+)
+def test_a_mistyped_command_gets_a_suggestion(line, message, run):
+    result = run(cli, line)
+    assert result.exit_code == 2
+    assert message in result.stderr
 
 
 @pytest.mark.parametrize(("line", "word"), [("gslb undr", "undrain"), ("gslb edge --na", "--name")])
