@@ -59,10 +59,11 @@ lint: .venv/.tools .cache/biome/.installed  ## run ruff, mypy --strict, the impo
 	$(BIN)/lint-imports
 	$(BIOME) check --error-on-warnings
 
-reference: .venv/.runtime  ## regenerate docs/reference/configuration.md and docs/reference/metrics.md from the code
+reference: .venv/.runtime  ## regenerate the references of the configuration, the metrics and the commands from the code
 	@sed -i '/^<!-- Generated/,$$d' docs/reference/configuration.md
 	@$(BIN)/python -m gslb.config.reference >> docs/reference/configuration.md
 	@$(BIN)/python -m gslb.common.telemetry > docs/reference/metrics.md
+	@$(BIN)/python -m gslb.cli.reference > docs/reference/commands.md
 
 size: .venv/.runtime  ## count the lines of gslb/ and of the tests, and the configuration keys, options and alerts
 	@$(BIN)/python .ci/size.py

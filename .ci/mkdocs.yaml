@@ -75,6 +75,7 @@ nav:
       - Contribute: repository/CONTRIBUTING.md
   - Reference:
       - Features: reference/features.md
+      - Commands: reference/commands.md
       - Configuration: reference/configuration.md
       - Problems: reference/problems.md
       - Health checks: reference/health.md

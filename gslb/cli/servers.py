@@ -132,7 +132,7 @@ def scaling(directory: Path, region: str | None, node: str | None, as_json: bool
     "--id", "server_id", help="The server's name in status, logs and sessions [default: HOST:PORT]."
 )
 @click.option("--host", required=True, help="An IP address or a host name.")
-@click.option("--port", required=True, type=int)
+@click.option("--port", required=True, type=int, help="The port of the server.")
 @server_options
 def add(
     directory: Path, region: str | None, node: str | None, as_json: bool, **fields: object
