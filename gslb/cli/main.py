@@ -17,7 +17,7 @@ from typing import Any, NoReturn
 import click
 
 from gslb import __version__
-from gslb.cli.options import config_option, state_option, together
+from gslb.cli.options import config_option, is_sample, state_option, together
 from gslb.cli.process import normalize_process, prepare_node_process
 from gslb.common import linux
 from gslb.common.host_errors import describe_os_error, describe_shortage
@@ -183,6 +183,11 @@ def region(**options: Any) -> int:
     """
     from gslb.node.start import run_node  # noqa: PLC0415 - other commands don't need it
 
+    if is_sample(options["directory"]):
+        from gslb.cli.sample import missing_servers_note  # noqa: PLC0415 - real nodes don't need it
+
+        if note := missing_servers_note(options["directory"], options["name"]):
+            click.echo(note, err=True)
     return run_node("region", **options)
 
 

@@ -80,6 +80,11 @@ def _living_groups() -> Iterator[int]:
                 yield group
 
 
+def backends_command(region: str, addresses: Sequence[str]) -> list[str]:
+    """Return the command that runs a sample server at each address."""
+    return [sys.executable, "-m", "gslb.tools.demo.backends", region, *addresses]
+
+
 @dataclass(slots=True)
 class ProcessGroup:
     """One process group of the cluster, and the command that starts it."""
@@ -138,9 +143,7 @@ class Cluster:
 
         for name, region in self.config.regions.items():
             servers = self._server_addresses(region)
-            self._add_member(
-                f"{name}-backends", [python, "-m", "gslb.tools.demo.backends", name, *servers]
-            )
+            self._add_member(f"{name}-backends", backends_command(name, servers))
             if region.balancer is None:
                 # The region has no node of ours, so its name refers to the stand-in server.
                 self.members[name] = self.members[f"{name}-backends"]
