@@ -184,6 +184,19 @@ def test_the_configuration_in_the_readme_is_a_whole_cluster_of_20_lines(tmp_path
         assert [row.name for row in explained.regions if row.selected] == [region]
 
 
+def test_the_results_in_the_readme_are_in_the_tables_that_they_link_to() -> None:
+    number = re.compile(r"\d+(?:[.,]\d+)*")
+    results = (ROOT / "README.md").read_text().split("## Results")[1].split("\n#")[0]
+    _, _, *rows = re.findall(r"^\|(.*?)\|(.*)", results, re.MULTILINE)
+    assert rows
+    for subject, figures in rows:
+        [(page, anchor)] = re.findall(r"\]\((.+?)#(.+?)\)", subject)
+        text = (ROOT / page).read_text().lower()
+        section = text.split(f"# {anchor.replace('-', ' ')}\n")[1].split("\n#")[0]
+        tables = " ".join(line for line in section.splitlines() if line.startswith("|"))
+        assert set(number.findall(figures)) <= set(number.findall(tables)), subject
+
+
 def notes_in(output: str) -> list[str]:
     """The notes of `gslb check`, except that on alerts: no example can have a real receiver."""
     return re.findall(r"^note: (?!alerts go nowhere)(.*)", output, re.MULTILINE)

@@ -1,4 +1,4 @@
-"""Writes the results of a whole run into the README and docs/concepts/performance.md, with a chart."""
+"""Writes the results of a whole run into docs/concepts/performance.md, with a chart."""
 
 from __future__ import annotations
 
@@ -60,7 +60,6 @@ def write(root: Path, results: Mapping[str, Sequence[Row]], machine: str) -> Non
             f"{region.what} {region.figure('gslb')}."
         ),
     )
-    _replace_results(root / "README.md", summary(results))
     write_latency(root, results["latency"], machine)
 
 
@@ -78,7 +77,7 @@ def write_latency(root: Path, rows: Sequence[Row], machine: str) -> None:
 
 
 def summary(results: Mapping[str, Sequence[Row]]) -> str:
-    """The results for the README."""
+    """The main results, which --publish also prints."""
     cpu = dict(zip(SCENARIOS, results["cpu"], strict=True))
     rows = [cpu["full-h1"], cpu["full-h2"], *results["memory"]]
     edge, region = results["footprint"]

@@ -147,10 +147,9 @@ def test_the_tracer_counts_only_on_demand_and_leaves_out_the_sweep(tmp_path):
 
 
 def test_publishing_replaces_the_results_and_keeps_the_rest(tmp_path):
-    documents = "README.md", "docs/concepts/performance.md"
+    page = "docs/concepts/performance.md"
     (tmp_path / "docs/concepts").mkdir(parents=True)
-    for name in documents:
-        shutil.copy(ROOT / name, tmp_path / name)
+    shutil.copy(ROOT / page, tmp_path / page)
     figures = {"gslb": 90, "nginx": 60, "HAProxy": 70, "Caddy": 1200, "gdnsd": 5, "Knot": 6}
     row = Row("a row", "µs", figures, {name: [each] for name, each in figures.items()})
     memory = Row("memory", "MiB", figures)
@@ -165,13 +164,13 @@ def test_publishing_replaces_the_results_and_keeps_the_rest(tmp_path):
 
     publish.write(tmp_path, results, "a machine")
 
-    assert "| a latency | 90 µs (90 to 90) |" in (tmp_path / documents[1]).read_text()
-    for name in documents:
-        text = (tmp_path / name).read_text()
-        assert "| a row | 90 µs (90 to 90) | 60 µs (60 to 60) |" in text
-        assert "| memory | 90 MiB | 60 MiB | 70 MiB | 1,200 MiB | 1.50 |" in text
-        assert "| full stack" not in text
-        assert text.endswith((ROOT / name).read_text()[-500:])
+    text = (tmp_path / page).read_text()
+    assert "| a latency | 90 µs (90 to 90) |" in text
+    assert "| full stack" not in text
+    assert text.endswith((ROOT / page).read_text()[-500:])
+    for output in (text, publish.summary(results)):
+        assert "| a row | 90 µs (90 to 90) | 60 µs (60 to 60) |" in output
+        assert "| memory | 90 MiB | 60 MiB | 70 MiB | 1,200 MiB | 1.50 |" in output
     assert (
         ">20.0: 1,200 µs (1,200 to 1,200)<"
         in (tmp_path / "docs/concepts/performance.svg").read_text()
