@@ -1,6 +1,6 @@
 """Where a request is served: its states, and the ways between them.
 
-Nearly every request begins and ends HERE. The others wait, or go to one other region:
+Nearly every request begins and ends HERE. These are the usual ways of the others:
 
       this region                         another region
 
@@ -9,21 +9,24 @@ Nearly every request begins and ends HERE. The others wait, or go to one other r
     │      │ │            ├─────────────► AT_SESSION ──┐
     │      │ │            ├─────────────► OFFERED ─────┤
     │      │ │            ├─────────────► MOVED ───────┤
-    │      │ └────────────│──── that region fails ─────┘
+    │      │ └────────────│──── not served there ──────┘
     │      ▼              ├─────────────► FAILED_OVER ─┐
-    │  FAILING_OPEN ◄─────│──── that region fails ─────┘
+    │  FAILING_OPEN ◄─────│──── not served there ──────┘
     │                     └─────────────► COPY_WON
     │
     ON_HOLD ◄─── from each state but COPY_WON, while no server has received the request
 
-TRANSITIONS says when each way is taken. A request ends in any state, with a server's response, or
-with an error if no way applies. Three rules of ARCHITECTURE.md can be read from the table:
+TRANSITIONS has all ways, and when each is taken. A request ends in any state: with a server's
+response, or with an error if it fails and no way applies. The table uses these terms:
 
-- A request keeps its route (25). If only the other region can tell that, the request is OFFERED.
-- A request for a service with a `leader` is served only in the region that leads (27). No drain,
-  failure or spillover takes it out of that region. Each wait ends HERE, so the leader is asked anew.
-- Only an *unsent* request, which no server has received, waits (28). Its method doesn't matter. A
-  POST that a server has received goes nowhere else, since it may have been committed.
+- A service may have a *leader*: the one region that may serve it. Independently, a pool of this region
+  may have a *primary*: its one usable server. Either is *awaited* for `timeouts.primary` after its
+  loss. After that, the last leader counts, and the pool has no server.
+- A request is *unsent* while no server has received it. Only then may it wait (rule 28 of
+  ARCHITECTURE.md), whatever its method. A POST that a server has received goes nowhere else.
+- A request is *free* if its service has no leader (rule 27), and another region that can take it would
+  give it the same route (rule 25). regions/destinations.py decides that.
+- The other region *hands back* a request that it can't send to a server, instead of passing it on.
 
 This is independent of phases.py, which follows the tries at the servers of one region. As there, the
 tests check each change against the table (tests/support/request_phases.py).
@@ -45,7 +48,7 @@ class PlacementState(Enum):
     ON_HOLD = auto()  # waits here for a leader, for a pool's primary, or for the end of a pause
     FAILING_OPEN = auto()  # at a server here whose check fails
     AT_LEADER = auto()  # in the region that leads its service
-    EVACUATED = auto()  # in another region, because this one is out of service
+    EVACUATED = auto()  # in another region, because this one drains or awaits a manual failback
     OFFERED = auto()  # the same, but that region may have another route for its Host
     MOVED = auto()  # in another region, although this one could serve it
     AT_SESSION = auto()  # in the region of its sticky session
@@ -66,27 +69,27 @@ class PlacementState(Enum):
     COPY_WON,
 ) = PlacementState
 
-_MUST_WAIT = "it has failed unsent, and a pause has begun or its pool has lost its primary"
-_POOL_IS_GONE = "it has failed unsent, after a reload has removed the pool of the other regions"
+_MUST_WAIT = "it has failed unsent, and its service is paused, or its primary here is awaited"
+_POOL_IS_GONE = "it has failed unsent, after a reload has changed the regions of its service"
+_TURNS_BACK = "that region is unreachable or hands it back; it is never OFFERED or MOVED again"
 _COPY_WINS = "a copy of a failed or slow GET has a good response"
 
 # For each state, those that may follow it, and when. The first that applies is taken.
 TRANSITIONS: Mapping[PlacementState, Mapping[PlacementState, str]] = {
-    # Each way to another region also needs the consent of `choose_region` (regions/destinations.py).
     HERE: {
-        AT_LEADER: "another region leads its service, which isn't paused",
-        EVACUATED: "this region awaits a manual failback, or drains and keeps no session for it",
-        OFFERED: "instead of EVACUATED in a drain, if its Host names neither service nor region",
-        MOVED: "a drill or spillover takes its client, and it hasn't been turned back before",
-        ON_HOLD: "it is unsent, and its service is paused, or its leader or primary is missing",
+        AT_LEADER: "another region leads its service, which neither is paused nor awaits a leader",
+        OFFERED: "a drain would evacuate it, but its Host is no name of a service or of this region",
+        EVACUATED: "it is free, and this region is out of service; a drain may let its session stay",
+        MOVED: "it is free, and a drill or spillover takes its client",
+        ON_HOLD: "it is unsent, and its service is paused, or its leader or primary is awaited",
         AT_SESSION: "its sticky session lives in another region",
         FAILING_OPEN: "all servers fail their checks, and no other region could serve it",
-        FAILED_OVER: "no server has taken it: they are down, unreachable or full",
+        FAILED_OVER: "it is free, and the servers are down, unreachable or full",
         COPY_WON: _COPY_WINS,
     },
     # Nothing else ends a wait: a drain or spillover that begins meanwhile applies only after it.
     ON_HOLD: {
-        HERE: "the wait is over, or has timed out; the ways from HERE are tried from the top",
+        HERE: "nothing is paused or awaited any more; the ways from HERE are tried from the top",
         COPY_WON: _COPY_WINS,
     },
     FAILING_OPEN: {
@@ -102,16 +105,16 @@ TRANSITIONS: Mapping[PlacementState, Mapping[PlacementState, str]] = {
     },
     OFFERED: {
         ON_HOLD: _MUST_WAIT,
-        HERE: "it is *turned back*: that region is unreachable, or hands it back unsent",
+        HERE: _TURNS_BACK,
     },
     MOVED: {
         ON_HOLD: _MUST_WAIT,
-        HERE: "it is turned back, as from OFFERED",
+        HERE: _TURNS_BACK,
     },
     AT_SESSION: {
         ON_HOLD: _MUST_WAIT,
         FAILED_OVER: _POOL_IS_GONE,
-        HERE: "it has failed, and is unsent or safe to repeat; its session stays there",
+        HERE: "it has failed, and is unsent or idempotent; its session stays there",
     },
     FAILED_OVER: {
         ON_HOLD: _MUST_WAIT,
@@ -135,7 +138,7 @@ class RequestHistory(NamedTuple):
         wait: Its waits, which share one timeout; None before the first.
         has_passed_limits: The rate limits have counted it before a wait.
         was_received: A server had received it before it left, so it is no longer unsent.
-        was_turned_back: It isn't OFFERED or MOVED again.
+        was_turned_back: It has come back from OFFERED or MOVED.
         copy: It gets no second one.
     """
 
