@@ -454,7 +454,8 @@ class Connection(ClientSide):
         if self._uses_pipelining() and not self.socket.take_error():
             return
         if self.handler.client_left():
-            self.request.begin_wait()  # no server must get it before the connection is lost
+            # No server must get it before the connection is lost.
+            self.request.invalidate_callbacks()
             self.abort()
             return
 

@@ -15,6 +15,7 @@ from gslb.balancer.proxy.handler import RequestHandler
 from gslb.balancer.proxy.phases import COLLECTING, STREAMING
 from gslb.balancer.proxy.response_writer import ResponseWriter
 from gslb.balancer.proxy.servers.upstream_request import RequestRetries, UpstreamRequest
+from gslb.balancer.proxy.tcp.forwarder import TcpSession
 from gslb.edge.frontdoor.forwarding import ForwardedExchange
 from tests.support.request_phases import watch_phases
 
@@ -80,6 +81,21 @@ def test_no_module_assigns_the_request_state_of_another_object():
 )
 def test_such_an_assignment_is_recognised(code):
     assert foreign_assignments(code)
+
+
+@pytest.mark.parametrize(
+    ("cls", "method"),
+    [(UpstreamRequest, "invalidate_callbacks"), (TcpSession, "_invalidate_callbacks")],
+)
+def test_attempt_is_raised_in_one_place(cls, method):
+    writers = [
+        function.name
+        for function in ast.walk(ast.parse(inspect.getsource(cls)))
+        if isinstance(function, ast.FunctionDef)
+        for one in assignments(ast.unparse(function))
+        if one.attr == "attempt"
+    ]
+    assert writers == ["__init__", method]
 
 
 def new_request() -> UpstreamRequest:

@@ -112,7 +112,7 @@ class UpstreamRequest:
     has its phases.
 
     A connection reuses its UpstreamRequest, which saves time. `begin` resets all that belongs to one
-    request. Callbacks that may come late, from timers, connects and queues, first compare `attempt`.
+    request.
 
     Attributes:
         number: The request's number in this worker. Its id is made from it.
@@ -130,7 +130,7 @@ class UpstreamRequest:
         connected_at: When a request last got a connection that it had to wait for.
         deadline: When the current `phase` times out.
         deadlines: The timeouts that apply: those of the balancer, unless the route has its own.
-        attempt: Changes whenever a wait ends or begins. Callbacks for another value are stale.
+        attempt: Identifies the current wait. See `invalidate_callbacks`.
         is_paced: Its client has sent or read in parts, so that the server had to wait.
         server: The server that counts this request, until `release_server`.
         private: The client's own connections, from the first login on that a server may have tied
@@ -358,11 +358,6 @@ class UpstreamRequest:
     def spool_released(self) -> None:
         self.spooled = None
 
-    def begin_wait(self) -> int:
-        """Make earlier callbacks stale, and return the `attempt` for a new one."""
-        self.attempt += 1
-        return self.attempt
-
     def queued_until(self, deadline: float) -> None:
         """Wait for a slot that a stream may take, or for a primary."""
         self.phase = QUEUED
@@ -393,7 +388,7 @@ class UpstreamRequest:
 
     def take_over(self, copy: UpstreamRequest) -> None:
         """Give up this try, whose server is released, for that of a copy: see region_retry.py."""
-        self.attempt += 1
+        self.invalidate_callbacks()
         self._drop_upstream()
         self.pool, self.server, self.upstream = copy.pool, copy.server, copy.upstream
         self.phase = WAITING
@@ -448,10 +443,23 @@ class UpstreamRequest:
 
     # Waiting for a server
 
+    def invalidate_callbacks(self) -> None:
+        """Withdraw from all that the request waits for. Call it to begin or to abandon a wait.
+
+        A connect, a place in a queue or in `ServerConnections.waiting`, the timer of a retry and
+        the lookup of a session are not cancelled. Each notes `attempt` when it begins, and leaves
+        the request alone if that has changed. Otherwise it could send the request twice, or fail
+        the client's next one, which reuses this object. So `begin` must not reset `attempt`.
+        A connection that already has the request is not affected: see `_drop_upstream`.
+        """
+        self.attempt += 1
+
+    begin_wait = invalidate_callbacks  # as handler.py calls it
+
     def enqueue(self, pool: ProxyPool, server: Server | None = None) -> bool:
         """Queue or fail the request: see `ProxyPool.enqueue`. Return whether it waits."""
         self.pool = pool
-        self.attempt += 1
+        self.invalidate_callbacks()
         wait_s, reason = pool.enqueue(self, server)
         if reason:
             self.fail(reason)
@@ -471,7 +479,7 @@ class UpstreamRequest:
 
     def evict_from_queue(self) -> None:
         """Give up the place in a full queue to a client with fewer requests."""
-        self.attempt += 1
+        self.invalidate_callbacks()
         self.fail("queue_full")
 
     def successor(self) -> Server | None:
@@ -480,7 +488,7 @@ class UpstreamRequest:
 
     def leave_queue(self, server: Server | None) -> None:
         """Send a queued request to the server that has become free; None if all are down."""
-        self.attempt += 1
+        self.invalidate_callbacks()
         if server is None:
             self.fail("no_healthy_server")
             return
@@ -535,7 +543,7 @@ class UpstreamRequest:
         """Wait for a connection or for the next try. Until then the body is not read."""
         self.phase = CONNECTING
         self.deadline = deadline
-        self.attempt += 1
+        self.invalidate_callbacks()
         self._pause_until_connected()
 
     def _pause_until_connected(self) -> None:
@@ -556,8 +564,7 @@ class UpstreamRequest:
     def use_idle_connection(self, connections: ServerConnections) -> None:
         """Take a connection that has become idle before the request's own one is open."""
         if self.repeatable or has_safe_idle(connections, self.runtime.clock()):
-            # With a new attempt, the pending connect no longer reports to this request.
-            self.attempt += 1
+            self.invalidate_callbacks()
             self.connected(connections.idle.pop())
 
     def connected(self, upstream: Upstream) -> None:
@@ -880,7 +887,7 @@ class UpstreamRequest:
                 self.cancel("idle_timeout")
             self._downstream.abort(truncated=True)
         elif self.phase == QUEUED:
-            self.attempt += 1
+            self.invalidate_callbacks()
             if self.pool is not None and self.pool.queue is not None:
                 self.pool.queue.count("timeout")
             self.fail("queue_timeout")
@@ -892,7 +899,7 @@ class UpstreamRequest:
             elif self.pool is None or not self.pool.state.pool.retries.per_try_s:
                 self._downstream.report_timeout(BuiltinLimit.FIRST_BYTE_TIMEOUT)
 
-            self.attempt += 1
+            self.invalidate_callbacks()
             self._drop_upstream()
             self._retry_or_fail("timeout", "first_byte_timeout")
 
@@ -932,7 +939,7 @@ class UpstreamRequest:
             self._drop_upstream()
             self._retry_or_fail("reset", "upstream_closed")
         elif self.phase == CONNECTING:
-            self.attempt += 1
+            self.invalidate_callbacks()
             self._retry_or_fail("connect", "connect_failed")
 
     def cancel(self, reason: str = "", *, logged_as: str = "") -> None:
@@ -942,7 +949,7 @@ class UpstreamRequest:
             reason: As for `release_server`.
             logged_as: The reason for the access log, if no server has failed.
         """
-        self.attempt += 1
+        self.invalidate_callbacks()
         server = self.server
         upstream = self.upstream
         self._drop_upstream()
@@ -997,7 +1004,7 @@ class UpstreamRequest:
 
     def crashed(self) -> None:
         """End the request, whose code an unexpected exception has interrupted."""
-        self.attempt += 1
+        self.invalidate_callbacks()
         with Recovering("the end of a request", self._downstream.abort):
             self._handler.crashed()
 

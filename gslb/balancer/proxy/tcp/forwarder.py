@@ -367,8 +367,12 @@ class TcpSession:
 
     def evict_from_queue(self) -> None:
         """Give up the place in a full queue to a client with fewer connections."""
-        self.attempt += 1
+        self._invalidate_callbacks()
         self._is_resumed.set_result(False)
+
+    def _invalidate_callbacks(self) -> None:
+        """Keep the queue from resuming this session. It skips entries with an older `attempt`."""
+        self.attempt += 1
 
     def _has_client_left(self) -> bool:
         poll = select.poll()
@@ -506,7 +510,7 @@ class TcpSession:
             self._relay.abort()
             return
 
-        self.attempt += 1
+        self._invalidate_callbacks()
         if self._task is not None:
             self._task.cancel()
         self._client.close()
