@@ -1,19 +1,14 @@
 """Decides whether a failed request is retried, when, and on which server.
 
 The proxy creates a RetryState when the first try of a request fails. All tries share one deadline.
-
-After a failed connect, nothing has been sent, so `other_server` returns the next server at once,
-and each server only once.
-
-After other failures, the proxy calls `may_retry`, waits for `delay_s`, and gets the server from
-`next_server`. This applies only to the configured kinds of failure, and only if the request is
-idempotent and still buffered completely. These retries use exponential backoff with jitter, and are
-limited by the pool's retry budget.
+It describes each failure as a `FailedTry`, and `RetryState.next_steps` decides what follows.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
+from enum import Enum, auto
+from typing import NamedTuple
 
 from gslb.balancer.pool import PoolState
 from gslb.model import Retries, Server
@@ -22,6 +17,7 @@ from gslb.model import Retries, Server
 IDEMPOTENT = frozenset({b"GET", b"HEAD", b"OPTIONS", b"PUT", b"DELETE"})  # RFC 9110 §9.2.2
 
 ATTEMPTS_MAX = 10
+REFUSALS_MAX = 10  # after more refused streams, the server counts as unreachable
 BACKOFF_GROWTH_MAX = 10.0  # no pause is longer than this many times `retries.backoff`, as in Envoy
 # This many retries may be in progress or have failed, however few requests a pool has. It is the
 # number of requests that a browser sends at once over HTTP/2.
@@ -34,6 +30,48 @@ Successor = Callable[[Collection[str]], Server | None]
 
 def _no_successor(_tried: Collection[str]) -> None:
     """The Successor of a request without a session."""
+
+
+class TryError(Enum):
+    """Why a try has failed."""
+
+    UNREACHABLE = auto()  # there was no connection, so nothing was sent
+    REFUSED = auto()  # the server has refused the stream without processing it (RFC 9113 §8.7)
+    UNREAD = auto()  # it has reset the connection, probably before it read the request
+    CLOSED = auto()  # it has closed the connection before a complete response head
+    LATE_BODY = auto()  # it has given up waiting for the client's body
+    TIMEOUT = auto()
+    STATUS = auto()  # it has answered with one of `retries.statuses`
+
+
+class FailedTry(NamedTuple):
+    """What is known about a try that has failed."""
+
+    error: TryError
+    repeatable: bool  # see `RetryState.may_retry`
+    is_grpc_call: bool
+    was_idle: bool  # the server has closed a connection that was idle until this try
+
+    @property
+    def kind(self) -> str:
+        """Its name in `retries.on`. Only "connect" means that no server has processed it."""
+        # A reset is no proof, so it doesn't count for a request that must not run twice.
+        is_unread = self.error is TryError.UNREAD and self.repeatable
+        if is_unread or self.error in {TryError.UNREACHABLE, TryError.REFUSED}:
+            return "connect"
+        return {TryError.TIMEOUT: "timeout", TryError.STATUS: "status"}.get(self.error, "reset")
+
+
+class NextStep(Enum):
+    """What may follow a failed try."""
+
+    RECONNECT = auto()  # to the same server, at once; it doesn't count as a retry
+    OTHER_SERVER = auto()  # at once, if an untried one has a free slot
+    QUEUE = auto()  # if the pool has a queue, and an untried server is full
+    BACKOFF = auto()  # wait `delay_s` and try `next_server`, if the RetryBudget has room
+    PASS_ON = auto()  # the client gets the server's response
+    TIME_OUT_CLIENT = auto()  # it gets a 408, and the server isn't blamed
+    FAIL = auto()  # the request's owner answers with the try's error, or tries another region
 
 
 class RetryBudget:
@@ -86,8 +124,6 @@ class RetryState:
         successor: Finds the next server for the request's session, if it has one.
     """
 
-    __slots__ = ("attempts", "deadline", "retries", "successor", "tried")
-
     def __init__(
         self, retries: Retries, deadline: float, first: Server, successor: Successor = _no_successor
     ) -> None:
@@ -96,6 +132,45 @@ class RetryState:
         self.deadline = deadline
         self.tried: tuple[str, ...] = (first.id,)  # server ids, in the order of the tries
         self.attempts = 1  # without those that only failed to connect
+        self.lost_at: frozenset[str] = frozenset()  # servers that got it and did not answer
+        self.unread = False  # the last server has exited without reading it
+        self.was_received = False  # a server may have processed one of the failed tries
+        self._refusals = 0
+
+    def record(self, failed: FailedTry, server: Server | None) -> None:
+        """Note a failed try, before `next_steps`. `server` is None during a backoff."""
+        self._refusals += failed.error is TryError.REFUSED
+        self.unread = failed.error is TryError.UNREAD and failed.kind == "connect"
+        self.was_received |= failed.kind != "connect"
+        is_lost = failed.kind in {"reset", "timeout"} and failed.error is not TryError.LATE_BODY
+        if is_lost and server is not None:
+            self.lost_at |= {server.id}
+
+    def next_steps(self, failed: FailedTry, now: float) -> list[NextStep]:
+        """Decide what follows a failed try, without changing anything.
+
+        The caller takes the first step that is available; the last one always is. There are
+        several because asking for a server or for the budget uses up a turn or a retry.
+        """
+        if failed.error is TryError.LATE_BODY:
+            return [NextStep.TIME_OUT_CLIENT]
+
+        # Healthy servers end idle and old connections, so these don't depend on the settings.
+        if failed.was_idle and failed.repeatable:
+            return [NextStep.RECONNECT]
+        if failed.error is TryError.REFUSED and self._refusals <= REFUSALS_MAX:
+            return [NextStep.RECONNECT]
+
+        steps = []
+        if failed.kind == "connect" and self._may_connect(now):
+            steps += [NextStep.OTHER_SERVER, NextStep.QUEUE]
+
+        # All gRPC calls are POSTs. The pool's statuses say after which ones a retry is safe.
+        has_response = failed.error is TryError.STATUS
+        repeatable = failed.repeatable or (has_response and failed.is_grpc_call)
+        if self.may_retry(failed.kind, repeatable, now):
+            steps.append(NextStep.BACKOFF)
+        return [*steps, NextStep.PASS_ON if has_response else NextStep.FAIL]
 
     def other_server(self, pool: PoolState, key: bytes | int | None, now: float) -> Server | None:
         """After a failed connect, return an untried server with a free slot, if there is one."""
@@ -114,11 +189,9 @@ class RetryState:
         """Whether the request could go to an untried server that is not a suspect."""
         return self._may_connect(now) and pool.has_trusted(self.tried)
 
-    def may_wait(self, pool: PoolState, now: float) -> bool:
+    def may_wait(self, pool: PoolState) -> bool:
         """If `other_server` found none: whether an untried server may have a free slot later."""
-        return self._may_connect(now) and any(
-            server.id not in self.tried for server in pool.candidates()
-        )
+        return any(server.id not in self.tried for server in pool.candidates())
 
     def _may_connect(self, now: float) -> bool:
         """Whether a request of which nothing was sent may be sent to another server."""
@@ -130,8 +203,7 @@ class RetryState:
         """Whether the settings allow another try. It also needs room in the RetryBudget.
 
         Args:
-            kind: How the last try failed: "connect" (nothing was sent), "reset", "timeout" or
-                "status".
+            kind: How the last try failed; see `FailedTry.kind`.
             repeatable: The request is idempotent (RFC 9110 §9.2.2), and still buffered completely.
             now: The time, on the clock of `deadline`.
         """
@@ -148,7 +220,7 @@ class RetryState:
         do than before.
 
         Args:
-            kind: How the last try failed; see `may_retry`.
+            kind: How the last try failed; see `FailedTry.kind`.
             chance: A random number from 0 to 1.
         """
         if kind == "reset" and self.attempts == 1:

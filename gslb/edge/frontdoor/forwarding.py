@@ -480,7 +480,7 @@ class ForwardingHandler(RequestHandler):
             request.try_server(pool, server)
             return
         if request.retries is not None:
-            request.retries.add(server)
+            request.retries.add_try(server)
         request.try_next(pool, server)
 
     def next_region(self) -> PreparedRedirect | None:

@@ -16,6 +16,7 @@ from gslb.balancer.proxy.phases import COLLECTING, STREAMING
 from gslb.balancer.proxy.response_writer import ResponseWriter
 from gslb.balancer.proxy.servers.upstream_request import RequestRetries, UpstreamRequest
 from gslb.balancer.proxy.tcp.forwarder import TcpSession
+from gslb.balancer.retry_policy import RetryState
 from gslb.edge.frontdoor.forwarding import ForwardedExchange
 from tests.support.request_phases import watch_phases
 
@@ -26,6 +27,7 @@ OWNERS = (
     ForwardedExchange,
     UpstreamRequest,
     RequestRetries,
+    RetryState,
     RequestHandler,
     ResponseWriter,
     UnfinishedRequest,

@@ -1,4 +1,5 @@
-from itertools import pairwise
+from itertools import combinations, pairwise, product
+from typing import NamedTuple
 
 import pytest
 from hypothesis import given
@@ -6,7 +7,16 @@ from hypothesis import strategies as st
 
 from gslb.balancer.algorithms.round_robin import RoundRobin
 from gslb.balancer.pool import PoolState
-from gslb.balancer.retry_policy import ATTEMPTS_MAX, BUDGET_MIN, RetryBudget, RetryState
+from gslb.balancer.retry_policy import (
+    ATTEMPTS_MAX,
+    BUDGET_MIN,
+    REFUSALS_MAX,
+    FailedTry,
+    NextStep,
+    RetryBudget,
+    RetryState,
+    TryError,
+)
 from gslb.model import Pool, Retries, Server, State
 
 ALL = frozenset({"connect", "reset", "timeout", "status"})
@@ -120,3 +130,104 @@ def test_there_is_no_pause_after_the_first_lost_connection():
     assert retry.delay_s("reset", 1.0) == 0.0
     retry.next_server(pool(9), None, 0.0)
     assert retry.delay_s("reset", 1.0) == 0.05
+
+
+# What follows a failed try
+
+RETRIES = {NextStep.OTHER_SERVER, NextStep.QUEUE, NextStep.BACKOFF}
+UNPROCESSED = {TryError.UNREACHABLE, TryError.REFUSED}
+SERVER = Server("s0", "127.0.0.1", 9000)
+
+
+def failure(error, *, repeatable=False, is_grpc_call=False, was_idle=False) -> FailedTry:
+    return FailedTry(error, repeatable, is_grpc_call, was_idle)
+
+
+class Decision(NamedTuple):
+    failed: FailedTry
+    retry: RetryState
+    now: float
+    steps: list[NextStep]
+
+
+@pytest.fixture(scope="module")
+def decisions() -> list[Decision]:
+    """The decision for every failure and every `on`, on both sides of each limit."""
+    failures = [FailedTry(*facts) for facts in product(TryError, *[(False, True)] * 3)]
+    ons = [frozenset(on) for count in range(5) for on in combinations(ALL, count)]
+    servers = pool(3)
+    found = []
+    for failed, on, attempts, tries, now in product(
+        failures, ons, (1, 2, ATTEMPTS_MAX), (1, 2, REFUSALS_MAX + 1), (9.9, 10.0)
+    ):
+        retry = exchange(on=on, attempts=attempts)
+        retry.record(failed, SERVER)
+        for _ in range(tries - 1):
+            retry.record(failed, retry.next_server(servers, None, 0.0))
+        before = dict(vars(retry))
+        found.append(Decision(failed, retry, now, retry.next_steps(failed, now)))
+        assert vars(retry) == before
+    assert {step for one in found for step in one.steps} == set(NextStep)
+    return found
+
+
+def test_a_post_that_a_server_may_have_read_is_never_sent_again(decisions):
+    for failed, retry, _, steps in decisions:
+        if not failed.repeatable and failed.error not in UNPROCESSED:
+            assert (retry.was_received, retry.unread) == (True, False)  # for other regions
+            if not (failed.is_grpc_call and failed.error is TryError.STATUS):
+                assert not {NextStep.RECONNECT, *RETRIES} & {*steps}, failed
+
+
+def test_retries_keep_to_the_settings_and_the_deadline(decisions):
+    for failed, retry, now, steps in decisions:
+        if RETRIES & {*steps}:
+            assert failed.kind in retry.retries.on
+            assert now < retry.deadline
+            assert retry.retries.attempts > 1
+            assert len(retry.tried) < ATTEMPTS_MAX
+        if NextStep.BACKOFF in steps:
+            assert retry.attempts < retry.retries.attempts
+
+
+def test_a_received_request_gets_no_other_server_without_the_budget(decisions):
+    for failed, retry, _, steps in decisions:
+        if retry.was_received:
+            assert RETRIES & {*steps} <= {NextStep.BACKOFF}, failed
+
+
+def test_the_last_step_and_no_other_is_always_available(decisions):
+    for failed, _, _, (*others, last) in decisions:
+        assert {*others} <= RETRIES, failed
+        assert last not in RETRIES, failed
+
+
+@pytest.mark.parametrize(
+    ("failed", "steps", "is_lost"),
+    [
+        (failure(TryError.UNREACHABLE), "OTHER_SERVER QUEUE BACKOFF FAIL", False),
+        (failure(TryError.UNREAD, repeatable=True), "OTHER_SERVER QUEUE BACKOFF FAIL", False),
+        (failure(TryError.UNREAD), "FAIL", True),
+        (failure(TryError.CLOSED, repeatable=True), "BACKOFF FAIL", True),
+        (failure(TryError.CLOSED, repeatable=True, was_idle=True), "RECONNECT", True),
+        (failure(TryError.TIMEOUT, repeatable=True), "BACKOFF FAIL", True),
+        (failure(TryError.STATUS, repeatable=True), "BACKOFF PASS_ON", False),
+        (failure(TryError.STATUS, is_grpc_call=True), "BACKOFF PASS_ON", False),
+        (failure(TryError.STATUS), "PASS_ON", False),
+        (failure(TryError.LATE_BODY), "TIME_OUT_CLIENT", False),
+    ],
+)
+def test_the_steps_after_a_first_failure(failed, steps, is_lost):
+    retry = exchange(on=ALL)
+    retry.record(failed, SERVER)
+    assert [step.name for step in retry.next_steps(failed, 0.0)] == steps.split()
+    assert (SERVER.id in retry.lost_at) is is_lost
+
+
+def test_a_refused_stream_is_resent_even_without_retries_but_not_forever():
+    retry = exchange(attempts=1)
+    steps = []
+    for _ in range(REFUSALS_MAX + 1):
+        retry.record(failure(TryError.REFUSED), SERVER)
+        steps += retry.next_steps(failure(TryError.REFUSED), 0.0)
+    assert steps == [NextStep.RECONNECT] * REFUSALS_MAX + [NextStep.FAIL]

@@ -1,7 +1,7 @@
 """The server side of one request: its server, its connection, and what happens if they fail.
 
 `try_server` takes a connection, `send` writes the request, and `response_done` ends it. After a
-failure, `RequestRetries` applies the rules of `balancer/retry_policy.py`.
+failure, `RequestRetries.try_failed` does what `balancer/retry_policy.py` decides.
 """
 
 from __future__ import annotations
@@ -34,7 +34,14 @@ from gslb.balancer.proxy.servers.connector import (
 )
 from gslb.balancer.proxy.servers.pool import ProxyPool
 from gslb.balancer.proxy.servers.upstream import ServerConnections, Upstream
-from gslb.balancer.retry_policy import IDEMPOTENT, RetryState, Successor
+from gslb.balancer.retry_policy import (
+    IDEMPOTENT,
+    FailedTry,
+    NextStep,
+    RetryState,
+    Successor,
+    TryError,
+)
 from gslb.common.tasks import Contained, Recovering
 from gslb.errors import HttpError
 from gslb.http import grpc
@@ -47,8 +54,6 @@ from gslb.model import BuiltinLimit, Server
 
 # A server that closes the connection after the client has paused for this long has not failed.
 LATE_BODY_S = 1.0
-
-REFUSALS_MAX = 10  # after more refused streams, the server counts as unreachable
 
 # The metrics take the first digit of a status as a byte.
 _INFORMATIONAL = ord("1")
@@ -493,7 +498,7 @@ class UpstreamRequest:
             self.fail("no_healthy_server")
             return
         if self.retries is not None:
-            self.retries.add(server)
+            self.retries.add_try(server)
         self.try_next(self.pool, server)  # type: ignore[arg-type]  # set by `enqueue`
 
     def try_next(self, pool: ProxyPool, server: Server) -> None:
@@ -677,6 +682,12 @@ class UpstreamRequest:
         peer = self._downstream.peer.address
         self.runtime.failures.add(self.pool.name, server_id, kind, self.host, self.message, peer)
 
+    def count_loss(self, reason: str, fault: str = "") -> None:
+        """Count a failed try against its server. The arguments are those of `release_server`."""
+        if self.pool is not None and self.server is not None and not self.is_check:
+            self.pool.lost(self.server.id, fault)
+            self.count_failure(reason)
+
     def count_abandoned(self) -> None:
         """Count a slow try whose client has left, or a server that hangs would look idle.
 
@@ -718,40 +729,29 @@ class UpstreamRequest:
         """Handle a connection that the server has closed before a complete response head.
 
         Args:
-            stale: The connection was idle until this request. A `repeatable` request is then sent
-                on a new connection to the same server.
+            stale: The connection was idle until this request.
             unread: The connection was reset. The kernel does this when a server exits before it has
                 read the request, so the request can't have caused the exit.
         """
-        upstream = self.upstream
+        connections = self.upstream.connections if self.upstream is not None else None
         self.upstream = None
 
-        retries = self.make_retries()
-
-        # Take a reset as a sign of an unread request only if the request is small, because many
-        # servers close the connection when a request is too large.
-        is_small = len(self.message) <= SMALL_BYTES_MAX and self.spooled is None
-        retries.connection_closed(unread=unread and self.repeatable and is_small)
-
-        # The server has probably just closed an idle connection, so try it again.
-        if stale and self.repeatable and self.pool and upstream:
-            if not retries.unread:
-                retries.add_loss()
-            if self.server is not None and not self.is_check:
-                self.pool.lost(self.server.id)
-                self.count_failure("upstream_closed")
-            self.connect(self.pool, upstream.connections)
-        elif self.body_left and self._downstream.waits_for_client() and self.idle_s > LATE_BODY_S:
-            # The server has given up waiting for the client's body, which isn't its fault.
-            self.time_out_client(None)
+        if self.body_left and self._downstream.waits_for_client() and self.idle_s > LATE_BODY_S:
+            error = TryError.LATE_BODY
+        elif unread and len(self.message) <= SMALL_BYTES_MAX and self.spooled is None:
+            error = TryError.UNREAD  # only if small: many servers reset oversized requests
         else:
-            # A request that the server hasn't read is retried like one that was never sent.
-            self._retry_or_fail("connect" if retries.unread else "reset", "upstream_closed")
+            error = TryError.CLOSED
+        was_idle = stale and connections is not None
+        self.make_retries().try_failed(error, "upstream_closed", connections, was_idle=was_idle)
 
     def upstream_refused(self, connections: ServerConnections) -> None:
         """Handle an HTTP/2 stream that the server has refused without processing it."""
         self.upstream = None
-        self.make_retries().after_refusal(connections)
+        if self.message:
+            self.make_retries().try_failed(TryError.REFUSED, "connect_failed", connections)
+        else:  # a part of the body is gone with the stream
+            self.make_retries().try_failed(TryError.CLOSED, "upstream_closed")
 
     def connect_failed(self, error: HttpError) -> None:
         """Retry or fail a request that got no connection, so that nothing was sent."""
@@ -762,7 +762,7 @@ class UpstreamRequest:
             self.pool.state.suspect(self.server.id, self.runtime.clock())
         elif error.blame == "client":
             self.client_set_pace()
-        self._retry_or_fail("connect", error.reason)
+        self.make_retries().try_failed(TryError.UNREACHABLE, error.reason)
 
     def _fall_back_to_http1(self) -> bool:
         """Reconnect if the server has just turned out to lack HTTP/2. Return whether it did."""
@@ -803,7 +803,7 @@ class UpstreamRequest:
             self.fail("no_healthy_server")
             return True
 
-        if not self.make_retries().retry("status", "refused_status"):
+        if self.make_retries().try_failed(TryError.STATUS, "refused_status") is NextStep.PASS_ON:
             return False
         self._drop_upstream()
         return True
@@ -841,11 +841,6 @@ class UpstreamRequest:
             assert first is not None
             self.retries = RequestRetries(self, self.pool, first, self._handler.successor)
         return self.retries
-
-    def _retry_or_fail(self, kind: str, reason: str) -> None:
-        """Schedule another try, or fail the request if the retry policy allows none."""
-        if not self.make_retries().retry(kind, reason):
-            self.fail(reason)
 
     # Timeouts and cancellation
 
@@ -901,7 +896,7 @@ class UpstreamRequest:
 
             self.invalidate_callbacks()
             self._drop_upstream()
-            self._retry_or_fail("timeout", "first_byte_timeout")
+            self.make_retries().try_failed(TryError.TIMEOUT, "first_byte_timeout")
 
     def expire_total(self) -> None:
         """End a request that has exceeded `timeouts.total`. The proxy's sweep calls it."""
@@ -937,10 +932,10 @@ class UpstreamRequest:
             self._downstream.abort(truncated=True)
         elif self.phase == WAITING:
             self._drop_upstream()
-            self._retry_or_fail("reset", "upstream_closed")
+            self.make_retries().try_failed(TryError.CLOSED, "upstream_closed")
         elif self.phase == CONNECTING:
             self.invalidate_callbacks()
-            self._retry_or_fail("connect", "connect_failed")
+            self.make_retries().try_failed(TryError.UNREACHABLE, "connect_failed")
 
     def cancel(self, reason: str = "", *, logged_as: str = "") -> None:
         """Cancel the request in any phase.
@@ -985,9 +980,8 @@ class UpstreamRequest:
         reason = self.blamed(reason)
 
         if server is not None and pool is not None:
-            if reason and not self.is_check:
-                pool.lost(server.id, fault)
-                self.count_failure(reason)
+            if reason:
+                self.count_loss(reason, fault)
             if pool.recorder is not None:
                 pool.recorder.ended(server, reason, self.tried_at)
             pool.ended(server)
@@ -1019,98 +1013,71 @@ class UpstreamRequest:
         return self.phase == STREAMING or is_written_whole or has_ended
 
 
-class RequestRetries:
-    """Schedules further tries of a request whose first try has failed.
+class RequestRetries(RetryState):
+    """Carries out the decisions of a RetryState: it sets the timers and counts the metrics.
 
-    The request creates this object at its first failure, and calls `retry` after each failed try.
-    `RetryState` decides whether and where to retry; this class sets the timers and counts the
-    metrics. The request calls `answered` when a response is passed on to its client.
-
-    Args:
-        request: The request.
-        pool: Its pool.
-        first: The server of the first try, which has failed.
-        successor: Finds the server that takes over the request's sticky session.
-
-    Attributes:
-        lost_at: The ids of the servers that got the request and did not answer.
-        unread: The last server has exited without reading the request.
-        was_received: A server may have processed one of the failed tries.
+    The request creates this object at its first failure, and calls `try_failed` after each one. It
+    calls `answered` when a response is passed on to its client.
     """
-
-    __slots__ = (
-        "_is_refundable",
-        "_pool",
-        "_refusals",
-        "_request",
-        "_state",
-        "lost_at",
-        "unread",
-        "was_received",
-    )
 
     def __init__(
         self, request: UpstreamRequest, pool: ProxyPool, first: Server, successor: Successor
     ) -> None:
         deadline = request.tried_at + request.deadlines.timeouts.first_byte_s
+        super().__init__(pool.state.pool.retries, deadline, first, successor)
         self._request = request
         self._pool = pool
-        self._state = RetryState(pool.state.pool.retries, deadline, first, successor)
-        self._refusals = 0
         self._is_refundable = False  # whether the current try was taken from the budget
-        self.lost_at: frozenset[str] = frozenset()
-        self.unread = False
-        self.was_received = False
 
-    @property
-    def tried(self) -> tuple[str, ...]:
-        """The ids of the servers that were tried, in order."""
-        return self._state.tried
+    def try_failed(
+        self,
+        error: TryError,
+        reason: str,
+        connections: ServerConnections | None = None,
+        *,
+        was_idle: bool = False,
+    ) -> NextStep:
+        """Take the first of `next_steps` that is available, and return it.
 
-    @property
-    def deadline(self) -> float:
-        """The time after which no try starts, in monotonic seconds."""
-        return self._state.deadline
-
-    def retry(self, kind: str, reason: str) -> bool:
-        """Schedule another try, if the policy allows one.
-
-        Args:
-            kind: The kind of failure, as in `retry_policy.py`.
-            reason: One of `own_responses.ERRORS`.
-
-        Returns:
-            False if there is no other try. The client then gets the result of the last one.
+        `reason` is one of `own_responses.ERRORS`. RECONNECT needs the try's `connections`.
         """
         request = self._request
+        runtime = request.runtime
         pool = self._pool
-        runtime = self._request.runtime
         now = runtime.clock()
-        self.was_received |= kind != "connect"
-        if kind in {"reset", "timeout"}:
-            self.add_loss()
-        if kind == "connect" and self._try_other_server(reason, now):
-            return True
-        if kind == "connect" and pool.queue is not None and self._state.may_wait(pool.state, now):
-            self._count_retry(reason)
-            request.enqueue(pool)
-            return True
-        # All gRPC calls are POSTs. The pool's statuses say after which ones a retry is safe.
-        repeatable = request.repeatable or (kind == "status" and grpc.is_call(request.message))
-        self._is_refundable = self._state.may_retry(kind, repeatable, now) and self._withdraw(now)
-        if not self._is_refundable:
-            if kind != "status":
-                request.release_server(reason)
-            return False
-        self._count_retry(reason)
-        request.pause(self._state.deadline)
-        runtime.loop.call_later(
-            self._state.delay_s(kind, runtime.random()),
-            self._retry_after_backoff,
-            request.attempt,
-            reason,
-        )
-        return True
+        failed = FailedTry(error, request.repeatable, grpc.is_call(request.message), was_idle)
+        self.record(failed, request.server)
+
+        for step in self.next_steps(failed, now):
+            match step:
+                case NextStep.RECONNECT:
+                    assert connections is not None
+                    if was_idle:
+                        request.count_loss(reason)
+                    request.connect(pool, connections)
+                case NextStep.OTHER_SERVER if server := self._untried_server(now):
+                    self._move_to(server, reason)
+                case NextStep.QUEUE if pool.queue is not None and self.may_wait(pool.state):
+                    self._count_retry(reason)
+                    request.enqueue(pool)
+                case NextStep.BACKOFF if self._withdraw(now):
+                    self._is_refundable = True
+                    self._count_retry(reason)
+                    request.pause(self.deadline)
+                    delay_s = self.delay_s(failed.kind, runtime.random())
+                    runtime.loop.call_later(delay_s, self._after_backoff, request.attempt, reason)
+                case NextStep.PASS_ON:
+                    self._is_refundable = False
+                case NextStep.TIME_OUT_CLIENT:
+                    request.time_out_client(None)
+                case NextStep.FAIL:
+                    self._is_refundable = False
+                    request.release_server(reason)
+                    request.fail(reason)
+                case _:
+                    continue
+            break
+        return step
 
     def _withdraw(self, now: float) -> bool:
         """Take a retry from the pool's budget, or report that it is used up."""
@@ -1120,49 +1087,29 @@ class RequestRetries:
         pool.runtime.limit_log.reached(BuiltinLimit.RETRY_BUDGET, pool=pool.name)
         return False
 
-    def after_refusal(self, connections: ServerConnections) -> None:
-        """Resend a request of any method that the server has not processed (RFC 9113 §8.7)."""
-        request = self._request
-        self._refusals += 1
-        # Most often, the server only ends a connection that is old enough.
-        if request.message and self._refusals <= REFUSALS_MAX:
-            request.connect(self._pool, connections)
-            return
-        kind = "connect" if request.message else "reset"
-        reason = "connect_failed" if request.message else "upstream_closed"
-        if not self.retry(kind, reason):
-            request.fail(reason)
-
     def leave_slow_server(self) -> None:
         """Try a server that isn't suspect, because the current one is slow to accept.
 
         A request with a session waits instead: its server may be alive, and another one doesn't
         know who has logged in.
         """
-        if (
-            self._pool.state.has_trusted(self._state.tried)
-            and self._state.successor(self._state.tried) is None
-        ):
-            self._try_other_server("connect_timeout", self._request.runtime.clock())
+        may_leave = self._pool.state.has_trusted(self.tried) and self.successor(self.tried) is None
+        if may_leave and (server := self._untried_server(self._request.runtime.clock())):
+            self._move_to(server, "connect_timeout")
 
     def has_untried_server(self) -> bool:
         """Whether the request could go to another server of its pool."""
-        return self._state.has_other_server(self._pool.state, self._request.runtime.clock())
+        return self.has_other_server(self._pool.state, self._request.runtime.clock())
 
-    def _try_other_server(self, reason: str, now: float) -> bool:
-        """Try another server at once. Nothing was sent, so this takes no retry budget.
+    def _untried_server(self, now: float) -> Server | None:
+        return self.other_server(self._pool.state, self._request.key, now)
 
-        Returns:
-            False if there is no other server.
-        """
+    def _move_to(self, server: Server, reason: str) -> None:
+        """Try another server at once. Nothing was sent, so this takes no retry budget."""
         request = self._request
-        server = self._state.other_server(self._pool.state, request.key, now)
-        if server is None:
-            return False
         self._count_retry(reason)
-        request.pause(self._state.deadline)
+        request.pause(self.deadline)
         request.runtime.loop.call_soon(self._start_try, request.attempt, server)
-        return True
 
     def _count_retry(self, reason: str) -> None:
         """Release the server of a failed try, and count the failure and the retry."""
@@ -1171,36 +1118,22 @@ class RequestRetries:
         pool.failed(ERROR_LABELS[reason])
         pool.cells[pool.retries] += 1
 
-    def connection_closed(self, *, unread: bool) -> None:
-        """Note whether the server that has closed the connection can't have read the request."""
-        self.unread = unread
-        self.was_received |= not unread
-
-    def add_loss(self) -> None:
-        """Note that the current server got the request and did not answer."""
-        if self._request.server is not None:
-            self.lost_at |= {self._request.server.id}
-
-    def add(self, server: Server) -> None:
-        """Note that the next try starts now at `server`, after a wait in the queue."""
-        self._state.add_try(server)
-
     def _start_try(self, attempt: int, server: Server) -> None:
         """Make the next try, unless the client is gone or the deadline has passed."""
         if self._request.attempt == attempt:
             with self._request.contained():
                 self._request.try_next(self._pool, server)
 
-    def _retry_after_backoff(self, attempt: int, reason: str) -> None:
+    def _after_backoff(self, attempt: int, reason: str) -> None:
         """Choose a server after the backoff delay, and make the next try."""
         request = self._request
         if request.attempt != attempt:
             return  # the client is gone, or the deadline has passed
         with request.contained():
-            server = self._state.next_server(self._pool.state, request.key, request.runtime.clock())
+            server = self.next_server(self._pool.state, request.key, request.runtime.clock())
             if server is not None:
                 self._start_try(attempt, server)
-            elif request.runtime.clock() >= self._state.deadline:
+            elif request.runtime.clock() >= self.deadline:
                 request.fail("first_byte_timeout" if reason == "refused_status" else reason)
             else:
                 request.enqueue(self._pool)
