@@ -236,9 +236,9 @@ class RetryState:
         """
         if now >= self.deadline:
             return None
+        self.attempts += 1  # also if all are full, because the try then starts from the queue
         server = self.successor(self.tried) or pool.pick(key, now, self.tried)
         server = server or pool.pick(key, now, self.tried[-1:]) or pool.pick(key, now)
         if server is not None:
             self.tried += (server.id,)
-            self.attempts += 1
         return server

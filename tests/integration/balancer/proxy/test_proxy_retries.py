@@ -7,13 +7,14 @@ import json
 import os
 import socket
 import struct
+from dataclasses import replace
 
 import pytest
 
 from gslb.balancer import retry_policy
 from gslb.balancer.retry_policy import BUDGET_MIN
 from gslb.config.schema.pool import PoolSection
-from gslb.model import Retries, Timeouts
+from gslb.model import Queue, Retries, Timeouts
 from tests.support.proxy_harness import (
     OK,
     Backend,
@@ -343,3 +344,16 @@ async def test_a_retry_waits_for_the_configured_backoff(start, backend):
     assert parsed(await talk(running.port, GET)).status == 503
     assert len(server.heads) == 4
     assert now_s() - started > 3.4  # half of 1 s, 2 s and 4 s
+
+
+async def test_a_retry_that_waits_in_the_queue_counts_as_an_attempt(start, backend):
+    async def busy_once_all_wait(server, reader, writer):
+        await until(lambda: server.heads or len(running.proxy.pools["web"].queue) == 4)
+        await busy(server, reader, writer)
+
+    server = await backend(busy_once_all_wait)
+    pool = pool_of([server], retries=ON_503, max_connections=1)
+    running = await start(plan_of(replace(pool, queue=Queue(timeout_s=600))))
+    running.proxy.runtime.random = lambda: 0.0  # the backoff ends while the server is full
+    await asyncio.gather(*(talk(running.port, GET) for _ in range(5)))
+    assert len(server.heads) == 5 * ON_503.attempts
