@@ -480,7 +480,7 @@ class RequestHandler:
     def _enqueue_stream(self) -> None:
         request = self.request
         request.pool_chosen(self.exchange.pool)
-        request.begin_wait()
+        request.invalidate_callbacks()
         wait_s = self.exchange.pool.enqueue_stream(request, self._resume_stream)
         if wait_s is None:
             self.fail("queue_full")
@@ -492,7 +492,7 @@ class RequestHandler:
         """Continue after `admit_stream`. Only the choice of a server follows that step."""
         request = self.request
         exchange = self.exchange
-        request.begin_wait()
+        request.invalidate_callbacks()
         request.wait_ended()
         request.clock_restarted()
         exchange.stream_began()
@@ -530,7 +530,7 @@ class RequestHandler:
         primary_gate.wait_began(exchange)
 
         may_resume = partial(primary_gate.may_resume, exchange)
-        request.begin_wait()
+        request.invalidate_callbacks()
         held = Held(request, may_resume, self._resume)
         if self._rules.pools.get(exchange.pool.name) is not exchange.pool:
             self._resume()  # a reload has removed the pool, whose queue nobody serves
@@ -567,7 +567,7 @@ class RequestHandler:
                 request.last_try_began()
             return
 
-        request.begin_wait()
+        request.invalidate_callbacks()
         request.release_server()
         if exchange.is_unsent:
             self.hold()

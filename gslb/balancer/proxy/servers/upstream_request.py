@@ -459,8 +459,6 @@ class UpstreamRequest:
         """
         self.attempt += 1
 
-    begin_wait = invalidate_callbacks  # as handler.py calls it
-
     def enqueue(self, pool: ProxyPool, server: Server | None = None) -> bool:
         """Queue or fail the request: see `ProxyPool.enqueue`. Return whether it waits."""
         self.pool = pool
