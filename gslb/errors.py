@@ -103,6 +103,15 @@ class NoBalancer(UnknownName):
         )
 
 
+class PluginError(GslbError):
+    """A plug-in from another package is missing or broken."""
+
+    def __init__(self, message: str, remedy: str) -> None:
+        self.message = message
+        self.remedy = remedy
+        super().__init__(f"{message}; {remedy}")
+
+
 class InvalidBundle(GslbError):
     """A bundle isn't signed with a deploy key, is damaged, or is for another cluster."""
 

@@ -29,7 +29,7 @@ from annotated_types import Ge, Gt, Le, Lt, MaxLen, MinLen
 from pydantic import BeforeValidator, PlainValidator, WrapValidator
 from pydantic.fields import FieldInfo
 
-from gslb.common.plugins import Registry
+from gslb.common.plugins import EXTERNAL_NAME, Registry
 from gslb.config.reference import describe_key
 from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.region import RegionFile
@@ -220,9 +220,12 @@ class _SchemaGenerator:
             name: _any_of(self._define(f"{registry.kind}.{name}", self._options(plugin)), NULL)
             for name, plugin in registry.known().items()
         }
+        by_pattern = {_spellings(registry, name): options[name] for name in options}
+        # The schema is the same wherever it is made, so it leaves these options to `gslb check`.
+        by_pattern[EXTERNAL_NAME] = _any_of({"type": "object"}, NULL)
         with_options = {
             **_one_key_of(**options),
-            "patternProperties": {_spellings(registry, name): options[name] for name in options},
+            "patternProperties": by_pattern,
         }
         return self._define(registry.kind, _any_of(_plugin_name(registry), with_options))
 
@@ -248,7 +251,7 @@ class _SchemaGenerator:
 def _plugin_name(registry: Registry[Any]) -> Schema:
     """Return a schema that suggests the names of plug-ins, and accepts their other spellings."""
     names = registry.known()
-    pattern = "|".join(_spellings(registry, name) for name in names)
+    pattern = "|".join([*(_spellings(registry, name) for name in names), EXTERNAL_NAME])
     message = f"Unknown {registry.kind}. Known: {', '.join(names)}."
     return _any_of(_enum(*names), {**TEXT, "pattern": pattern, "patternErrorMessage": message})
 

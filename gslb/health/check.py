@@ -13,7 +13,7 @@ from typing import Annotated, Any, ClassVar, Protocol, Self, runtime_checkable
 
 from annotated_types import Ge, Le
 
-from gslb.common.plugins import Registry
+from gslb.common.plugins import Registry, require_methods
 from gslb.health.load_report import LoadReport
 from gslb.model.keys import IN_FILES, Internal, doc
 from gslb.model.types import Count, FilePath, ShortTime, Target, Url
@@ -219,4 +219,14 @@ class CheckRule:
     ] = None
 
 
-CHECKS: Registry[Any] = Registry("check", "gslb.health.checks")
+def _verify(check: Check) -> None:
+    require_methods(check, [Check.request, Check.evaluate])
+    hash(check)  # equal probes are sent once
+    action: object = check.request()
+    if not isinstance(action, ProbeAction):
+        raise TypeError("`request` must return a ProbeAction")
+    if isinstance(action, Exchange):
+        require_methods(check, [ExchangeCheck.is_complete])
+
+
+CHECKS: Registry[Any] = Registry("check", "gslb.health.checks", verify=_verify)

@@ -15,7 +15,14 @@ hashing.py.
 
 from __future__ import annotations
 
-from gslb.common.plugins import Registry
+from gslb.common.plugins import Registry, require_methods
 from gslb.model import Policy
 
-POLICIES: Registry[Policy] = Registry("policy", "gslb.steering.policies")
+
+def _verify(policy: Policy) -> None:
+    require_methods(policy, [Policy.apply])
+    if not hasattr(policy, "classify"):  # Policy has a default
+        require_methods(policy, [Policy.classify])
+
+
+POLICIES: Registry[Policy] = Registry("policy", "gslb.steering.policies", verify=_verify)

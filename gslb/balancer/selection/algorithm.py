@@ -13,9 +13,9 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 
 from gslb.balancer.selection.inflight import InflightCounters
-from gslb.common.plugins import Registry
+from gslb.common.plugins import Registry, require_methods
 from gslb.health.load_report import LoadReport
-from gslb.model import Algorithm
+from gslb.model import Algorithm, Picker
 
 # How many servers a pick considers before it gives up. PoolState then takes any remaining server.
 PICK_TRIES_MAX = 16
@@ -51,4 +51,11 @@ class ReportingPicker(ABC):
         """Record a server's load report."""
 
 
-ALGORITHMS: Registry[Algorithm] = Registry("algorithm", "gslb.balancer.algorithms", base=Algorithm)
+def _verify(algorithm: Algorithm) -> None:
+    require_methods(algorithm, [Algorithm.build])
+    require_methods(algorithm.build(()), [Picker.pick, Picker.started, Picker.ended, Picker.update])
+
+
+ALGORITHMS: Registry[Algorithm] = Registry(
+    "algorithm", "gslb.balancer.algorithms", base=Algorithm, verify=_verify
+)

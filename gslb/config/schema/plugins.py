@@ -16,8 +16,8 @@ from pydantic import ValidationError
 from pydantic_core import InitErrorDetails, PydanticCustomError
 
 from gslb.common.json_documents import adapter_of
-from gslb.common.plugins import Registry
-from gslb.errors import UnknownName
+from gslb.common.plugins import Registry, is_external
+from gslb.errors import PluginError, UnknownName
 from gslb.health.check import CHECKS, CheckRule
 from gslb.model import HealthCheck
 from gslb.model.keys import ERROR, fields_of, refusal
@@ -100,7 +100,7 @@ def build(
         )
     try:
         cls = registry.get(name)
-    except UnknownName as error:
+    except (UnknownName, PluginError) as error:
         raise refusal_at(name_at, error.message, error.remedy) from None
     fields = [field.name for field in dataclasses.fields(cls)]
     if not isinstance(options, Mapping):
@@ -115,8 +115,15 @@ def build(
         details.append(InitErrorDetails(type=unknown, loc=(*options_at, key), input=None))
     try:
         plugin = validate(cls, {key: value for key, value in options.items() if key in fields})
+        if is_external(name):
+            registry.verify(plugin)
     except ValidationError as error:
         details += errors_below(error, options_at)
+    except (Exception, SystemExit) as error:
+        if not is_external(name):
+            raise
+        broken = registry.broken(name, error)
+        raise refusal_at(name_at, broken.message, broken.remedy) from error
     if details:
         raise ValidationError.from_exception_data("value", details)
     return plugin

@@ -27,6 +27,7 @@ from gslb.steering import cables
 from gslb.steering.geo.locate import chain_key
 from gslb.steering.geo.prefix_image import unpack
 from gslb.steering.geo.prefixes import ClassTable
+from gslb.steering.policy import POLICIES
 from gslb.store.image_files import ImageFiles
 
 FILES_MAX = 4  # sets of tables that are cached on disk
@@ -59,8 +60,7 @@ class PrefixTables(Component):
 
     async def _build(self, plan: Plan) -> None:
         """Load the tables of `plan` from the cache or build them, and then publish them."""
-        inputs = repr((__version__, cables.model_text(), plan.geo_stamp, sorted(_chain_keys(plan))))
-        key = blake2b(inputs.encode(), digest_size=12).hexdigest()
+        key = cache_key(plan)
         image = await asyncio.to_thread(self._cache.load, key)
         if image is None:
             try:
@@ -74,6 +74,13 @@ class PrefixTables(Component):
         self._plans.locator.install(tables)  # for `explain`
         self._publisher.renew(NewTables(plan.geo_stamp, image))
         log.info("the GeoIP lookup tables are ready")
+
+
+def cache_key(plan: Plan) -> str:
+    """Return a digest of all that the tables depend on, including the code of the policies."""
+    versions = __version__, sorted(POLICIES.versions.items())
+    inputs = repr((versions, cables.model_text(), plan.geo_stamp, sorted(_chain_keys(plan))))
+    return blake2b(inputs.encode(), digest_size=12).hexdigest()
 
 
 def _chain_keys(plan: Plan) -> set[bytes]:

@@ -12,7 +12,7 @@ from hashlib import blake2b
 from typing import TypeVar
 
 from gslb.model import ClientNetwork, Location, Service
-from gslb.steering.engine import views
+from gslb.steering.engine import policies, views
 from gslb.steering.geo import prefix_image
 from gslb.steering.geo.database import AsnDatabase, Database, GeoFile
 from gslb.steering.geo.ipv4_in_ipv6 import (
@@ -41,7 +41,9 @@ def chain_key(service: Service) -> bytes:
         (region.name, region.location, region.internal and region.internal.networks)
         for region in service.regions
     ]
-    depends_on = repr((service.chain, service.chains_by_location, regions))
+    # The classes of two packages may have the same `repr`.
+    names = [policy.name for policy in policies(service)]
+    depends_on = repr((names, service.chain, service.chains_by_location, regions))
     return blake2b(depends_on.encode(), digest_size=16).digest()
 
 

@@ -39,6 +39,8 @@ ALL_ERRORS = {"Exception", "BaseException"}
 # Whatever a receiver of alerts does, only its own notification fails.
 # gslb/common/tasks.py is what all others use.
 MAY_CATCH_ALL = {
+    "gslb/common/plugins.py": 1,  # the code of another package may raise anything
+    "gslb/config/schema/plugins.py": 1,  # the same
     "gslb/control/alerts/notifications.py": 1,
     "gslb/node/supervisor/supervisor.py": 1,
     "gslb/store/redis_client.py": 1,

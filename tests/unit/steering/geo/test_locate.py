@@ -169,6 +169,11 @@ def test_services_whose_chains_see_the_same_share_a_table(path: Path) -> None:
     assert locator.table("rules") is None
 
 
+def test_classes_of_two_packages_have_different_chain_keys() -> None:
+    ours, theirs = (type("Near", (Nearest,), {"name": name})() for name in ("a.near", "b.near"))
+    assert chain_key(service(ours)) != chain_key(service(theirs))
+
+
 def test_chain_keys_tell_apart_what_views_depend_on() -> None:
     moved = (Region("eu", Location(50, 10, "IE"), ("192.0.2.1",), (), ""), *REGIONS[1:])
     readdressed = (Region("eu", Location(53, -6, "IE"), ("192.0.2.99",), (), ""), *REGIONS[1:])
