@@ -27,6 +27,7 @@ from gslb.balancer.selection.algorithm import (
     ReportingPicker,
     SharingPicker,
 )
+from gslb.balancer.selection.contained_picker import new_picker
 from gslb.balancer.selection.hashed import KeyedPicker
 from gslb.balancer.selection.inflight import ALONE, InflightCounters
 from gslb.balancer.slow_start import SlowStarts
@@ -126,7 +127,7 @@ class PoolState:
         self._suspects: dict[str, float] = {}
         self._free_servers: dict[str, Server] = {}
 
-        self._picker = pool.algorithm.build(())
+        self._picker = new_picker(pool.algorithm)
         self._ready: tuple[Server, ...] | None = None  # what the picker got since the last Plan
         self._picker_counts = True  # whether it needs `started` and `ended`
         self._apply(pool, of_pool(pool.name, servers or {}), {})
@@ -246,7 +247,7 @@ class PoolState:
 
         is_new_algorithm = pool.algorithm != self.pool.algorithm
         if is_new_algorithm:
-            self._picker = pool.algorithm.build(())
+            self._picker = new_picker(pool.algorithm)
         if isinstance(self._picker, KeyedPicker):
             self._picker.configure(tuple(pool.weighted.values()))
         if ready != self._ready:

@@ -45,6 +45,7 @@ from gslb.model import (
 from gslb.model.identifiers import service_key
 from gslb.model.steering import ALTERNATIVES_MAX
 from gslb.steering.claims import claimants, is_claimed_by_any, most_ready, status_for_claims
+from gslb.steering.contained_policy import contained
 from gslb.steering.restrictions import (
     Restriction,
     fence_views,
@@ -104,7 +105,9 @@ def views(service: Service, network: ClientNetwork) -> tuple[Hashable, ...]:
         chain = service.chains_by_location.get(location, chain)
         leading_views.append(location)
 
-    return *leading_views, *(policy.classify(network, service.regions) for policy in chain)
+    return *leading_views, *(
+        contained(policy).classify(network, service.regions) for policy in chain
+    )
 
 
 def _has_internal(service: Service) -> bool:
@@ -483,7 +486,7 @@ def _run_chain(
     for policy, view in zip(chain, views, strict=True):
         next_rankings: list[Ranking] = []
         for index, ranking in enumerate(rankings):
-            result = policy.apply(ranking, view, client)
+            result = contained(policy).apply(ranking, view, client)
             results.append(result)
 
             # The trace follows only the first ranking.
