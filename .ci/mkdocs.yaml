@@ -72,6 +72,7 @@ nav:
           - Recipes for the proxy: howto/recipes.md
           - Run behind a load balancer: howto/behind-a-balancer.md
           - One primary database: howto/leader.md
+          - Plug-ins: howto/plugins.md
       - Contribute: repository/CONTRIBUTING.md
   - Reference:
       - Features: reference/features.md

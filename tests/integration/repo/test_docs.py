@@ -253,33 +253,6 @@ def test_the_figures_of_the_feature_page_are_those_of_their_sources() -> None:
     assert f"{cores} cores" in features.AIMS["100,000 requests a second"]["text"]
 
 
-# Examples in Python
-
-
-def test_the_example_of_an_algorithm_is_one(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It has every method that the pool calls. (tests/unit/steering/test_policy.py has the example of a policy.)"""
-    from gslb.balancer.selection import algorithm
-    from gslb.common.plugins import Registry
-    from gslb.model import Algorithm, Picker, Server
-
-    registry = Registry("algorithm", "gslb.balancer.algorithms", base=Algorithm)
-    monkeypatch.setattr(algorithm, "ALGORITHMS", registry)
-    names: dict[str, Any] = {"__name__": "example"}
-    example = next(
-        block
-        for block in blocks("python")
-        if block.where.startswith("docs/reference/algorithms.md") and "ALGORITHMS" in block.text
-    )
-    assert features.example("Your own algorithm") in example.text
-    exec(compile(example.text, example.where, "exec", dont_inherit=True), names)  # noqa: S102 - the page is ours
-    servers = (Server("a", "127.0.0.1", 1), Server("b", "127.0.0.1", 2))
-    picker = names["First"]().build(servers)
-    assert [picker.pick(None, 0.0, skip) for skip in ((), ("a",), ("a", "b"))] == [*servers, None]
-    called = {name for name in vars(Picker) if not name.startswith("_")}
-    assert called
-    assert [name for name in called if not callable(getattr(picker, name, None))] == []
-
-
 # Configuration
 
 

@@ -15,6 +15,7 @@ from gslb import __version__
 from gslb.tools.demo.clients import query_dns
 from tests.support.images import ROOT, build, run
 from tests.support.needs import FULL_PATH
+from tests.support.plugin_package import GUIDE, build_wheel, edit
 from tests.support.sandbox import free_port, until
 
 pytestmark = [pytest.mark.image, pytest.mark.timeout(1200)]
@@ -37,9 +38,13 @@ def buildah(monkeypatch):
         ]
 
 
-def test_the_image_is_built_and_answers(buildah, tmp_path):
+def test_the_image_is_built_and_answers_with_a_plugin(buildah, tmp_path):
     build(buildah, "gslb", ROOT / "deploy/Dockerfile", ROOT)
-    container = run(*buildah, "from", "localhost/gslb")
+    shop = tmp_path / "shop"
+    build_wheel(shop)
+    (shop / "Dockerfile").write_text(GUIDE.split("```dockerfile\n")[1].split("```")[0])
+    build(buildah, "shop", shop / "Dockerfile", shop)
+    container = run(*buildah, "from", "localhost/shop")
     inside = [
         *buildah,
         "run",
@@ -58,6 +63,7 @@ def test_the_image_is_built_and_answers(buildah, tmp_path):
     for default, wanted in (("5300", port), ("8080", free_port()), ("9470", free_port())):
         text = text.replace(f"127.0.0.1:{default}", f"127.0.0.1:{wanted}")
     main.write_text(text)
+    edit(main, "steering: [nearest]", "steering: [nearest, {shop.prefer: {prefix: none-}}]")
     for path in (tmp_path, *tmp_path.rglob("*")):  # the image has a user of its own
         path.chmod(0o755 if path.is_dir() else 0o644)
 

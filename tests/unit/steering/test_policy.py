@@ -8,10 +8,7 @@ from typing import Any, get_args, get_type_hints
 import annotated_types
 import pytest
 
-from gslb.common.plugins import Registry
 from gslb.errors import UnknownName
-from gslb.model import Candidate, Client, Location, Region, State
-from gslb.steering import policy
 from gslb.steering.policy import POLICIES
 
 PAGE = (Path(__file__).parents[3] / "docs/reference/steering.md").read_text()
@@ -60,21 +57,4 @@ def test_the_documentation_has_every_option_as_the_code_has_it(name: str) -> Non
     assert rows == [
         [f"`{field.name}`", f"`{default(field)}`", bounds(hints[field.name])]
         for field in dataclasses.fields(cls)
-    ]
-
-
-def test_the_documented_example_is_a_policy(monkeypatch: pytest.MonkeyPatch) -> None:
-    example = PAGE.split("## Adding a policy")[1].split("```python\n")[1].split("```")[0]
-    registry: Registry[Any] = Registry("policy", "gslb.steering.policies")
-    monkeypatch.setattr(policy, "POLICIES", registry)
-    exec(compile(example, "steering.md", "exec", dont_inherit=True), {"__name__": "example"})  # noqa: S102 - the page is ours
-    longest = registry.known()["longest"]()
-    candidates = tuple(
-        Candidate(Region(name, Location(0, 0), (), (), ""), State.UP) for name in ("eu", "ap-south")
-    )
-    assert [
-        candidate.region.name for candidate in longest.apply(candidates, None, Client(1)).candidates
-    ] == [
-        "ap-south",
-        "eu",
     ]
