@@ -76,7 +76,7 @@ class ClusterEvidence:
         reports: What each other region reports about its pools.
         round_trips_s: To each region that it probes.
         sibling_rates: The `served_per_s` of each other node of its own region; None for a node
-            whose version doesn't report it.
+            that hasn't reported it.
         saturated: Its own pools in which no server can begin another request now.
     """
 

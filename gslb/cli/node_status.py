@@ -124,7 +124,7 @@ def _alert_rows(status: _Sections) -> _Rows:
 def _alert_text(alert: AlertSummary, reasons: Iterable[str]) -> str:
     """Omit the details of a firing alert if they are among ``reasons``, which are shown anyway."""
     problem = alert.problem
-    if problem and alert.state is AlertState.FIRING and set(problem.details) <= set(reasons):
+    if alert.state is AlertState.FIRING and set(problem.details) <= set(reasons):
         return format_text(problem.subject, problem.headline, (), problem.state)
     return alert.text
 

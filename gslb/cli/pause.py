@@ -392,7 +392,7 @@ def _why_busy(node: PausedNode, *, is_forced: bool) -> str | None:
     """Return why the servers of a node may still get requests, or None if it has paused."""
     report = node.progress
     if report is None:
-        return "no confirmation; if it is dead or runs an older gslb, --without skips it"
+        return "no confirmation; if it is dead, --without skips it"
     if report.state == "paused":
         return None
     if report.old_workers:

@@ -238,22 +238,19 @@ class RolloutSession:
             url, "/rollout/probes", ProbeRound, method="POST", timeout_s=timeout_s, **query
         ).results
 
-    def probe_before(self) -> WaveReadiness | None:
-        """Ask each edge what it reaches now. None if all are too old for that. Raises `GslbError`."""
+    def probe_before(self) -> WaveReadiness:
+        """Ask each edge what it reaches now. Raises `GslbError`."""
         regions = set(map(region_of_node, self.heard))
         results: list[TargetResult] = []
-        has_failed = False
         for url, view in self.overviews.items():
             try:
                 results += self._probe(url, regions)
                 self._probed_at[view.node] = time.monotonic()
             except client.RequestFailed as error:
                 self.say(f"warning: {view.node} sends no readiness probes: {error}")
-                status = error.status if isinstance(error, client.NodeRefused) else None
-                has_failed |= status != HTTPStatus.NOT_FOUND
-        if has_failed and not self._probed_at:
+        if not self._probed_at:
             raise GslbError("nothing was changed, because no edge can send readiness probes")
-        return WaveReadiness(before=results) if self._probed_at else None
+        return WaveReadiness(before=results)
 
     def _probe_wave(self, commit: Commit) -> Commit:
         """Let the next edge probe. Asking all at a time could outlast the lease."""

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import Mapping, Sequence
-from http import HTTPStatus
 from pathlib import Path
 from urllib.parse import quote
 
@@ -261,13 +260,7 @@ def _wait_for_nodes(url: AdminUrl, server: ServerDetails) -> Sequence[str]:
     path = f"{_path(_name(server))}/confirmation"
     deadline = time.monotonic() + CONFIRMATION_S
     while True:
-        try:
-            document = client.request_json(url, path)
-        except client.NodeRefused as error:
-            if error.status == HTTPStatus.NOT_FOUND:
-                return ()  # the node still runs a version that doesn't share servers
-            raise
-        nodes = client.parse(ServerConfirmation, document, url).unconfirmed_nodes
+        nodes = client.request(url, path, ServerConfirmation).unconfirmed_nodes
         if not nodes or time.monotonic() >= deadline:
             return nodes
         time.sleep(POLL_S)

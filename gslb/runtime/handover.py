@@ -143,7 +143,7 @@ def unpack(environment: MutableMapping[str, str]) -> Inherited:
         if values["from"] not in {os.getpid(), os.getppid()}:
             return Inherited()  # it was for another process
         inherited = Inherited(old_workers=tuple(values["old_workers"]), dry_run=values["dry_run"])
-        inherited.admin_listen = values.get("admin", "")
+        inherited.admin_listen = values["admin"]
         for descriptor in values["sockets"]:
             sock = socket.socket(fileno=descriptor)
             sock.set_inheritable(False)

@@ -1,7 +1,6 @@
 """Autoscaling with a webhook as the driver. The pool has three servers, and needs a fourth."""
 
 from gslb.control.balancing.autoscaling.reconciler import CALL_INTERVAL_S
-from gslb.control.balancing.servers.component import ServerRegistry
 from gslb.control.health.serving_monitor import ServingMonitor
 from tests.simulation.applications import Cloud
 from tests.simulation.cluster import address
@@ -163,14 +162,14 @@ def test_a_server_is_replaced_only_if_all_serving_nodes_see_it_down(new_cluster)
         cluster.until(lambda: list(cloud.servers) == ["extra-2"], within_s=30)
 
 
-def test_a_node_of_an_earlier_version_keeps_deciding(new_cluster, monkeypatch):
+def test_a_node_whose_serving_report_is_missing_keeps_deciding(new_cluster, monkeypatch):
     report = ServingMonitor.report
     cluster, _ = prepare(new_cluster, nodes_per_region=2)
 
-    def report_unless_old(monitor):
+    def report_unless_first(monitor):
         return {} if current_process.get().host.name == "dublin-a" else report(monitor)
 
-    monkeypatch.setattr(ServingMonitor, "report", report_unless_old)
+    monkeypatch.setattr(ServingMonitor, "report", report_unless_first)
     start_without_edge(cluster)
     cluster.wait(10)
     assert pool_state(cluster, "dublin-b")["leader"] == "dublin/a"
@@ -193,15 +192,6 @@ def test_a_server_that_is_removed_at_the_second_node_is_terminated(new_cluster):
     wait_until_used(cluster, "extra-1", within_s=30, node="dublin-b")
     cluster.output("servers", "remove", "web/extra-1", on="dublin-b")
     cluster.until(lambda: "extra-1" not in cloud.servers, within_s=20)
-
-
-def test_a_node_calls_the_driver_itself_if_the_leader_does_not_share_its_servers(
-    new_cluster, monkeypatch
-):
-    monkeypatch.setattr(ServerRegistry, "report", lambda _: {})  # like an earlier version
-    cluster, _ = prepare(new_cluster, nodes_per_region=2)
-    start_without_edge(cluster)
-    wait_until_used(cluster, "extra-1", within_s=30, node="dublin-b")
 
 
 def test_the_command_says_why_a_node_without_redis_does_not_scale(new_cluster):

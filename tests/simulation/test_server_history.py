@@ -79,7 +79,7 @@ def test_an_operator_finds_the_server_that_was_slow(new_cluster):
 
 
 def test_nodes_that_do_not_reply_are_named(new_cluster, monkeypatch):
-    monkeypatch.setattr(ServerHistoryApi, "report", lambda _: {})  # as in the previous version
+    monkeypatch.setattr(ServerHistoryApi, "report", lambda _: {})
     cluster = new_cluster(region_count=2, servers_per_region=1)
     cluster.start()
     cluster.wait_ready()

@@ -7,6 +7,8 @@ import sqlite3
 import pytest
 
 from gslb.control.balancing.servers import database
+from gslb.control.balancing.servers.replication import ServerEntry
+from gslb.model import INACTIVE, Registration
 from tests.simulation.cluster import address
 from tests.simulation.helpers import configure, start_without_edge
 from tests.simulation.http_clients import responding_servers
@@ -135,17 +137,17 @@ def test_servers_on_loopback_or_a_unix_socket_stay_with_their_node(new_cluster):
 
 
 @pytest.mark.slow
-def test_5000_servers_from_before_an_upgrade_are_shared_and_cause_no_idle_traffic(new_cluster):
+def test_5000_saved_servers_are_shared_and_cause_no_idle_traffic(new_cluster):
     cluster = prepare(new_cluster)
     folder = cluster.nodes[A].state_directory / A
     folder.mkdir(0o700, parents=True)
-    with contextlib.closing(sqlite3.connect(folder / database.FILE)) as old, old:
-        old.executescript(f"{database.ServerTable.schema} PRAGMA user_version = 2;")
-        old.executemany(
-            "INSERT INTO servers (pool, server_id, host, port, status, created_at, updated_at) "
-            "VALUES ('web', ?, '192.0.2.1', ?, 'INACTIVE', 1, 1)",  # so that none is checked
-            [(f"old-{port}", port) for port in range(1, 5001)],
-        )
+    rows = [  # inactive, so that none is checked
+        Registration("web", f"old-{port}", "192.0.2.1", port, status=INACTIVE)
+        for port in range(1, 5001)
+    ]
+    with contextlib.closing(database.ServerTable(folder / database.FILE)) as table:
+        table.open()
+        table.save({row.key: ServerEntry(row, (1000, 0, "dublin/a")) for row in rows})
     start(cluster)
     servers(cluster, "remove web/old-1", on=B)
     assert len(listed(cluster, A)) == len(listed(cluster, B)) == 2 + 4999

@@ -170,6 +170,9 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
                 "page",
                 int(unix_s) - 3600,
                 "4 % of the requests fail",
+                {"region": region, "pool": "web"},
+                ["all servers answer 500"],
+                "recovered",
             ]
         ],
         "notifications": [["ops 0123456789abcdef", "page", unix_s]],
@@ -195,7 +198,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
                 "since_ms": now_ms,
             }
         ],
-        "overridden_health": {region: "healthy"},
+        "overridden_health": {region: ["down", "no servers left"]},
         "stays": [[f"www.{region}.test", "web", "no_better", regions[0], 0.31, int(unix_s) + 40]],
         "traffic": {
             "requests_per_s": 100.0,

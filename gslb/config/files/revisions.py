@@ -66,6 +66,7 @@ class CandidateRevision:
         watched_edges: How many these were when the node last watched the clients of `joins`; None
             if it needn't watch them again.
         seen: The traffic with which it has passed.
+        is_aborted: Whether `gslb apply` has ended it, and not the node.
         reason: Why it has ended.
         findings: What the operator must accept to get past that reason.
     """
@@ -85,6 +86,7 @@ class CandidateRevision:
     edges: tuple[str, ...] = ()
     watched_edges: int | None = None
     seen: SeenTraffic | None = None
+    is_aborted: bool = False
     reason: str = ""
     findings: tuple[str, ...] = ()
 

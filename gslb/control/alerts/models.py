@@ -64,7 +64,7 @@ class AlertEvent:
         clients: For a page that fires: the impact on clients in the whole cluster, if known.
         command: The command to run next, as in Problem.
         link: The URL of the problem's start on the dashboard; "" without `admin.url`.
-        problem: Its fields; None for an alert that the previous version has saved.
+        problem: Its fields; None for `gslb alerts test`.
     """
 
     status: EventStatus
@@ -114,7 +114,7 @@ class AlertSummary:
     duration_s: Annotated[float, doc("the time since the problem began")]
     command: Annotated[str, doc("the command to run next; empty if there is none")]
     fingerprint: Annotated[str, doc("the alert's identity, the same on every node")]
-    problem: AlertProblem | None = None
+    problem: AlertProblem
 
     @property
     def has_fired(self) -> bool:

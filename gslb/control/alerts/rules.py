@@ -30,7 +30,7 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Annotated
 
-from gslb.common.report_fields import Displayed, Entries, OrDefault, Quantity, ReportType
+from gslb.common.report_fields import Displayed, Entries, Quantity, ReportType
 from gslb.common.text import one_line, quoted
 from gslb.control.alerts.models import (
     AlertEvent,
@@ -84,8 +84,8 @@ class SavedAlert:
     text: Annotated[str, Displayed(TEXT_MAX)]
     level: AlertLevel
     age_s: Quantity
-    observers: tuple[str, ...] = ()
-    problem: OrDefault[AlertProblem | None] = None
+    observers: tuple[str, ...]
+    problem: AlertProblem
 
 
 _SAVED_ALERTS = ReportType[tuple[SavedAlert, ...]](
@@ -137,11 +137,11 @@ class _Alert:
     """
 
     state: AlertState
+    problem: AlertProblem
     began: float
     seen_at: float
     ended_at: float = 0.0
     text: str = ""
-    problem: AlertProblem | None = None
     level: AlertLevel = "ticket"
     shown_level: AlertLevel = "ticket"
     keep_s: float | None = None
@@ -256,7 +256,9 @@ class Alerts:
             limit = ALERTS_MAX if has_reserve else ALERTS_MAX - PAGES_MAX
             if len(self._alerts) < limit:
                 pages[problem.rule] += is_page
-                self._alerts[problem.key] = _Alert(AlertState.PENDING, began=now, seen_at=now)
+                self._alerts[problem.key] = _Alert(
+                    AlertState.PENDING, _fields_of(problem), began=now, seen_at=now
+                )
         self.ignored = sum(problem.key not in self._alerts for problem in problems)
 
     def _follow(

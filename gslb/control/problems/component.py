@@ -196,8 +196,6 @@ class ProblemList(Component):
         """Return the problems of each node that may be running."""
         own_node = self._context.node
         by_node = {own_node: NodeProblems(region_of_node(own_node), True, self._own)}
-        config = self._plans.config
-        nodes = {own_node, *self._members.known, *config.edges}
         previous = self._converted
         self._converted = {}
         for node, member in self._members.known.items():
@@ -206,7 +204,7 @@ class ProblemList(Component):
             rows = member.get(PROBLEMS)
             converted = previous.get(node)
             if converted is None or converted.rows is not rows:
-                problems = from_rows(rows, self._context.unix_s(), config.regions, nodes)
+                problems = from_rows(rows, self._context.unix_s())
                 converted = _Converted(rows, problems)
             self._converted[node] = converted
             is_recent = _is_reporting(member, now)

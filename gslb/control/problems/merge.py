@@ -13,8 +13,6 @@ from operator import attrgetter
 from statistics import median_low
 from typing import Annotated, Literal
 
-from pydantic import model_validator
-
 from gslb.common.text import one_line, some_names
 from gslb.control.problems.reports import PARTS_MAX, ROWS_MAX, TEXT_MAX, ProblemRow
 from gslb.model.alerts import AlertLevel
@@ -63,18 +61,6 @@ class ClusterProblem:
         object.__setattr__(self, "component", component_of(self.subject))
         object.__setattr__(self, "text", text)
         object.__setattr__(self, "stale", self.state is ProblemState.STALE)
-
-    @model_validator(mode="before")
-    @classmethod
-    def _accept_previous_version(cls, document: object) -> object:
-        """Let commands read the response of a node that has only the derived fields."""
-        if not isinstance(document, dict) or "subject" in document:
-            return document
-        return document | {
-            "subject": {"aspect": document.get("component")},
-            "headline": document.get("text"),
-            "state": ProblemState.STALE if document.get("stale") else ProblemState.ACTIVE,
-        }
 
     @property
     def key(self) -> Key:
@@ -143,29 +129,22 @@ def _to_row(problem: ClusterProblem) -> ProblemRow:
         *problem.key,
         problem.level,
         round(problem.since_unix_s),
-        problem.text[:TEXT_MAX],
-        {name: one_line(part)[:TEXT_MAX] for name, part in problem.subject.parts().items()},
         headline,
+        {name: one_line(part)[:TEXT_MAX] for name, part in problem.subject.parts().items()},
         tuple(details),
         problem.state,
     )
 
 
-def from_rows(
-    rows: Iterable[ProblemRow], unix_s: float, regions: Collection[str], nodes: Collection[str]
-) -> list[ClusterProblem]:
-    """Return the problems in another node's report.
-
-    `unix_s` is the present time. `regions` and `nodes` are the names that this node knows.
-    """
+def from_rows(rows: Iterable[ProblemRow], unix_s: float) -> list[ClusterProblem]:
+    """Return the problems in another node's report. `unix_s` is the present time."""
     problems = []
     for row in rows:
         parts = row.subject or {}
         subject = Subject(**{name: parts[name] for name in _SUBJECT_FIELDS if parts.get(name)})
         if component_of(subject) != row.component:
-            subject = _subject_from_name(row, regions, nodes)
-        # The previous version sends only a text, which becomes the headline.
-        headline, *details = shortened((row.headline or row.text, *row.details), TEXT_MAX)
+            subject = Subject(aspect=row.component)  # a faulty subject must not lose a page
+        headline, *details = shortened((row.headline, *row.details), TEXT_MAX)
         since_unix_s = min(max(row.since_unix_s, unix_s - OLDEST_S), unix_s)
         # Whether it is stale is for this node to say.
         state = ProblemState.ACTIVE if row.state is ProblemState.STALE else row.state
@@ -175,21 +154,6 @@ def from_rows(
             )
         )
     return problems
-
-
-def _subject_from_name(
-    row: ProblemRow, regions: Collection[str], nodes: Collection[str]
-) -> Subject:
-    """Return a subject with the name in a row of the previous version, or of a faulty node."""
-    owner, _, rest = row.component.partition(" ")
-    if owner in nodes or row.rule == "node_unreachable":
-        subject = Subject(node=owner, aspect=rest or None)
-    elif row.rule in {"address_down", "health_uncertain"}:
-        subject = Subject.of_target(owner, address=rest or None)
-    else:
-        subject = Subject.of_target(owner, aspect=rest or None)
-    is_known = subject.node or subject.region in regions
-    return subject if is_known and subject.name == row.component else Subject(aspect=row.component)
 
 
 def _site_in_name(component: str) -> str:

@@ -30,7 +30,6 @@ Text = Annotated[str, Strict(), MaxLen(TEXT_MAX), PRINTABLE]
 class ProblemRow(NamedTuple):
     """One problem in a report. See Problem for the fields.
 
-    The previous version sends and reads only the columns up to `text`. The fields follow them, and
     `headline` and `details` together are no longer than TEXT_MAX.
     """
 
@@ -38,9 +37,8 @@ class ProblemRow(NamedTuple):
     component: Annotated[Text, Predicate(lambda text: bool(text.strip()))]
     level: AlertLevel
     since_unix_s: UnixSeconds
-    text: Text
+    headline: Text
     subject: OrDefault[Annotated[Mapping[Text, Text], Entries(PARTS_MAX)] | None] = None
-    headline: OrDefault[Text | None] = None
     details: OrDefault[Annotated[tuple[Text, ...], Entries(PARTS_MAX)]] = ()
     state: OrDefault[ProblemState] = ProblemState.ACTIVE
 

@@ -35,7 +35,7 @@ from gslb.control.rollout.models import (
     RegionChanges,
 )
 from gslb.control.rollout.readiness import NEW_MAX_S, ROUND_MAX_S, WaveReadiness, WaveSites
-from gslb.control.rollout.transitions import ABORTED, LEASE_S
+from gslb.control.rollout.transitions import LEASE_S
 from gslb.errors import GslbError
 from gslb.model.findings import ConfigFinding, unaccepted
 from gslb.model.identifiers import NodeId, is_region_node, region_of_node
@@ -565,7 +565,7 @@ def _passed(step: Manifest, candidate: CandidateState) -> NodeProgress:
     if candidate.watched_edges is not None and candidate.watched_edges < edges:
         return NodeProgress("trying", "waiting for the clients of the services that it joins")
     seen = candidate.seen
-    if seen is None:  # also with `canary: 0s`, and from an older version
+    if seen is None:  # also with `canary: 0s`
         return NodeProgress("passed", "not tested" if step.skip_canary else "")
     traffic = f"{counted(seen.requests, 'request')} from {counted(seen.networks, 'network')}"
     return NodeProgress("passed", traffic if seen.requests else "probes only")
@@ -606,7 +606,7 @@ def _after_abort(commit: Commit, node: str, before: NodeProgress, now: float) ->
         return NodeProgress("lost")
     if candidate.phase != "ended" or is_in_use or state.activating:
         return NodeProgress("waiting")
-    if candidate.reason == ABORTED:
+    if candidate.is_aborted:
         return NodeProgress("returned")
     return NodeProgress("failed", candidate.reason)
 

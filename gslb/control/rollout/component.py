@@ -235,7 +235,7 @@ class Rollout(Component):
         has_ended = (
             candidate is not None and not revisions.pending and candidate != before.candidate
         )
-        if candidate and has_ended and candidate.reason != transitions.ABORTED:
+        if candidate and has_ended and not candidate.is_aborted:
             self._log_refusal(candidate.reason)
 
     def _log_refusal(self, reason: str) -> None:

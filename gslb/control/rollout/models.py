@@ -1,6 +1,6 @@
 """The state of a node's configuration, in its reports to other nodes and in `GET /status`.
 
-Nodes of other versions read these documents, so a missing version or reason stays "", and not None.
+As elsewhere in reports and the API, a missing version or reason is "", and not None.
 """
 
 from __future__ import annotations
@@ -49,6 +49,7 @@ class CandidateState:
         Count | None, doc("if its region joins a service, it has passed only for this many edges")
     ] = None
     seen: Annotated[SeenTraffic | None, doc("the traffic with which it has passed")] = None
+    is_aborted: Annotated[Flag, doc("whether `gslb apply` has ended it, and not the node")] = False
     reason: Annotated[Text, doc("why it has ended")] = ""
     findings: Annotated[Names, doc("what the operator must accept to get past that")] = ()
 
@@ -68,6 +69,7 @@ class CandidateState:
             levels=candidate.levels,
             watched_edges=candidate.watched_edges,
             seen=candidate.seen,
+            is_aborted=candidate.is_aborted,
             reason=candidate.reason[:TEXT_MAX],
             findings=candidate.findings[:NAMES_MAX],
         )

@@ -31,8 +31,6 @@ from gslb.config.files.texts import Revision
 from gslb.model.identifiers import is_region_node
 
 LEASE_S = 30.0
-# A value of the protocol: `gslb apply` of any version recognizes it in reports, so don't reword it.
-ABORTED = "`gslb apply` was aborted"
 
 
 class CommitLease(NamedTuple):
@@ -58,7 +56,8 @@ def received(revisions: Revisions, step: Revision, node: str) -> Revisions:
     if pending is None or pending.version != step.version:
         return _after_other_attempt(revisions, step)
     if manifest.action == "abort" and pending.is_leased:
-        return ended(revisions, step.version, ABORTED)
+        reason = "`gslb apply` was aborted"
+        return ended(updated(revisions, step.version, is_aborted=True), step.version, reason)
     if manifest.action == "try" and pending.joins:
         edges = {*pending.edges, *(one for one in manifest.nodes if not is_region_node(one))}
         revisions = updated(revisions, step.version, edges=tuple(sorted(edges)))

@@ -38,7 +38,7 @@ from gslb.control.status.history.entries import EventFilter
 from gslb.control.status.history.models import EventResponse
 from gslb.control.status.history.timeline import MOMENT_S, Moment
 from gslb.control.status.impact import describe_spillovers, impact_for_alerts
-from gslb.control.status.models import HEALTH_TEXT_MAX, OVERRIDDEN_HEALTH, QUERY_RATE
+from gslb.control.status.models import OVERRIDDEN_HEALTH, QUERY_RATE, TargetHealth
 from gslb.control.status.traffic_flows import spillovers
 from gslb.control.traffic.models import TRAFFIC
 from gslb.health.overrides import Override, Overrides
@@ -51,8 +51,8 @@ from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
 
-HEALTHY = "healthy"
-NO_SERVERS = (State.DOWN, "no servers left")
+PASSING = TargetHealth(State.UP)
+NO_SERVERS = TargetHealth(State.DOWN, "no servers left")
 # Applies if the node's region fails its health checks. Its nodes then report twice a second.
 REPORT_TIMEOUT_IF_DOWN_S = 3.0
 EVENTS_READ = 1000  # many nodes may report the same change
@@ -287,35 +287,35 @@ class ClusterMonitor(Component):
         Other nodes need this because they don't check these servers.
         """
         region = self._context.region
-        texts = {}
+        by_target = {}
         for override in self._overrides.active(self._context.now_ms()):
             target = OverrideTarget.parse(override.target)
             if override.target == region:
                 # The override may make the self-report "draining", with or without servers.
                 has_servers = self._servers.has_servers()
-                texts[region] = HEALTHY if has_servers else _health_text(*NO_SERVERS)
+                by_target[region] = PASSING if has_servers else NO_SERVERS
             elif target.region == region and not target.service:
                 health = self._servers.by_health(str(target.server_key))
                 if health is not None:
-                    texts[override.target] = _health_text(*health)
-        return {OVERRIDDEN_HEALTH.name: texts} if texts else {}
+                    by_target[override.target] = TargetHealth.of(*health)
+        return {OVERRIDDEN_HEALTH.name: by_target} if by_target else {}
 
     def _describe_health(self, target: str) -> str | None:
         """Describe the health of a target without its override, if it is known."""
         now = time.monotonic()
         checked = self._by_health(target)
         if checked is not None and checked[0] is not State.UP:
-            return _health_text(*checked)
+            return TargetHealth.of(*checked).text
         own = OVERRIDDEN_HEALTH.read(self._members.own)
         others = self._members.values(OVERRIDDEN_HEALTH, now).values()
-        texts = [health[target] for health in (own, *others) if target in health]
+        reported = [health[target] for health in (own, *others) if target in health]
         if checked is None:
-            return texts[0] if texts else None
-        if texts:
+            return reported[0].text if reported else None
+        if reported:
             # One node with servers is enough for a region.
-            return HEALTHY if HEALTHY in texts else texts[0]
+            return (PASSING if PASSING in reported else reported[0]).text
         is_draining = self._regions.health.self_report(target, now) is SelfReportState.DRAINING
-        return "it answers probes" if is_draining else HEALTHY
+        return "it answers probes" if is_draining else PASSING.text
 
 
 def node_facts(
@@ -331,8 +331,3 @@ def node_facts(
         traffic=get(TRAFFIC),
         configuration=get(CONFIGURATION),
     )
-
-
-def _health_text(state: State, reason: str) -> str:
-    texts = {State.UP: HEALTHY, State.DOWN: f"its check fails: {reason}"}
-    return texts.get(state, "not checked yet")[:HEALTH_TEXT_MAX]

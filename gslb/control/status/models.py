@@ -20,6 +20,8 @@ from gslb.common.report_fields import (
 from gslb.control.status.client_map import LOCATIONS_MAX
 from gslb.control.traffic.server_table import ServerRows
 from gslb.health.overrides import OVERRIDES_MAX, TARGET_MAX
+from gslb.health.regions.region_reports import ReportedState
+from gslb.model import State
 from gslb.model.regions import REGIONS_MAX
 from gslb.steering.hashing import is_unit
 
@@ -39,6 +41,22 @@ class ReportedLocation(NamedTuple):
     networks: Annotated[int, Strict(), Gt(0), Le(NETWORKS_MAX)]
 
 
+class TargetHealth(NamedTuple):
+    """The state that a target would have without its override, and the reason if it is down."""
+
+    state: ReportedState
+    reason: Annotated[str, Displayed(HEALTH_TEXT_MAX)] = ""
+
+    @classmethod
+    def of(cls, state: State, reason: str) -> TargetHealth:
+        return cls(state, reason[:HEALTH_TEXT_MAX] if state is State.DOWN else "")
+
+    @property
+    def text(self) -> str:
+        texts = {State.UP: "healthy", State.DOWN: f"its check fails: {self.reason}"}
+        return texts.get(self.state, "not checked yet")[:HEALTH_TEXT_MAX]
+
+
 # The DNS queries per second of an edge.
 QUERY_RATE: ReportField[float | None] = declare_field(
     "queries_per_s", Quantity, default=None, from_any_region=False, is_urgent=False
@@ -53,12 +71,10 @@ CLIENTS: ReportField[tuple[ReportedLocation, ...] | None] = declare_field(
 )
 
 # By the target of an override in the sender's region: the result of its health check.
-OVERRIDDEN_HEALTH: ReportField[Mapping[str, str]] = declare_field(
+OVERRIDDEN_HEALTH: ReportField[Mapping[str, TargetHealth]] = declare_field(
     "overridden_health",
     Annotated[
-        Mapping[
-            Annotated[str, Strict(), MaxLen(TARGET_MAX)], Annotated[str, Displayed(HEALTH_TEXT_MAX)]
-        ],
+        Mapping[Annotated[str, Strict(), MaxLen(TARGET_MAX)], Row[TargetHealth]],
         Entries(OVERRIDES_MAX),
     ],
     default={},

@@ -188,7 +188,7 @@ class ServerHistoryApi(Component):
         silent = "it isn't reporting"
         if not self._members.is_connected:
             silent = f"no Redis connects it with {self._context.node}"
-        late = f"no reply within {WAIT_S:g} s: it is busy, or runs an older version"
+        late = f"no reply within {WAIT_S:g} s: it may be busy"
         expected = self._live_nodes(regions)
         if self._context.region in regions:
             expected.add(self._context.node)

@@ -53,7 +53,7 @@ class PoolReport(NamedTuple):
     cause: Annotated[SpilloverCause, FromText(SpilloverCause)]
     failed: Fraction
     is_outage: Annotated[bool, Strict()]
-    is_full: Annotated[bool, Strict()] = False
+    is_full: Annotated[bool, Strict()]
 
 
 # By region and service.

@@ -139,7 +139,7 @@ def serving_nodes(reports: Mapping[str, NodeReport], pool: str | None = None) ->
 
 
 def unserving_nodes(reports: Mapping[str, NodeReport], pool: str | None = None) -> set[str]:
-    """Return the nodes that are known not to serve. One of an earlier version sends no report."""
+    """Return the nodes that are known not to serve. One without a fresh report may still serve."""
     return reports.keys() - serving_nodes(reports, pool)
 
 

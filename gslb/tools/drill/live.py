@@ -70,8 +70,8 @@ class CountFeed:
         silent = [node for node in self._nodes if nodes.get(node) is None]
         if silent and now >= self._due_at:
             raise DrillInterrupted(
-                f"there are no counts from {some_names(silent)}, which may be stopped, cut off "
-                "from Redis, or too old"
+                f"there are no counts from {some_names(silent)}, which may be stopped, or cut off "
+                "from Redis"
             )
         return added
 

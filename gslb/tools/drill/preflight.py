@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
-from http import HTTPStatus
 
 from gslb.admin import client
 from gslb.admin.access_file import AdminUrl
@@ -17,7 +16,7 @@ from gslb.control.overrides.previews import OverridePreview
 from gslb.control.preflight.models import PROBES_MAX, ServiceTakeover, TakeoverFacts
 from gslb.control.rollout.models import ProbeRound, TargetResult
 from gslb.control.status.cluster_responses import ClusterResponse
-from gslb.errors import NodeError, UnknownName
+from gslb.errors import UnknownName
 from gslb.model import Plan
 from gslb.model.findings import is_accepted
 from gslb.tools.drill.admin import DrilledEdge
@@ -102,14 +101,9 @@ def failed_probes(
 
 
 def _facts(url: AdminUrl, region: str) -> TakeoverFacts:
-    try:
-        return client.request(
-            url, "/preflight", TakeoverFacts, method="POST", timeout_s=TIMEOUT_S, region=region
-        )
-    except client.NodeRefused as error:
-        if error.status != HTTPStatus.NOT_FOUND:
-            raise
-        raise NodeError(f"{url} can't run the checks before a drill: upgrade it first") from error
+    return client.request(
+        url, "/preflight", TakeoverFacts, method="POST", timeout_s=TIMEOUT_S, region=region
+    )
 
 
 def _preview(url: AdminUrl, spec: DrillSpec) -> OverridePreview:

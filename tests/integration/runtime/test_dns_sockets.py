@@ -74,9 +74,9 @@ def test_restarts_with_fewer_and_more_workers_keep_the_order_of_the_sockets(open
         assert receivers(sockets, [UNKNOWN] * 100) == set(range(0, 2 * workers, 2))
 
 
-def test_after_a_version_with_single_sockets_the_new_ones_get_nothing_at_first(open_pairs):
-    of_two_old_workers = open_pairs(1)
-    assert receivers(open_pairs(2, of_two_old_workers), [UNKNOWN] * 100) == {0, 1}
+def test_the_sockets_of_additional_workers_get_nothing_at_first(open_pairs):
+    of_one_worker = open_pairs(1)
+    assert receivers(open_pairs(2, of_one_worker), [UNKNOWN] * 100) == {0, 1}
 
 
 @pytest.mark.needs("namespaces", "ip")

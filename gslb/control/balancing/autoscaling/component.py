@@ -128,11 +128,11 @@ class Autoscaler(Component):
 
     def _scale(self, pool: str, view: PoolView, now: float) -> None:
         reconciler = self._reconcilers[pool]
-        is_shared = self._registry.is_shared_by(view.leader)
+        leader = view.peers.get(view.leader)
         view = replace(
             view,
             has_old_workers=self._old_workers.may_use(pool),
-            is_following=is_shared and not view.peers[view.leader].has_local_servers,
+            is_following=leader is not None and not leader.has_local_servers,
         )
         if decision := reconciler.decide(view, now):
             text = f"from {decision.servers} to {decision.desired} servers: {decision.reason}"

@@ -439,7 +439,6 @@ class ServerRegistry(Component):
         inputs = self._copy.version, pools
         if inputs != self._report_cache[0]:
             self._report_cache = inputs, [entry.to_json() for entry in self._copy.shared(pools)]
-        # An empty list is published, too: see `is_shared_by`.
         return {SERVERS.name: self._report_cache[1]}
 
     def _merge(self, member: Member) -> None:
@@ -461,11 +460,6 @@ class ServerRegistry(Component):
         return [
             node for node in nodes if node not in known or not entry.is_in(known[node].get(SERVERS))
         ]
-
-    def is_shared_by(self, node: str) -> bool:
-        """Whether another node publishes its registry, which earlier versions don't."""
-        member = self._members.known.get(node)
-        return member is not None and SERVERS.name in member.values
 
     def is_from_driver(self, key: ServerKey) -> bool:
         entry = self._copy.get(key)

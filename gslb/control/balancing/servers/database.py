@@ -34,17 +34,12 @@ CREATE TABLE servers (
     created_at REAL NOT NULL,
     updated_at REAL NOT NULL,
     priority INTEGER,
+    stamp_ms INTEGER NOT NULL,
+    stamp_count INTEGER NOT NULL,
+    stamp_node TEXT NOT NULL,
+    from_driver INTEGER NOT NULL,
     PRIMARY KEY (pool, server_id)
 ) WITHOUT ROWID;
-"""
-
-# These are added to new and existing files, without a new SCHEMA_VERSION. So a node can be rolled
-# back to a version that doesn't share servers, which ignores them.
-_SCHEMA_FOR_SHARING = """
-ALTER TABLE servers ADD COLUMN stamp_ms INTEGER;
-ALTER TABLE servers ADD COLUMN stamp_count INTEGER NOT NULL DEFAULT 0;
-ALTER TABLE servers ADD COLUMN stamp_node TEXT NOT NULL DEFAULT '';
-ALTER TABLE servers ADD COLUMN from_driver INTEGER NOT NULL DEFAULT 0;
 CREATE TABLE removed_servers (
     pool TEXT NOT NULL,
     server_id TEXT NOT NULL,
@@ -56,12 +51,8 @@ CREATE TABLE removed_servers (
 """
 
 _ROW_COLUMNS = tuple(field.name for field in fields(Registration))
-# A row that such a version has written has no stamp, and counts as a change at `updated_at`.
-_SELECT = (
-    "SELECT CAST(coalesce(stamp_ms, updated_at * 1000) AS INTEGER), stamp_count, stamp_node, "  # noqa: S608 - constant names
-    f"from_driver, {', '.join(_ROW_COLUMNS)} FROM servers"
-)
 _COLUMNS = ("stamp_ms", "stamp_count", "stamp_node", "from_driver", *_ROW_COLUMNS)
+_SELECT = f"SELECT {', '.join(_COLUMNS)} FROM servers"  # noqa: S608 - constant names
 _INSERT = f"INSERT INTO servers ({', '.join(_COLUMNS)}) VALUES ({', '.join('?' * len(_COLUMNS))})"  # noqa: S608 - constant names
 
 
@@ -70,11 +61,6 @@ class ServerTable(SqliteFile):
 
     schema = _SCHEMA
     version = SCHEMA_VERSION
-
-    def _initialize(self, connection: sqlite3.Connection) -> None:
-        super()._initialize(connection)
-        if not connection.execute("PRAGMA table_info(removed_servers)").fetchall():
-            connection.executescript(f"BEGIN IMMEDIATE;{_SCHEMA_FOR_SHARING}COMMIT;")
 
     def open(self) -> list[ServerEntry]:
         """Open or create the file, and return all entries.

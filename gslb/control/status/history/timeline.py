@@ -26,7 +26,7 @@ class FailureRate:
     where: str
     requests_per_s: float
     error_rate: float
-    region: str | None = None  # None in the samples of the previous version
+    region: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +68,7 @@ def period_traffic(moments: Sequence[Moment], subject: str | None) -> PeriodTraf
     by_service = defaultdict[tuple[str, str], dict[float, FailureRate]](dict)
     for moment in moments:
         for failure in moment.failures:
-            if subject in {None, failure.service, failure.region or failure.where}:
+            if subject in {None, failure.service, failure.region}:
                 by_service[failure.service, failure.where][moment.at_s] = failure
 
     impacts = []

@@ -276,8 +276,8 @@ async def test_reported_problem_text_is_refreshed_less_often_as_the_problem_ages
         node.found[:] = [Problem("error_rate", about("eu web"), f"{now} % fail")]
         node.problems.update(now)
         [row] = node.problems.report()["problems"]
-        told.add(row.text)
-        assert now - float(row.text.split()[0]) <= max(1.0, min(30.0, now / 2))
+        told.add(row.headline)
+        assert now - float(row.headline.split()[0]) <= max(1.0, min(30.0, now / 2))
     assert len(told) < 20, "each change of a report wakes all nodes"
 
 

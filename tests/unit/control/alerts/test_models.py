@@ -30,6 +30,7 @@ def test_an_alert_counts_until_it_is_resolved(state, has_fired):
         "duration_s": 7.0,
         "command": "",
         "fingerprint": "f00d",
+        "problem": {"subject": {}, "headline": "It is down", "details": [], "state": "active"},
     }
     [alert] = from_json(AlertsStatus, {"node": "edge-1", "alerts": [row]}).alerts
     assert alert.has_fired is has_fired

@@ -85,7 +85,7 @@ def test_a_report_has_the_worst_problems_up_to_its_limit():
 
 
 def read_rows(rows, unix_s):
-    return from_rows(PROBLEMS.parse(rows), unix_s, REGIONS, ("edge1", "eu/a"))
+    return from_rows(PROBLEMS.parse(rows), unix_s)
 
 
 def test_what_was_written_is_read():
@@ -112,17 +112,16 @@ NAMES = [
 
 
 @pytest.mark.parametrize(("rule", "subject", "name"), NAMES)
-def test_a_page_passes_to_and_from_the_previous_version(rule, subject, name):
+def test_a_page_keeps_its_name_and_subject_in_a_report(rule, subject, name):
     problem = ClusterProblem(rule, subject, "page", 1.0, "It is down", ("a: b", "c"))
     [row] = json.loads(json.dumps(to_rows([problem])))
-    assert row[:5] == [rule, name, "page", 1, "it is down: a: b; c"]
+    assert row[:5] == [rule, name, "page", 1, "It is down"]
     assert read_rows([row], 9.0) == [problem]
-    assert read_rows([row[:5]], 9.0) == [replace(problem, headline=problem.text, details=())]
 
 
 def test_a_page_survives_fields_that_this_version_cannot_read():
-    [problem] = read_rows([["region_down", "eu", "page", 1, "down", 1, 2, 3, "new"]], 9.0)
-    assert problem == ClusterProblem("region_down", Subject(region="eu"), "page", 1, "down")
+    [problem] = read_rows([["region_down", "eu", "page", 1, "down", 1, 2, "new"]], 9.0)
+    assert problem == ClusterProblem("region_down", Subject(aspect="eu"), "page", 1, "down")
 
 
 @given(

@@ -95,7 +95,7 @@ def test_the_nodes_of_a_region_that_is_forced_down_say_whether_it_has_servers(
         edge._regions.health.record_probe(
             "eu-west", True, "status 200", b'{"region": "eu-west", "state": "draining"}', at
         )
-    hear(edge._members, "eu-west/gone", {"overridden_health": {"eu-west": "healthy"}}, 0.0)
+    hear(edge._members, "eu-west/gone", {"overridden_health": {"eu-west": ["up", ""]}}, 0.0)
     for number, has in enumerate(has_servers):
         node = new_node(f"eu-west/{number}")
         servers = dict.fromkeys(map(str, node.plans.servers()), State.UP if has else State.DOWN)

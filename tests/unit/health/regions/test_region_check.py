@@ -58,7 +58,7 @@ def test_a_reply_that_has_a_sentence_for_a_name_is_quoted():
 
 def test_a_long_list_of_pools_is_cut_so_that_the_report_still_arrives():
     pools = [
-        [f"{number}-{'ä' * 16}.example.com", "web", 1, 0, 0.25, "slow", 0, False]
+        [f"{number}-{'ä' * 16}.example.com", "web", 1, 0, 0.25, "slow", 0, False, False]
         for number in range(40)
     ]
     body = json.dumps({"state": "up", "pools": pools}, ensure_ascii=False).encode()

@@ -41,10 +41,6 @@ def report(score=0.0, failed=0.0, *, is_full=False):
     return PoolReport("www", "web", score, 1.0, 1.0, SpilloverCause.ERRORS, failed, False, is_full)
 
 
-def test_a_pool_of_the_previous_version_is_not_full():
-    assert POOLS.parse([["www", "web", 0.0, 1.0, 1.0, "errors", 0.0, False]]) == (report(),)
-
-
 @pytest.mark.parametrize(("others", "is_full"), [(1, True), (2, False)])
 def test_a_region_is_full_if_half_of_its_nodes_are(others, is_full):
     [mean] = mean_of_nodes([[report(is_full=True)]] + [[]] * others, [5] * (1 + others))["www"]
@@ -68,7 +64,7 @@ def test_another_region_is_worse_only_while_this_one_does_well(there, here, expe
 
 @pytest.mark.parametrize("rates", [[10, 20, 0], [0, 0, 0], [90, 1, None]], ids=str)
 def test_one_node_of_a_region_moves_only_its_part_of_the_clients(rates):
-    sick = PoolReport("www", "web", 1.0, 0.0, 0.25, SpilloverCause.SLOW, 0.6, True)
+    sick = PoolReport("www", "web", 1.0, 0.0, 0.25, SpilloverCause.SLOW, 0.6, True, False)
     [mean] = mean_of_nodes([[sick, sick], [], []], rates)["www"]
     assert (mean.score, mean.failed, mean.weight) == pytest.approx((1 / 3, 0.2, 2 / 3))
     assert (mean.dns_weight, mean.cause, mean.is_outage) == (0.75, SpilloverCause.SLOW, True)

@@ -521,7 +521,7 @@ def test_the_mean_of_the_nodes_replaces_the_fraction_in_a_probe():
 
 def test_the_pools_that_a_node_reports_expire_if_a_newer_value_never_arrives():
     regions = healthy()
-    pool = PoolReport("www", "web", 1.0, 0.5, 0.75, SpilloverCause.SLOW, 0.0, False)
+    pool = PoolReport("www", "web", 1.0, 0.5, 0.75, SpilloverCause.SLOW, 0.0, False, False)
     report = {"region": "eu", "state": "up", POOLS.name: json.loads(json.dumps([pool]))}
     hear_votes(regions, "eu/a", report, 10)
     regions.evaluate(10)

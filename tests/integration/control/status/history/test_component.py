@@ -76,7 +76,9 @@ async def test_traffic_waits_for_a_full_batch_unless_requests_fail(history):
     assert len(history._unsaved_moments) == 2
     assert [moment.at_s for moment in await history.moments(0, 99, 100)] == [0]
 
-    history.add_moment(Moment(10, 1.0, 0.5, None, {}, 0.0, (FailureRate("www", "eu", 1.0, 0.5),)))
+    history.add_moment(
+        Moment(10, 1.0, 0.5, None, {}, 0.0, (FailureRate("www", "eu", 1.0, 0.5, "eu"),))
+    )
     await history._save(moments_min=9)
     assert not history._unsaved_moments
 

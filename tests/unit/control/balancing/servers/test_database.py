@@ -58,13 +58,6 @@ def test_a_tombstone_and_a_row_replace_each_other(table):
         assert entries(table) == [entry]
 
 
-def test_a_row_from_a_version_without_stamps_counts_from_its_last_update(table):
-    with contextlib.closing(sqlite3.connect(table.path, isolation_level=None)) as other:
-        columns = "pool, server_id, weight, created_at, updated_at"
-        other.execute(f"INSERT INTO servers ({columns}) VALUES ('web', 'b', 1, 3.0, 3.0)")  # noqa: S608 - constant names
-    assert entries(table) == [ServerEntry(BARE, (3000, 0, ""))]
-
-
 def test_only_its_owner_may_read_it(table):
     assert {file.stat().st_mode & 0o777 for file in table.path.parent.iterdir()} == {0o600}
 
