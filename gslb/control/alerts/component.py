@@ -142,7 +142,7 @@ class AlertManager(Component):
         silent = {"", *self._plans.config.regions}
         if self._members.is_connected or not self._members.has_store:
             silent -= self._problems.reporting_regions(now)
-        events = self._alerts.update(problems, rules, now, unix_s, silent)
+        events = self._alerts.update(problems, rules, now, unix_s, silent, self._problems.roots)
         if self._alerts.ignored and not is_repeat("the limit of alerts"):
             log.error(
                 "the limit of alerts is reached: this node sends none for %d problems",

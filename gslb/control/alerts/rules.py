@@ -182,6 +182,7 @@ class Alerts:
         now: float,
         unix_s: float = 0.0,
         silent: Collection[str] = (),
+        roots: Iterable[ClusterProblem] = (),
     ) -> list[AlertEvent]:
         """Update the alerts, and return an event for each change.
 
@@ -191,13 +192,15 @@ class Alerts:
             now: The time on the monotonic clock.
             unix_s: The same moment as Unix time.
             silent: The regions from which this node gets no reports; "" stands for the edges.
+            roots: `ProblemList.roots`, which remembers when a ticket became a page.
         """
         self._alerts = {key: alert for key, alert in self._alerts.items() if key[0] in rules}
         current = {problem.key: problem for problem in problems if problem.rule in rules}
         self._count_waits(current, now)
         self._problems = current
+        listed = {root.key: root for root in roots}
         self._shown = {
-            key: escalated(one, current, self._shown.get(key)) for key, one in current.items()
+            key: escalated(one, current, listed.get(key)) for key, one in current.items()
         }
         self._updated_at = now
         self._updated_unix_s = unix_s

@@ -191,7 +191,7 @@ class TrafficMonitor(Component):
         previous = self._overloads
         self._overloads = {}
         for name, load in self._pool_loads(samples, now):
-            if name not in previous and not load.is_saturated:
+            if name not in previous and not load.is_under_pressure:
                 continue
             overload = previous.get(name) or PoolOverload(load)
             overload.update(load)

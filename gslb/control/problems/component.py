@@ -96,7 +96,9 @@ class ProblemList(Component):
     """The problems of the cluster. docs/reference/problems.md describes their rules.
 
     Attributes:
-        problems: The worst that are not symptoms of others. Only these get a command.
+        roots: All that are not symptoms of others, `escalated`. The alerts take the start of a page
+            from here, so that they agree with the status.
+        problems: The worst of the roots. Only these get a command.
     """
 
     def __init__(
@@ -143,6 +145,7 @@ class ProblemList(Component):
         self._report: dict[str, object] = {}
         self._report_made_at = 0.0
         self._report_made_from: dict[Key, tuple[AlertLevel, ProblemState]] = {}
+        self.roots: list[ClusterProblem] = []
         self.problems: list[ClusterProblem] = []
         self._updated_at = 0.0
 
@@ -169,17 +172,17 @@ class ProblemList(Component):
             if problem.subject.site in out_of_service and not _are_clients_failing(problem):
                 problems[key] = replace(problem, level="ticket")
         problems = link_symptoms(problems, regions, self._context.unix_s())
-        roots = without_symptoms(problems, self.problems)
-        for root in roots:
+        self.roots = without_symptoms(problems, self.roots)
+        for root in self.roots:
             # A page by its symptoms keeps that start if it goes on as a page of its own.
             if root.level != problems[root.key].level and root.key in self._seen:
                 self._seen[root.key] = _Seen(root.since_unix_s, now, paged_at=now)
-        if len(roots) > SHOWN_MAX:
+        if len(self.roots) > SHOWN_MAX:
             _log_omission("the status of %s lists only the worst problems", self._context.node)
         commands = CommandBuilder(
             self._context.node, self._plans.config, self._overrides(), self.stays()
         )
-        self.problems = [commands.with_command(root) for root in roots[:SHOWN_MAX]]
+        self.problems = [commands.with_command(root) for root in self.roots[:SHOWN_MAX]]
         for root in self.problems:
             problems[root.key] = replace(
                 problems[root.key], command=root.command, details=root.details

@@ -27,7 +27,7 @@ more failures than requests.
 from __future__ import annotations
 
 import math
-from collections import defaultdict, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, replace
 from enum import Enum, auto
@@ -57,6 +57,8 @@ PATHS_MAX = 256
 WORKING_BALANCE = 5
 BALANCE_MIN = -20
 IGNORED_SHARE_MAX = 0.75
+STRANGERS_SHARE_MAX = 0.2  # of all networks
+STRANGER_FAILURES_MIN = 2  # one failure may be all that a busy pool has sampled of a real user
 
 
 class Served(Enum):
@@ -434,28 +436,54 @@ def _spread(shares: Collection[float], mean: float) -> float:
 
 
 def has_few_sources(
-    votes: Iterable[Vote], error_rate: float, tolerated: float, min_networks: int = NETWORKS_MIN
+    votes: Iterable[Vote],
+    error_rate: float,
+    tolerated: float,
+    min_networks: int = NETWORKS_MIN,
+    broken_paths: Collection[bytes] = (),
 ) -> bool:
     """Whether a few networks account for the failures, while the others hardly have any.
 
     "A few" is less than `min_networks`, and less than half of the networks that would have a failure
     if errors struck at random. In the module's example, an error rate of 90 % would hit about 90
     networks, but hits one, so this is true. For a service whose only three clients all get errors,
-    it is false.
+    it is false. More networks are excused only if they ask for nothing but `broken_paths`.
 
     Args:
         votes: Those of some period. They may be a selection that lacks the few networks.
         error_rate: The share of all requests of this period that have failed.
         tolerated: The share that may fail among the requests of the others.
         min_networks: That of the service's `OutageRule`.
+        broken_paths: The paths that have never worked.
     """
-    merged = sorted(by_network(votes), key=lambda vote: -vote.failed)
+    of_clients = _without_strangers(list(votes), broken_paths)
+    merged = sorted(by_network(of_clients), key=lambda vote: -vote.failed)
     expected = sum(1.0 - (1.0 - error_rate) ** vote.requests for vote in merged)
     sources = math.ceil(expected / 2) - 1
     others = merged[min(sources, min_networks - 1) :]
     failed = sum(vote.failed for vote in others)
     requests = sum(vote.requests for vote in others)
     return sources > 0 and failed <= min(tolerated, error_rate / 3) * requests
+
+
+def _without_strangers(votes: list[Vote], broken_paths: Collection[bytes]) -> list[Vote]:
+    """Leave out the networks that keep asking for URLs that have never worked, and nothing else.
+
+    They must be few: a new endpoint has never worked either, nor has any URL for a node that starts
+    in an outage.
+    """
+    failures = Counter[int]()
+    clients = set()
+    for vote in votes:
+        if vote.failed_path in broken_paths and vote.failed_at_once == vote.requests:
+            failures[vote.network] += vote.requests
+        else:
+            clients.add(vote.network)
+    repeating = {network for network, count in failures.items() if count >= STRANGER_FAILURES_MIN}
+    strangers = repeating - clients
+    if len(strangers) >= STRANGERS_SHARE_MAX * len(strangers | clients):
+        return votes
+    return [vote for vote in votes if vote.network not in strangers]
 
 
 def by_network(votes: Iterable[Vote]) -> list[Vote]:

@@ -142,7 +142,7 @@ RELAXED_LOAD = 0.95  # of the capacity; the weight rises only below this
 MUCH_WORSE = 0.25
 # The same if it is this high, and not much better than ours. Both are overloaded then, and more
 # requests would only fail the destination's own clients, too.
-SATURATED = 0.5
+OVERLOADED_SCORE = 0.5
 DESTINATION_CUT_MIN = 0.2
 DESTINATION_S = 30.0  # how long the results of forwarded requests say something about a region
 
@@ -806,7 +806,7 @@ class SpilloverController:
         """
         expected = self._expected(evidence, now)
         best = min(self.score.bad, *(score.bad for score in expected.values()))
-        limit = min(best + MUCH_WORSE, max(SATURATED, self.score.bad - MUCH_WORSE))
+        limit = min(best + MUCH_WORSE, max(OVERLOADED_SCORE, self.score.bad - MUCH_WORSE))
         places = (self.score, *expected.values())
         # Raising the weight of a destination forwards clients that it had no room for so far. That
         # is pointless once this pool has recovered.

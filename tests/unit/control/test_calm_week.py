@@ -390,7 +390,10 @@ class Shop:
                 node.live(at, (fault or {}) if node.name == "eu-west" else {})
                 node.problems.update(self.now)
                 hear(self.members, f"{node.name}/a", node.problems.report(), self.now)
-        events = self.alerts.update(self.problems.update(self.now), self.rules, self.now, self.now)
+        problems = self.problems.update(self.now)
+        events = self.alerts.update(
+            problems, self.rules, self.now, self.now, roots=self.problems.roots
+        )
         return [
             (event.level, event.rule, event.subject, event.text, at)
             for event in events

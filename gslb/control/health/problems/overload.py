@@ -73,15 +73,15 @@ class LoadStep:
         return 2 * sum(server.id in waiting for server in self.servers) > len(self.servers)
 
     @property
-    def is_saturated(self) -> bool:
+    def is_under_pressure(self) -> bool:
         """Whether the servers answer as many requests as they can, or as their limits allow."""
         slots = sum(map(self.limit_share.limit_of, self.servers))
-        is_full = self.has_limit and self.counters[-1].slots_in_use >= FULL_SHARE * slots > 0
-        return is_full or self.has_backlog
+        is_near_limit = self.has_limit and self.counters[-1].slots_in_use >= FULL_SHARE * slots > 0
+        return is_near_limit or self.has_backlog
 
 
 class PoolOverload:
-    """Follows one pool from the step in which it is first saturated. Pass each step to `update`."""
+    """Follows one pool from its first step under pressure. Pass each step to `update`."""
 
     def __init__(self, load: LoadStep) -> None:
         self._load = load
@@ -95,17 +95,17 @@ class PoolOverload:
         self._had_backlog = False
         self._steps_at_capacity = 0
         self._steps_behind = 0
-        self._steps_unsaturated = 0
+        self._steps_without_pressure = 0
         self._steps_to_report = 0
 
     def update(self, load: LoadStep) -> None:
         self._load = load
         self._steps_to_report = max(0, self._steps_to_report - 1)
-        if not load.is_saturated:
-            self._steps_unsaturated += 1
+        if not load.is_under_pressure:
+            self._steps_without_pressure += 1
             self._steps_behind = 0
             return
-        self._steps_unsaturated = 0
+        self._steps_without_pressure = 0
         self._had_backlog |= load.has_backlog
 
         # Responses to clients that have left are never seen, so later steps show too few.
@@ -125,7 +125,7 @@ class PoolOverload:
 
     @property
     def is_over(self) -> bool:
-        return self._steps_unsaturated >= FORGET_STEPS
+        return self._steps_without_pressure >= FORGET_STEPS
 
     def problem(self, region: str, pool: str) -> Problem | None:
         if not self._steps_to_report:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from operator import sub
 from statistics import median_high
@@ -16,7 +16,7 @@ from gslb.control.health.problems.servers import BAD_MIN
 from gslb.control.traffic.models import RequestStatistics, TrafficSummary
 from gslb.control.traffic.summary import PERCENTILES
 from gslb.health.passive.hang import OVERDUE_FACTOR
-from gslb.health.passive.passive_checks import COUNTED_S, RequestCounts, Vote, has_few_sources
+from gslb.health.passive.passive_checks import COUNTED_S, RequestCounts, has_few_sources
 from gslb.model import ServicePool, Spillover
 from gslb.model.problems import Problem, ProblemState, Subject
 
@@ -34,8 +34,6 @@ UNEVEN = 2.0
 # The numbers of a minute outlast the fault, so a problem pages only if those of this time show it,
 # too. It is shorter than the default `for`, or the alert would page after the repair.
 RECENT_S = 10.0
-STRANGERS_SHARE_MAX = 0.2  # of all networks
-STRANGER_FAILURES_MIN = 2  # one failure may be all that a busy pool has sampled of a real user
 LATENCY_RATE_MIN = 1.0  # requests a second; with fewer, a batch job decides the percentile
 
 HANG_HINT = f"most requests have no response after {OVERDUE_FACTOR} times timeouts.slow"
@@ -99,14 +97,14 @@ def failing_pools(
 def are_others_served(
     passive_health: PassiveHealth, pool: str, error_rate: float, tolerated: float, now: float
 ) -> bool:
-    """Return whether a few networks explain a pool's `error_rate` of the last RECENT_S.
-
-    Fewer than `outage.min_networks` may fail at any URL. More are excused only for URLs that have
-    never worked. Among the requests of all others, at most the share `tolerated` may fail.
-    """
-    votes = list(passive_health.votes_of_pool(pool, now - RECENT_S, now))
-    votes = without_strangers(votes, passive_health.broken_paths(pool))
-    return has_few_sources(votes, error_rate, tolerated, passive_health.min_networks_of(pool))
+    """Return whether a few networks explain a pool's `error_rate` of the last RECENT_S."""
+    return has_few_sources(
+        passive_health.votes_of_pool(pool, now - RECENT_S, now),
+        error_rate,
+        tolerated,
+        passive_health.min_networks_of(pool),
+        passive_health.broken_paths(pool),
+    )
 
 
 def has_many_victims(passive_health: PassiveHealth, pool: str, now: float) -> bool:
@@ -114,26 +112,6 @@ def has_many_victims(passive_health: PassiveHealth, pool: str, now: float) -> bo
     votes = passive_health.votes_of_pool(pool, now - COUNTED_S, now)
     victims = {vote.network for vote in votes if vote.bad or vote.failed}
     return len(victims) >= passive_health.min_networks_of(pool)
-
-
-def without_strangers(votes: list[Vote], broken_paths: Collection[bytes]) -> list[Vote]:
-    """Leave out the networks that keep asking for URLs that have never worked, and nothing else.
-
-    They must be few: a new endpoint has never worked either, nor has any URL for a node that starts
-    in an outage.
-    """
-    failures = Counter[int]()
-    clients = set()
-    for vote in votes:
-        if vote.failed_path in broken_paths and vote.failed_at_once == vote.requests:
-            failures[vote.network] += vote.requests
-        else:
-            clients.add(vote.network)
-    repeating = {network for network, count in failures.items() if count >= STRANGER_FAILURES_MIN}
-    strangers = repeating - clients
-    if len(strangers) >= STRANGERS_SHARE_MAX * len(strangers | clients):
-        return votes
-    return [vote for vote in votes if vote.network not in strangers]
 
 
 def slow_pools(

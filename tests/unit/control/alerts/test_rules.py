@@ -127,6 +127,15 @@ def test_a_page_ends_with_the_keep_of_its_symptom_and_a_ticket_follows():
     assert sent == [(20, "firing", "page"), (80, "resolved", "page"), (141, "firing", "ticket")]
 
 
+def test_a_page_has_the_start_that_the_status_shows():
+    alerts = Alerts("c")
+    later_symptom = replace(SLOW, since_unix_s=90.0)
+    listed = replace(SERVER, level="page", since_unix_s=40.0)
+    alerts.update([later_symptom, SERVER], RULES, 100.0, 100.0, roots=[listed])
+    durations_s = {row.rule: row.duration_s for row in alerts.describe(100.0)}
+    assert durations_s == {"server_slow": 60.0, "latency": 10.0}
+
+
 def test_a_cause_that_comes_and_goes_does_not_keep_its_symptom_from_paging():
     alerts = Alerts("c")
     for at in (0, 10):

@@ -15,6 +15,7 @@ from gslb.health.passive.passive_checks import (
     RequestGroup,
     SampleWindow,
     Score,
+    Vote,
     VoteTally,
     has_few_sources,
 )
@@ -213,6 +214,25 @@ def test_the_timeouts_of_an_ignored_path_and_other_abandoned_requests_still_page
 )
 def test_the_failures_of_a_few_networks_are_recognized(good, failed, share, expected):
     assert has_few_sources(sample(good, failed).votes, share, tolerated=0.05) is expected
+
+
+@pytest.mark.parametrize(
+    ("networks", "requests", "failed", "path", "are_strangers"),
+    [
+        pytest.param(24, 5, 5, b"/broken", True, id="only a broken URL"),
+        pytest.param(24, 5, 5, b"/cart", False, id="a URL that has worked"),
+        pytest.param(24, 5, 4, b"/broken", False, id="also other URLs"),
+        pytest.param(24, 1, 1, b"/broken", False, id="a single request"),
+        pytest.param(60, 5, 5, b"/broken", False, id="many networks"),
+    ],
+)
+def test_which_networks_are_strangers(networks, requests, failed, path, are_strangers):
+    served = [Vote(network, 1, 0, 0, 0) for network in range(100, 250)]
+    failing = [Vote(n, requests, failed, 0, failed, failed_path=path) for n in range(networks)]
+    share = networks * failed / (len(served) + networks * requests)
+    assert (
+        has_few_sources(served + failing, share, 0.05, broken_paths={b"/broken"}) is are_strangers
+    )
 
 
 def test_a_busy_pool_is_scored_by_its_last_seconds_and_a_quiet_one_by_minutes():

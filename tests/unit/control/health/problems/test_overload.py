@@ -24,7 +24,7 @@ class Timeline:
             took_us = [last.took_us[0] + 5e6 * answers * took_s] * 2
             self.counters.append(PoolCounters(BOTH, total, (0, 0), (0, 0), took_us, (0, 0), active))
             load = LoadStep(self.counters[-7:], 10, 10 * gets, self.servers, **signs)
-            if self.overload or load.is_saturated:
+            if self.overload or load.is_under_pressure:
                 self.overload = self.overload or PoolOverload(load)
                 self.overload.update(load)
         return self

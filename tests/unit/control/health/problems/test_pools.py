@@ -10,7 +10,6 @@ from gslb.control.health.problems.pools import (
     has_new_client_errors,
     is_significant,
     slow_pools,
-    without_strangers,
 )
 from gslb.control.traffic.models import RequestStatistics, TrafficSummary
 from gslb.health.passive.passive_checks import RequestCounts, RequestGroup, RequestSample, Vote
@@ -138,23 +137,6 @@ def test_the_error_rate_is_that_of_the_shortest_conclusive_time(
         return {WWW: RequestCounts(requests * len(steps), failed=sum(steps))}
 
     assert current_failures(delivered, 60, 10).get(WWW) == expected
-
-
-@pytest.mark.parametrize(
-    ("networks", "requests", "failed", "path", "are_strangers"),
-    [
-        pytest.param(24, 5, 5, b"/broken", True, id="only a broken URL"),
-        pytest.param(24, 5, 5, b"/cart", False, id="a URL that has worked"),
-        pytest.param(24, 5, 4, b"/broken", False, id="also other URLs"),
-        pytest.param(24, 1, 1, b"/broken", False, id="a single request"),
-        pytest.param(60, 5, 5, b"/broken", False, id="many networks"),
-    ],
-)
-def test_which_networks_are_strangers(networks, requests, failed, path, are_strangers):
-    served = [Vote(network, 1, 0, 0, 0) for network in range(100, 250)]
-    failing = [Vote(n, requests, failed, 0, failed, failed_path=path) for n in range(networks)]
-    remaining = without_strangers(served + failing, {b"/broken"})
-    assert remaining == (served if are_strangers else served + failing)
 
 
 @pytest.mark.parametrize(("has_worked", "level"), [(False, "ticket"), (True, None)])
