@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter, defaultdict, deque
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
@@ -197,7 +197,10 @@ class PassiveHealth:
             counts = delivered[key]
             # A sum would count those twice that have timed out since.
             delivered[key] = counts._replace(failed=max(counts.failed, counts.slow))
-        return summed_by(lambda key: key.pool, delivered)
+        by_pool: dict[str, list[RequestCounts]] = {}
+        for key, counts in delivered.items():
+            by_pool.setdefault(key.pool, []).append(counts)
+        return {pool: RequestCounts.sum(parts) for pool, parts in by_pool.items()}
 
     def hanging(self) -> set[ServicePool]:
         """Return the services and pools whose servers hang. See health/passive/hang.py.
@@ -537,16 +540,6 @@ class PassiveHealth:
         ttl_s = max(1.0, *(self._plan.services[name].ttl_max_s for name in names))
         outage = OutageRule.strictest(self._plan.services[name] for name in names)
         return _Scope(names, spillover, sorted(regions), can_forward, ttl_s, is_tcp, outage)
-
-
-def summed_by(
-    name_of: Callable[[ServicePool], str], counts: Mapping[ServicePool, RequestCounts]
-) -> dict[str, RequestCounts]:
-    """Add up the counts whose keys have the same name."""
-    by_name: dict[str, list[RequestCounts]] = {}
-    for key, own in counts.items():
-        by_name.setdefault(name_of(key), []).append(own)
-    return {name: RequestCounts.sum(parts) for name, parts in by_name.items()}
 
 
 def _measure_spill(

@@ -22,7 +22,7 @@ from gslb.config.validate.urls import (
     forwarding_notes,
     frontdoor_timeout_notes,
     has_front_door,
-    http_regions,
+    http_urls,
     mode_notes,
     redirect_notes,
 )
@@ -343,7 +343,7 @@ def _note_https_records(config: Config) -> Iterator[str]:
         if image is None or HTTPS not in (ZoneImage(image.data).get(wire_name(name)) or {}):
             continue
 
-        if unencrypted := http_regions(config, name):
+        if unencrypted := http_urls(config.services[name], config.regions):
             yield (
                 f"{name}: browsers use TLS alone, since it has an HTTPS record. Their url is "
                 f"http: {', '.join(unencrypted)}"

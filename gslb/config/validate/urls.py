@@ -22,6 +22,7 @@ from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.config import Config
 from gslb.config.schema.region import BalancerSection, RegionFile
 from gslb.config.schema.routes import RouteSection
+from gslb.config.schema.services import ServiceSection
 from gslb.config.validate.zones import path_of
 from gslb.model import UNIX
 
@@ -71,17 +72,13 @@ def _check_schemes(
     document: Document, cluster: ClusterFile, regions: Sequence[Source[RegionFile]]
 ) -> None:
     """Report services whose HTTPS clients would all get an error, instead of a redirect to HTTP."""
-    doors = [edge.frontdoor for edge in all_edges(cluster)]
-    modes = {door.mode for door in doors if any(listener.tls for listener in door.listen)}
     files = {source.region: source.model for source in regions if source.model is not None}
-    for name, service in cluster.services.items():
-        urls = [service.urls.get(one, files[one].url) for one in service.regions if one in files]
-        plain = [url for url in urls if url.startswith("http:")]
-        if not plain or "redirect" not in {service.own_mode(files) or mode for mode in modes}:
-            continue
+    for name, plain in _refused_redirects(cluster, files):
+        service = cluster.services[name]
         if len(plain) == len(service.regions) or service.is_active_passive(files):
             path = path_of(document, "services", name)
-            message = f"the front door has TLS, and never redirects from HTTPS to {plain[0]}"
+            url = next(iter(plain.values()))
+            message = f"the front door has TLS, and never redirects from HTTPS to {url}"
             remedy = "write a URL with https"
             if not service.mirrors(files):
                 remedy += ", or set `frontdoor: {mode: auto}`"
@@ -138,7 +135,9 @@ def forwarding_notes(config: Config) -> Iterator[str]:
             "client's address"
         )
     secure = {name for door, name in forwarded if any(listener.tls for listener in door.listen)}
-    unencrypted = {region for name in secure for region in http_regions(config, name)}
+    unencrypted = {
+        region for name in secure for region in http_urls(config.services[name], config.regions)
+    }
     if unencrypted:
         yield (
             f"{', '.join(sorted(unencrypted))}: requests that come to the front door with TLS are "
@@ -160,25 +159,29 @@ def mode_notes(config: Config) -> Iterator[str]:
 
 def redirect_notes(config: Config) -> Iterator[str]:
     """Note the regions to which HTTPS clients are never redirected."""
-    doors = [edge.frontdoor for edge in all_edges(config)]
+    for name, plain in _refused_redirects(config, config.regions):
+        yield (
+            f"{name}: HTTPS clients skip {some_names(plain)}, whose URL has http. They get "
+            "the next region that they may use, or else 503"
+        )
+
+
+def _refused_redirects(
+    cluster: ClusterFile, files: Mapping[str, RegionFile]
+) -> Iterator[tuple[str, dict[str, str]]]:
+    """Yield each service that would redirect from HTTPS to HTTP, with its `http_urls`."""
+    doors = [edge.frontdoor for edge in all_edges(cluster)]
     modes = {door.mode for door in doors if any(listener.tls for listener in door.listen)}
-    for name, service in config.services.items():
-        plain = http_regions(config, name)
-        if plain and "redirect" in {service.own_mode(config.regions) or mode for mode in modes}:
-            yield (
-                f"{name}: HTTPS clients skip {some_names(plain)}, whose URL has http. They get "
-                "the next region that they may use, or else 503"
-            )
+    for name, service in cluster.services.items():
+        plain = http_urls(service, files)
+        if plain and "redirect" in {service.own_mode(files) or mode for mode in modes}:
+            yield name, plain
 
 
-def http_regions(config: Config, name: str) -> list[str]:
-    """Return the regions in which the URL of a service lacks TLS."""
-    service = config.services[name]
-    return [
-        region
-        for region in service.regions
-        if service.urls.get(region, config.regions[region].url).startswith("http:")
-    ]
+def http_urls(service: ServiceSection, files: Mapping[str, RegionFile]) -> dict[str, str]:
+    """Return the URLs of a service that lack TLS, by region."""
+    urls = {one: service.urls.get(one, files[one].url) for one in service.regions if one in files}
+    return {region: url for region, url in urls.items() if url.startswith("http:")}
 
 
 def frontdoor_timeout_notes(config: Config) -> Iterator[str]:

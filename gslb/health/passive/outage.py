@@ -29,7 +29,7 @@ from __future__ import annotations
 import math
 from collections import defaultdict
 from collections.abc import Iterable
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from gslb.health.passive.passive_checks import (
     NETWORKS_MIN,
@@ -41,6 +41,7 @@ from gslb.health.passive.passive_checks import (
     Score,
     Vote,
     by_network,
+    remember,
 )
 from gslb.health.passive.stay import StayReason
 from gslb.model import OutageRule
@@ -55,9 +56,6 @@ TOTAL_ERROR_RATE = 0.9  # not 1, because a request that times out is counted bef
 TOTAL_S = 30.0
 # If a region fails again so soon after its clients have returned, their load may be the cause.
 RELAPSE_S = 120.0
-
-_Key = TypeVar("_Key")
-_Value = TypeVar("_Value")
 
 
 class LargeOutage:
@@ -89,10 +87,10 @@ class KnownClients:
     def add(self, votes: Iterable[Vote], now: float) -> None:
         for vote in votes:
             if vote.was_served:
-                _remember(self._seen_at, vote.network, now, CLIENTS_MAX)
+                remember(self._seen_at, vote.network, now, CLIENTS_MAX)
                 path = vote.good_path or vote.slow_path
                 was_quick = bool(vote.good_path) or self._was_quick.get(path, False)
-                _remember(self._was_quick, path, was_quick, PATHS_MAX)
+                remember(self._was_quick, path, was_quick, PATHS_MAX)
             elif vote.network in self._seen_at:
                 self._seen_at[vote.network] = now
 
@@ -110,13 +108,6 @@ class KnownClients:
             return False
         # Clients have always given up on a long poll, but an immediate error is new.
         return was_quick or vote.failed == vote.failed_at_once
-
-
-def _remember(entries: dict[_Key, _Value], key: _Key, value: _Value, limit: int) -> None:
-    entries.pop(key, None)
-    entries[key] = value
-    if len(entries) > limit:
-        del entries[next(iter(entries))]
 
 
 class _FailureTimer:
@@ -161,25 +152,31 @@ class OutageDetector:
         now: float,
     ) -> OutageFinding:
         """Return the outage that the pool has now, or why it has none."""
-        of_many = self._find_of_many(window, rule, elapsed_s, now)
-        of_clients = self._find_of_clients(window, rule, known, elapsed_s, now)
+        latest = window.votes(now, now - SCANNER_S, PRECISE_VOTES)
+        of_many = self._find_of_many(window, latest, rule, elapsed_s, now)
+        of_clients = self._find_of_clients(window, latest, rule, known, elapsed_s, now)
         if isinstance(of_clients, StayReason):
             return of_clients if of_many is StayReason.FEW_NETWORKS else of_many
         # One client and four scanners are five networks, but only the client can win a trial. So the
         # outage is large only if there are enough clients, or enough others.
         clients = known.networks(now)
-        others = _with_failures(window.votes(now, now - SCANNER_S, PRECISE_VOTES)) - clients
+        others = _with_failures(latest) - clients
         has_many = max(len(clients), len(others)) >= large_from(rule)
         return of_many if isinstance(of_many, LargeOutage) and has_many else of_clients
 
     def _find_of_many(
-        self, window: SampleWindow, rule: OutageRule, elapsed_s: float, now: float
+        self,
+        window: SampleWindow,
+        latest: list[Vote],
+        rule: OutageRule,
+        elapsed_s: float,
+        now: float,
     ) -> OutageFinding:
         """Look for an outage of at least `min_networks` networks."""
         # While only a few networks fail, take them for scanners, and leave them out. At night, they
         # may be a fifth of all networks. They would keep the timer at its end, and the first
         # second of a deployment would then be an outage.
-        failing = _with_failures(window.votes(now, now - SCANNER_S, PRECISE_VOTES))
+        failing = _with_failures(latest)
         if len(failing) < min(rule.min_networks, NETWORKS_MIN):
             self._scanners = failing
         recent = _recent_votes(window, rule.min_networks, now)
@@ -210,6 +207,7 @@ class OutageDetector:
     def _find_of_clients(
         self,
         window: SampleWindow,
+        latest: list[Vote],
         rule: OutageRule,
         known: KnownClients,
         elapsed_s: float,
@@ -217,7 +215,6 @@ class OutageDetector:
     ) -> OutageFinding:
         """Look for an outage of all clients, however few they are."""
         clients = known.networks(now)
-        latest = window.votes(now, now - SCANNER_S, PRECISE_VOTES)
         active = {vote.network for vote in latest} & clients
         if not active:  # such as a laptop that has a new address
             active = _with_failures(known.without_broken_paths(latest))

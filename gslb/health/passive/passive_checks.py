@@ -32,7 +32,7 @@ from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 from itertools import chain, islice
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from gslb.http.paths import path_prefix
 from gslb.model import ServicePool
@@ -59,6 +59,9 @@ BALANCE_MIN = -20
 IGNORED_SHARE_MAX = 0.75
 STRANGERS_SHARE_MAX = 0.2  # of all networks
 STRANGER_FAILURES_MIN = 2  # one failure may be all that a busy pool has sampled of a real user
+
+_Key = TypeVar("_Key")
+_Value = TypeVar("_Value")
 
 
 class Served(Enum):
@@ -506,6 +509,14 @@ def by_network(votes: Iterable[Vote]) -> list[Vote]:
     ]
 
 
+def remember(entries: dict[_Key, _Value], key: _Key, value: _Value, limit: int) -> None:
+    """Set an entry. Beyond `limit`, evict the one that was set least recently."""
+    entries.pop(key, None)
+    entries[key] = value
+    if len(entries) > limit:
+        del entries[next(iter(entries))]
+
+
 class PathHistory:
     """Remembers which paths have worked in a pool, to tell a fault from a URL that is always bad.
 
@@ -529,11 +540,10 @@ class PathHistory:
                 self._change(path, -1)
 
     def _change(self, path: bytes, step: int) -> None:
-        balances = self._balances
-        balance = balances.pop(path, 0)
-        balances[path] = balance if balance >= WORKING_BALANCE else max(BALANCE_MIN, balance + step)
-        if len(balances) > PATHS_MAX:
-            del balances[next(iter(balances))]
+        balance = self._balances.get(path, 0)
+        if balance < WORKING_BALANCE:
+            balance = max(BALANCE_MIN, balance + step)
+        remember(self._balances, path, balance, PATHS_MAX)
 
     def has_never_worked(self, path: bytes) -> bool:
         return bool(path) and self._balances.get(path, 0) < WORKING_BALANCE
