@@ -32,6 +32,7 @@ class ProblemState(StrEnum):
     """Whether a problem holds at this moment."""
 
     ACTIVE = "active"
+    RECOVERING = "recovering"  # its fault has ended, and its effects are ending by themselves
     RECOVERED = "recovered"  # it shows in the figures of the last minute, but not in the newest
     STALE = "stale"  # all nodes that report it are unreachable, so it may have ended
 
@@ -128,7 +129,7 @@ class Problem:
         level: "page" if clients are affected or the next failure would affect them, "ticket" if it
             can wait, None for the level of the rule.
         since: When it began, on the monotonic clock of its node; None for when it was detected.
-        state: Active or recovered.
+        state: Active, recovering or recovered.
     """
 
     rule: str

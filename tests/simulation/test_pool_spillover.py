@@ -100,6 +100,8 @@ def test_a_slow_region_is_left_and_says_so_and_its_clients_return(new_cluster):
     cluster.until(lambda: cluster.logged("dublin", "dublin serves all clients"), 240, poll_s=5)
     assert moved_share(after(cluster, 12)) == 0
     assert cluster.status().impact.text == "No client impact"
+    # No ticket follows the page, because nobody has to act while the clients return.
+    assert [status for status, _ in cluster.notified("region_degraded")] == ["firing", "resolved"]
 
 
 def test_two_nodes_move_their_clients_to_another_continent(new_cluster):

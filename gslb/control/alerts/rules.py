@@ -60,6 +60,7 @@ TICKET_GAP_MAX_S = 8.0
 RECURRING_FACTOR = 2.5
 RECURRING_HALF_LIFE_S = 120.0
 # A short fault stays listed as recovered for a minute. Only one that keeps returning stays this long.
+# The clients of a recovering pool are back within this time, too, unless something holds them up.
 RECOVERED_FOR_S = 180.0
 UNOBSERVED_MAX_S = 3600.0  # after this time, an alert is resolved although nobody can confirm it
 # By rule, the rule that reports the same fault of the same component once the first no longer does.
@@ -436,7 +437,7 @@ class Alerts:
 
 def _delay_s(problem: ClusterProblem, rule: AlertRule) -> float:
     """Return how long a problem must last before its alert fires."""
-    if problem.state is ProblemState.RECOVERED:
+    if problem.state in {ProblemState.RECOVERING, ProblemState.RECOVERED}:
         return max(rule.for_s, RECOVERED_FOR_S)
     is_escalated = problem.level == "page" and rule.level == "ticket"
     return min(rule.for_s, PAGE_FOR_MAX_S) if is_escalated else rule.for_s

@@ -248,7 +248,7 @@ def _best_report(
     """Return the report of a node that still sees the problem: this one, or preferably an edge."""
 
     def rank(node: str) -> tuple[bool, ...]:
-        has_recovered = by_node[node].state is ProblemState.RECOVERED
+        has_recovered = by_node[node].state is not ProblemState.ACTIVE
         return node not in recent, has_recovered, node != own_node, is_region_node(node)
 
     return by_node[min(by_node, key=rank)]

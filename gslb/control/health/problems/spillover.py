@@ -8,7 +8,7 @@ from gslb.common.text import some_names
 from gslb.control.health.problems.pools import SPILLOVER_HINTS
 from gslb.control.health.responses import SpilloverRow
 from gslb.model import ServicePool, Spillover, SpilloverCause
-from gslb.model.problems import Problem, Subject
+from gslb.model.problems import Problem, ProblemState, Subject
 
 # A pool that keeps less is nearly as lost as a region that is down: the next failure hits clients.
 PAGES_BELOW = 0.5
@@ -40,7 +40,15 @@ def moving_pools(
             and ServicePool(row.service, pool) not in repaired
             for row in services
         )
-        subject = Subject(region=region, pool=pool)
+        is_recovering = all(
+            row.cause is SpilloverCause.RETURNING and ServicePool(row.service, pool) in repaired
+            for row in services
+        )
         yield Problem(
-            "region_degraded", subject, headline, tuple(details), "page" if pages else None
+            "region_degraded",
+            Subject(region=region, pool=pool),
+            headline,
+            tuple(details),
+            level="page" if pages else None,
+            state=ProblemState.RECOVERING if is_recovering else ProblemState.ACTIVE,
         )

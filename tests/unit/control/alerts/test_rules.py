@@ -92,6 +92,15 @@ def test_which_bursts_of_errors_page(active_s, every_s, bursts, pages_at):
     assert sent["ticket"] == ([180] if min([*pages_at, at]) > 180 else [])
 
 
+@pytest.mark.parametrize(("relapses_at", "fires_at"), [(100, 100), (300, 180)])
+def test_a_recovering_problem_fires_only_if_it_relapses_or_lasts(relapses_at, fires_at):
+    alerts = Alerts("c")
+    rules = {"region_degraded": AlertRule(for_s=30.0)}
+    active = problem("region_degraded", "eu/web")
+    timeline = [replace(active, state=ProblemState.RECOVERING)] * relapses_at + [active]
+    assert [at for at, one in enumerate(timeline) if alerts.update([one], rules, at)] == [fires_at]
+
+
 def test_flapping_problem_fires_once():
     assert run(Alerts("c"), [1] * 6 + [0, 1, 1, 0, 0] * 10) == [(5, "firing")]
 

@@ -146,9 +146,10 @@ def test_a_full_report_of_long_problems_fits_into_a_value():
     assert len(json.dumps(row)) * ROWS_MAX < VALUE_MAX_BYTES
 
 
-def test_a_problem_has_recovered_only_if_it_has_at_all_nodes():
-    past = read_rows(to_rows([replace(REDIS, state=ProblemState.RECOVERED)]), 200.0)
-    assert merged("edge1", edge1=past, edge2=past)[REDIS.key].state is ProblemState.RECOVERED
+@pytest.mark.parametrize("state", [ProblemState.RECOVERING, ProblemState.RECOVERED])
+def test_a_problem_has_recovered_only_if_it_has_at_all_nodes(state):
+    past = read_rows(to_rows([replace(REDIS, state=state)]), 200.0)
+    assert merged("edge1", edge1=past, edge2=past)[REDIS.key].state is state
     assert merged("edge1", edge1=past, edge2=[REDIS])[REDIS.key].state is ProblemState.ACTIVE
 
 

@@ -37,3 +37,19 @@ def test_it_pages_if_a_fault_has_driven_most_clients_away(share, cause, level):
 def test_a_repaired_pool_does_not_page_while_its_clients_return():
     [problem] = moving_pools("eu", [row("www", 0.1)], repaired={ServicePool("www", "web")})
     assert problem.level is None
+
+
+@pytest.mark.parametrize(
+    ("cause", "repaired", "state"),
+    [
+        (SpilloverCause.RETURNING, ["www", "api"], "recovering"),
+        (SpilloverCause.RETURNING, ["www"], "active"),
+        (SpilloverCause.CAPACITY, ["www", "api"], "active"),
+    ],
+)
+def test_a_pool_is_recovering_if_the_clients_of_all_services_return_and_are_served(
+    cause, repaired, state
+):
+    rows = [row("www", 0.1, SpilloverCause.RETURNING), row("api", 0.9, cause)]
+    [problem] = moving_pools("eu", rows, {ServicePool(service, "web") for service in repaired})
+    assert problem.state == state
