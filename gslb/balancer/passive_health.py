@@ -365,12 +365,14 @@ class PassiveHealth:
     def _note_stay(self, key: ServicePool, stay: Stay) -> None:
         scope = self._scope_of(key)
         if scope.spillover is Spillover.OFF:
-            stay = Stay(StayReason.SPILLOVER_OFF)
+            stay = Stay(StayReason.SPILLOVER_OFF if key.service else StayReason.UNKNOWN_SERVICE)
         if key.service:
             self.stays[key] = stay
             return
         for name in scope.services if scope.is_tcp else self._services.by_pool.get(key.pool, ()):
-            self.stays.setdefault(ServicePool(name, key.pool), stay)
+            is_off = self._plan.services[name].spillover is Spillover.OFF
+            own = Stay(StayReason.SPILLOVER_OFF) if is_off else stay
+            self.stays.setdefault(ServicePool(name, key.pool), own)
 
     def _forget_outage(self, status: Status, now: float) -> None:
         """When the region has servers again, forget the failures with which it had lost them.

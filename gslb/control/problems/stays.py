@@ -27,6 +27,8 @@ STAYS_MAX = 300  # services and pools of one node
 
 _TEXTS = {
     StayReason.SPILLOVER_OFF: "{service} has `spillover: off` or a manual failback",
+    StayReason.UNKNOWN_SERVICE: "their requests may be for any of several services, and not all of "
+    "these can be forwarded",
     StayReason.NO_REGION: "no other region may take them now",
     StayReason.BROKEN_URL: "the URL that fails has not been seen to work",
     StayReason.FEW_ERRORS: "the mean error rate of the client networks is below {limit:.0f} % "

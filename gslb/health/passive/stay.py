@@ -20,6 +20,7 @@ class StayReason(StrEnum):
     """What keeps the clients. control/problems/stays.py has the words for each."""
 
     SPILLOVER_OFF = auto()
+    UNKNOWN_SERVICE = auto()
     NO_REGION = auto()
     BROKEN_URL = auto()
     FEW_ERRORS = auto()

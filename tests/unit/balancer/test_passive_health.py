@@ -5,9 +5,10 @@ import pytest
 from gslb.balancer.passive_health import ClusterEvidence, PassiveHealth
 from gslb.config.compile.plan import compile_plan
 from gslb.health.passive.passive_checks import VOTES_S, RequestGroup, Served, VoteTally
+from gslb.health.passive.stay import StayReason
 from gslb.health.regions.region_reports import PoolReport, pool_reports
 from gslb.model import RegionStatus, ServicePool, SpilloverCause, State, Status
-from tests.support.config_files import loaded
+from tests.support.config_files import changed, loaded
 from tests.support.traffic_weights import traffic_weight_with
 
 WWW = "www.example.com"
@@ -172,3 +173,20 @@ def test_an_idle_pool_does_not_report_broken_urls(passive_health, paths, clients
         tally.add_failure(network, path)
     passive_health.add(1, [tally.sample(group), sample(group, clients, fails=False)], 1.0, 1)
     assert (KEY in passive_health.update(ClusterEvidence(UP), 1)) is is_reported
+
+
+@pytest.mark.parametrize(("failover", "api_spillover"), [("refuse", "outage"), ("proxy", "off")])
+def test_spillover_is_said_to_be_off_only_for_such_a_service(tmp_path, failover, api_spillover):
+    api = f"regions: [west, east]\n    spillover: {api_spillover}"
+    files = {
+        "gslb.yaml": changed("gslb.yaml", "regions: [east]", api),
+        "west.yaml": changed("west.yaml", "workers: auto", f"region_failover: {failover}"),
+    }
+    passive_health = PassiveHealth()
+    passive_health.configure(compile_plan(loaded(tmp_path, files), region="west"), pools={})
+    passive_health.add(1, [sample(RequestGroup("", "web"), 20, fails=True)], 1.0, 1)
+    passive_health.update(ClusterEvidence(UP), 1)
+
+    reasons = {key.service: stay.reason for key, stay in passive_health.stays.items()}
+    assert (reasons["api.example.com"] is StayReason.SPILLOVER_OFF) is (api_spillover == "off")
+    assert reasons[WWW] is StayReason.UNKNOWN_SERVICE
