@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Iterable, Iterator
+from urllib.parse import urlsplit
 
 from gslb.common.patterns import wildcard_matcher
 from gslb.config.compile.plan import compile_plan
@@ -101,6 +102,7 @@ def notes(config: Config) -> list[str]:
         *_note_wildcard_urls(config),
         *_note_open_claims(config),
         *_note_unchecked_mirrors(config),
+        *_note_unchecked_ports(config),
         *access_notes(config, plan),
         *failover_notes(config, plan),
         *region_notes(config),
@@ -406,6 +408,22 @@ def _note_unchecked_mirrors(config: Config) -> Iterator[str]:
                 f"{name}: a mirror that responds with 403 keeps its clients. Check a file: "
                 "`check: {type: http, path: /FILE}`"
             )
+
+
+def _note_unchecked_ports(config: Config) -> Iterator[str]:
+    """Note regions with `keep_scheme`, which get clients on two ports, if only one is checked."""
+    for name, service in config.services.items():
+        checked = {}
+        for region in (config.regions[one] for one in service.regions):
+            if region.keep_scheme:
+                urls = (rule.url or region.url for rule in (region.check, service.check) if rule)
+                checked[region.region] = {urlsplit(url).scheme for url in urls}
+        for scheme, port, remedy in (
+            ("http", 80, 'Give each region `check: {type: http, url: "http://HOST", path: /FILE}`'),
+            ("https", 443, "Give the service a `check` without `url`"),
+        ):
+            if unchecked := [one for one, schemes in checked.items() if scheme not in schemes]:
+                yield f"{name}: no check uses port {port} of {_abbreviate(unchecked)}. {remedy}"
 
 
 def _checks_content(rule: CheckRule | None) -> bool:

@@ -1,6 +1,7 @@
 """Redirects to URLs with a path, and with either scheme, from the files to the response."""
 
 import asyncio
+import re
 import time
 
 import pytest
@@ -202,3 +203,24 @@ FILE_CHECK = {"check": {"type": "http", "path": "/TIME"}}
 def test_mirrors_without_a_check_of_a_file_are_noted(plan_of, tmp_path, regions, service, count):
     plan_of(*regions, **service)
     assert str(notes(load(tmp_path, environment={}))).count("Check a file") == count
+
+
+HTTP_CHECK = {"check": {"type": "http", "url": "http://both.example.net"}}
+
+
+@pytest.mark.parametrize(
+    ("region", "service", "ports"),
+    [
+        (BOTH, {}, ["80"]),
+        (BOTH | FILE_CHECK, FILE_CHECK, ["80"]),
+        (BOTH | HTTP_CHECK, {}, ["443"]),
+        (BOTH | HTTP_CHECK, FILE_CHECK, []),
+        (BOTH, HTTP_CHECK, []),
+        (SECURE, {}, []),
+        (PLAIN, {}, []),
+    ],
+)
+def test_an_unchecked_port_of_a_mirror_is_noted(plan_of, tmp_path, region, service, ports):
+    plan_of(region, **service)
+    text = str(notes(load(tmp_path, environment={})))
+    assert re.findall(r"no check uses port (\d+) of m0", text) == ports
