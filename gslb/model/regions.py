@@ -148,7 +148,7 @@ class RegionAddresses:
 
     Attributes:
         ttl_s: How long they may be cached at most.
-        lost: 4 or 6 if the region is down for only this family, otherwise 0.
+        lost: 4 or 6 if the region is down for only this family, or is a mirror without it; else 0.
         internal_omitted: The region's internal addresses that clients shouldn't get.
     """
 

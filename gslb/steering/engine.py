@@ -687,6 +687,8 @@ def _add_health_notes(
         # The states differ only if the region is down for the client's address family.
         if candidate.state is not health.state:
             reason = f"down for IPv{family}: none of its addresses answers"
+            if candidate.region.is_redirect_only:
+                reason = f"no working IPv{family} address"
         notes.append(Note("health", name, kept, reason + (if_kept if kept else if_removed)))
 
 

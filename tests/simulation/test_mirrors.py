@@ -1,5 +1,6 @@
 """The front door before other people's servers."""
 
+import asyncio
 from unittest import mock
 
 import pytest
@@ -9,7 +10,7 @@ from gslb.control.health.region_monitor import RegionMonitor
 from gslb.edge.frontdoor.frontdoor import FrontDoor
 from gslb.health.probing.prober import Prober
 from tests.simulation.applications import Application, Resolver
-from tests.simulation.cluster import address
+from tests.simulation.cluster import address, ipv6_address
 from tests.simulation.config_edits import remove_redis
 from tests.simulation.helpers import (
     configure,
@@ -19,7 +20,8 @@ from tests.simulation.helpers import (
     start,
     use_other_balancer,
 )
-from tests.simulation.http_clients import request
+from tests.simulation.http_clients import client_at, request
+from tests.simulation.network import network
 
 DOWNLOADS = "dl.example.org"
 MIRRORS = ["m1", "m2", "m3", "m4"]
@@ -44,8 +46,8 @@ def add_mirror(cluster, name):
     cluster.file(f"{name}.yaml").write(settings)
 
 
-def mirror_of(cluster):
-    return request(cluster, "edge-1", Host=DOWNLOADS).headers["x-gslb-region"]
+def mirror_of(cluster, **fields):
+    return request(cluster, "edge-1", Host=DOWNLOADS, **fields).headers["x-gslb-region"]
 
 
 def levels(cluster):
@@ -184,6 +186,43 @@ def test_a_check_with_its_own_url_watches_port_80_of_an_https_mirror(cluster):
     cluster.kill("m1")
     cluster.until(lambda: ("region_down", "m1") in levels(cluster), DETECTION_S, poll_s=5)
     assert mirror_of(cluster) == "m2"
+
+
+class DualStackMirror(Mirror):
+    async def main(self):
+        await super().main()
+        server = web.Server(self.respond, access_log=None)
+        await asyncio.get_running_loop().create_server(server, self.host.ipv6_address, 80)
+
+
+def test_clients_get_a_mirror_of_their_address_family_if_one_is_up(cluster, resolver):
+    def mirrors_by_family():
+        clients = ({"X-Forwarded-For": one} for one in ("203.0.113.7", "2001:db8:7::7"))
+        with client_at("11.0.0.1"):
+            return [mirror_of(cluster, **fields) for fields in clients]
+
+    cluster.file("gslb.yaml").add("edge/frontdoor/trusted_proxies", ["11.0.0.1/32"])
+    for name in ("edge-1", "m2", "m3"):
+        network.add_ipv6(network.hosts[name])
+    for name in ("m2", "m3"):
+        cluster.add(name, DualStackMirror)
+    cluster.file("m2.yaml").set("url", "http://m2.example.net")
+    resolver.records["m2.example.net", "A"] = 60, [address("m2")]
+    resolver.records["m2.example.net", "AAAA"] = 60, [ipv6_address("m2")]
+    cluster.file("m3.yaml").set("url", f"http://[{ipv6_address('m3')}]")
+    start(cluster)
+    assert mirrors_by_family() == ["m1", "m2"]
+    assert levels(cluster) == {}
+    explanation = cluster.output("explain", DOWNLOADS, "--client", "2001:db8:7::7", "--verbose")
+    assert "no working IPv6 address" in explanation
+    assert "down for IPv" not in explanation
+
+    with cluster.broken_ipv6("m2"):
+        cluster.until(lambda: mirrors_by_family() == ["m1", "m3"], 200, poll_s=5)
+    cluster.kill("m1", "m2")
+    cluster.until(lambda: mirrors_by_family() == ["m4", "m3"], 200, poll_s=5)
+    cluster.kill("m3")
+    cluster.until(lambda: mirrors_by_family() == ["m4", "m4"], 200, poll_s=5)
 
 
 def test_a_reload_adds_a_dead_mirror_and_a_service(cluster):

@@ -450,7 +450,15 @@ class RegionMonitor(Component):
         if len(static_only) < len(plan.regions):
             usable |= static_only
         # No answer has the addresses of a mirror, and each change would discard cached decisions.
-        return {name: one for name, one in usable.items() if name not in self._mirrors}
+        # The front door only needs to know the family by which clients can't reach it.
+        for name in self._mirrors & plan.regions.keys():
+            current = usable.pop(name, None)
+            known = current or plan.regions[name]
+            if bool(known.ipv4) != bool(known.ipv6):
+                usable[name] = RegionAddresses(lost=6 if known.ipv4 else 4)
+            elif current and current.lost:
+                usable[name] = RegionAddresses(lost=current.lost)
+        return usable
 
     def recovered(self, regions: Mapping[str, RegionStatus]) -> list[str]:
         """Return the regions that have recovered from an outage.

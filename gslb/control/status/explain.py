@@ -286,6 +286,7 @@ def _family_notes(service: Service, status: Status) -> list[str]:
         )
         return [note]
     notes = []
+    in_dns = [region for region in service.regions if not region.is_redirect_only]
     for family in (6, 4):
         regions = service.without(family)
         if regions:
@@ -293,7 +294,7 @@ def _family_notes(service: Service, status: Status) -> list[str]:
                 f"{', '.join(regions)}: no IPv{family} address, so clients get those of another "
                 "region, and may go there"
             )
-        if lost := [one.name for one in service.regions if status.is_family_down(one, family)]:
+        if lost := [one.name for one in in_dns if status.is_family_down(one, family)]:
             notes.append(f"{', '.join(lost)}: down for IPv{family}, see `gslb status`")
     return notes
 
