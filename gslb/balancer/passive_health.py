@@ -37,7 +37,7 @@ from gslb.health.passive.spillover_controller import (
     PoolEvidence,
     SpilloverController,
 )
-from gslb.health.passive.stay import Stay, StayReason, needs_reason
+from gslb.health.passive.stay import Stay, StayReason, fails_late, needs_reason
 from gslb.health.regions.region_reports import PoolReport, RegionReports
 from gslb.model import (
     Destination,
@@ -316,7 +316,9 @@ class PassiveHealth:
             has_moved = controller.is_outage and controller.phase is Phase.MOVING
             self._hangs[key].update(here, own.values(), self._paths[key], now, has_moved=has_moved)
             if controller.rest(here, load, now):
-                if here.ignored_paths and needs_reason(here, now):
+                if fails_late(here, now) and needs_reason(here, now):
+                    self._note_stay(key, Stay(StayReason.LATE_FAILURES))
+                elif here.ignored_paths and needs_reason(here, now):
                     self._note_stay(key, Stay(StayReason.BROKEN_URL))
                 continue
             scope = self._scope_of(key)

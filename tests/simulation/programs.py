@@ -49,6 +49,7 @@ COST_S = 0.16  # how long a request takes a worker
 MISS_COST_S = 4 * COST_S
 WARMING_REQUESTS = 37.5  # for each worker; after these, cache misses have fallen to 37 %
 QUEUE_S = 2.0  # the queue holds this much work
+STALLING_PATH = "/stalls"
 POLL_PATH = "/poll"
 POLL_S = 20.0
 BROKEN_PATH = "/broken"
@@ -231,6 +232,7 @@ class FiniteServer(Server):
     Attributes:
         error_share: The share of the requests that get 500, other than health checks.
         slow_share: The share of them that take SLOW_PAGE_S longer.
+        stalls: Whether the responses for `/` get no further than their head.
         is_read_only: Whether every POST but the login gets 500.
         is_cold: Whether it starts with an empty cache, which fills with the requests it serves.
         queues_without_limit: Whether it refuses nothing, and also works for clients that have left.
@@ -240,6 +242,7 @@ class FiniteServer(Server):
         super().__init__(host)
         self.error_share = 0.0
         self.slow_share = 0.0
+        self.stalls = False
         self.is_read_only = False
         self.is_cold = False
         self.queues_without_limit = False
@@ -259,6 +262,8 @@ class FiniteServer(Server):
             self._respond(transport, 200, fields=f"Set-Cookie: {login}\r\n")
         elif f"{LOGIN_COOKIE}=" in head and login not in head:
             self._respond(transport, 302)
+        elif path == STALLING_PATH or (self.stalls and path == "/"):
+            transport.write(b"HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\n")
         elif path == POLL_PATH:
             self._respond(transport, 200, POLL_S)
         elif path.startswith(BROKEN_PATH) or (self.is_read_only and method == "POST"):

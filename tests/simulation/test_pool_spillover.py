@@ -15,7 +15,7 @@ from tests.simulation.helpers import explain, node_report, reload, share_cookie_
 from tests.simulation.http_clients import Browser, client_at, request
 from tests.simulation.outcomes import between, error_rate, moved_share
 from tests.simulation.processes import clock
-from tests.simulation.programs import COST_S, FiniteServer
+from tests.simulation.programs import BROKEN_PATH, COST_S, STALLING_PATH, FiniteServer
 from tests.simulation.trace import FENCED, NEAREST
 
 API = "api.example.com"
@@ -633,3 +633,27 @@ def test_explain_knows_that_the_only_client_is_forwarded(new_cluster):
     explained = cluster.output("explain", NEAREST, "--client", "11.0.0.7")
     assert "which forwards its requests if they fail there" in explained
     assert "Clients stay" not in explained
+
+
+@pytest.mark.parametrize("has_scanner", [False, True])
+def test_responses_that_stall_after_their_head_page(new_cluster, has_scanner):
+    cluster = prepare(new_cluster, redis=True)
+    paths = tuple(f"{BROKEN_PATH}{number}" for number in range(50))
+    scanners = [Crowd("dublin", 1.5, from_s=0, networks=1, paths=paths)] * has_scanner
+    visit(cluster, Crowd("dublin", 10, from_s=0), *scanners)
+    set_servers(cluster, "dublin", stalls=True)
+    cluster.wait(40)
+    assert re.search(r"([6-9]\d|100) % errors seen by clients \(", cluster.status().impact.text)
+    assert failure_of(cluster).level == "page"
+    assert "stall after their head" in failure_of(cluster).text
+
+
+@pytest.mark.parametrize("networks", [4, 60])
+def test_a_url_that_stalls_in_all_regions_moves_nobody(new_cluster, networks):
+    cluster = prepare(new_cluster, redis=True, service=ALWAYS)
+    stalling = Crowd("dublin", 4, from_s=0, networks=networks, paths=(STALLING_PATH,))
+    visit(cluster, Crowd("dublin", 6, from_s=0), stalling)
+    cluster.wait(50)
+    assert moved_share(cluster.trace.requests) == 0
+    pages = [problem.rule for problem in cluster.status().problems if problem.level == "page"]
+    assert pages == (["error_rate"] if networks == 60 else [])

@@ -469,6 +469,7 @@ class Connection(ClientSide):
         if self.request.server is not None:
             if self.handler.exchange.is_slow:
                 self.request.count_abandoned()
+            self.request.count_if_stalled()
             keep_slot_if_running(
                 self.request, is_stream=self.handler.exchange.stream_of is not None
             )

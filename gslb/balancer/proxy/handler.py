@@ -231,9 +231,9 @@ class RequestHandler:
         self.exchange = NO_EXCHANGE
         self._connection.response_done()
 
-    def failed_after_head(self) -> None:
-        """Count a response that its server has cut off, or a gRPC call that has failed at its end."""
-        self._meter.failed_after_head(self.exchange)
+    def failed_after_head(self, *, has_stalled: bool = False) -> None:
+        """Count a response that is cut off or stalls, or a gRPC call that has failed at its end."""
+        self._meter.failed_after_head(self.exchange, has_stalled=has_stalled)
 
     # Slow downloads
 

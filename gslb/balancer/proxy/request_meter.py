@@ -263,12 +263,16 @@ class RequestMeter:
         group = RequestGroup(*self.key_of(exchange), Served.RETRIED, region)
         self._tallies[group].add_good(network_of(exchange.address), b"")
 
-    def failed_after_head(self, exchange: HttpExchange) -> None:
-        """Count the failure of a request that `responded` has already counted."""
+    def failed_after_head(self, exchange: HttpExchange, *, has_stalled: bool) -> None:
+        """Count the failure of a request that `responded` has already counted.
+
+        A stall is reported, but isn't `bad` for the Score, so it moves nobody. It shows so late
+        that a region whose responses stall, too, would have won its trial by then.
+        """
         if _is_counted(exchange):
             network = network_of(exchange.address)
             self._tally_of(exchange).turn_failed(
-                network, exchange.target, was_slow=exchange.is_slow
+                network, exchange.target, was_slow=exchange.is_slow or has_stalled
             )
             if self.drill:
                 self.drill.failed_after_head(exchange)

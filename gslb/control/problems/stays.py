@@ -31,6 +31,8 @@ _TEXTS = {
     "these can be forwarded",
     StayReason.NO_REGION: "no other region may take them now",
     StayReason.BROKEN_URL: "the URL that fails has not been seen to work",
+    StayReason.LATE_FAILURES: "responses that stall after their head, and timeouts of earlier "
+    "requests, move no clients",
     StayReason.FEW_ERRORS: "the mean error rate of the client networks is below {limit:.0f} % "
     "(outage.error_rate)",
     StayReason.FEW_NETWORKS: "fewer than {rule.min_networks} client networks keep failing "

@@ -83,7 +83,7 @@ from gslb.health.passive.passive_checks import (
     Score,
     Vote,
 )
-from gslb.health.passive.stay import Stay, StayReason, needs_reason
+from gslb.health.passive.stay import Stay, StayReason, fails_late, needs_reason
 from gslb.model.steering import DEFAULT_OUTAGE_RULE, OutageRule
 from gslb.model.traffic_weights import SpilloverCause
 
@@ -541,6 +541,8 @@ class SpilloverController:
         is_leaving = self.phase is Phase.MOVING and self.cause is not SpilloverCause.CAPACITY
         if elsewhere is not None or is_leaving:
             return elsewhere
+        if fails_late(evidence.here, now):
+            return Stay(StayReason.LATE_FAILURES)
         if evidence.needs_outage and isinstance(finding, StayReason):
             return Stay(finding)
         lacks_means = evidence.is_dns_only and self.score.failed < FAILED_MIN_FOR_DNS

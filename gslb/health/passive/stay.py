@@ -9,7 +9,7 @@ from __future__ import annotations
 from enum import StrEnum, auto
 from typing import NamedTuple
 
-from gslb.health.passive.passive_checks import SampleWindow
+from gslb.health.passive.passive_checks import RECENT_VOTES, SampleWindow
 
 SEEN_S = 10.0
 SEEN_FAILURES_MIN = 2
@@ -23,6 +23,7 @@ class StayReason(StrEnum):
     UNKNOWN_SERVICE = auto()
     NO_REGION = auto()
     BROKEN_URL = auto()
+    LATE_FAILURES = auto()
     FEW_ERRORS = auto()
     FEW_NETWORKS = auto()
     TOO_SHORT = auto()
@@ -56,3 +57,9 @@ def needs_reason(here: SampleWindow, now: float) -> bool:
         return True
     counts = here.counts(now - SEEN_S)
     return counts.failed >= SEEN_FAILURES_MIN and counts.error_rate >= SEEN_ERROR_RATE_MIN
+
+
+def fails_late(here: SampleWindow, now: float) -> bool:
+    """Whether most failures are missing from the Score, which caps them at the bad requests."""
+    votes = here.votes(now, now - SEEN_S, RECENT_VOTES)
+    return sum(vote.failed for vote in votes) > 2 * sum(vote.bad for vote in votes)

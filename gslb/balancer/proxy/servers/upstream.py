@@ -797,6 +797,8 @@ class Upstream(SocketReader, asyncio.Protocol):
         # An empty body is already complete, and no further data will arrive to finish it.
         if body or length == 0:
             self._forward_body(request, body)
+        elif length > 0:
+            request.body_moved()  # the idle timeout begins
 
     def _forward_body(self, request: ResponseReceiver, data: bytes) -> None:
         """Forward a part of the body without copying it."""

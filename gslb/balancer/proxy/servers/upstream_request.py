@@ -97,7 +97,7 @@ class RequestOwner(Protocol):
     def protocol_switched(self, upstream: Upstream, data: bytes, head: ResponseHead) -> None: ...
     def response_done(self, status_line: bytes, seconds: float, server: Server | None) -> None: ...
     def server_finished(self, status_line: bytes, server: Server) -> bool: ...
-    def failed_after_head(self) -> None: ...
+    def failed_after_head(self, *, has_stalled: bool = False) -> None: ...
     def fail(self, reason: str) -> None: ...
     def crashed(self) -> None: ...
     def cancelled(
@@ -697,6 +697,21 @@ class UpstreamRequest:
             self.pool.lost(self.server.id)
             self.count_failure(reason)
 
+    def count_if_stalled(self) -> None:
+        """Count a failure if the request is about to end while its server owes a part of the body.
+
+        A body without a length may be a stream or a long poll that has nothing to send.
+        """
+        upstream = self.upstream
+        if self.phase != STREAMING or upstream is None or upstream.body_left <= 0:
+            return
+        timeouts = self.deadlines.timeouts
+        silent_s = self.deadlines.idle_deadline - self.deadline  # see `body_moved`
+        is_stalled = silent_s > min(timeouts.slow_s, timeouts.idle_s)
+        is_to_blame = self.blamed("truncated") and not self._downstream.write_paused
+        if is_stalled and is_to_blame and not is_server_failure(upstream.status_line):
+            self._handler.failed_after_head(has_stalled=True)
+
     def protocol_switched(self, upstream: Upstream, data: bytes, head: ResponseHead) -> None:
         """Forward and count a 101 response. Raises HttpError if the client did not ask for it."""
         self._handler.protocol_switched(upstream, data, head)
@@ -877,6 +892,7 @@ class UpstreamRequest:
             if self._downstream.write_paused or self.body_left:
                 self.cancel(logged_as="client_idle_timeout")
             else:
+                self.count_if_stalled()
                 self.cancel("idle_timeout")
             self._downstream.abort(truncated=True)
         elif self.phase == QUEUED:
@@ -908,6 +924,7 @@ class UpstreamRequest:
             return
 
         self._downstream.report_timeout(BuiltinLimit.TOTAL_TIMEOUT)
+        self.count_if_stalled()
         is_streaming = self.phase == STREAMING
         self.cancel("" if is_streaming else "total_timeout", logged_as="total_timeout")
         if is_streaming:

@@ -11,7 +11,7 @@ from dataclasses import replace
 import pytest
 
 from gslb.balancer.proxy.servers.upstream_request import SLOW_SERVER
-from gslb.model import Route, State, Status, World
+from gslb.model import Route, State, Status, Timeouts, World
 from tests.support.proxy_harness import (
     FAST,
     OK,
@@ -162,6 +162,54 @@ async def test_a_body_that_stalls_closes_the_client_connection(start, backend):
     reply = await talk(running.port, GET)
     assert reply.endswith(b"hello")
     assert running.proxy.pools["web"].state.active("web-1") == 0
+
+
+SIZED = b"200 OK\r\nContent-Length: 99000000\r\n\r\n"
+CHUNKS = b"200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
+UNFINISHED = {
+    "head": SIZED,
+    "part": SIZED + b"hello",
+    "unread": SIZED + bytes(16_000_000),
+    "error": SIZED.replace(b"200", b"500"),
+    "long poll": CHUNKS,
+    "stream": CHUNKS + b"1\r\nx\r\n",
+}
+
+
+@pytest.mark.parametrize(
+    ("response", "timeout", "failures"),
+    [
+        ("head", "idle_s", 1),
+        ("part", "idle_s", 1),
+        ("part", "total_s", 1),
+        ("error", "idle_s", 1),
+        ("part", None, 0),  # the client leaves at once
+        ("unread", "total_s", 0),
+        ("long poll", "total_s", 0),
+        ("stream", "idle_s", 0),
+    ],
+)
+async def test_a_stall_is_a_failure_only_if_the_server_owes_data(
+    start, backend, response, timeout, failures
+):
+    async def stall(backend, reader, writer):
+        await read_head(reader)
+        writer.write(b"HTTP/1.1 " + UNFINISHED[response])
+        await reader.read()
+
+    timeouts = Timeouts(slow_s=0.5, **{timeout: 3}) if timeout else Timeouts(slow_s=30)
+    running = await start(plan_of(pool_of([await backend(stall)]), timeouts=timeouts))
+    samples = []
+    running.proxy._send_request_samples = lambda taken, _: samples.extend(taken)
+    reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
+    writer.write(GET)
+    await read_head(reader)
+    if timeout is None:
+        writer.close()
+    await until(lambda: not running.proxy.connections)
+    writer.close()
+    samples += running.proxy.meter.take()
+    assert sum(sample.counts.failed for sample in samples if sample.group.pool) == failures
 
 
 async def test_no_healthy_server_is_503(start, backend):
