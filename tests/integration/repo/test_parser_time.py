@@ -52,6 +52,7 @@ NOT_DRIVEN = {
     "gslb.edge.dns.query_cache.QueryCache.add": "it copies parts of what parse_query has read",
     "gslb.edge.dns.wire.RRset.with_owner": "it keeps what it is given",
     "gslb.edge.dns.wire.address_set": "it writes our own addresses",
+    "gslb.balancer.proxy.placement.RequestPlacement.forwarded": "it keeps what it is given",
     "gslb.balancer.region_retry_budget.RegionRetryBudget.is_always_slow": "it looks up a short path",
     "gslb.health.passive.passive_checks.has_few_sources": "it looks up short paths",
     "gslb.health.passive.passive_checks.PathHistory.has_never_worked": "it looks up a short path",
