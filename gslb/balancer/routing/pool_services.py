@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import weakref
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from ipaddress import ip_address
 
 from gslb.balancer.routing.router import RoutesByHost
@@ -113,15 +114,10 @@ def _services_by_pool(plan: Plan, local: frozenset[str]) -> Mapping[str, frozens
         {plan.service_of(host) for host in _hosts(route) if not host.startswith("*")}
         for route in routes
     ]
-    # A wildcard doesn't get the services whose requests all go to another route.
-    fully_routed = {
-        plan.service_of(host) for route in routes if route.takes_any for host in _hosts(route)
-    }
-    by_host = RoutesByHost([Route(hosts=tuple(_hosts(route))) for route in routes])
+    by_host = RoutesByHost([replace(route, hosts=tuple(_hosts(route))) for route in routes])
     for name, service in service_by_name.items():
-        if service not in fully_routed:
-            for index in by_host.matching(name):
-                by_route[index].add(service)
+        for index in by_host.reachable(name):
+            by_route[index].add(service)
 
     by_pool = dict.fromkeys(balancer.pools, frozenset[str]())
     for route, services in zip(routes, by_route, strict=True):

@@ -197,13 +197,9 @@ class RoutesByHost:
         self._routes = routes
         self._router = Router([Route(hosts=route.hosts) for route in routes], range(len(routes)))
 
-    def matching(self, host: str) -> list[int]:
-        """Return the indexes of the routes that match a host, in order."""
-        return sorted(self._router.of_host(host))
-
     def reachable(self, host: str) -> Iterator[int]:
         """Yield the indexes of these routes in order, until one takes all requests."""
-        for index in self.matching(host):
+        for index in sorted(self._router.of_host(host)):
             yield index
             if self._routes[index].takes_any:
                 return

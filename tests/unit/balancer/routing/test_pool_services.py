@@ -41,8 +41,16 @@ US = Region("us", Location(40.0, -75.0), ("192.0.2.2",), (), "https://us.example
         ([Route("web", ("WWW.example.com:8080",))], {"web": "www.example.com", "api": "pool api"}),
         ([Route("web", ("public.example.net",))], {"web": "www.example.com", "api": "pool api"}),
         (
-            [Route("web", ("www.example.com",)), Route("api")],
+            [Route("web", ("www.example.com", "public.example.net")), Route("api")],
             {"web": "www.example.com", "api": "api.example.com"},
+        ),
+        (  # the alias takes the last route
+            [Route("web", ("www.example.com",)), Route("api")],
+            {"web": "www.example.com", "api": "pool api"},
+        ),
+        (  # only the alias has a route of its own
+            [Route("api", ("api.example.com", "public.example.net")), Route("web")],
+            {"web": "www.example.com", "api": "pool api"},
         ),
         (
             [Route("web", ("www.example.com",), "/img/*"), Route("api", ("*.example.com",))],
