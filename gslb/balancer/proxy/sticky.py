@@ -182,12 +182,9 @@ class StickySessions:
             guest: MOVES or STAYS to serve a session of another region here. See
                 `CookieStickiness.find`.
         """
-        actions = (
-            exchange.route.actions
-            if guest and exchange.placement.state is not FAILING_OPEN
-            else None
-        )
-        split = actions.split if actions is not None else None
+        split = None
+        if guest and exchange.route.actions and exchange.placement.state is not FAILING_OPEN:
+            split = exchange.route.actions.split
         # A reload may have removed a pool while the request was in another region.
         if split is not None and self._pools.keys() >= {*split.pools, *split.unweighted}:
             exchange.pool_chosen(self.choose_split_pool(split, exchange, may_forward=False))
