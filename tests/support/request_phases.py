@@ -46,6 +46,6 @@ class CheckedPlacement:
 
     def __set__(self, exchange, new) -> None:
         old = exchange.placement
-        if new.state is not old.state and new.state not in TRANSITIONS[old.state]:
+        if new.state is not old.state and new.state not in dict(TRANSITIONS[old.state]):
             self._report((old.state.name, new.state.name))
         vars(exchange)["placement"] = new

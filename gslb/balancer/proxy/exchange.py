@@ -442,9 +442,9 @@ class HttpExchange(Request):
         assert self.placement.history.wait is not None
         return self.placement.history.wait
 
-    def held(self, now: float) -> None:
+    def put_on_hold(self, now: float) -> None:
         """Undo what the steps have decided, because they run again after the wait."""
-        self.placement = self.placement.held(now)
+        self.placement = self.placement.put_on_hold(now)
         self.is_delay_excused = True
         self.release()
         self.request.rerouted(self.as_received)

@@ -34,7 +34,7 @@ tests check each change against the table (tests/support/request_phases.py).
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from enum import Enum, auto
 from typing import Literal, NamedTuple
 
@@ -69,58 +69,55 @@ class PlacementState(Enum):
     COPY_WON,
 ) = PlacementState
 
-_MUST_WAIT = "it has failed unsent, and its service is paused, or its primary here is awaited"
-_POOL_IS_GONE = "it has failed unsent, after a reload has changed the regions of its service"
-_TURNS_BACK = "that region is unreachable or hands it back; it is never OFFERED or MOVED again"
-_COPY_WINS = "a copy of a failed or slow GET has a good response"
+_WAITS = ON_HOLD, "it has failed unsent, and is paused, or awaits its leader or its primary here"
+_LEAVES_ANEW = FAILED_OVER, "it has failed unsent, after a reload has changed its service's regions"
+_TURNS_BACK = HERE, "that region is unreachable or hands it back; no drain or move takes it again"
+_COPY_WINS = COPY_WON, "a copy of a failed or slow GET has a good response"
 
-# For each state, those that may follow it, and when. The first that applies is taken.
-TRANSITIONS: Mapping[PlacementState, Mapping[PlacementState, str]] = {
-    HERE: {
-        AT_LEADER: "another region leads its service, which neither is paused nor awaits a leader",
-        OFFERED: "a drain would evacuate it, but its Host is no name of a service or of this region",
-        EVACUATED: "it is free, and this region is out of service; a drain may let its session stay",
-        MOVED: "it is free, and a drill or spillover takes its client",
-        ON_HOLD: "it is unsent, and its service is paused, or its leader or primary is awaited",
-        AT_SESSION: "its sticky session lives in another region",
-        FAILING_OPEN: "all servers fail their checks, and no other region could serve it",
-        FAILED_OVER: "it is free, and the servers are down, unreachable or full",
-        COPY_WON: _COPY_WINS,
-    },
-    # Nothing else ends a wait: a drain or spillover that begins meanwhile applies only after it.
-    ON_HOLD: {
-        HERE: "nothing is paused or awaited any more; the ways from HERE are tried from the top",
-        COPY_WON: _COPY_WINS,
-    },
-    FAILING_OPEN: {
-        ON_HOLD: "as from HERE",
-        COPY_WON: _COPY_WINS,
-    },
-    AT_LEADER: {
-        ON_HOLD: "it is unsent, and that region is unreachable, hands it back or no longer leads",
-    },
-    EVACUATED: {
-        ON_HOLD: _MUST_WAIT,
-        FAILED_OVER: _POOL_IS_GONE,
-    },
-    OFFERED: {
-        ON_HOLD: _MUST_WAIT,
-        HERE: _TURNS_BACK,
-    },
-    MOVED: {
-        ON_HOLD: _MUST_WAIT,
-        HERE: _TURNS_BACK,
-    },
-    AT_SESSION: {
-        ON_HOLD: _MUST_WAIT,
-        FAILED_OVER: _POOL_IS_GONE,
-        HERE: "it has failed, and is unsent or idempotent; its session stays there",
-    },
-    FAILED_OVER: {
-        ON_HOLD: _MUST_WAIT,
-        FAILING_OPEN: "it has failed unsent there, too, and its pool here may fail open",
-    },
-    COPY_WON: {},
+# For each state, those that may follow it, and when. The first that applies is taken. With
+# `region_failover: redirect`, a client may get a redirect instead of EVACUATED or FAILED_OVER.
+TRANSITIONS: Mapping[PlacementState, Sequence[tuple[PlacementState, str]]] = {
+    HERE: (
+        # In the steps of its route (rules.py):
+        (AT_LEADER, "another region leads its service, and no pause or wait for a leader runs"),
+        (EVACUATED, "it is free, and this region awaits a manual failback"),
+        (MOVED, "it is free, and a drill takes its client"),
+        (OFFERED, "as in the next line, but its Host is no name of a service or of this region"),
+        (EVACUATED, "it is free, this region drains, and no sticky session or login keeps it"),
+        (MOVED, "it is free, and spillover takes its client"),
+        (ON_HOLD, "its service is paused or awaits a leader; also later, while it is unsent"),
+        # If it gets no server, or its tries fail (handler.py):
+        (AT_SESSION, "its sticky session lives in another region"),
+        (ON_HOLD, "it is unsent, and its primary is awaited or unreachable, or its leader moves"),
+        (FAILING_OPEN, "all servers fail their checks, and no other region could serve it"),
+        (FAILED_OVER, "it is free, and the servers are down, unreachable, or full without a queue"),
+        (FAILED_OVER, "it is free, the pool is overloaded, and `RegionRetries.divert` allows it"),
+        _COPY_WINS,
+    ),
+    # A drain or spillover doesn't end a wait. It applies afterwards, when the steps run again.
+    ON_HOLD: (
+        (HERE, "nothing is paused or awaited any more"),
+        (HERE, "it awaits a primary, but another region leads by now"),
+        (HERE, "a reload has removed its pool"),
+        _COPY_WINS,
+    ),
+    FAILING_OPEN: ((ON_HOLD, "as from HERE"), _COPY_WINS),
+    AT_LEADER: (
+        (ON_HOLD, "it is unsent, and that region is unreachable, hands it back or no longer leads"),
+    ),
+    EVACUATED: (_WAITS, _LEAVES_ANEW),
+    OFFERED: (_WAITS, _TURNS_BACK),
+    MOVED: (_WAITS, _TURNS_BACK),
+    AT_SESSION: (
+        _WAITS,
+        _LEAVES_ANEW,
+        (HERE, "it has failed unsent, or is idempotent and has lost its connection"),
+    ),
+    FAILED_OVER: (
+        _WAITS,
+        (FAILING_OPEN, "it has failed unsent there, too, and its pool here may fail open"),
+    ),
+    COPY_WON: (),
 }
 
 
@@ -204,9 +201,10 @@ class RequestPlacement(NamedTuple):
     def failed_open(self) -> RequestPlacement:
         return RequestPlacement(FAILING_OPEN, self.history, local_error=self.local_error)
 
-    def held(self, now: float) -> RequestPlacement:
+    def put_on_hold(self, now: float) -> RequestPlacement:
         history = self.will_wait(now).history
-        if self.region is None:  # the steps that forward a request precede the limits
+        # Most ways to another region precede the limits. Counting a request twice is the safer error.
+        if self.region is None:
             history = history._replace(has_passed_limits=True)
         return RequestPlacement(ON_HOLD, history)
 

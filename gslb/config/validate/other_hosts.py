@@ -1,6 +1,6 @@
 """The notes of ``gslb check`` about hosts that have a route, but are not the name of a service.
 
-Forwarding never changes which route a request is for (balancer/proxy/regions/region_failover.py), so some
+Forwarding never changes which route a request is for (balancer/proxy/regions/sites.py), so some
 of these hosts don't fail over, which their operator may expect.
 """
 

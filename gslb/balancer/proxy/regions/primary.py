@@ -161,7 +161,7 @@ class PrimaryGate:
             exchange.met_pause(pause)
         if exchange.pause is not None and exchange.placement.history.wait is None:
             exchange.pause.waited += 1
-        exchange.held(self._runtime.clock())
+        exchange.put_on_hold(self._runtime.clock())
 
     def may_resume(self, exchange: HttpExchange) -> bool:
         wait = exchange.placement.history.wait

@@ -97,7 +97,7 @@ def leaving(plan) -> list[Case]:
 
 
 def test_the_combinations_take_all_ways_to_another_region(leaving):
-    others = TRANSITIONS[HERE].keys() - {case.target.state for case in leaving}
+    others = dict(TRANSITIONS[HERE]).keys() - {case.target.state for case in leaving}
     assert {state.name for state in others} == {"ON_HOLD", "FAILING_OPEN", "COPY_WON"}
 
 
