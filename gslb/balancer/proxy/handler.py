@@ -777,11 +777,13 @@ class RequestHandler:
             return True
         if reason in OVERLOAD_ERRORS or self._shared.failover.applies(reason, self.request):
             return self._fail_over(reason)
+        if state not in (AT_SESSION, FAILED_OVER):
+            return False
+        if self._shared.failover.must_leave(self.exchange):
+            return False  # this region has failed meanwhile, and its data may be stale
         if state is AT_SESSION:
             return self._stand_in_for_session(reason)
-        if state is FAILED_OVER:
-            return self._return_to_fail_open(reason)
-        return False
+        return self._return_to_fail_open(reason)
 
     def _fail_over(self, reason: str) -> bool:
         exchange = self.exchange
@@ -836,7 +838,9 @@ class RequestHandler:
         self._meter.passed_on(exchange)
         exchange.came_back()
         route = self._rules.find(exchange)  # a reload may have removed the pools of the old one
-        self._run_again(route, route.steps)
+        # The region may have failed meanwhile. Unlike a drain, that rules out its servers.
+        is_stale = self._shared.failover.must_leave(exchange)
+        self._run_again(route, route.shedding_steps if is_stale else route.steps)
 
     def _send_to_region(
         self, decision: Forward | RegionRedirect, local_error: str | None = None

@@ -27,6 +27,7 @@ response, or with an error if it fails and no way applies. The table uses these 
 - A request is *free* if its service has no leader (rule 27), and another region that can take it would
   give it the same route (rule 25). regions/destinations.py decides that.
 - The other region *hands back* a request that it can't send to a server, instead of passing it on.
+  If this region has begun to await a manual failback meanwhile, its servers don't get it either.
 
 This is independent of phases.py, which follows the tries at the servers of one region. As there, the
 tests check each change against the table (tests/support/request_phases.py).

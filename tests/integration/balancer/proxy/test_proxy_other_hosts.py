@@ -1,5 +1,6 @@
 """Forwarding to another region never changes which route a request is for. The regions are real."""
 
+import asyncio
 import json
 from dataclasses import replace
 
@@ -39,8 +40,9 @@ WITHOUT_SERVERS = Status(servers={f"{pool}/s": State.DOWN for pool in POOLS}, re
 class Client:
     """Sends requests to a region, and keeps its session cookie."""
 
-    def __init__(self, region: RunningProxy) -> None:
+    def __init__(self, region: RunningProxy, other: RunningProxy) -> None:
         self.region = region
+        self.other = other
         self._cookie = ""
 
     async def __call__(self, host: str, path: str = "/") -> str | int:
@@ -105,7 +107,7 @@ def east(start, backend, tmp_path):
 
         other = await start(plan_of("west"))
         regions["west"]["url"] = f"http://127.0.0.1:{other.port}"
-        return Client(await start(plan_of("east"), status))
+        return Client(await start(plan_of("east"), status), other)
 
     return run
 
@@ -142,6 +144,30 @@ async def test_a_region_that_gives_a_host_another_route_hands_it_back(east, othe
 
     get.region.proxy.swap(World(get.region.plan, replace(WITHOUT_SERVERS, generation=1)))
     assert await get(APEX) == 503
+
+
+async def become_stale_meanwhile(get, host, metric, result) -> str | int:
+    """Hold east for a manual failback as soon as it has forwarded a request."""
+    request = asyncio.create_task(get(host))
+    while not (request.done() or get.region.count(metric, result=result)):
+        await asyncio.sleep(0)  # the answer of west takes several iterations of the event loop
+    held = replace(DRAINING, generation=2, held={WWW: ("east",)}, session_share=0.0)
+    get.region.proxy.swap(World(get.region.plan, held))
+    return await request
+
+
+async def test_a_region_that_has_become_stale_does_not_serve_what_is_handed_back(east):
+    get = await east(DRAINING, west=[{"match": {"host": WWW}, "pool": "shop"}])
+    assert await become_stale_meanwhile(get, APEX, "gslb_region_failover_total", "proxied") == 503
+
+
+async def test_nor_does_it_stand_in_for_the_region_of_a_session(east):
+    get = await east(DRAINING, pool={"sticky": {"by": "cookie"}})
+    assert await get(WWW) == f"west shop {WWW}"
+    get.region.proxy.swap(World(get.region.plan, Status(generation=1, regions=UP)))
+    get.other.proxy.swap(World(get.other.plan, WITHOUT_SERVERS))
+    metric = "gslb_remote_session_requests_total"
+    assert await become_stale_meanwhile(get, WWW, metric, "forwarded") == 503
 
 
 async def test_an_upload_that_is_handed_back_arrives_whole(east):
