@@ -14,11 +14,13 @@ Workers and the prober don't ask the registry. They import a class when they unp
 from __future__ import annotations
 
 import importlib
+import inspect
 import pickle
 import pkgutil
 import re
 import sys
 from collections.abc import Callable, Iterable
+from contextlib import redirect_stdout
 from typing import Any, Generic, TypeVar
 
 from gslb.errors import PluginError, UnknownName
@@ -35,10 +37,13 @@ def is_external(name: str) -> bool:
 
 
 def require_methods(instance: object, methods: Iterable[Callable[..., object]]) -> None:
-    """Raise `TypeError` if one of a protocol's `methods` is missing, or is only inherited."""
+    """Raise `TypeError` if one of a protocol's `methods` is missing, only inherited, or async."""
     for method in methods:
-        if getattr(type(instance), method.__name__, method) is method:
+        own = getattr(type(instance), method.__name__, method)
+        if own is method:
             raise TypeError(f"{type(instance).__name__} doesn't define {method.__qualname__}")
+        if inspect.iscoroutinefunction(own):
+            raise TypeError(f"{own.__qualname__} must not be async")
 
 
 class Registry(Generic[T]):
@@ -119,8 +124,14 @@ class Registry(Generic[T]):
             raise UnknownName(self.kind, name, classes, self._aliases)
         return cls
 
-    def verify(self, plugin: T) -> None:
-        """Raise an exception if workers couldn't use this instance of an external class."""
+    def verify(self, plugin: Any, reserved: Iterable[str] = ()) -> None:
+        """Raise an exception if workers couldn't use this instance of an external class.
+
+        `reserved` are the keys beside its options in the configuration, which it would never get.
+        """
+        for key in reserved:
+            if key in plugin.__dataclass_fields__:
+                raise TypeError(f"its option {key!r} has the name of a built-in key")
         self._verify(plugin)
         pickle.loads(pickle.dumps(plugin))  # noqa: S301 - our own bytes
 
@@ -149,7 +160,8 @@ class Registry(Generic[T]):
             entries = distribution.entry_points.select(group=self._group)
             if entry in entries.names:
                 self.versions[package] = distribution.version
-                return self._checked_class(name, entries[entry].load())
+                with redirect_stdout(sys.stderr):  # a `print` must not spoil the output of --json
+                    return self._checked_class(name, entries[entry].load())
         except (Exception, SystemExit) as error:
             raise self.broken(name, error) from error
         raise PluginError(
@@ -165,8 +177,10 @@ class Registry(Generic[T]):
             raise TypeError("it must be a frozen dataclass")
         self._require_base(name, cls)
         # If the registry set the name, a worker that imports the class by itself wouldn't have it.
-        if getattr(cls, "name", None) != name:
-            raise TypeError(f"its class must have `name = {name!r}`")
+        if (own := getattr(cls, "name", None)) != name:
+            raise TypeError(
+                f"its class must have `name = {name!r}`, as the configuration says, but has {own!r}"
+            )
         return cls
 
     def _require_base(self, name: str, cls: type) -> None:

@@ -111,12 +111,15 @@ def build(
 
     details: list[InitErrorDetails] = []
     for key in [key for key in options if key not in fields]:
-        unknown = refusal(f"unknown key {key!r}", suggest(key, (*fields, *beside)))
+        remedy = suggest(key, (*fields, *beside))
+        if is_external(name):
+            remedy += "; a node knows those of an upgraded package only after `gslb restart`"
+        unknown = refusal(f"unknown key {key!r}", remedy)
         details.append(InitErrorDetails(type=unknown, loc=(*options_at, key), input=None))
     try:
         plugin = validate(cls, {key: value for key, value in options.items() if key in fields})
         if is_external(name):
-            registry.verify(plugin)
+            registry.verify(plugin, reserved=beside)
     except ValidationError as error:
         details += errors_below(error, options_at)
     except (Exception, SystemExit) as error:

@@ -1,5 +1,6 @@
 """What `gslb check` says about a package of plug-ins. tests/e2e/test_plugins.py runs it in nodes."""
 
+import json
 import re
 import shutil
 import subprocess
@@ -88,6 +89,8 @@ def test_the_guide_is_valid_and_leaves_the_schema_as_it_is(site, box):
             "unhashable",
         ),
         ("small_page", "def evaluate", "def judge", "Check.evaluate"),
+        ("small_page", "def evaluate", "async def evaluate", "must not be async"),
+        ("small_page", "    path:", "    timeout: int = 1\n    path:", "name of a built-in key"),
         ("small_page", "return ProbeRequest", "return ", "must return a ProbeAction"),
         ("small_page", "ProbeRequest", "Exchange", "ExchangeCheck.is_complete"),
     ],
@@ -116,6 +119,14 @@ def test_damaged_metadata_is_an_error_only_if_its_package_is_named(site, box):
     assert "of the package shop is broken: UnicodeDecodeError" in check_in_a_new_process().stderr
 
 
+def test_a_print_at_import_does_not_spoil_json(site, box):
+    edit(site / "shop/first.py", "@dataclass", "print('loaded')\n@dataclass")
+    use_plugins(box)
+    result = CliRunner().invoke(cli, ["check", "--json", "--config", str(box.config)])
+    assert "loaded" in result.stderr
+    assert json.loads(result.stdout)
+
+
 def test_equal_names_of_entry_points_do_not_clash(site, box):
     other = shutil.copytree(site / "shop-1.0.dist-info", site / "other-1.0.dist-info")
     (other / "entry_points.txt").write_text("[gslb.policy]\nprefer = a:A\nfailover = a:B\n")
@@ -131,6 +142,7 @@ def test_equal_names_of_entry_points_do_not_clash(site, box):
         ("shop.prefr", "no entry point 'prefr' in gslb.policy (it has: prefer)"),
         (".prefer", "unknown policy"),
         ({"shop.prefer": {"prefx": "us"}}, "did you mean 'prefix'?"),
+        ({"shop.prefer": {"prefix": "us", "new": 1}}, "only after `gslb restart`"),
     ],
 )
 def test_a_typing_error_is_explained(site, box, policy, error):
