@@ -7,6 +7,7 @@ import random
 import pytest
 from aiohttp import web
 
+from gslb.health.checks.http import HttpCheck
 from tests.simulation.applications import Application, Shop
 from tests.simulation.cluster import address
 from tests.simulation.config_edits import remove_redis
@@ -142,6 +143,24 @@ def test_no_request_fails_while_the_checks_fail_in_one_region_after_another(
     assert [client.failures for client in clients] == [[]] * 4
     assert [client.region for client in clients] == ["dublin"] * 2 + ["virginia"] * 2
     assert region_states(cluster) == dict.fromkeys(REGIONS, "down")
+
+
+@pytest.mark.rule(19)
+def test_no_request_fails_if_the_code_of_a_check_has_a_bug(new_cluster, monkeypatch):
+    evaluate = HttpCheck.evaluate
+
+    def with_bug(check, reply):
+        return reply.json() if check.path == "/health" else evaluate(check, reply)
+
+    cluster = run(prepare(new_cluster))
+    clients = [SteadyClient(cluster, region) for region in REGIONS]
+    monkeypatch.setattr(HttpCheck, "evaluate", with_bug)
+    cluster.wait(30)
+
+    assert [client.failures for client in clients] == [[], []]
+    assert cluster.logged("dublin", "pool web: fails open")
+    assert all("no attribute 'json'" in logged for logged in cluster.trace.exceptions)
+    cluster.trace.exceptions.clear()
 
 
 @pytest.mark.rule(19)

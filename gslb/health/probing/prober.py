@@ -78,14 +78,17 @@ class Prober:
         """
         result = NOT_EVALUATED
         notes = ProbeNotes(next(iter(target.addresses), ""))
+        timer = None
         with Contained(f"a probe of {target.url}"):
             request = target.check.request()
             timer = ProbeTimeout(target, uses_tcp=uses_tcp(request))
             notes.on_connect = timer.on_connect
             result = await self._send_and_evaluate(replace(target, notes=notes), request, timer)
-            result = replace(result, round_trip_s=timer.sample_s)
             if target.inverted:
                 result = replace(result, ok=not result.ok, reason=f"inverted: {result.reason}")
+        # Also after a bug in the check: a pool fails open only if its servers accept connections.
+        if timer is not None:
+            result = replace(result, round_trip_s=timer.sample_s)
         if not result.ok and len(target.addresses) > 1:
             return replace(result, reason=f"{notes.address}: {result.reason}")
         return result
