@@ -146,6 +146,7 @@ def predecessor():
             "sockets": [os.dup(sock.fileno())],
             "lock": ["", os.dup(0)],
             "old_workers": [],
+            "admin": "",
             "old_worker_table": OldWorkerTable().descriptor,
             "rate_limits": RateLimitMemory().descriptor,
         }
