@@ -530,7 +530,7 @@ GUARDS = [
 def copy(tmp_path_factory):
     """A copy of the code and the tests."""
     folder = tmp_path_factory.mktemp("guards")
-    for name in ("gslb", "tests", "regions", "data"):
+    for name in ("gslb", "docs", "tests", "regions", "data"):
         shutil.copytree(
             ROOT / name, folder / name, ignore=shutil.ignore_patterns("__pycache__", "*.mmdb")
         )
