@@ -285,7 +285,6 @@ def test_a_node_that_was_off_for_three_versions_catches_up_from_an_empty_redis(n
 # Interruptions
 
 
-@pytest.mark.rule(23)
 def test_after_a_killed_command_the_nodes_go_back_and_one_that_returns_takes_nothing(new_cluster):
     cluster = started(new_cluster, canary_s=CANARY_S)
     first = apply(cluster, 1)

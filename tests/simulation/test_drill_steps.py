@@ -66,7 +66,6 @@ def step_names(report):
 # A good standby
 
 
-@pytest.mark.rule(32)
 def test_a_good_standby_passes_and_the_sessions_return(new_cluster):
     cluster = new_cluster(servers_per_region=1, nodes_per_region=2)
     prepare(cluster, ttl=TTL)
@@ -194,7 +193,6 @@ def test_new_sessions_stay_after_a_pass(cluster):
     assert serving_regions(cluster, after_s=20) == {"virginia"}
 
 
-@pytest.mark.rule(32)
 @pytest.mark.parametrize("action", ["drain", "forward"])
 def test_the_standby_ends_keep_alive_once_the_answers_of_a_drill_have_expired(cluster, action):
     def is_kept(connection):
@@ -372,7 +370,6 @@ def test_the_link_to_the_timeline_has_no_wildcard_address(cluster, url):
 # The override
 
 
-@pytest.mark.rule(16)
 def test_forwarding_stays_within_a_fence(new_cluster):
     cluster = new_cluster(servers_per_region=1, region_count=3)
     farthest = cluster.topology.regions[2]

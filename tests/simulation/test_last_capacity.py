@@ -128,7 +128,6 @@ def servers_down(cluster):
 
 @pytest.mark.parametrize("has_redis", [True, False])
 @pytest.mark.parametrize("apart_s", [0, 0.7, DOWN_S])
-@pytest.mark.rule(19)
 def test_no_request_fails_while_the_checks_fail_in_one_region_after_another(
     new_cluster, has_redis, apart_s
 ):
@@ -183,7 +182,6 @@ def test_regions_that_fail_open_page_and_follow_when_all_down(new_cluster):
 
 
 @pytest.mark.parametrize(("mode", "served_by"), [("proxy", "virginia"), ("refuse", "")])
-@pytest.mark.rule(19)
 def test_a_region_whose_checks_fail_alone_serves_nobody(new_cluster, mode, served_by):
     cluster = prepare(new_cluster)
     cluster.file("dublin.yaml").update("balancer", region_failover=mode)

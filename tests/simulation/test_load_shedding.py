@@ -60,7 +60,6 @@ def states(cluster):
     return {server["state"] for server in node_status(cluster, "dublin")["servers"].values()}
 
 
-@pytest.mark.rule(19)
 @pytest.mark.parametrize("patience_s", [1.5, 10])
 def test_overloaded_servers_stay_up_and_recover(new_cluster, monkeypatch, patience_s):
     monkeypatch.setattr(crowds, "PATIENCE_S", patience_s)

@@ -65,7 +65,6 @@ def test_redirects_to_the_login_page_do_not_bring_two_offices_back_at_once(new_c
     play(new_cluster, by_default)
 
 
-@pytest.mark.rule(24)
 def test_mild_errors_cost_logins_only_if_the_service_allows_it(new_cluster):
     off, outage, always = generate_incident(29)
     # A process has only one cluster, so the first two run in child processes.

@@ -135,7 +135,6 @@ def test_a_replaced_primary_stays_down_until_it_has_been_a_standby(new_cluster):
     assert serving(cluster) == {FIRST}
 
 
-@pytest.mark.rule(31)
 def test_a_node_that_crashes_remembers_which_server_was_dead(new_cluster):
     cluster = run(new_cluster, TCP)
     cluster.wait(60)  # from now on, nothing else makes the node save its state

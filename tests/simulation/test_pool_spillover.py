@@ -151,7 +151,6 @@ def test_a_split_moves_only_the_requests_for_its_failing_pool(new_cluster):
     ],
     ids=["spillover", "service", "region"],
 )
-@pytest.mark.rule(20)
 def test_these_settings_keep_all_clients_and_page_instead(new_cluster, file, section, settings):
     cluster = prepare(new_cluster, servers_per_region=4)
     cluster.file(file).update(section, **settings)
@@ -242,7 +241,6 @@ def test_the_overflow_region_is_preferred(new_cluster):
 
 
 @pytest.mark.parametrize("status", [404, 500])
-@pytest.mark.rule(20)
 def test_an_idle_region_that_is_no_better_gets_only_a_trial(new_cluster, status):
     cluster = prepare(new_cluster, region_count=3)
     set_servers(cluster, "virginia", status=status)
@@ -382,7 +380,6 @@ def test_a_few_networks_move_nobody_in_a_quiet_region(new_cluster):
 
 @pytest.mark.parametrize("networks", [1, 3])
 @pytest.mark.parametrize("fault", [{"status": 500}, {"delay_s": 30}], ids=["errors", "timeouts"])
-@pytest.mark.rule(24)
 def test_the_few_clients_of_an_internal_service_are_forwarded(new_cluster, networks, fault):
     cluster = prepare(new_cluster)
     visit(cluster, Crowd("dublin", 3, from_s=0, networks=networks))
@@ -392,7 +389,6 @@ def test_the_few_clients_of_an_internal_service_are_forwarded(new_cluster, netwo
     assert {each.by_dns for each in requests} == {"dublin"}
 
 
-@pytest.mark.rule(20)
 def test_the_only_client_of_a_standby_cannot_keep_others_from_moving_there(new_cluster):
     cluster = prepare(new_cluster)
     stranger = Crowd("virginia", 4, from_s=0, networks=1, paths=("/x",), is_measured=False)

@@ -96,7 +96,6 @@ def test_planned_work_of_all_kinds_is_accepted_and_sends_no_alert(new_cluster):
     assert trace.notifications == []
 
 
-@pytest.mark.rule(27)
 def test_open_connections_follow_a_switchover_and_the_way_back_without_redis(new_cluster):
     trace = play(
         new_cluster,
@@ -117,7 +116,6 @@ def test_a_node_that_was_dead_during_a_rollback_ends_with_the_same_configuration
     assert any("a rollback of this node" in line for line in trace.log)
 
 
-@pytest.mark.rule(12)
 def test_bad_configurations_are_refused_even_by_an_edge_that_restarts(new_cluster):
     trace = play(
         new_cluster,
@@ -163,7 +161,6 @@ def test_claims_keep_changing_while_an_edge_restarts_without_redis(new_cluster):
     assert late == {("dublin",), ("virginia",)}
 
 
-@pytest.mark.rule(33)
 def test_a_region_keeps_its_clients_while_a_balancer_drops_a_dead_node(new_cluster):
     loss = Step(Action.POWER_OFF, "dublin-a", at_s=20, for_s=20)
     size = {"nodes_per_region": 2, "has_balancers": True}

@@ -125,7 +125,6 @@ def test_the_loss_of_the_site_is_not_waited_for(new_cluster, has_balancers):
 # A node that can't reach the servers
 
 
-@pytest.mark.rule(33)
 @pytest.mark.parametrize("has_balancers", [False, True])
 def test_a_node_without_servers_leaves_its_clients_to_the_other(new_cluster, has_balancers):
     cluster = started(new_cluster, has_balancers=has_balancers, **ACTIVE_PASSIVE)
@@ -154,7 +153,6 @@ def test_a_service_check_that_fails_first_waits_for_the_server_checks(new_cluste
         keeps(cluster, lambda: cluster.resolve() == ["dublin"], 5)
 
 
-@pytest.mark.rule(33)
 @pytest.mark.parametrize(("service", "status"), [(ACTIVE_PASSIVE, 503), ({}, 200)])
 def test_a_node_without_servers_forwards_nothing_to_a_passive_region(new_cluster, service, status):
     cluster = started(new_cluster, **service)
@@ -223,7 +221,6 @@ def test_a_node_whose_own_server_fails_is_withdrawn(new_cluster):
     cluster.until(lambda: ready(cluster) == [503, 200], within_s=10)
 
 
-@pytest.mark.rule(33)
 def test_the_passive_region_gets_requests_only_when_both_local_servers_stop(new_cluster):
     cluster, servers = with_local_servers(new_cluster, **ACTIVE_PASSIVE)
     servers[0].kill()
@@ -249,7 +246,6 @@ def test_the_nodes_of_a_drained_region_stay_ready_to_forward(new_cluster):
 # Draining a node
 
 
-@pytest.mark.rule(33)
 def test_a_rolling_reboot_behind_a_balancer_fails_no_request(new_cluster):
     cluster = started(new_cluster, has_balancers=True, **ACTIVE_PASSIVE)
     client = SteadyClient(cluster, "dublin-lb")
