@@ -324,14 +324,14 @@ def _remaining_s(status: ZoneKeyStatus) -> int:
 
 def _dates(steps: Mapping[str, KeyStep], status: ZoneKeyStatus) -> dict[str, str]:
     """Return the earliest date of each remaining step. The dates decide nothing."""
-    holds_s = {"published": DNSKEY_TTL_S + MARGIN_S, status.stage: _remaining_s(status)}
+    waits_s = {"published": DNSKEY_TTL_S + MARGIN_S, status.stage: _remaining_s(status)}
     stage = status.stage
     at_s = time.time()
     dates = {}
     for name, step in steps.items():
         if stage in step.sources and name != "cancel":
             if step.must_wait:
-                at_s += holds_s.get(stage, status.finish_hold_s)
+                at_s += waits_s.get(stage, status.finish_wait_s)
             dates[name] = iso_time(int(at_s))
             stage = step.target
     return dates

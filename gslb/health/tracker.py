@@ -115,7 +115,7 @@ class Tracker:
         needed = self._current_rise if self.state is State.DOWN else self._first_rise
         return self._change_state(State.UP, now) if self._successes >= needed else None
 
-    def hold_back_failure(self, now: float, delay_max_s: float) -> float | None:
+    def defer_failure(self, now: float, delay_max_s: float) -> float | None:
         """Record a failure that the caller may ignore, if it would take the target down.
 
         Returns:

@@ -371,7 +371,7 @@ class HttpExchange(Request):
 
     # The body
 
-    def held_back(self, unfinished: UnfinishedRequest) -> None:
+    def body_awaited(self, unfinished: UnfinishedRequest) -> None:
         self.unfinished = unfinished
         self.needs_release = True
 

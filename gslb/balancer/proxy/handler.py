@@ -342,7 +342,7 @@ class RequestHandler:
         unfinished = UnfinishedRequest(
             request, route.pool, self._connection, self._shared.spools, self.dispatch
         )
-        exchange.held_back(unfinished)
+        exchange.body_awaited(unfinished)
         unfinished.buffer_body(
             exchange, self._rules.upload_buffering(exchange), continues=continues
         )

@@ -338,9 +338,7 @@ class RegionMonitor(Component):
         nodes = [member for member in self._members.known.values() if member.region == region]
         if len(nodes) < 2:
             return False
-        since = tracker.hold_back_failure(
-            now, min(ADDRESS_MOVE_S, self.health.options.grace_period_s)
-        )
+        since = tracker.defer_failure(now, min(ADDRESS_MOVE_S, self.health.options.grace_period_s))
         if since is None or not may_be_address_move(nodes, since, now, delay_s):
             return False
         if now - since > delay_s and not is_repeat("address_move", region):

@@ -512,7 +512,7 @@ class ServerMonitor(Component):
         watched = self._watched[key]
         watched.reason = f"{probe.reason}; ignored, because {verdict.value}"
         if verdict in {CheckVerdict.SLOW, CheckVerdict.RESTARTING}:
-            watched.tracker.hold_back_failure(now, math.inf)  # it still ends a series of passes
+            watched.tracker.defer_failure(now, math.inf)  # it still ends a series of passes
         pool, server = ServerKey.parse(key)
         state = verdict.name.lower()
         # These two are logged when they begin.

@@ -45,7 +45,8 @@ from gslb.model.findings import ConfigFinding
 from gslb.runtime.publisher import Publisher
 
 SETTLE_S = 1.0  # until then, the samples of the workers have requests of the previous revision
-HOLD_S = 4.0  # a finding must last this long: a new service has no answer until its first check
+# A finding must last this long: a new service has no answer until its first check.
+FINDING_MIN_S = 4.0
 TTL_MAX_S = 60.0  # with a longer TTL, the clients whose answers expire first must suffice
 
 
@@ -242,11 +243,11 @@ class ClientWatch:
         votes = self._votes.votes(now, self._since)
         findings = judgement.worse_services(self._baseline, votes, self._servfail())
         self._found_at = {one.name: self._found_at.get(one.name, now) for one in findings}
-        if any(now - found_at >= HOLD_S for found_at in self._found_at.values()):
+        if any(now - found_at >= FINDING_MIN_S for found_at in self._found_at.values()):
             return findings
 
         # Findings that come and go must not hold up the rollout for ever.
-        if now >= self._until + (2 * HOLD_S if findings else 0):
+        if now >= self._until + (2 * FINDING_MIN_S if findings else 0):
             self._finish(votes)
         return []
 

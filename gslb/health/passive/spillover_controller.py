@@ -168,7 +168,7 @@ class Moving:
 
     Attributes:
         began_at: When the move or its trial began.
-        held_at: When the weight last couldn't rise.
+        capped_at: When the weight last couldn't rise.
         before: The score of the fault in the trial, if there was one.
         has_relapsed: Whether the weight was cut soon after a fast return.
         cuts: How many cuts there have been in a row.
@@ -176,7 +176,7 @@ class Moving:
     """
 
     began_at: float
-    held_at: float
+    capped_at: float
     before: Score = field(default_factory=Score)
     has_relapsed: bool = False
     cuts: int = 0
@@ -356,7 +356,7 @@ class SpilloverController:
             self._keep_all("no other region is available for spillover")
         elif self.phase is not Phase.MOVING and has_passed(START_S, self._has_room_at, now):
             self._cut_at = -math.inf
-            self._begin_move(began_at=now, held_at=now)
+            self._begin_move(began_at=now, capped_at=now)
             self._set_destinations(evidence.others)
         elif isinstance(self._state, Keeping):
             self._watch(self._state, evidence, precise, now)
@@ -371,8 +371,8 @@ class SpilloverController:
             self._adjust_weight(state, evidence, elapsed_s, now)
         self._update_dns_weight(evidence, now, is_rising=self.weight > previous_weight)
 
-    def _begin_move(self, *, began_at: float, held_at: float) -> None:
-        move = Moving(began_at, held_at)
+    def _begin_move(self, *, began_at: float, capped_at: float) -> None:
+        move = Moving(began_at, capped_at)
         if isinstance(self._state, Trying):
             move.before = self._state.before
             move.has_relapsed = self._is_relapse(self._state.decided_at)
@@ -527,7 +527,7 @@ class SpilloverController:
         better = [name for name, other in expected.items() if gain_of(worse, other) >= MARGIN]
         self._set_destinations(better)
         if evidence.is_dns_only:
-            self._begin_move(began_at=now, held_at=now)
+            self._begin_move(began_at=now, capped_at=now)
         else:
             self._state = Trying(keeping.worse_since, worse, decided_at=now, began_at=now)
             networks = precise.networks * evidence.here.networks_per_vote
@@ -566,7 +566,7 @@ class SpilloverController:
             has_winner |= trial.judge(evidence, other, moved, now, was_reached=name in reached)
 
         if has_winner:
-            self._begin_move(began_at=trial.began_at, held_at=trial.decided_at)
+            self._begin_move(began_at=trial.began_at, capped_at=trial.decided_at)
         elif trial.must_end(now) or not self.destinations:
             # A full region is tried again as soon as it has room.
             for name in self.destinations.keys() - evidence.full:
@@ -613,7 +613,7 @@ class SpilloverController:
         elif may_rise and self._seems_well(move, evidence, now):
             self._rise_slowly(move, elapsed_s, now)
         else:
-            move.held_at = now
+            move.capped_at = now
 
     def _seems_well(self, move: Moving, evidence: PoolEvidence, now: float) -> bool:
         """Whether clients may return slowly.
@@ -652,7 +652,7 @@ class SpilloverController:
 
     def _cut(self, move: Moving, cut: float, now: float) -> None:
         self.weight *= 1.0 - min(CUT_MAX, cut)
-        self._cut_at = move.held_at = now
+        self._cut_at = move.capped_at = now
         move.returns_fast = False
         move.has_relapsed |= self._is_relapse(now)
 
@@ -664,7 +664,7 @@ class SpilloverController:
         self._rise(move, FAST_RISE_PER_S * elapsed_s)
 
     def _rise_slowly(self, move: Moving, elapsed_s: float, now: float) -> None:
-        if self.cause is not SpilloverCause.CAPACITY and has_passed(RETURN_S, move.held_at, now):
+        if self.cause is not SpilloverCause.CAPACITY and has_passed(RETURN_S, move.capped_at, now):
             self.cause = SpilloverCause.RETURNING
             self.reason = _RECOVERED
         self._rise(move, RISE_PER_S * elapsed_s)

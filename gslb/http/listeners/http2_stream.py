@@ -33,10 +33,10 @@ class RequestStream(StreamTransport):
     """
 
     __slots__ = (
-        "_held_head",
         "_is_grpc",
         "_is_last",
         "_is_tunnel",
+        "_pending_head",
         "_plain",
         "_plain_end",
         "_to_head",
@@ -55,8 +55,8 @@ class RequestStream(StreamTransport):
         self._is_grpc = False
         self._is_last = False
         self._is_tunnel = False
-        # This holds back the head of a response that may turn out to have no body.
-        self._held_head: Fields = ()
+        # The head of a response that may turn out to have no body.
+        self._pending_head: Fields = ()
         self._expected = 0
 
         fields = dict(headers)
@@ -153,7 +153,7 @@ class RequestStream(StreamTransport):
             self._protocol.plain_received(data, plain, self._plain_end)
 
     def _deliver_tunnel(self) -> None:
-        """Hold back data until the protocol switch, as it would look like another request."""
+        """Buffer data until the protocol switch, as it would look like another request."""
         # Until the server has switched protocols, deliver only the head.
         if self._left != UNTIL_CLOSE and not self._closing:
             head = self._head
@@ -220,25 +220,25 @@ class RequestStream(StreamTransport):
             length = 0
             self._is_last = True
 
-        # Hold back a head with a gRPC status until it is known whether a body follows.
+        # Delay a head with a gRPC status until it is known whether a body follows.
         if self._is_grpc and length == CHUNKED and grpc.outcome(fields):
-            self._held_head = fields
+            self._pending_head = fields
         else:
             connection.codec.send_head(stream, fields, end=not length)
         self._begin_body(length)
         return data[head.end :]
 
     def _send_body(self, data: bytes, trailers: bytes, *, end: bool) -> None:
-        """Send a part of the body, after the head if that was held back.
+        """Send a part of the body, after the head if that is still pending.
 
         A gRPC status in the head counts only if the head ends the stream ("trailers-only"). Over
         HTTP/1.1, HAProxy gives such a response an empty chunked body.
         """
-        if self._held_head:
+        if self._pending_head:
             if not (data or end):
                 return
-            head = self._held_head
-            self._held_head = ()
+            head = self._pending_head
+            self._pending_head = ()
             is_all = not (data or trailers)
             self.connection.codec.send_head(self.stream, head, end=is_all)
             if is_all:

@@ -184,7 +184,7 @@ class LiveDrill:
         feed = CountFeed(self._nodes, time.monotonic())
         while steps.outcome is None:
             step = steps.step
-            self._hold(step)
+            self._set_override(step)
             if steps.reports:
                 progress(f"  {describe_step(steps.reports[-1])}")
             if len(steps.reports) == 1 and (forecast := steps.forecast()):
@@ -204,7 +204,7 @@ class LiveDrill:
                     self._probe(steps)
                     probe_at = time.monotonic() + PROBE_INTERVAL_S
 
-    def _hold(self, step: Step) -> None:
+    def _set_override(self, step: Step) -> None:
         # `down` would end the sessions here, and DNS treats a drain in the same way.
         action, percent = ("drain", None) if step.changes_dns else ("forward", step.percent)
         self._lease.hold(action, percent, forwards_sessions=self._forwards_sessions)

@@ -193,7 +193,7 @@ def test_mixed_probe_results_increase_the_rise_count(results, needed):
 def test_successes_between_held_back_failures_do_not_restart_the_wait():
     tracker = Tracker(rise=2, fall=1, ok=3, initial=UP)
     for now in range(0, 9, 3):
-        assert tracker.hold_back_failure(now, delay_max_s=10) == 0
+        assert tracker.defer_failure(now, delay_max_s=10) == 0
         tracker.observe(True, now + 1)
         tracker.observe(True, now + 2)
-    assert tracker.hold_back_failure(10, delay_max_s=10) is None
+    assert tracker.defer_failure(10, delay_max_s=10) is None

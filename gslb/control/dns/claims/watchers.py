@@ -14,7 +14,7 @@ from gslb.control.dns.claims.models import WatcherReport
 
 # After a replica has failed, older claims of the others don't replace its own for this time. By
 # then they have caught up, or report an error.
-HOLD_S = 60.0
+CATCH_UP_S = 60.0
 REPLICAS_MAX = 8
 
 
@@ -56,7 +56,7 @@ class Watchers:
 
     def wanted(self, now: float) -> str:
         """Return the digest of the claims that should be used; "" to keep the current ones."""
-        recent = [each for each in self._replicas.values() if now - each.healthy_at <= HOLD_S]
+        recent = [each for each in self._replicas.values() if now - each.healthy_at <= CATCH_UP_S]
         newest = max(recent, key=lambda replica: replica.changed_at, default=_Replica())
         working = (self._replicas[node] for node, error in self.errors(now).items() if not error)
         return newest.digest if any(each.digest == newest.digest for each in working) else ""

@@ -22,7 +22,7 @@ from gslb.control.cluster.members import Members
 from gslb.control.dns.dnssec import rings
 from gslb.control.dns.dnssec.delegations import DelegationWatch, KnownDelegation
 from gslb.control.dns.dnssec.models import KEY_RINGS, KeysStatus, SavedZone, ZoneKeyStatus
-from gslb.control.dns.dnssec.progress import ZoneProgress, finish_hold_s
+from gslb.control.dns.dnssec.progress import ZoneProgress, finish_wait_s
 from gslb.control.dns.dnssec.queries import DNS_PORT, KeyQueries, is_local_edge
 from gslb.control.plans.component import Plans
 from gslb.errors import ConfigError, ConfigProblem
@@ -313,7 +313,7 @@ class DnssecKeys(Component):
             is_established=saved.is_established,
             parent_tags=progress.parent_tags(),
             conditions=progress.conditions(saved, hosts, time.monotonic()),
-            finish_hold_s=finish_hold_s(saved),
+            finish_wait_s=finish_wait_s(saved),
             expires_s=self.signing.expires_s(zone) if self.signing else None,
         )
 

@@ -78,7 +78,7 @@ class KeyCondition:
     """Something that must have been true for some time before the next step."""
 
     text: Annotated[str, doc("what must be true")]
-    hold_s: Annotated[int, doc("for how long, so that older records have left all caches")]
+    wait_s: Annotated[int, doc("for how long, so that older records have left all caches")]
     remaining_s: Annotated[int, doc("how much of that time is left; 0 if the condition is met")]
     waiting_for: Annotated[Sequence[str], doc("the servers at which it isn't true yet")] = ()
 
@@ -96,7 +96,7 @@ class ZoneKeyStatus:
         Sequence[int] | None, doc("the keys of the parent's DS records; null if unknown")
     ]
     conditions: Annotated[Sequence[KeyCondition], doc("what the next step requires")]
-    finish_hold_s: Annotated[int, doc("the least time between `switch` and `finish`")]
+    finish_wait_s: Annotated[int, doc("the least time between `switch` and `finish`")]
     expires_s: Annotated[int | None, doc("when the first signature expires, in Unix time")]
 
 

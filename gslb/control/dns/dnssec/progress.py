@@ -20,7 +20,7 @@ MARGIN_S = 300  # for the other instances behind an anycast address
 CACHED_MAX_S = 7 * 86_400
 ASSUMED_DS_TTL_S = 86_400  # that of .com, for an edge that has never seen the zone's DS record
 # We don't know the old provider's TTLs: two days for its NS records, and one for its last answers.
-MOVE_HOLD_S = 3 * 86_400
+MOVE_WAIT_S = 3 * 86_400
 # Others can change the parent zone at any time, so its last answer doesn't count forever.
 PARENT_VIEW_MAX_AGE_S = 1800.0
 
@@ -63,7 +63,7 @@ class Sightings(Generic[T]):
         self, text: str, is_true: Callable[[T], bool], ttl_s: int, now: float
     ) -> KeyCondition:
         """Return whether something has been true at all servers for a TTL."""
-        hold_s = ttl_s + MARGIN_S
+        wait_s = ttl_s + MARGIN_S
         waiting_for = [] if self._servers else [self._unknown]
         since = []
         for server, sighting in sorted(self._servers.items()):
@@ -73,8 +73,8 @@ class Sightings(Generic[T]):
                 since.append(sighting.first_at)
             else:
                 waiting_for.append(server)
-        held_s = 0 if waiting_for else int(now - max(since))
-        return KeyCondition(text, hold_s, max(0, hold_s - held_s), waiting_for)
+        waited_s = 0 if waiting_for else int(now - max(since))
+        return KeyCondition(text, wait_s, max(0, wait_s - waited_s), waiting_for)
 
 
 class ZoneProgress:
@@ -142,7 +142,7 @@ class ZoneProgress:
                 ]
             case "moving":
                 text = f"lists only our name servers, and has a DS record for key {tag}"
-                return [at_parent(text, has_moved, MOVE_HOLD_S + saved.zone_ttl_s)]
+                return [at_parent(text, has_moved, MOVE_WAIT_S + saved.zone_ttl_s)]
             case "removing":
                 return [
                     *self._served(saved, DNSKEY_TTL_S, now),
@@ -182,7 +182,7 @@ class ZoneProgress:
         )
 
 
-def finish_hold_s(saved: SavedZone) -> int:
+def finish_wait_s(saved: SavedZone) -> int:
     """Return how long the old key must stay after a switch, if the parent follows at once."""
     return max(saved.zone_ttl_s, _ds_ttl_s(saved)) + MARGIN_S
 

@@ -1,7 +1,7 @@
 """Older claims of one replica don't replace newer ones of another."""
 
 from gslb.control.dns.claims.models import WatcherReport
-from gslb.control.dns.claims.watchers import HOLD_S, REPLICAS_MAX, Watchers
+from gslb.control.dns.claims.watchers import CATCH_UP_S, REPLICAS_MAX, Watchers
 
 OLD = WatcherReport("old", changed_at_s=5000.0)  # its clock is 5,000 s ahead
 NEW = WatcherReport("new", changed_at_s=9.0)
@@ -11,7 +11,7 @@ def test_a_replica_that_hangs_counts_only_long_after_the_other_has_died():
     watchers = Watchers()
     watchers.record("a", NEW, 10.0, now=10.0)
     wanted = []
-    for now in (11.0, 30.0, 11.0 + HOLD_S):
+    for now in (11.0, 30.0, 11.0 + CATCH_UP_S):
         watchers.record("b", OLD, 5000.0 + now, now)
         wanted.append(watchers.wanted(now))
     assert wanted == ["new", "", "old"]
