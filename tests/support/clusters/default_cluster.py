@@ -236,7 +236,7 @@ class DefaultCluster:
         """What no load may cause: a process that has ended, a healthy region that is down, a traceback."""
         healthy = "|".join({PRIMARY, SECONDARY} - self.down)
         fault = re.compile(
-            rf"Traceback|; (killing|replacing) it|control region ({healthy}) is (down|held)"
+            rf"Traceback|; (killing|replacing) it|control region ({healthy}) is (down|not marked down yet)"
         )
         ended = [
             name
