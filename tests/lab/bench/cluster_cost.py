@@ -81,7 +81,11 @@ SIZES = {
 
 
 class Cluster:
-    """The files, the processes and the played nodes of one size."""
+    """The files, the processes and the played nodes of one size.
+
+    The settings are those that `gslb init` writes, with the services and Redis servers of the size. A certificate of
+    our own replaces ACME, which has no authority here, and the regions listen only on port 443.
+    """
 
     def __init__(self, size: Size, processes: Processes, *, has_checks: bool) -> None:
         self.processes = processes

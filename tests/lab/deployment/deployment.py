@@ -91,7 +91,12 @@ class PlainHosts:
 
 
 class Deployment:
-    """`with deployment.running(): deployment.run("gslb --version")`"""
+    """`with deployment.running(): deployment.run("gslb --version")`
+
+    The settings are those that `gslb init` writes, except that certificates come from Pebble. `Reader.describe` also
+    sets two workers, so that results don't depend on the cores of this machine. To save time, `--short` and
+    `primary` turn the canary off.
+    """
 
     def __init__(
         self,
