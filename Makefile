@@ -83,19 +83,21 @@ docs: .cache/tools/.installed  ## build the documentation site in build/site
 REPEATABLE = --randomly-seed $(or $(SEED),1) --hypothesis-profile repeatable
 # A worker takes whole files, so that their tests share a cluster. One that crashes isn't replaced: no test runs twice.
 IN_PARALLEL = --dist loadfile --no-loadscope-reorder --max-worker-restart 0 --numprocesses
+# The duration of a test decides which target runs it. The report has all durations.
+DURATIONS = --durations 5 --junitxml build/$@.xml
 # Most tests of `make test` compute, and most of the others wait. Each worker takes 15 s to collect them.
 # There are port ranges for eight workers.
 workers = $(shell n=$$(($$(nproc) + $(1))); echo $$((n < 8 ? n : 8)))
 
 test: .venv/.tools  ## run the tests that need nothing outside .venv, as any user; PYTEST="-k dns" runs some
-	$(BIN)/pytest --basic $(REPEATABLE) $(IN_PARALLEL) $(call workers,1) $(PYTEST)
+	$(BIN)/pytest --basic $(REPEATABLE) $(DURATIONS) $(IN_PARALLEL) $(call workers,1) $(PYTEST)
 
 check: lint  ## run what a pull request must pass, in about ten minutes: lint, make test, each rule's scenarios, some pairs of settings
-	$(BIN)/pytest --basic --rules $(REPEATABLE) $(IN_PARALLEL) $(call workers,1)
+	$(BIN)/pytest --basic --rules $(REPEATABLE) $(DURATIONS) $(IN_PARALLEL) $(call workers,1)
 	$(MAKE) -C tests/lab combinations COMBINATIONS=--share
 
 test-all: programs  ## run all tests, also those that need other programs, root or real time; lists what it had to skip
-	$(BIN)/pytest $(REPEATABLE) $(IN_PARALLEL) $(call workers,3) $(PYTEST)
+	$(BIN)/pytest $(REPEATABLE) $(DURATIONS) $(IN_PARALLEL) $(call workers,3) $(PYTEST)
 
 # A few tests that measure time or list imports fail under coverage.py. It slows the tests down least with Python 3.14.
 coverage: programs  ## report the branches that no test takes, also in the simulator and in nodes; PYTEST="tests/unit" runs some
