@@ -60,8 +60,9 @@ def test_a_region_serves_the_product_of_two_factors(new_cluster, seed):
     play(new_cluster, generate_factors(seed))
 
 
-def test_redirects_to_the_login_page_do_not_bring_two_offices_back_at_once(new_cluster):
-    _, by_default, _ = generate_incident(4)
+@pytest.mark.parametrize("seed", [4, 376])  # the second has a hang, and a read-only standby
+def test_redirects_to_the_login_page_do_not_bring_two_offices_back_at_once(new_cluster, seed):
+    _, by_default, _ = generate_incident(seed)
     play(new_cluster, by_default)
 
 

@@ -28,7 +28,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter, defaultdict, deque
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 from itertools import chain, islice
@@ -682,11 +682,20 @@ class SampleWindow:
 
         With `as_one`, they count as a single network, so that a score is the rate of their requests.
         """
+        return self._filter(lambda vote: vote.network in networks, since, as_one=as_one)
+
+    def without_refusals(self) -> SampleWindow:
+        """Return a copy without the votes whose requests were all refused."""
+        return self._filter(lambda vote: vote.was_served or vote.failed > 0)
+
+    def _filter(
+        self, is_kept: Callable[[Vote], bool], since: float = -math.inf, *, as_one: bool = False
+    ) -> SampleWindow:
         selected = SampleWindow()
         selected.ignored_paths = self.ignored_paths
         selected.is_hanging = self.is_hanging
         for at, sample in self._votes:
-            votes = tuple(vote for vote in sample.votes if vote.network in networks)
+            votes = tuple(filter(is_kept, sample.votes))
             if as_one:
                 votes = tuple(vote._replace(network=0) for vote in votes)
             if votes and at > since:

@@ -90,7 +90,8 @@ def has_recovered(fault: Score, evidence: PoolEvidence, there: Score) -> bool:
     for votes in range(enough, enough + RECENT_VOTES):
         last = evidence.here.votes(math.inf, -math.inf, votes)
         latest = Score.of(vote for vote in last if vote.was_served or vote.failed)
-        if latest.networks - latest.bad_networks >= evidence.witnesses_min:
+        good_networks = latest.networks - latest.bad_networks
+        if latest.requests >= enough and good_networks >= evidence.witnesses_min:
             return latest.bad < OVER_PART * fault.bad and latest.failed <= there.failed
     return False
 

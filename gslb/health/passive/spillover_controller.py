@@ -57,7 +57,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from functools import partial
 from itertools import chain
@@ -120,6 +120,7 @@ START_S = 3.0  # the wait before a trial, in which other regions can report the 
 # empties. A cut by that rate would overload the next region, so cuts for slowness begin at CUT_MIN,
 # and grow only slowly. The same applies if the destination is slow itself.
 STEP_S = 2.0  # between two cuts, so that each sees the effect of the last
+SILENT_S = 10.0  # between two cuts in a total outage, if no request shows that effect
 CUT_MIN = 0.1
 CUT_GROWTH = 1.3
 CUTS_MAX = 6  # cuts stop growing after this many, at about 0.5
@@ -282,6 +283,8 @@ class SpilloverController:
         """
         elapsed_s = min(STEP_S, max(0.0, now - self._updated_at))
         self._updated_at = now
+        if self._must_ignore_refusals(evidence.here, now):
+            evidence = replace(evidence, here=evidence.here.without_refusals())
         self.score = evidence.here.score(now)
         precise = evidence.here.score(now, enough=PRECISE_VOTES) if self.score.bad else self.score
         self.reported_score = widespread_part(self.score, precise, NETWORKS_MIN)
@@ -299,6 +302,17 @@ class SpilloverController:
             self.only_networks = self._small.forwarded
             self.trial_size = len(self.only_networks)
         return self._find_stay(counted, finding, now) if needs_reason(evidence.here, now) else None
+
+    def _must_ignore_refusals(self, here: SampleWindow, now: float) -> bool:
+        """Whether clients have left because of a fault, and a request has failed in PAUSE_MIN_S.
+
+        A broken application may still redirect moved users to its login page. Their votes would
+        outnumber those of the last networks that fail here. But a repaired application redirects
+        them, too. So after a pause the redirects count again, which starts a slow return.
+        """
+        if self.phase is not Phase.MOVING or self.cause is SpilloverCause.CAPACITY:
+            return False
+        return any(vote.failed for vote in here.votes(now, now - PAUSE_MIN_S, PRECISE_VOTES))
 
     def _detect_outage(self, evidence: PoolEvidence, elapsed_s: float, now: float) -> OutageFinding:
         """Set `is_outage` and `_small`."""
@@ -631,7 +645,16 @@ class SpilloverController:
 
     def _find_lasting_fault(self, evidence: PoolEvidence, now: float) -> Score | None:
         # Only results from after the last cut has taken effect may lead to another cut.
-        worse = self._find_worse(evidence, CUT_SIGMAS, now, self._cut_at + evidence.move_delay_s)
+        since = self._cut_at + evidence.move_delay_s
+        # A total outage can't wait for results if the networks that are left send nothing. They
+        # would fail when they next do.
+        is_total = self.is_outage and self.score.failed >= TOTAL_ERROR_RATE
+        is_silent = (
+            has_passed(SILENT_S, since, now) and not evidence.here.score(now, since).requests
+        )
+        if is_total and is_silent:
+            since = -math.inf
+        worse = self._find_worse(evidence, CUT_SIGMAS, now, since)
         return None if worse is None or is_fading(worse, evidence) else worse
 
     def _cut_for_capacity(self, move: Moving, load: float, now: float) -> None:

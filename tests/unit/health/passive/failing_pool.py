@@ -36,6 +36,7 @@ class Fault:
         scanners: Further networks, whose one request a second fails always and everywhere.
         is_shared: Whether the standby has the fault, too.
         nodes: Each network picks one of so many nodes every TTL_S. Only the first is modelled.
+        has_logins: Whether the pool redirects moved clients to its login page, broken or not.
     """
 
     error_rate: float
@@ -46,6 +47,7 @@ class Fault:
     is_shared: bool = False
     rule: OutageRule = DEFAULT_OUTAGE_RULE
     nodes: int = 1
+    has_logins: bool = False
 
 
 class FailingPool:
@@ -96,7 +98,10 @@ class FailingPool:
                 continue
             region = self._region_of(network)
             is_affected = 0 <= at < fault.for_s and (region == HERE or fault.is_shared)
-            if is_affected and self._chance.random() < fault.error_rate:
+            if fault.has_logins and region == HERE and self.forwards(network):
+                tallies[region].add_good(network, b"/")
+                tallies[region].add_refusal(network)
+            elif is_affected and self._chance.random() < fault.error_rate:
                 tallies[region].add_failure(network, b"/")
             else:
                 tallies[region].add_good(network, b"/")

@@ -2,6 +2,7 @@
 
 import random
 from collections import defaultdict
+from dataclasses import replace
 from itertools import pairwise
 
 import pytest
@@ -19,7 +20,7 @@ from gslb.health.passive.passive_checks import (
     VoteTally,
 )
 from gslb.health.passive.pool_evidence import PoolEvidence
-from gslb.health.passive.spillover_controller import RETURN_S, Phase, SpilloverController
+from gslb.health.passive.spillover_controller import RETURN_S, SILENT_S, Phase, SpilloverController
 from gslb.health.passive.spillover_trial import SETTLE_S, TRIAL_MAX_S, TRIAL_S, WIDEN_S
 from gslb.health.passive.stay import Stay, StayReason
 from gslb.model import OutageRule, SpilloverCause
@@ -250,6 +251,29 @@ def test_a_small_service_that_fails_everywhere_gets_only_a_trial(networks):
     fault = Fault(0.3, 5, networks, is_shared=True)
     phases = set.union(*(FailingPool(fault, key).run(80).phases for key in KEYS))
     assert phases == {Phase.KEEPING, Phase.TRYING}
+
+
+@pytest.mark.rule(24)
+@pytest.mark.slow
+def test_redirects_to_the_login_page_leave_no_network_behind():
+    fault = Fault(1.0, 30, networks=20, has_logins=True)
+    for key in KEYS:
+        pool = FailingPool(fault, key).run(60)
+        assert all(map(pool.forwards, range(fault.networks))), key
+
+
+def test_clients_return_although_a_repaired_pool_redirects_them_all():
+    pool = FailingPool(Fault(1.0, 30, networks=20, for_s=30, has_logins=True), seed=1).run(200)
+    assert (pool.phases, pool.controller.phase) == (set(Phase), Phase.KEEPING)
+
+
+@pytest.mark.parametrize(("error_rate", "keeps_cutting"), [(1.0, True), (0.5, False)])
+def test_only_a_total_outage_is_cut_without_new_requests(error_rate, keeps_cutting):
+    pool = FailingPool(Fault(error_rate, 30, networks=60), seed=1)
+    pool.time_to_move(0.5, within_s=60)
+    pool.fault = replace(pool.fault, requests_per_s=1e-9)
+    weight = pool.run(pool.now + 3).controller.weight
+    assert (pool.run(pool.now + SILENT_S).controller.weight < weight) is keeps_cutting
 
 
 def test_a_small_outage_moves_no_other_network_and_ends_after_the_repair():
