@@ -522,10 +522,11 @@ async def test_a_client_that_has_not_moved_is_asked_to_log_in(two, backend):
 @pytest.mark.parametrize(("own", "failed"), [(ERROR, 1), (TO_LOGIN, 0)], ids=["error", "login"])
 async def test_retried_evidence_does_not_look_like_a_recovery(two, backend, own, failed):
     regions = await two(await backend(reply=own), spillover=Spillover.OUTAGE)
-    samples = []
-    regions.here.proxy._send_request_samples = lambda taken, _: samples.extend(
-        one for one in taken if one.group.served is Served.HERE
+    votes = []
+    # A sweep may come between the requests, and send a sample that has no vote yet.
+    regions.here.proxy._send_request_samples = lambda taken, _: votes.extend(
+        vote for sample in taken if sample.group.served is Served.HERE for vote in sample.votes
     )
     await get_as_evidence(regions)
-    await until(lambda: samples)
-    assert [(vote.failed, vote.was_served) for vote in samples[0].votes] == [(failed, False)]
+    await until(lambda: votes)
+    assert [(vote.failed, vote.was_served) for vote in votes] == [(failed, False)]
