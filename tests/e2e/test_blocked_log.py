@@ -44,7 +44,6 @@ def edge_with(box, output):
         edge.wait()
 
 
-@pytest.mark.rule(26)
 @pytest.mark.parametrize("count", [1, 0], ids=["workers", "single process"])
 def test_an_edge_fails_over_and_later_reports_the_dropped_lines(small, output, count):
     small.file("gslb.yaml").set("edge/workers", count)

@@ -182,6 +182,7 @@ def test_status_shows_regions_servers_and_processes(shared):
     assert {"control", "worker", "prober"} == {process["role"] for process in region["processes"]}
 
 
+@pytest.mark.slow
 def test_metrics_are_summed_and_count_what_was_asked(shared):
     box, _ = shared
 

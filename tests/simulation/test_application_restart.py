@@ -67,7 +67,7 @@ def has_failed_over(cluster):
 @pytest.mark.parametrize(
     ("settings", "down_s"),
     [
-        pytest.param({}, RESTART_S, id="default", marks=pytest.mark.rule(19, 28)),
+        pytest.param({}, RESTART_S, id="default"),
         pytest.param({"servers": 3, "spillover": "off"}, RESTART_S, id="several"),
         pytest.param({"pool": {"restart_timeout": "20s"}}, 19, id="longer"),
         pytest.param({"check": {"type": "http", "timeout": "8s"}}, RESTART_S, id="check"),
@@ -174,7 +174,6 @@ def test_a_death_during_or_after_a_short_fault_fails_over(new_cluster, begin, en
     assert serving_region(cluster, "dublin") == "virginia"
 
 
-@pytest.mark.rule(19)
 @pytest.mark.parametrize(("spillover", "count"), [("outage", 1), ("off", 2)])
 def test_a_short_stall_moves_nobody_but_a_hang_does(new_cluster, spillover, count):
     cluster = running(new_cluster, servers=count, spillover=spillover)

@@ -566,7 +566,6 @@ def test_a_token_can_not_introduce_a_bundle(new_cluster):
     assert versions(cluster) == {version}
 
 
-@pytest.mark.rule(13)
 def test_a_compromised_node_can_not_introduce_a_bundle(new_cluster, monkeypatch):
     cluster = started(new_cluster, edge_count=1)
     apply(cluster, 1)

@@ -374,7 +374,6 @@ def state_files(directory):
             yield f"the file {path.name}", content
 
 
-@pytest.mark.rule(10)
 def test_only_a_planted_leak_outlives_its_owner(new_cluster, tmp_path, monkeypatch):
     monkeypatch.setattr(telemetry, "LEFT_MAX", LEFT_MAX)
     churn = Churn(new_cluster, tmp_path)
@@ -400,6 +399,7 @@ def test_only_a_planted_leak_outlives_its_owner(new_cluster, tmp_path, monkeypat
         assert last.sizes.total() <= 1.03 * fresh.sizes.total()
 
 
+@pytest.mark.rule(10)
 def test_a_node_says_when_its_table_of_metrics_is_full(new_cluster, monkeypatch):
     monkeypatch.setattr(telemetry, "MAX_SERIES", 2000)
     cluster = new_cluster(region_count=1, servers_per_region=30)

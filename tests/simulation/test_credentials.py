@@ -116,7 +116,6 @@ def test_a_shared_key_is_replaced_without_cutting_off_a_node(new_cluster, key):
     assert not cluster.trace.notifications
 
 
-@pytest.mark.rule(22)
 def test_an_outdated_edge_refuses_tokens_and_updates_and_pages(new_cluster, monkeypatch):
     monkeypatch.setenv("GSLB_ADMIN_TOKEN", TOKEN)
     cluster = with_bundles(new_cluster, edge_count=2)

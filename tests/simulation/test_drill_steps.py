@@ -140,7 +140,6 @@ def test_a_standby_with_other_content_is_refused(cluster):
     assert "the body lacks 'dublin'" in cluster.output("drill", "dublin", "--dry-run", exit_code=1)
 
 
-@pytest.mark.rule(32)
 @pytest.mark.parametrize("forwards_sessions", [True, False], ids=["down", "drain"])
 def test_a_session_that_began_at_a_broken_standby_does_not_stay_there(cluster, forwards_sessions):
     use_sticky_sessions(cluster)

@@ -146,7 +146,6 @@ def test_no_request_fails_while_the_checks_fail_in_one_region_after_another(
     assert region_states(cluster) == dict.fromkeys(REGIONS, "down")
 
 
-@pytest.mark.rule(19)
 def test_no_request_fails_if_the_code_of_a_check_has_a_bug(new_cluster, monkeypatch):
     evaluate = HttpCheck.evaluate
 
@@ -164,7 +163,6 @@ def test_no_request_fails_if_the_code_of_a_check_has_a_bug(new_cluster, monkeypa
     cluster.trace.exceptions.clear()
 
 
-@pytest.mark.rule(19)
 def test_regions_that_fail_open_page_and_follow_when_all_down(new_cluster):
     service = {"when_all_down": {"fallback": ["192.0.2.99"]}}
     cluster = prepare(new_cluster, service=service)
@@ -221,7 +219,6 @@ def test_one_pool_fails_open_in_regions_that_are_up(new_cluster):
     assert [cluster.get(region, host=API).status for region in REGIONS] == [200, 200]
 
 
-@pytest.mark.rule(19)
 def test_a_forwarded_request_fails_open_if_its_first_region_has_no_servers(new_cluster):
     cluster = with_api(new_cluster)
     cluster.kill(FIRST, SECOND)

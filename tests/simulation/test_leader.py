@@ -158,7 +158,6 @@ def assert_served_at_once(cluster, node, region):
     assert clock.elapsed_s - began_s < 1
 
 
-@pytest.mark.rule(27)
 def test_all_nodes_of_a_region_follow_a_switchover_and_an_override_without_redis(new_cluster):
     cluster = new_cluster(servers_per_region=1, nodes_per_region=2)
     start_application(cluster)
@@ -247,7 +246,6 @@ def test_after_three_years_an_edge_has_its_leader_overrides_and_last_answers(clu
     assert [override.action for override in cluster.status().overrides] == ["weight:50"]
 
 
-@pytest.mark.rule(17)
 @pytest.mark.parametrize("write_s", [12, 3600])
 def test_a_new_leader_waits_for_a_slow_disk_but_not_forever(cluster, write_s):
     promote(cluster, "dublin")

@@ -268,7 +268,6 @@ def test_a_write_is_aborted_only_if_its_server_has_lost_the_role(
     assert states(cluster)[0] != "up"
 
 
-@pytest.mark.rule(31)
 def test_a_successor_gets_clients_only_when_a_slow_disk_has_the_replaced_primary(new_cluster):
     cluster = run(new_cluster, TCP)
     cluster.nodes[NODE].host.write_s = 12

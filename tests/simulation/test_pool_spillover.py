@@ -518,7 +518,6 @@ def test_a_region_that_hangs_is_left_although_its_clients_keep_waiting(new_clust
 
 
 @pytest.mark.usefixtures("patient_clients")
-@pytest.mark.rule(20)
 def test_an_application_that_hangs_everywhere_pages_and_gets_only_a_trial(new_cluster):
     cluster = prepare(new_cluster)
     visit(cluster, Crowd("dublin", 10, from_s=0))
@@ -532,7 +531,6 @@ def test_an_application_that_hangs_everywhere_pages_and_gets_only_a_trial(new_cl
 
 
 @pytest.mark.usefixtures("patient_clients")
-@pytest.mark.rule(24)
 def test_responses_that_arrive_late_move_nobody_and_are_no_errors(new_cluster):
     cluster = prepare(new_cluster)
     visit(cluster, Crowd("dublin", 5, from_s=0))

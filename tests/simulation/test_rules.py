@@ -2,7 +2,7 @@
 
 The number in a test's name is that of its rule. tests/integration/repo/test_guards.py names these tests:
 `make -C tests/lab guards` shows that each fails without the code that guarantees its rule. The scenarios
-of the other rules are in the files of their features, and have the mark `rule`. `make check` runs them all.
+of the other rules are in the files of their features. `make check` runs those with the mark `rule`.
 """
 
 import contextlib
@@ -21,8 +21,6 @@ from tests.simulation.processes import Process, current_process
 from tests.simulation.scenario import Feature
 from tests.simulation.simulation import configure
 from tests.simulation.trace import FENCED, LEADER, NEAREST
-
-pytestmark = pytest.mark.rule
 
 DUBLIN_SERVERS = ("dublin-web-1", "dublin-web-2")
 VIRGINIA_SERVERS = ("virginia-web-1", "virginia-web-2")
@@ -79,6 +77,7 @@ def test_1_a_region_whose_addresses_all_fail_keeps_them(new_cluster):
     assert answered(cluster, 4, FENCED) == {"virginia"}
 
 
+@pytest.mark.rule(1)
 def test_1_a_client_for_which_no_region_has_room_is_answered(new_cluster):
     cluster = started(new_cluster(servers_per_region=3))
     cluster.kill(*DUBLIN_SERVERS, *VIRGINIA_SERVERS)
@@ -89,6 +88,7 @@ def test_1_a_client_for_which_no_region_has_room_is_answered(new_cluster):
         assert addresses
 
 
+@pytest.mark.rule(2)
 def test_2_an_edge_without_a_network_keeps_its_last_answers(new_cluster):
     cluster = started(new_cluster(), grace_period="1s")
     cluster.kill("dublin")
@@ -126,6 +126,7 @@ def test_2_no_region_is_left_while_none_responds_although_all_observers_agree(ne
         assert cluster.resolve(city="new-york") == ["virginia"]
 
 
+@pytest.mark.rule(3)
 def test_3_old_reports_do_not_keep_a_dead_region_up(new_cluster):
     cluster = started(new_cluster())
     cluster.kill("redis")
@@ -145,6 +146,7 @@ def test_3_a_report_that_stays_in_the_store_is_not_fresh(new_cluster):
         until_answered(cluster, "virginia", within_s=3)
 
 
+@pytest.mark.rule(4)
 def test_4_a_node_that_has_lost_its_state_is_heard_despite_its_old_report(new_cluster):
     cluster = started(new_cluster(edge_count=2))
     cluster.kill("edge-2")
@@ -180,6 +182,7 @@ def test_4_a_damaged_state_file_is_not_used(new_cluster):
     assert answered(cluster, 1) == {"dublin"}
 
 
+@pytest.mark.rule(5)
 def test_5_an_edge_that_alone_cannot_reach_a_region_keeps_answering_it(new_cluster):
     cluster = started(new_cluster())
     with cluster.partition("edge-1", "dublin"):
@@ -256,6 +259,7 @@ def test_6_clients_do_not_return_to_a_dead_site_when_the_other_loses_its_servers
         assert {region.state for region in cluster.status().regions} == {"down"}
 
 
+@pytest.mark.rule(6)
 def test_6_clients_get_answers_when_all_regions_are_down(new_cluster):
     cluster = started(new_cluster())
     cluster.kill(*DUBLIN_SERVERS, *VIRGINIA_SERVERS)
@@ -263,6 +267,7 @@ def test_6_clients_get_answers_when_all_regions_are_down(new_cluster):
     assert cluster.resolve()
 
 
+@pytest.mark.rule(7)
 def test_7_a_server_that_fails_gets_as_many_checks_as_a_healthy_one(new_cluster):
     cluster = new_cluster()
     failing, healthy = (cluster.servers[name] for name in DUBLIN_SERVERS)
@@ -275,6 +280,7 @@ def test_7_a_server_that_fails_gets_as_many_checks_as_a_healthy_one(new_cluster)
     assert len(failing.requests) == pytest.approx(len(healthy.requests), abs=2)
 
 
+@pytest.mark.rule(8)
 def test_8_an_override_needs_no_other_node_and_survives_a_restart(new_cluster):
     cluster = started(new_cluster())
     cluster.kill("redis")
@@ -294,6 +300,7 @@ def test_8_an_edge_whose_clock_is_behind_can_remove_an_override(new_cluster):
     until_answered(cluster, "dublin", within_s=2)
 
 
+@pytest.mark.rule(9)
 def test_9_an_edge_that_starts_without_a_network_answers_as_before(new_cluster):
     cluster = started(new_cluster())
     cluster.kill("dublin")
@@ -314,6 +321,7 @@ def test_9_a_region_that_was_down_stays_down_until_a_new_edge_has_checked_it(new
     assert answered(cluster, 3) == {"virginia"}
 
 
+@pytest.mark.rule(13)
 def test_13_a_report_with_another_key_changes_nothing(new_cluster):
     cluster = new_cluster(edge_count=2)
     cluster.nodes["edge-2"].cluster_key = "x" * 64
@@ -343,6 +351,7 @@ def test_13_an_old_report_that_is_written_again_changes_nothing(new_cluster):
         assert answered(cluster, 2) == {"dublin"}
 
 
+@pytest.mark.rule(16)
 def test_16_a_fenced_client_keeps_its_region_when_that_has_no_servers(new_cluster):
     cluster = started(new_cluster(), Feature.FRONT_DOOR)
     cluster.kill(*VIRGINIA_SERVERS)
@@ -368,6 +377,7 @@ def test_16_a_session_outside_the_fence_is_not_followed(new_cluster):
         assert visit("virginia-a", cookie).read().startswith(b"virginia")
 
 
+@pytest.mark.rule(17)
 def test_17_a_second_primary_gets_no_clients_even_after_a_restart(new_cluster):
     cluster = started(new_cluster(), Feature.LEADER)
     set_primary(cluster, "dublin", is_now=True)
@@ -459,6 +469,7 @@ def test_17_an_edge_that_never_saw_a_single_leader_answers_servfail(new_cluster)
         cluster.resolve(LEADER)
 
 
+@pytest.mark.rule(25)
 def test_25_a_drain_sends_no_request_to_the_pool_of_another_site(new_cluster):
     cluster = new_cluster()
     for region in cluster.topology.regions:

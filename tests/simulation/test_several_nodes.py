@@ -142,7 +142,6 @@ def test_a_node_without_servers_leaves_its_clients_to_the_other(new_cluster, has
     cluster.until(lambda: ready(cluster) == [200, 200], within_s=5)
 
 
-@pytest.mark.rule(33)
 def test_a_service_check_that_fails_first_waits_for_the_server_checks(new_cluster):
     cluster = new_cluster(nodes_per_region=2, has_balancers=True)
     configure(cluster, check={"type": "http", "interval": "200ms", "timeout": "400ms", "fall": 1})

@@ -171,7 +171,6 @@ def is_ready(cluster, node):
         return cluster.get(node, READY_PATH.decode()).status == 200
 
 
-@pytest.mark.rule(9)
 @pytest.mark.parametrize("delay_s", [0, 0.2])
 def test_a_new_node_is_ready_only_with_the_servers_of_its_region(new_cluster, delay_s):
     cluster = start(prepare(new_cluster))
@@ -184,7 +183,6 @@ def test_a_new_node_is_ready_only_with_the_servers_of_its_region(new_cluster, de
     assert set(responding_servers(cluster, B)) == {SECOND}
 
 
-@pytest.mark.rule(9)
 def test_without_redis_a_node_serves_at_once_and_is_ready_at_the_limit(new_cluster):
     cluster = start(prepare(new_cluster))
     cluster.kill("redis", B)

@@ -187,7 +187,6 @@ def transfer_rcode():
 
 
 @pytest.mark.parametrize("was_off", [True, False], ids=["restart", "jump"])
-@pytest.mark.rule(18)
 def test_18_expired_signatures_are_never_served(new_cluster, monkeypatch, was_off):
     cluster = start_signed(new_cluster, secondaries=[{"addresses": ["0.0.0.0/0"]}])
     assert add_challenge("token") == dns.rcode.NOERROR

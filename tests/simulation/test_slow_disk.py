@@ -49,7 +49,6 @@ def test_a_slow_disk_delays_no_failover(cluster):
     cluster.until(lambda: cluster.resolve() == ["virginia"], FAILOVER_S)
 
 
-@pytest.mark.rule(8)
 def test_an_override_that_was_confirmed_survives_a_crash(cluster):
     cluster.nodes[EDGE].host.write_s = RESPONSE_WAIT_MAX_S - 0.5
     cluster.output("override", "force", "down", "dublin")

@@ -78,7 +78,6 @@ def with_slow_balancer(new_cluster, delay_s):
     return cluster
 
 
-@pytest.mark.rule(7)
 @pytest.mark.parametrize("delay_s", [1.5, ACCEPTED_TIMEOUT_S - 0.5])
 def test_a_slow_region_stays_up_and_gets_few_requests(new_cluster, delay_s):
     cluster = with_slow_balancer(new_cluster, delay_s)

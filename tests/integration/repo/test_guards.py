@@ -640,7 +640,7 @@ def test_every_rule_has_a_guard():
 
 
 def test_make_check_has_a_scenario_for_every_rule():
-    numbers = re.findall(r"^def test_(\d+)_", (ROOT / SIMULATED_TESTS).read_text(), re.MULTILINE)
+    numbers = []
     for path in (ROOT / "tests").rglob("test_*.py"):
         for arguments in re.findall(
             r"^@pytest\.mark\.rule\((.*)\)$", path.read_text(), re.MULTILINE

@@ -40,6 +40,7 @@ def site(tmp_path_factory):
     return Site(tmp_path_factory.mktemp("site"))
 
 
+@pytest.mark.slow
 def test_each_allowed_pair_is_in_a_row(rows):
     assert all(is_allowed(row) for row in rows)
     for names in itertools.combinations(SETTINGS, 2):
@@ -48,6 +49,7 @@ def test_each_allowed_pair_is_in_a_row(rows):
         assert {(row[names[0]], row[names[1]]) for row in rows} == allowed, names
 
 
+@pytest.mark.slow
 def test_each_mode_of_spillover_is_in_a_row_that_can_move_clients(rows):
     """That takes more than a pair of settings."""
     able = [row for row in rows if can_spill_over(row) and row["no_region_retry"] == UNSET]

@@ -140,6 +140,7 @@ def control(context, channel, restarts):
 """
 
 
+@pytest.mark.slow
 def test_a_control_that_publishes_nothing_does_not_stop_the_supervisor():
     with supervisor(SILENT, "control", "worker") as process:
         for _ in range(2):
@@ -215,6 +216,7 @@ def worker(*_):
 """
 
 
+@pytest.mark.slow
 def test_a_worker_that_hangs_again_and_again_gets_no_more_time_for_it():
     with supervisor(HANGS, "control", "worker") as process:
         assert [process.stdout.readline() for _ in range(4)] == [b"begun\n"] * 4

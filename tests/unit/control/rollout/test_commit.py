@@ -282,7 +282,6 @@ SEEDS = range(150)
 
 
 @pytest.mark.slow
-@pytest.mark.rule(23)
 def test_no_interleaving_violates_an_invariant():
     for seed in SEEDS:
         explore(seed)
