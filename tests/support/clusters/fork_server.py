@@ -96,13 +96,15 @@ class ForkedProcess:
         self.pid = pid
         self.returncode: int | None = None
         self._descriptor = _system_call(_PIDFD_OPEN, pid, 0)
+        self._polling = threading.Lock()  # only one thread may close the descriptor
 
     def poll(self) -> int | None:
         """Its exit code, None while it runs."""
-        if self.returncode is None:
-            self.returncode = self._server.call({"exit_code_of": self.pid})
-            if self.returncode is not None:
-                os.close(self._descriptor)
+        with self._polling:
+            if self.returncode is None:
+                self.returncode = self._server.call({"exit_code_of": self.pid})
+                if self.returncode is not None:
+                    os.close(self._descriptor)
         return self.returncode
 
     def wait(self, timeout: float | None = None) -> int:
@@ -250,21 +252,26 @@ def _accept(listening: socket.socket) -> socket.socket:
 
 def _serve(channel: socket.socket) -> dict[str, Any] | None:
     """Answers requests. Returns the request in a forked child, and None in the server itself when its client ends."""
+    # A second waitpid would raise, but a client asks again if a timeout has interrupted its call.
+    exit_codes: dict[int, int | None] = {}
     while True:
         message, descriptors, _, _ = socket.recv_fds(channel, _MESSAGE_MAX_BYTES, 2)
         if not message:
             return None
         request = json.loads(message)
         if "exit_code_of" in request:
-            pid, status = os.waitpid(request["exit_code_of"], os.WNOHANG)
-            code = os.waitstatus_to_exitcode(status) if pid else None
-            channel.send(json.dumps([request["number"], code]).encode())
+            pid = request["exit_code_of"]
+            if exit_codes[pid] is None:
+                has_ended, status = os.waitpid(pid, os.WNOHANG)
+                exit_codes[pid] = os.waitstatus_to_exitcode(status) if has_ended else None
+            channel.send(json.dumps([request["number"], exit_codes[pid]]).encode())
             continue
         pid = os.fork()
         if pid == 0:
             channel.close()
             _become(request, descriptors)
             return request
+        exit_codes[pid] = None
         for descriptor in descriptors:
             os.close(descriptor)
         channel.send(json.dumps([request["number"], pid]).encode())
