@@ -5,9 +5,18 @@ from __future__ import annotations
 import math
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
+from itertools import chain
 
-from gslb.health.passive.outage import KnownClients
-from gslb.health.passive.passive_checks import NETWORKS_MIN, RECENT_VOTES, SampleWindow, Score
+from gslb.health.passive.outage import TOTAL_ERROR_RATE, KnownClients
+from gslb.health.passive.passive_checks import (
+    NETWORKS_MIN,
+    PRECISE_VOTES,
+    RECENT_VOTES,
+    RequestCounts,
+    SampleWindow,
+    Score,
+    by_network,
+)
 from gslb.model.steering import DEFAULT_OUTAGE_RULE, OutageRule
 
 TRIED_NETWORKS_MIN = 3  # fewer say nothing about another region
@@ -81,7 +90,7 @@ def is_over(fault: Score, evidence: PoolEvidence) -> bool:
 
 
 def has_recovered(fault: Score, evidence: PoolEvidence, there: Score) -> bool:
-    """Like `is_over`, for clients that fail `there`, and so can't wait for RECOVERED_VOTES.
+    """Like `is_over`, but needs fewer votes, because the moved clients fail at their destination.
 
     The last votes may all be those of one busy client, so older ones are added until enough
     networks have had only good requests. Refusals don't count: a broken pool can ask for a login, too.
@@ -94,6 +103,27 @@ def has_recovered(fault: Score, evidence: PoolEvidence, there: Score) -> bool:
         if latest.requests >= enough and good_networks >= evidence.witnesses_min:
             return latest.bad < OVER_PART * fault.bad and latest.failed <= there.failed
     return False
+
+
+def has_failing_clients(evidence: PoolEvidence, now: float, since: float) -> bool:
+    """Whether the requests that are served here during a move fail as often as in an outage.
+
+    This counts requests, and not networks. A network that has stayed sends all its requests here,
+    but a moved one only a few, so its everyday errors remain a small share. Networks that also fail
+    at their destination, such as scanners, say nothing about this pool.
+    """
+    moved = (window.votes(now, since, PRECISE_VOTES) for window in evidence.moved.values())
+    failing_there = {
+        vote.network
+        for vote in by_network(chain.from_iterable(moved))
+        if vote.failed >= TOTAL_ERROR_RATE * vote.requests
+    }
+    counts = RequestCounts.sum(
+        RequestCounts(vote.requests, vote.slow, vote.failed)
+        for vote in evidence.here.votes(now, since, PRECISE_VOTES)
+        if vote.network not in failing_there
+    )
+    return counts.error_rate >= evidence.rule.error_rate
 
 
 def is_fading(fault: Score, evidence: PoolEvidence) -> bool:

@@ -84,6 +84,7 @@ from gslb.health.passive.passive_checks import (
 from gslb.health.passive.pool_evidence import (
     TRIED_NETWORKS_MIN,
     PoolEvidence,
+    has_failing_clients,
     has_passed,
     has_recovered,
     is_fading,
@@ -283,7 +284,7 @@ class SpilloverController:
         """
         elapsed_s = min(STEP_S, max(0.0, now - self._updated_at))
         self._updated_at = now
-        if self._must_ignore_refusals(evidence.here, now):
+        if self._must_ignore_refusals(evidence, now):
             evidence = replace(evidence, here=evidence.here.without_refusals())
         self.score = evidence.here.score(now)
         precise = evidence.here.score(now, enough=PRECISE_VOTES) if self.score.bad else self.score
@@ -303,16 +304,17 @@ class SpilloverController:
             self.trial_size = len(self.only_networks)
         return self._find_stay(counted, finding, now) if needs_reason(evidence.here, now) else None
 
-    def _must_ignore_refusals(self, here: SampleWindow, now: float) -> bool:
-        """Whether clients have left because of a fault, and a request has failed in PAUSE_MIN_S.
+    def _must_ignore_refusals(self, evidence: PoolEvidence, now: float) -> bool:
+        """Whether clients have left because of a fault, and the last ones here still fail.
 
         A broken application may still redirect moved users to its login page. Their votes would
         outnumber those of the last networks that fail here. But a repaired application redirects
-        them, too. So after a pause the redirects count again, which starts a slow return.
+        them, too. So once the failures have ended, the redirects count again, which starts a slow
+        return.
         """
         if self.phase is not Phase.MOVING or self.cause is SpilloverCause.CAPACITY:
             return False
-        return any(vote.failed for vote in here.votes(now, now - PAUSE_MIN_S, PRECISE_VOTES))
+        return has_failing_clients(evidence, now, now - PAUSE_MIN_S)
 
     def _detect_outage(self, evidence: PoolEvidence, elapsed_s: float, now: float) -> OutageFinding:
         """Set `is_outage` and `_small`."""
@@ -646,8 +648,8 @@ class SpilloverController:
     def _find_lasting_fault(self, evidence: PoolEvidence, now: float) -> Score | None:
         # Only results from after the last cut has taken effect may lead to another cut.
         since = self._cut_at + evidence.move_delay_s
-        # A total outage can't wait for results if the networks that are left send nothing. They
-        # would fail when they next do.
+        # But in a total outage, cut again after SILENT_S without requests: the remaining networks
+        # would fail at their next request.
         is_total = self.is_outage and self.score.failed >= TOTAL_ERROR_RATE
         is_silent = (
             has_passed(SILENT_S, since, now) and not evidence.here.score(now, since).requests

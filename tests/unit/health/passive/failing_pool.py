@@ -37,6 +37,7 @@ class Fault:
         is_shared: Whether the standby has the fault, too.
         nodes: Each network picks one of so many nodes every TTL_S. Only the first is modelled.
         has_logins: Whether the pool redirects moved clients to its login page, broken or not.
+        usual_error_rate: The share of all requests that fail, always and everywhere.
     """
 
     error_rate: float
@@ -48,6 +49,7 @@ class Fault:
     rule: OutageRule = DEFAULT_OUTAGE_RULE
     nodes: int = 1
     has_logins: bool = False
+    usual_error_rate: float = 0.0
 
 
 class FailingPool:
@@ -98,7 +100,9 @@ class FailingPool:
                 continue
             region = self._region_of(network)
             is_affected = 0 <= at < fault.for_s and (region == HERE or fault.is_shared)
-            if fault.has_logins and region == HERE and self.forwards(network):
+            if fault.usual_error_rate and self._chance.random() < fault.usual_error_rate:
+                tallies[region].add_failure(network, b"/")
+            elif fault.has_logins and region == HERE and self.forwards(network):
                 tallies[region].add_good(network, b"/")
                 tallies[region].add_refusal(network)
             elif is_affected and self._chance.random() < fault.error_rate:

@@ -262,8 +262,18 @@ def test_redirects_to_the_login_page_leave_no_network_behind():
         assert all(map(pool.forwards, range(fault.networks))), key
 
 
-def test_clients_return_although_a_repaired_pool_redirects_them_all():
-    pool = FailingPool(Fault(1.0, 30, networks=20, for_s=30, has_logins=True), seed=1).run(200)
+@pytest.mark.parametrize(
+    "fault",
+    [
+        Fault(1.0, 30, networks=20),
+        Fault(1.0, 30, networks=20, scanners=4),
+        Fault(1.0, 200, networks=100, usual_error_rate=0.02),
+    ],
+    ids=["alone", "beside scanners", "with everyday errors"],
+)
+@pytest.mark.slow
+def test_clients_return_although_a_repaired_pool_redirects_them_all(fault):
+    pool = FailingPool(replace(fault, for_s=30, has_logins=True), seed=1).run(250)
     assert (pool.phases, pool.controller.phase) == (set(Phase), Phase.KEEPING)
 
 
