@@ -11,7 +11,7 @@ In panic mode (docs/reference/health.md#panic), all servers get requests. That i
 few that are left, and if most servers look unhealthy, the checks themselves may be wrong.
 
 For the same reason, a pool in which no server passes its check fails open, to the servers in
-`Status.fail_open`. Unlike in panic mode, they are held back for the requests that no other region
+`Status.fail_open`. Unlike in panic mode, they are reserved for the requests that no other region
 can serve (see `local_service.is_last_resort`). They don't count as available, so the region is
 still reported as down.
 

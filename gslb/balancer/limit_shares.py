@@ -10,7 +10,7 @@ at an idle node never waits for a report, and the limit is exceeded only until t
 | 20 % | 80 % | 50 % |
 | 100 % | 50 % | 50 % |
 
-TCP connections and streams can't give way, because they may stay for hours. Their slots are *held*:
+TCP connections and streams can't give way, because they may stay for hours. Their slots are *pinned*:
 they belong to the node that has them, and only the rest is divided.
 
 All figures are percentages of a server's limit. A pool has one for its typical server, and others for
@@ -57,7 +57,7 @@ class SlotUsage:
 class _Slots(NamedTuple):
     """What one node has of one server."""
 
-    held: int
+    pinned: int
     for_requests: int
 
 
@@ -86,8 +86,8 @@ def divide(own: SlotUsage, others: Sequence[SlotUsage], slots: int, *, is_tcp: b
 
     def slots_of(usage: SlotUsage, server: str) -> _Slots:
         used = usage.by_server.get(server, usage.typical)
-        held = used if is_tcp else min(used, 100 * usage.streams // max(1, slots))
-        return _Slots(held, used - held)
+        pinned = used if is_tcp else min(used, 100 * usage.streams // max(1, slots))
+        return _Slots(pinned, used - pinned)
 
     def share_of(server: str) -> int:
         return _share(slots_of(own, server), [slots_of(usage, server) for usage in others])
@@ -99,19 +99,19 @@ def divide(own: SlotUsage, others: Sequence[SlotUsage], slots: int, *, is_tcp: b
 
 
 def _share(own: _Slots, others: Sequence[_Slots]) -> int:
-    held = own.held + sum(other.held for other in others)
-    if held > 100:
+    pinned = own.pinned + sum(other.pinned for other in others)
+    if pinned > 100:
         # If each took only what the others leave, all would stop at once, and then all start again.
-        return 100 * own.held // held
+        return 100 * own.pinned // pinned
 
     # The nodes that need less than an equal share keep what they have. The others split the rest.
-    free = 100 - held
+    free = 100 - pinned
     nodes = 1 + len(others)
     for needed in sorted(other.for_requests for other in others):
         if needed < free // nodes:
             free -= needed
             nodes -= 1
-    return own.held + free // nodes
+    return own.pinned + free // nodes
 
 
 def stale_usage_factor(arrivals_before: int, arrivals: int) -> float:

@@ -83,15 +83,15 @@ class PoolState:
         observe: The picker's method of this name (see algorithm.py), or None if the algorithm has
             no use for it. An `update` with another algorithm replaces it.
         report: Like `observe`.
-        holds_back: The pool fails open: it has only servers whose checks fail. They are a last
-            resort, so sessions must not find them. See `ProxyPool.failing_open`.
+        hides_servers: The pool fails open: it has only servers whose checks fail. They are a
+            last resort, so sessions must not find them. See `ProxyPool.failing_open`.
         limit_share: See `set_limit_share`.
         has_slots: Whether any server has `max_connections`.
         has_queue: Whether requests wait for full servers. That needs slots.
     """
 
     inflight: InflightCounters = ALONE
-    holds_back = False
+    hides_servers = False
     has_slots = False
     has_queue = False
     observe: Callable[[str, float, bool, float], None] | None
@@ -232,7 +232,7 @@ class PoolState:
             self._tripped.popitem()
 
         self._eligible = eligible(pool, states, own_breakers, self._tripped, self._fail_open)
-        self.holds_back = self._eligible.fails_open
+        self.hides_servers = self._eligible.fails_open
         with_epochs = {
             name: replace(self._configured[name], epoch=breaker.epoch)
             for name, breaker in own_breakers.items()
@@ -456,7 +456,7 @@ class PoolState:
     @property
     def is_unreachable(self) -> bool:
         """Whether the pool has no usable server, or only suspects."""
-        return self.holds_back or self._eligible.by_id.keys() <= self._suspects.keys()
+        return self.hides_servers or self._eligible.by_id.keys() <= self._suspects.keys()
 
     def suspects_to_test(self, now: float, *, at_once: bool = False) -> list[str]:
         """Return the ids of the suspects that the caller should connect to, every SUSPECT_S."""
@@ -534,7 +534,7 @@ class PoolState:
         if server is None or self._states.get(server_id) is not _DOWN:
             return server
         is_last_resort = self._eligible.fails_open and server_id in self._fail_open
-        return server if is_last_resort and not self.holds_back else None
+        return server if is_last_resort and not self.hides_servers else None
 
     def own_server(self, server_id: str) -> Server | None:
         """Return the server to which a client has a private connection.
@@ -560,7 +560,7 @@ class PoolState:
         return self.full(server_id)
 
     def awaited_server(self, server_id: str) -> Server | None:
-        """Like `own_server`, for a queued request, from which no server is held back."""
+        """Like `own_server`, for a queued request, from which no server is hidden."""
         usable = self._free_servers.get(server_id) or self._full_servers.get(server_id)
         return usable or self.own_server(server_id)
 
@@ -590,7 +590,7 @@ class PoolState:
 
     def candidates(self) -> Iterable[Server]:
         """Return the servers that may get new sessions, including full ones."""
-        if self.holds_back:
+        if self.hides_servers:
             return ()
         return itertools.chain(self._free_servers.values(), self._full_servers.values())
 
@@ -612,8 +612,8 @@ class PoolState:
 
     @property
     def usable(self) -> int:
-        """How many servers may get requests, including full ones, unless they are held back."""
-        return 0 if self.holds_back else len(self._free_servers) + len(self._full_servers)
+        """How many servers may get requests, including full ones, unless they are hidden."""
+        return 0 if self.hides_servers else len(self._free_servers) + len(self._full_servers)
 
     def is_overloaded(self, server: Server | None = None) -> bool:
         """Whether a server, or else all usable ones, are in `Status.overloaded`."""

@@ -41,7 +41,7 @@ def cluster(distant_cluster):
 
 def hold(action="down"):
     lease = new_lease()
-    lease.hold(action)
+    lease.set_override(action)
     return lease
 
 
@@ -76,7 +76,7 @@ def test_a_drill_needs_no_silence_and_its_renewals_are_not_recorded(distant_clus
     lease = hold("drain")
     keep(cluster, lease, 30)
     assert cluster.alerts() == {}
-    lease.hold("down")
+    lease.set_override("down")
     keep(cluster, lease, 30)
     assert cluster.alerts() == {}  # not even a pending one
     assert cluster.resolve(edge="edge-2") == ["virginia"]
@@ -189,7 +189,7 @@ def test_a_lease_replaces_no_override_even_if_that_is_still_on_its_way(cluster):
 
     lease = new_lease()
     with pytest.raises(LeaseLost, match=r"an override is active: drain dublin by .*ada"):
-        lease.hold("down")
+        lease.set_override("down")
     lease.release()
     assert actions(cluster) == ["drain", "drain"]
 

@@ -450,7 +450,10 @@ class RequestHandler:
         return exchange.server is not None or self._wait_or_fail()
 
     def _wait_or_fail(self) -> bool:
-        """Queue, fail open or fail a request that has no server. Return whether it continues here."""
+        """Let a request without a server wait in the queue, use one whose check fails, or fail.
+
+        Return whether the request continues here.
+        """
         exchange = self.exchange
         state = exchange.pool.state
         # A signed check skips the queue. Otherwise load could fail the leader's check, and all
@@ -458,7 +461,7 @@ class RequestHandler:
         if exchange.is_signed_check and state.usable:
             exchange.server_picked(min(state.candidates(), key=lambda one: state.active(one.id)))
             return True
-        if not state.holds_back:
+        if not state.hides_servers:
             return self._enqueue()
         if self._shared.failover.is_last_resort(exchange):
             return self._fail_open()
@@ -670,7 +673,10 @@ class RequestHandler:
             self._shared.region_retries.start(self.exchange, self._region_retry_ended, "slow")
 
     def _region_retry_ended(self, exchange: HttpExchange, copy: UpstreamRequest | None) -> bool:
-        """Forward the response to a winning copy, or else the local one. Return True for the copy's."""
+        """Forward the response to a winning copy, or else the local response.
+
+        Return whether the client gets the copy's response.
+        """
         # Meanwhile, the request may have been answered, cancelled, or forwarded for another reason.
         if exchange is not self.exchange or self.request.phase not in BEFORE_RESPONSE:
             return False
@@ -748,7 +754,7 @@ class RequestHandler:
             return True
         if not may_be_sent_again(reason, self.request):
             return False
-        # If the leader fails, there is nowhere else. Further tries would only add to its load.
+        # Only the leader may serve the request, so further tries would only add to its load.
         return self._shared.failover.leader_service(exchange) is None
 
     def _count_for_pause(self, status: int) -> None:
@@ -846,7 +852,7 @@ class RequestHandler:
     def _return_to_fail_open(self, reason: str) -> bool:
         """Use the local servers that fail their checks, because the other region has no server either."""
         exchange = self.exchange
-        if reason not in UNSENT or not exchange.pool.state.holds_back:
+        if reason not in UNSENT or not exchange.pool.state.hides_servers:
             return False
         if not self._shared.failover.is_last_resort(exchange):
             return False

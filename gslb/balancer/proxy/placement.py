@@ -84,6 +84,7 @@ _TURNS_BACK = (
     HERE,
     "the other region is unreachable or hands the request back; no drain or move forwards it again",
 )
+_LEAVES_IN_DRAIN = "the request is free, this region drains, and no session or login keeps it here"
 _COPY_WINS = COPY_WON, "a copy of a failed or slow GET has a good response"
 
 # For each state, the next states and their conditions. The first match is taken. With
@@ -94,10 +95,11 @@ TRANSITIONS: Mapping[PlacementState, Sequence[tuple[PlacementState, str]]] = {
         (AT_LEADER, "another region leads the service, which isn't paused or awaiting a leader"),
         (EVACUATED, "the request is free, and this region awaits a manual failback"),
         (MOVED, "the request is free, and a drill takes its client"),
-        (OFFERED, "as in the next line, but the Host names neither a service nor this region"),
-        (EVACUATED, "the request is free, this region drains, and no session or login keeps it"),
+        (OFFERED, f"{_LEAVES_IN_DRAIN}, but its Host names neither a service nor this region"),
+        (EVACUATED, _LEAVES_IN_DRAIN),
         (MOVED, "the request is free, and spillover takes its client"),
-        (PARKED, "the request is unsent, and its service is paused or awaits a leader; also later"),
+        # This one also applies after the route's steps:
+        (PARKED, "the request is unsent, and its service is paused or awaits a leader"),
         # If the request gets no server, or its tries fail (handler.py):
         (AT_SESSION, "the request's sticky session lives in another region"),
         (PARKED, "the request is unsent, and the pool's primary is awaited or unreachable"),
@@ -106,7 +108,10 @@ TRANSITIONS: Mapping[PlacementState, Sequence[tuple[PlacementState, str]]] = {
             PARKED,
             "a restart is awaited, the queue has room, and the request is unsent or would fail over",
         ),
-        (PARKED, "the request is unsent, its pool has no server, and `failover_delay` runs"),
+        (
+            PARKED,
+            "the request is unsent, its pool has no server, and `failover_delay` hasn't passed yet",
+        ),
         (FAILING_OPEN, "all servers fail their checks, and no other region can serve the request"),
         (
             FAILED_OVER,

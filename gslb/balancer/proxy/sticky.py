@@ -126,7 +126,7 @@ class StickySessions:
 
     def _serves(self, pool: ProxyPool, split: TrafficSplitter) -> bool:
         """Whether a pool of a split has usable servers, or fails open while none of them has any."""
-        if pool.state.holds_back:
+        if pool.state.hides_servers:
             return not any(self._pools[name].state.usable for name in split.pools)
         return bool(pool.state.usable)
 

@@ -115,10 +115,10 @@ class RequestLog(Generic[Lines, Record]):
         self._text_lines += records
         # Each batch wakes the thread, which briefly blocks the loop, so batches are large.
         if self._text_bytes >= WRITE_BYTES:
-            self._hand_over()
+            self._pass_to_writer()
         return True
 
-    def _hand_over(self) -> None:
+    def _pass_to_writer(self) -> None:
         """Pass the formatted lines to the writer thread."""
         self._write_at = self._loop.time() + FLUSH_S
         if self._texts:
@@ -145,7 +145,7 @@ class RequestLog(Generic[Lines, Record]):
 
         self._format_batch()
         if self._loop.time() >= self._write_at:
-            self._hand_over()
+            self._pass_to_writer()
 
         # Log only when writing begins to fail, fails for another reason, or recovers.
         if self.writer.problem != self._logged_problem:
@@ -175,7 +175,7 @@ class RequestLog(Generic[Lines, Record]):
         self._timer.cancel()
         while self._record_values:
             self._format_batch()
-        self._hand_over()
+        self._pass_to_writer()
         self.writer.close()
         if wait:
             self.writer.wait_until_written()

@@ -42,8 +42,8 @@ class UnexpectedPage(DrillInterrupted):
 class DrillLease:
     """Holds one override of a region. control/overrides/leases.py has the edge's side.
 
-    Call `hold` for each step, `renew_if_due` about once a second, and `release` in any case. There
-    is no thread, so that a drill that hangs loses its override, too.
+    Call `set_override` for each step, `renew_if_due` about once a second, and `release` in any case.
+    There is no thread, so that a drill that hangs loses its override, too.
 
     Args:
         urls: The admin URLs of the edges, in the order in which they are tried.
@@ -62,7 +62,7 @@ class DrillLease:
         self._override: JsonObject | None = None
         self._renew_at = 0.0
 
-    def hold(
+    def set_override(
         self, action: str, percent: float | None = None, *, forwards_sessions: bool = False
     ) -> None:
         """Set the override, or change it without a gap. The arguments are as for `POST /overrides`.
@@ -89,7 +89,7 @@ class DrillLease:
 
         Raises:
             UnexpectedPage: A page has fired, even if an operator has silenced it.
-            LeaseLost: As for `hold`.
+            LeaseLost: As for `set_override`.
         """
         if self._override is None:
             return

@@ -207,7 +207,7 @@ class LiveDrill:
     def _set_override(self, step: Step) -> None:
         # `down` would end the sessions here, and DNS treats a drain in the same way.
         action, percent = ("drain", None) if step.changes_dns else ("forward", step.percent)
-        self._lease.hold(action, percent, forwards_sessions=self._forwards_sessions)
+        self._lease.set_override(action, percent, forwards_sessions=self._forwards_sessions)
 
     def _activity(self, step: Step) -> str:
         region = self._spec.region

@@ -261,18 +261,18 @@ class ProxyPool:
 
     @contextmanager
     def failing_open(self) -> Iterator[None]:
-        """Let a request choose among the servers that are held back.
+        """Let a request choose among the hidden servers, whose checks fail.
 
         At other times the pool has no server for a new request, so that requests and sessions leave
-        the region just as if its servers were dead. Retries and the queue aren't held back, because
+        the region just as if its servers were dead. Retries and the queue still find them, because
         their requests have been admitted.
         """
-        self.state.holds_back = False
+        self.state.hides_servers = False
         self.bind_pick()
         try:
             yield
         finally:
-            self.state.holds_back = True
+            self.state.hides_servers = True
             self.bind_pick()
 
     @property
@@ -319,7 +319,7 @@ class ProxyPool:
             self.pick = queue.pick
             self.is_taken = queue.is_taken
             self.ended = queue.ended
-        if self.state.holds_back:
+        if self.state.hides_servers:
             self.pick = _no_server
 
     def enqueue(self, request: QueuedRequest, server: Server | None) -> tuple[float, str]:

@@ -441,7 +441,7 @@ class UpstreamRequest:
         self.is_paced = True
 
     def became_last(self) -> None:
-        """Give the response `Connection: close`, which a plain head would lack."""
+        """Add `Connection: close` to the response. Its head must be parsed for that."""
         self.writer.close_after_response()
         self.inspects_response = True
 
