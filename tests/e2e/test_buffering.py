@@ -7,9 +7,8 @@ import shutil
 import socket
 import ssl
 import subprocess
-import threading
 import zlib
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from http.server import ThreadingHTTPServer
 from pathlib import Path
 
 import pytest
@@ -19,6 +18,7 @@ from tests.support.clusters.sample_edits import alert_rule, serve_https
 from tests.support.clusters.sandbox import running, until
 from tests.support.hosts.network import Network, inside
 from tests.support.hosts.systemd_hosts import SystemdHosts
+from tests.support.http.http_stub import StubHandler, http_stub
 from tests.support.tls.certificates import Authority
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -41,8 +41,11 @@ def checksum(pieces):
     return value
 
 
-class Handler(BaseHTTPRequestHandler):
-    """`GET /KEY/SIZE_MB` returns that body, and a POST the checksum of its own."""
+class Handler(StubHandler):
+    """`GET /KEY/SIZE_MB` returns that body, and a POST the checksum of its own.
+
+    Its server has the paths of the `uploads` that have begun, and of the `finished` responses.
+    """
 
     def handle(self):
         with contextlib.suppress(ConnectionError):
@@ -53,7 +56,7 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_POST(self):
         self.server.uploads.append(self.path)
-        self.respond([b"%d" % zlib.crc32(self.rfile.read(int(self.headers["Content-Length"])))])
+        self.respond([b"%d" % zlib.crc32(self.read_body())])
 
     def respond(self, pieces):
         self.send_response(200)
@@ -63,18 +66,6 @@ class Handler(BaseHTTPRequestHandler):
             self.wfile.write(piece)
             self.server.sent_pieces += 1
         self.server.finished.append(self.path)
-
-    def log_message(self, *_args):
-        pass
-
-
-class Server(ThreadingHTTPServer):
-    def __init__(self, port):
-        super().__init__(("127.0.0.1", port), Handler)
-        self.uploads = []  # the paths of those that have begun
-        self.finished = []  # the paths of the complete responses
-        self.sent_pieces = 0
-        threading.Thread(target=self.serve_forever, args=(0.1,), daemon=True).start()
 
 
 class Download:
@@ -132,8 +123,8 @@ class Region:
         self._stack.callback(subprocess.run, ["umount", "--lazy", self.state], check=True)
 
     def start_server(self):
-        self.server = self._stack.enter_context(Server(self.box.ports["9001"]))
-        self._stack.callback(self.server.shutdown)
+        stub = http_stub(Handler, self.box.ports["9001"], uploads=[], finished=[], sent_pieces=0)
+        self.server = self._stack.enter_context(stub)
 
     def start(self, **settings):
         self.file.update("balancer", **settings)
@@ -327,7 +318,8 @@ def test_the_systemd_unit_allows_temporary_files(region):
 
 
 def test_the_status_names_streams_that_occupy_the_only_worker_of_a_server(region, monkeypatch):
-    monkeypatch.setattr(Server, "process_request", Server.process_request_thread)  # no threads
+    without_threads = ThreadingHTTPServer.process_request_thread
+    monkeypatch.setattr(ThreadingHTTPServer, "process_request", without_threads)
     region.file.update("balancer/pools/web", health={"type": "http", "path": "/0/0"}, buffer=False)
     region.box.file("gslb.yaml").update("alerts/rules", streams_blocking={"for": "0s"})
     region.start(workers=1)

@@ -1,8 +1,6 @@
 """Commands use the access file, and send its token only to the certificate that it names."""
 
 import ssl
-import threading
-from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -14,6 +12,7 @@ from gslb.admin.access_file import Access, new_admin_certificate
 from gslb.cli import options
 from gslb.cli.main import cli
 from gslb.errors import GslbError
+from tests.support.http.http_stub import StubHandler, http_stub
 
 
 @pytest.fixture
@@ -27,11 +26,11 @@ def edge(tmp_path, monkeypatch):
         monkeypatch.delenv(name, raising=False)
     tokens = []
 
-    class Handler(BaseHTTPRequestHandler):
+    class Handler(StubHandler):
         def do_GET(self):
-            self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            self.read_body()
             tokens.append(self.headers["Authorization"])
-            self.wfile.write(b"HTTP/1.0 200 OK\r\nContent-Length: 2\r\n\r\n{}")
+            self.reply(200, b"{}")
 
         def do_POST(self):
             self.do_GET()
@@ -40,15 +39,10 @@ def edge(tmp_path, monkeypatch):
     (tmp_path / "admin.pem").write_text(own.certificate + own.key)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(tmp_path / "admin.pem")
-    with HTTPServer(("127.0.0.1", 0), Handler) as server:
-        server.socket = context.wrap_socket(server.socket, server_side=True)
+    with http_stub(Handler, tls=context) as server:
         server.handle_error = lambda *_: None  # the client closes the refused connections
-        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         url = f"https://127.0.0.1:{server.server_port}"
-        try:
-            yield SimpleNamespace(url=url, fingerprint=own.fingerprint, tokens=tokens)
-        finally:
-            server.shutdown()
+        yield SimpleNamespace(url=url, fingerprint=own.fingerprint, tokens=tokens)
 
 
 def write_access(url, fingerprint):

@@ -23,6 +23,7 @@ from gslb.runtime.messages import (
 )
 from gslb.runtime.publisher import Publisher
 from gslb.runtime.sealed_memory import SealedMemory
+from tests.support.clocks.async_wait import until
 
 
 def pair():
@@ -31,12 +32,6 @@ def pair():
 
 def plan(generation=1):
     return Plan("example", generation, {}, {}, {})
-
-
-async def seen(condition, deadline_s=60.0):
-    async with asyncio.timeout(deadline_s):
-        while not condition():
-            await asyncio.sleep(0.01)
 
 
 @pytest.fixture
@@ -63,14 +58,14 @@ async def test_a_worker_is_sent_everything_and_then_changes_in_order(spread):
     spread.renew(NewPlan(plan()))
     worker, received = await joined(spread)
     spread.publish(Status(1))
-    await seen(lambda: len(received) == 2)
+    await until(lambda: len(received) == 2)
     assert received[0] == FullStatus(1, Status(1))
     assert isinstance(received[1], NewPlan)
     spread.publish(Status(2, servers={"a/b": State.DOWN}))
-    await seen(lambda: len(received) == 3)
+    await until(lambda: len(received) == 3)
     assert received[2] == StatusChange(2, {"generation": 2, "servers": {"a/b": State.DOWN}})
     worker.close()
-    await seen(lambda: spread.slots == [])
+    await until(lambda: spread.slots == [])
 
 
 async def test_nothing_goes_out_before_the_first_status(spread):
@@ -79,16 +74,16 @@ async def test_nothing_goes_out_before_the_first_status(spread):
     await asyncio.sleep(0.05)
     assert received == []
     spread.publish(Status())
-    await seen(lambda: len(received) == 2)
+    await until(lambda: len(received) == 2)
 
 
 async def test_a_worker_that_has_missed_a_message_is_sent_everything_again(spread):
     spread.renew(NewPlan(plan()))
     spread.publish(Status(1))
     worker, received = await joined(spread)
-    await seen(lambda: len(received) == 2)
+    await until(lambda: len(received) == 2)
     worker.send(Hello())
-    await seen(lambda: len(received) == 4)
+    await until(lambda: len(received) == 4)
     assert received[2:] == [FullStatus(1, Status(1)), NewPlan(plan())]
 
 
@@ -97,7 +92,7 @@ async def greeted(spread):
     ours, theirs = pair()
     theirs.send(pack(Hello()).content)
     spread.join(1, ours)
-    await seen(lambda: spread._peers[1].greeted)
+    await until(lambda: spread._peers[1].greeted)
     return theirs
 
 
@@ -117,7 +112,7 @@ async def test_a_worker_that_does_not_read_gets_what_it_missed_later(spread, mon
         spread.settle()
         return bool(received) and received[-1] == FullStatus(spread.number, spread.status)
 
-    await seen(paid)
+    await until(paid)
     assert spread._peers[1].number == spread.number
 
 
@@ -132,7 +127,7 @@ async def test_a_status_never_waits_behind_large_messages_and_nothing_is_sent_tw
     assert not spread._peers[1].link._waiting  # all of it is in the socket, whose buffer has 200 kB
     received = []
     spread.opened.append(Link(theirs, received.append, lambda: None))
-    await seen(lambda: len(received) == 31)
+    await until(lambda: len(received) == 31)
     spread.settle()
     await asyncio.sleep(0.01)
     assert [type(message) for message in received] == [
@@ -168,9 +163,9 @@ async def test_workers_share_the_memory_of_a_large_message_and_give_it_back(spre
         spread.opened.append(Link(theirs, received.append, lambda: None))
         spread.join(slot, ours)
         spread.opened[-1].send(Hello())
-    await seen(lambda: len(received) == 2)
+    await until(lambda: len(received) == 2)
     spread.renew(NewTables("stamp", SharedBytes(b"x" * 1_000_000)))
-    await seen(lambda: len(received) == 4)
+    await until(lambda: len(received) == 4)
     views = [message.image.data for message in received[2:]]
     assert all(view.readonly and bytes(view[-2:]) == b"xx" for view in views)
     assert len(maps()) == 2
@@ -178,7 +173,7 @@ async def test_workers_share_the_memory_of_a_large_message_and_give_it_back(spre
     spread.renew(NewTables("stamp", SharedBytes(b"")))
     del views
     received.clear()
-    await seen(lambda: len(received) == 2)
+    await until(lambda: len(received) == 2)
     received.clear()
     assert maps() == []
     assert open_files() == 1  # the newest one, for workers to come
@@ -195,7 +190,7 @@ async def test_files_that_nobody_reads_are_limited(spread):
     assert link.send(Hello())
     received = []
     spread.opened.append(Link(theirs, received.append, lambda: None))
-    await seen(lambda: len(received) == UNREAD_FILES_MAX + 1)
+    await until(lambda: len(received) == UNREAD_FILES_MAX + 1)
     assert link.send(large)
 
 
@@ -207,7 +202,7 @@ async def test_what_waits_is_sent_in_order_when_the_other_end_reads(spread):
     assert link._waiting
     received = []
     spread.opened += [link, Link(theirs, received.append, lambda: None)]
-    await seen(lambda: len(received) == len(sent))
+    await until(lambda: len(received) == len(sent))
     assert received == sent
 
 
@@ -235,9 +230,9 @@ async def test_without_memory_publishing_is_tried_again(spread, monkeypatch):
         patch.setattr(linux, "memfd_create", lambda *_: os.open("/none", os.O_RDONLY))
         spread.renew(NewPlan(plan()))
         spread.publish(Status(1))
-        await seen(lambda: len(received) == 1)
+        await until(lambda: len(received) == 1)
     spread.settle()
-    await seen(lambda: len(received) == 2)
+    await until(lambda: len(received) == 2)
     assert isinstance(received[1], NewPlan)
 
 
@@ -251,5 +246,5 @@ async def test_a_new_worker_is_not_sent_the_files_that_it_has(spread):
     spread.opened.append(Link(theirs, received.append, lambda: None))
     spread.join(1, ours)
     spread.opened[0].send(Hello(has))
-    await seen(lambda: len(received) == 2)
+    await until(lambda: len(received) == 2)
     assert [type(message) for message in received] == [FullStatus, NewTables]

@@ -1,6 +1,7 @@
 """An HTTP server in a thread, which stands for an application or a node."""
 
 import contextlib
+import ssl
 import threading
 from collections.abc import Iterator, Mapping
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -29,10 +30,16 @@ class StubHandler(BaseHTTPRequestHandler):
 
 @contextlib.contextmanager
 def http_stub(
-    handler: type[BaseHTTPRequestHandler], port: int = 0, host: str = "127.0.0.1", **state: object
+    handler: type[BaseHTTPRequestHandler],
+    port: int = 0,
+    host: str = "127.0.0.1",
+    tls: ssl.SSLContext | None = None,
+    **state: object,
 ) -> Iterator[ThreadingHTTPServer]:
     """Runs a server with `state` as its attributes. A handler finds them in `self.server`."""
     with ThreadingHTTPServer((host, port), handler) as server:
+        if tls:
+            server.socket = tls.wrap_socket(server.socket, server_side=True)
         vars(server).update(state)
         threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
         try:

@@ -10,7 +10,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from tests.support.clusters.sandbox import free_port
+from tests.support.clusters.sandbox import free_port, until
 
 START_S = 60.0  # a busy machine
 
@@ -125,10 +125,11 @@ def cluster(folder: Path) -> Iterator[tuple[RedisServers, str]]:
         hosts = [f"127.0.0.1:{port}" for port in ports]
         create = ["redis-cli", "--cluster", "create", *hosts, "--cluster-yes"]
         subprocess.run(create, check=True, capture_output=True, timeout=START_S)
-        deadline = time.monotonic() + START_S
-        while not all("cluster_state:ok" in servers.ask(port, "cluster", "info") for port in ports):
-            assert time.monotonic() < deadline
-            time.sleep(0.05)
+        until(
+            lambda: all("cluster_state:ok" in servers.ask(one, "cluster", "info") for one in ports),
+            START_S,
+            "the Redis cluster is ready",
+        )
         yield servers, f"redis+cluster://{','.join(hosts)}"
     finally:
         servers.stop()

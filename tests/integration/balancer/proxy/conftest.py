@@ -132,7 +132,7 @@ def context(tmp_path_factory) -> ssl.SSLContext:
 
 
 @pytest.fixture
-def free_port() -> Iterator[int]:
+def refusing_port() -> Iterator[int]:
     """A port that refuses: bound, not listening."""
     with socket.socket() as sock:
         sock.bind(("127.0.0.1", 0))

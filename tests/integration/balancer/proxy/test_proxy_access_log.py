@@ -129,13 +129,13 @@ async def test_a_served_request(start, backend, logged):
     assert all(0 <= line["seconds"] < 60 for line in lines)
 
 
-async def test_why_gslb_has_answered_itself(start, backend, logged, free_port):
+async def test_why_gslb_has_answered_itself(start, backend, logged, refusing_port):
     async def hangs(backend, reader, writer):
         await read_head(reader)
         await reader.read()
 
     pools = [
-        pool_of([free_port], "gone"),
+        pool_of([refusing_port], "gone"),
         pool_of([await backend(hangs)], "slow"),
         pool_of([await backend()]),
     ]

@@ -146,8 +146,8 @@ async def test_in_the_part_of_a_body_that_waits_for_the_next_turn(run, backend, 
     await all_is_released(running)
 
 
-async def test_while_a_failed_connect_is_evaluated(run, free_port, bug):
-    running = await run(pool_of([free_port]))
+async def test_while_a_failed_connect_is_evaluated(run, refusing_port, bug):
+    running = await run(pool_of([refusing_port]))
     bug(Connector, "_to_http_error")
     await gets_the_error(running)
     await all_is_released(running)
@@ -184,8 +184,8 @@ async def test_on_the_way_to_a_retry(run, backend, bug, owner, name):
     await all_is_released(running)
 
 
-async def test_at_the_next_server_after_a_refused_connect(run, backend, free_port, bug):
-    running = await run(pool_of([free_port, await backend()]))
+async def test_at_the_next_server_after_a_refused_connect(run, backend, refusing_port, bug):
+    running = await run(pool_of([refusing_port, await backend()]))
     bug(UpstreamRequest, "try_next")
     await gets_the_error(running)
     await all_is_released(running)

@@ -591,8 +591,8 @@ async def test_a_deadline_of_the_client_is_no_failure_of_the_server(http2, backe
     assert running.proxy.pools["web"].state.usable == 1
 
 
-async def test_our_own_errors_are_those_of_grpc(http2, free_port):
-    running = await http2(pool(free_port))
+async def test_our_own_errors_are_those_of_grpc(http2, refusing_port):
+    running = await http2(pool(refusing_port))
     async with Http2Client(running.port) as client:
         for _ in range(2):
             reply = await unary(client)

@@ -339,9 +339,9 @@ async def test_nothing_waits_for_several_leaders(regions):
     assert east.paths == ["/"]
 
 
-async def test_waiting_can_be_switched_off(regions, free_port):
+async def test_waiting_can_be_switched_off(regions, refusing_port):
     east, _ = await regions(
-        server={"port": free_port},
+        server={"port": refusing_port},
         pool=ROLE | {"retries": {"attempts": 1}},
         timeouts={"primary": "0s"},
     )

@@ -321,12 +321,12 @@ async def test_a_new_plan_without_a_queue_serves_waiting_requests(start, backend
 
 @pytest.mark.parametrize("method", [b"GET", b"POST"])
 async def test_a_server_that_refuses_costs_no_request_while_others_are_full(
-    method, start, backend, free_port
+    method, start, backend, refusing_port
 ):
     held = Held()
     server = await backend(held)
     running = await start(
-        plan_of(replace(pool_of([server, free_port], max_connections=1), queue=Queue(50, 5.0)))
+        plan_of(replace(pool_of([server, refusing_port], max_connections=1), queue=Queue(50, 5.0)))
     )
     for _ in range(40):
         held.word.release()

@@ -140,17 +140,17 @@ async def test_a_region_without_servers_forwards_its_requests(two):
     assert (own.connections, len(there.heads)) == (0, 1)
 
 
-async def test_requests_fail_over_before_the_checks_see_dead_servers(two, free_port):
+async def test_requests_fail_over_before_the_checks_see_dead_servers(two, refusing_port):
     """A request that could not be sent is sent to another region, whatever its method."""
-    here, _, _, there = await two(Status(regions=BOTH_UP), backends=[free_port])
+    here, _, _, there = await two(Status(regions=BOTH_UP), backends=[refusing_port])
     reply = parsed(await talk(here.port, POST)).whole
     assert reply == b"us-east!", reply
     assert there.bodies == [b"hello"]
     assert here.count("gslb_http_upstream_errors_total", pool="web", reason="connect") >= 1
 
 
-async def test_the_last_failed_try_before_a_region_failover_counts(two, free_port):
-    pool = replace(pool_of([free_port], retries=Retries(2)), restart_timeout_s=0)
+async def test_the_last_failed_try_before_a_region_failover_counts(two, refusing_port):
+    pool = replace(pool_of([refusing_port], retries=Retries(2)), restart_timeout_s=0)
     here, *_ = await two(Status(regions=BOTH_UP), pool=pool)
     assert parsed(await talk(here.port, GET)).status == 200
     assert here.count("gslb_http_retries_total", pool="web") == 1
@@ -181,7 +181,7 @@ async def test_a_request_that_crashes_servers_stays_in_its_region(two, backend, 
 
 @pytest.mark.parametrize("alone", [True, False], ids=["the only server", "one of two"])
 async def test_a_lost_request_goes_to_another_region_only_if_a_server_that_never_had_it_is_gone_too(
-    two, backend, free_port, alone
+    two, backend, refusing_port, alone
 ):
     """Otherwise it may be the request that has crashed the server."""
 
@@ -192,7 +192,7 @@ async def test_a_lost_request_goes_to_another_region_only_if_a_server_that_never
 
     server = await backend(die)
     here, _, _, there = await two(
-        Status(regions=BOTH_UP), backends=[server] if alone else [server, free_port]
+        Status(regions=BOTH_UP), backends=[server] if alone else [server, refusing_port]
     )
     assert parsed(await talk(here.port, GET)).status == (502 if alone else 200)
     assert (server.connections, len(there.heads)) == (1, 0 if alone else 1)
@@ -228,7 +228,7 @@ def _has_data(sock):
     return False
 
 
-async def test_a_server_that_answers_503_is_not_lost(two, backend, free_port):
+async def test_a_server_that_answers_503_is_not_lost(two, backend, refusing_port):
     """After two of them and one that can't be reached, the request may still go to another region."""
 
     async def refuse(origin, reader, writer):
@@ -237,24 +237,26 @@ async def test_a_server_that_answers_503_is_not_lost(two, backend, free_port):
             writer.write(b"HTTP/1.1 503 Busy\r\nContent-Length: 0\r\n\r\n")
 
     retries = Retries(3, frozenset({"connect", "status"}), frozenset({503}), budget=1.0)
-    pool = pool_of([await backend(refuse), await backend(refuse), free_port], retries=retries)
+    pool = pool_of([await backend(refuse), await backend(refuse), refusing_port], retries=retries)
     here, _, _, there = await two(Status(regions=BOTH_UP), pool=pool)
     assert parsed(await talk(here.port, GET)).whole == b"us-east!"
     assert len(there.heads) == 1
 
 
-async def test_the_other_region_gets_the_request_as_it_was_before_the_rules(two, free_port):
+async def test_the_other_region_gets_the_request_as_it_was_before_the_rules(two, refusing_port):
     """The other region has the same rules; they must not be applied twice."""
     from gslb.model import HeadEdits, Rewrite, Route
 
-    pool = pool_of([free_port])
+    pool = pool_of([refusing_port])
     route = Route(
         pool.name,
         path="/a*",
         rewrite=Rewrite(prefix="/changed"),
         request_fields=HeadEdits(add=(("X-Rule", "once"),)),
     )
-    here, _, _, there = await two(Status(regions=BOTH_UP), backends=[free_port], routes=(route,))
+    here, _, _, there = await two(
+        Status(regions=BOTH_UP), backends=[refusing_port], routes=(route,)
+    )
     assert parsed(await talk(here.port, GET)).whole == b"us-east!"
     assert there.heads[0].startswith(b"GET /a?b=c ")
     assert "x-rule" not in fields_of(there.heads[0])
@@ -299,11 +301,15 @@ async def test_the_application_gets_the_alias_that_the_client_asked_for(two):
     assert fields_of(there.heads[0])["host"] == "shop.apps.example.com"
 
 
-async def test_the_next_region_is_tried_if_the_nearest_cannot_be_reached(start, backend, free_port):
+async def test_the_next_region_is_tried_if_the_nearest_cannot_be_reached(
+    start, backend, refusing_port
+):
     there = await backend()
     alive = await start(region_plan("ap-south", [there], {}))
     here = await start(
-        region_plan("eu-west", [await backend()], {"us-east": free_port, "ap-south": alive.port}),
+        region_plan(
+            "eu-west", [await backend()], {"us-east": refusing_port, "ap-south": alive.port}
+        ),
         DRAINING,
     )
     assert parsed(await talk(here.port, GET)).status == 200
@@ -545,17 +551,17 @@ async def test_a_websocket_is_forwarded(two, backend, start):
     assert (await talk(here.port, upgrade + b"ping")).endswith(b"\r\n\r\nping")
 
 
-async def test_servers_of_this_region_are_tried_first(two, backend, free_port):
+async def test_servers_of_this_region_are_tried_first(two, backend, refusing_port):
     own = await backend(answer_ok)
-    pool = pool_of([free_port, own.port], retries=Retries(attempts=2))
+    pool = pool_of([refusing_port, own.port], retries=Retries(attempts=2))
     here, _, _, there = await two(Status(regions=BOTH_UP), backends=[own], pool=pool)
     for _ in range(4):
         assert parsed(await talk(here.port, GET)).whole == b"ok"
     assert there.heads == []
 
 
-async def test_a_body_that_waited_for_this_region_goes_on_to_the_next_one(two, free_port):
-    here, _, _, _ = await two(Status(regions=BOTH_UP), backends=[free_port])
+async def test_a_body_that_waited_for_this_region_goes_on_to_the_next_one(two, refusing_port):
+    here, _, _, _ = await two(Status(regions=BOTH_UP), backends=[refusing_port])
     reader, writer = await asyncio.open_connection("127.0.0.1", here.port)
     writer.write(GET.replace(b"Connection: close\r\n", b""))
     assert (await one_response(reader))[2] == b"us-east!"  # now a connection to us-east is idle
@@ -573,9 +579,9 @@ async def test_a_body_that_waited_for_this_region_goes_on_to_the_next_one(two, f
 
 
 @pytest.mark.parametrize("closing", [b"", b"Connection: close\r\n"], ids=["kept alive", "closing"])
-async def test_rules_for_responses_are_the_other_regions_own(two, free_port, closing):
+async def test_rules_for_responses_are_the_other_regions_own(two, refusing_port, closing):
     route = Route("web", response_fields=HeadEdits(add=(("X-Rule", "once"),)))
-    here, _, _, _ = await two(Status(regions=BOTH_UP), backends=[free_port], routes=(route,))
+    here, _, _, _ = await two(Status(regions=BOTH_UP), backends=[refusing_port], routes=(route,))
     reader, writer = await asyncio.open_connection("127.0.0.1", here.port)
     writer.write(GET.replace(b"Connection: close\r\n", closing))
     assert "x-rule" not in (await one_response(reader))[1]

@@ -348,12 +348,12 @@ async def test_a_local_retry_needs_an_override_to_be_idempotent(two, backend, fi
 
 
 async def test_a_declined_post_stays_although_the_next_server_is_unreachable(
-    two, backend, free_port
+    two, backend, refusing_port
 ):
     own = await backend(reply=response(503, b"here"))
     retries = Retries(2, frozenset({"connect", "status"}), frozenset({503}), non_idempotent=True)
     regions = await two(
-        pool=replace(pool_of([own, free_port], retries=retries), restart_timeout_s=0)
+        pool=replace(pool_of([own, refusing_port], retries=retries), restart_timeout_s=0)
     )
     status, _ = await regions.get(GET.replace(b"GET", b"POST"))
     assert (status, len(own.heads), regions.there.heads) == (502, 1, [])

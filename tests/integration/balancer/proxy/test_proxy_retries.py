@@ -161,8 +161,10 @@ async def test_the_budget_allows_all_retries_while_one_server_fails(start, backe
     await asyncio.gather(*(browse() for _ in range(100)))
 
 
-async def test_no_retry_for_a_client_that_disconnects_during_the_pause(start, backend, free_port):
-    running = await start(plan_of(pool_of([free_port], retries=Retries(3, backoff_s=0.5))))
+async def test_no_retry_for_a_client_that_disconnects_during_the_pause(
+    start, backend, refusing_port
+):
+    running = await start(plan_of(pool_of([refusing_port], retries=Retries(3, backoff_s=0.5))))
     running.proxy.runtime.random = lambda: 1.0
     _, writer = await asyncio.open_connection("127.0.0.1", running.port)
     writer.write(GET)

@@ -255,7 +255,7 @@ async def test_a_copy_is_sent_even_if_its_server_leaves_before_its_task_starts(s
     await until(lambda: shadow.heads, timeout_s=20)
 
 
-async def test_a_mirror_that_hangs_or_is_down_does_not_delay_clients(start, backend, free_port):
+async def test_a_mirror_that_hangs_or_is_down_does_not_delay_clients(start, backend, refusing_port):
     async def hangs(origin, reader, writer):
         origin.heads.append(await read_head(reader))
         await reader.read()
@@ -264,7 +264,7 @@ async def test_a_mirror_that_hangs_or_is_down_does_not_delay_clients(start, back
     running = await start(
         plan_of(
             pool_of([await backend()], "web"),
-            pool_of([hanging, free_port], "shadow"),
+            pool_of([hanging, refusing_port], "shadow"),
             routes=(mirrored(),),
         )
     )

@@ -63,9 +63,9 @@ async def test_a_response_keeps_the_servers_own_cookies(start, backend):
     assert proxy_cookie.endswith("; Path=/; Max-Age=3600; HttpOnly; SameSite=Lax")
 
 
-async def test_a_session_begins_at_the_server_that_answers(start, backend, free_port):
+async def test_a_session_begins_at_the_server_that_answers(start, backend, refusing_port):
     good = await backend()
-    running = await start(plan([free_port, good]))
+    running = await start(plan([refusing_port, good]))
     cookies = [await ask(running.port) for _ in range(2)]
     failed = running.count("gslb_http_retries_total", pool="web")
     for cookie in cookies:

@@ -35,6 +35,7 @@ from gslb.model import (
 )
 from gslb.steering.geo.locate import Locator
 from gslb.steering.policy import POLICIES
+from tests.support.clusters.sandbox import until
 from tests.support.measuring.counters import local_counters
 
 EU = Region("eu", Location(53.34, -6.26, "IE"), ("192.0.2.10",), (), "http://eu.example.net:8101")
@@ -416,10 +417,7 @@ def test_the_access_log_has_every_answer(door, tmp_path):
     door.exchange(get("/.well-known/gslb", "evil.com"))
     door.swap(PLAIN)  # ends the log, and writes what is left
     door.exchange(get("/7"))
-    deadline = time.monotonic() + 10
-    while not (file.exists() and file.read_text().count("\n") >= 6):
-        assert time.monotonic() < deadline
-        time.sleep(0.01)
+    until(lambda: file.read_text().count("\n") >= 6, 10, "the log has all lines")
     lines = file.read_text().splitlines()
     assert lines[:2] == [f"127.0.0.1 POST www.example.com /{number} 307 eu " for number in (1, 2)]
     assert re.fullmatch(r"127\.0\.0\.1 GET turns\.example\.com /3 302 (eu|us) ", lines[2])

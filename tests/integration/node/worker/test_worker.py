@@ -15,6 +15,7 @@ from gslb.node.worker.worker import Worker
 from gslb.runtime.link import Link, report_failures
 from gslb.runtime.messages import FailedTasks, FullStatus, Hello, NewPlan, StatusChange
 from gslb.runtime.shared_memory import DNS, PLAN_GENERATION, READY, STATUS_NUMBER, Scoreboard
+from tests.support.clocks.async_wait import until
 
 
 class Plane(DataPlane):
@@ -44,12 +45,6 @@ def plan(generation, cluster="example"):
     return NewPlan(Plan(cluster, generation, {}, {}, {}))
 
 
-async def seen(condition, deadline_s=60.0):
-    async with asyncio.timeout(deadline_s):
-        while not condition():
-            await asyncio.sleep(0.01)
-
-
 @pytest.fixture
 async def pair(monkeypatch):
     """A worker, its control's end of the link, and what each was told."""
@@ -68,7 +63,7 @@ async def pair(monkeypatch):
         control = Link(ours, messages.append, lambda: None)
         links.append(control)
         worker.connect(theirs)
-        await seen(lambda: messages)
+        await until(lambda: messages)
         return control, messages
 
     await worker.start()
@@ -94,7 +89,7 @@ async def test_worker_applies_statuses_in_order_and_ignores_an_older_plan(pair):
     control.send(StatusChange(8, {"generation": 2, "stale": True}))
     control.send(plan(1))
     control.send(StatusChange(9, {"generation": 3}))
-    await seen(lambda: pair.header[STATUS_NUMBER] == 9)
+    await until(lambda: pair.header[STATUS_NUMBER] == 9)
     assert [(world.plan.generation, world.status.generation) for world in pair.plane.worlds] == [
         (2, 1),
         (2, 2),
@@ -109,7 +104,7 @@ async def test_status_sequence_gap_requests_full_status_and_is_not_applied(pair)
     control.send(plan(1))
     control.send(FullStatus(1, Status(1)))
     control.send(StatusChange(3, {"generation": 9}))
-    await seen(lambda: messages == [Hello(), Hello()])
+    await until(lambda: messages == [Hello(), Hello()])
     assert pair.plane.worlds[-1].status.generation == 1
 
 
@@ -121,7 +116,7 @@ async def test_a_plan_that_cannot_be_served_leaves_the_old_one(pair):
     control.send(plan(2, "broken"))
     control.send(StatusChange(2, {"generation": 2}))
     control.send(plan(3))
-    await seen(lambda: pair.header[PLAN_GENERATION] == 3)
+    await until(lambda: pair.header[PLAN_GENERATION] == 3)
     assert [(world.plan.generation, world.status.generation) for world in pair.plane.worlds] == [
         (1, 1),
         (1, 2),
@@ -134,7 +129,7 @@ async def test_replacing_the_control_link_does_not_request_another_link(pair):
     control, _ = await pair.link()
     control.send(plan(1))
     control.send(FullStatus(1, Status(1)))
-    await seen(lambda: pair.plane.worlds)
+    await until(lambda: pair.plane.worlds)
     assert pair.asked == []
 
 
@@ -142,20 +137,20 @@ async def test_a_lost_link_is_asked_for_once_and_the_worker_serves_on(pair):
     control, _ = await pair.link()
     control.send(plan(1))
     control.send(FullStatus(1, Status(1)))
-    await seen(lambda: pair.plane.worlds)
+    await until(lambda: pair.plane.worlds)
     control.close()
-    await seen(lambda: pair.asked)
+    await until(lambda: pair.asked)
     assert pair.asked == [True]
     control, _ = await pair.link()
     control.send(FullStatus(1, Status(5)))
-    await seen(lambda: pair.plane.worlds[-1].status.generation == 5)
+    await until(lambda: pair.plane.worlds[-1].status.generation == 5)
 
 
 async def test_message_queue_overflow_triggers_one_resync(pair):
     _, messages = await pair.link()
     for number in range(worker_module.MESSAGES_MAX + 5):
         pair.worker._receive(StatusChange(number, {"generation": number}))
-    await seen(lambda: sum(isinstance(message, Hello) for message in messages) >= 2)
+    await until(lambda: sum(isinstance(message, Hello) for message in messages) >= 2)
     assert sum(isinstance(message, Hello) for message in messages) == 2
 
 
@@ -171,9 +166,9 @@ async def test_a_message_that_fails_does_not_end_the_worker_and_is_reported_to_c
     control.send(plan(1))
     control.send(FullStatus(1, Status(1)))
     control.send(StatusChange(2, {"generation": 2}))
-    await seen(lambda: pair.header[STATUS_NUMBER] == 2)
+    await until(lambda: pair.header[STATUS_NUMBER] == 2)
     reports = asyncio.create_task(report_failures(pair.worker.send))
-    await seen(lambda: isinstance(messages[-1], FailedTasks))
+    await until(lambda: isinstance(messages[-1], FailedTasks))
     reports.cancel()
     assert [(failure.task, failure.error) for failure in messages[-1].tasks] == [
         ("messages from control", "RuntimeError: a bug")

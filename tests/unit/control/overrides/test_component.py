@@ -14,6 +14,7 @@ from gslb.errors import ChangeRefused
 from gslb.health.overrides import OVERRIDES_MAX
 from gslb.model import RegionStatus, State, Status
 from gslb.steering.policies.fence import Fence
+from tests.support.clusters.sandbox import until
 from tests.support.control.members import hear
 from tests.support.control.overrides import override_request
 from tests.support.control.snapshots import snapshot
@@ -140,10 +141,7 @@ def test_overrides_propagate_and_the_newest_wins(new_node):
 def test_an_override_expires(new_node):
     node = Node(new_node)
     node.apply("us-east", "drain", duration=0.05)
-    deadline = time.monotonic() + 60
-    while node.overrides.regions() and time.monotonic() < deadline:
-        time.sleep(0.01)
-    assert node.overrides.regions() == {}
+    until(lambda: not node.overrides.regions(), 60, "the override expires")
 
 
 @pytest.mark.parametrize(

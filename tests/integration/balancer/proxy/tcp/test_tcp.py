@@ -272,8 +272,8 @@ async def test_back_pressure(start, server):
 # Which server
 
 
-async def test_another_server_is_tried_if_one_cannot_be_reached(start, server, free_port):
-    running = await start(pool_of([free_port, (await server()).port], retries=Retries(2)))
+async def test_another_server_is_tried_if_one_cannot_be_reached(start, server, refusing_port):
+    running = await start(pool_of([refusing_port, (await server()).port], retries=Retries(2)))
     for _ in range(4):
         reader, writer = await connect(running)
         assert await whole(reader, writer, b"hi") == b"hi"
@@ -342,8 +342,8 @@ async def test_no_client_reaches_the_admin_api_of_a_node(start, server):
     writer.close()
 
 
-async def test_without_a_server_the_connection_is_closed(start, server, free_port):
-    running = await start(pool_of([free_port]))
+async def test_without_a_server_the_connection_is_closed(start, server, refusing_port):
+    running = await start(pool_of([refusing_port]))
     reader, writer = await connect(running)
     assert await asyncio.wait_for(reader.read(), 60) == b""
     assert running.count("gslb_tcp_connections_total", result="connect_failed") == 1
@@ -536,14 +536,6 @@ async def test_pipes_are_closed_with_their_connection(start, server):
     await until(lambda: descriptors() == before)
 
 
-@pytest.fixture
-def free_port():
-    """A port that refuses: bound, not listening."""
-    with socket.socket() as sock:
-        sock.bind(("127.0.0.1", 0))
-        yield sock.getsockname()[1]
-
-
 async def test_the_count_of_a_pool_that_lost_its_listener_ends_at_zero(start, server):
     port = (await server()).port
     running = await start(pool_of([port]))
@@ -681,9 +673,9 @@ def primary_is(running, server_id):
 
 
 @pytest.mark.parametrize("is_silent", [False, True], ids=["refuses", "is silent"])
-async def test_a_connection_waits_for_the_next_primary(start, server, free_port, is_silent):
+async def test_a_connection_waits_for_the_next_primary(start, server, refusing_port, is_silent):
     with unresponsive_port() as silent_port:
-        pool = pool_of([silent_port if is_silent else free_port, (await server()).port])
+        pool = pool_of([silent_port if is_silent else refusing_port, (await server()).port])
         running = await start(replace(pool, role="primary", close_on_down=True))
         primary_is(running, "web-1")
         reader, writer = await connect(running)

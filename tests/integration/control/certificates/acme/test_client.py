@@ -3,8 +3,6 @@
 import base64
 import json
 import ssl
-import threading
-from http.server import HTTPServer
 
 import pytest
 from cryptography import x509
@@ -100,11 +98,7 @@ def test_the_ca_cant_send_the_edge_to_a_service_without_tls(stub, tmp_path):
     issued = authority.issue("127.0.0.1")
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(issued.certificate, issued.key)
-    with HTTPServer(("127.0.0.1", free_port()), Handler) as ca:
-        ca.socket = context.wrap_socket(ca.socket, server_side=True)
-        ca.responses = stub.responses
-        ca.requests = []
-        threading.Thread(target=ca.handle_request, daemon=True).start()
+    with http_stub(Handler, tls=context, responses=stub.responses, requests=[]) as ca:
         directory = f"https://127.0.0.1:{ca.server_port}/directory"
         settings = AcmeSection.model_construct(directory=directory, ca=str(authority.file))
         client = AcmeClient(settings, new_key())
