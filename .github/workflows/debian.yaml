@@ -37,6 +37,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+          fetch-depth: 0  # `fresh` clones a bundle of the checkout, and that of a shallow one is broken
       - uses: mamba-org/setup-micromamba@v2
       - run: make programs
       - run: ${{ inputs.command }}

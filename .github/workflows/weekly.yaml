@@ -28,10 +28,3 @@ jobs:
     uses: ./.github/workflows/debian.yaml
     with:
       command: ${{ matrix.command }}
-
-  # Its nodes need cgroup v1, which GitHub's own runners lack. Without that variable, the job fails, and says so.
-  kubernetes:
-    uses: ./.github/workflows/debian.yaml
-    with:
-      command: make -C tests/lab kubernetes
-      runner: ${{ vars.CGROUP_V1_RUNNER || 'ubuntu-24.04' }}
