@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
+from typing import Any
 
 from gslb.control.balancing.servers.overlay import CHANGEABLE, declared_server
 from gslb.control.balancing.servers.responses import PartialSettings
@@ -111,7 +112,7 @@ def _get_or_create_row(rows: Rows, key: ServerKey) -> Registration:
 
 
 def _with_settings(row: Registration, settings: PartialSettings) -> Registration:
-    values = {name: settings.get(name, getattr(row, name)) for name in CHANGEABLE}
+    values: dict[str, Any] = {name: settings.get(name, getattr(row, name)) for name in CHANGEABLE}
     return replace(row, **values)
 
 
