@@ -66,6 +66,11 @@ def test_redirects_to_the_login_page_do_not_bring_two_offices_back_at_once(new_c
     play(new_cluster, by_default)
 
 
+def test_redirects_to_the_login_page_leave_no_network_in_a_region_that_hangs(new_cluster):
+    *_, always = generate_incident(204)
+    play(new_cluster, always)
+
+
 def test_mild_errors_cost_logins_only_if_the_service_allows_it(new_cluster):
     off, outage, always = generate_incident(29)
     # A process has only one cluster, so the first two run in child processes.
