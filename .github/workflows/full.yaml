@@ -1,4 +1,4 @@
-# With ci.yaml, this runs all that .ci/run does, in parallel jobs. A release needs both.
+# With ci.yaml, this runs all that .ci/run does and the long tests, in parallel jobs. A release needs both.
 name: Full
 
 on:

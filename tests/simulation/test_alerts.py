@@ -216,6 +216,7 @@ def test_one_client_of_a_drained_region_cannot_page(new_cluster):
     assert {problem.level for problem in cluster.status().problems} == {"ticket"}
 
 
+@pytest.mark.long
 def test_a_crash_loop_pages_at_its_fourth_or_fifth_crash(new_cluster):
     cluster = start(new_cluster, {})
     start_crowds(cluster, Crowd("dublin", 5, from_s=0, networks=20))

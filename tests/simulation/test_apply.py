@@ -200,6 +200,7 @@ def test_an_interrupted_rollback_can_be_repeated(new_cluster):
     assert releases(cluster) == {"good"}
 
 
+@pytest.mark.long
 def test_a_node_that_dies_during_a_rollback_keeps_no_other_on_the_bad_revision(new_cluster):
     cluster = started(new_cluster, edge_count=1, region_count=2)
     apply(cluster, "good")
@@ -261,6 +262,7 @@ def test_a_node_ignores_its_files_and_starts_from_its_disk(new_cluster):
     assert configuration(cluster, "edge-1")["version"] != version
 
 
+@pytest.mark.long
 def test_a_node_that_was_off_for_three_versions_catches_up_from_an_empty_redis(new_cluster):
     cluster = started(new_cluster, region_count=2)
     cluster.kill("edge-2")
@@ -285,6 +287,7 @@ def test_a_node_that_was_off_for_three_versions_catches_up_from_an_empty_redis(n
 # Interruptions
 
 
+@pytest.mark.long
 def test_after_a_killed_command_the_nodes_go_back_and_one_that_returns_takes_nothing(new_cluster):
     cluster = started(new_cluster, canary_s=CANARY_S)
     first = apply(cluster, 1)

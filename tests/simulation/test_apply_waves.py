@@ -41,6 +41,7 @@ def listen_on(cluster, port, *regions):
         cluster.file(f"{region}.yaml").set("balancer/listen", [f"0.0.0.0:{port}"])
 
 
+@pytest.mark.long
 def test_a_wrong_port_is_rolled_back_at_the_first_node_even_without_clients(new_cluster):
     cluster = visit(restartable(new_cluster, nodes_per_region=2))
     before = versions(cluster)
@@ -55,6 +56,7 @@ def test_a_wrong_port_is_rolled_back_at_the_first_node_even_without_clients(new_
     assert cluster.get("dublin-a").status == 200
 
 
+@pytest.mark.long
 def test_a_wrong_dns_port_is_rolled_back_unless_it_is_accepted(new_cluster):
     cluster = visit(restartable(new_cluster, edge_count=2))
     cluster.file("gslb.yaml").set("edges/edge-1/dns/listen", [f"{address('edge-1')}:5353"])
@@ -65,6 +67,7 @@ def test_a_wrong_dns_port_is_rolled_back_unless_it_is_accepted(new_cluster):
 
 
 @pytest.mark.parametrize(("port", "exit_code"), [(8080, 0), (8081, 1)])
+@pytest.mark.long
 def test_a_region_is_probed_at_its_new_url(new_cluster, port, exit_code):
     cluster = visit(restartable(new_cluster))
     cluster.file("dublin.yaml").set("url", f"http://{address('dublin-a')}:8080")
@@ -163,6 +166,7 @@ def test_the_check_of_a_service_must_still_pass_in_an_idle_region(new_cluster):
 
 
 @pytest.mark.parametrize("options", [(), ("--without", "virginia/b")])
+@pytest.mark.long
 def test_dead_nodes_a_broken_path_and_a_stop_do_not_abort_a_change(new_cluster, options):
     cluster = visit(restartable(new_cluster, edge_count=3, nodes_per_region=2))
     cluster.kill("dublin-b", "edge-3")
@@ -191,6 +195,7 @@ def test_only_a_change_to_an_absent_region_needs_a_confirmation(new_cluster):
         apply(cluster, "--accept", "untried/virginia", exit_code=0)
 
 
+@pytest.mark.long
 def test_no_request_fails_while_a_region_joins_a_service_and_leaves_it(new_cluster):
     cluster = restartable(new_cluster, edge_count=2, nodes_per_region=2)
 
@@ -212,6 +217,7 @@ def test_no_request_fails_while_a_region_joins_a_service_and_leaves_it(new_clust
     assert error_rate(cluster.trace.requests) == 0
 
 
+@pytest.mark.long
 def test_a_service_gains_the_policy_leader_together_with_the_route_of_its_check(new_cluster):
     cluster = prepare(new_cluster)
     edit_routes(cluster, {"match": {"path": "/"}})

@@ -57,6 +57,7 @@ def serial(edge="edge-1"):
     return exchange_dns(dns.message.make_query("example.com", "SOA"), edge).answer[0][0].serial
 
 
+@pytest.mark.long
 def test_a_new_access_rule_is_undone_and_can_then_be_confirmed(new_cluster):
     cluster = visit(prepare(new_cluster, edge_count=2), DUBLIN, VIRGINIA)
     first = versions(cluster)
@@ -131,6 +132,7 @@ def test_a_canary_with_too_few_clients_says_so_and_the_next_region_watches_its_o
     assert [cluster.get(region).status for region in ("dublin", "virginia")] == [200, 200]
 
 
+@pytest.mark.long
 def test_one_client_cannot_veto_a_change(new_cluster):
     cluster = visit(prepare(new_cluster), replace(DUBLIN, networks=6))
     cluster.servers["dublin-web-1"].statuses["/missing"] = 404
@@ -142,6 +144,7 @@ def test_one_client_cannot_veto_a_change(new_cluster):
 
 
 @pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.long
 def test_a_wrong_access_rule_is_found_with_two_client_networks(new_cluster, restarts):
     cluster = prepare(new_cluster)
     cluster.nodes["dublin-a"].restarts_in_place = True
@@ -173,6 +176,7 @@ def test_requests_for_denied_paths_cannot_veto_a_change_with_few_clients(new_clu
     assert apply(cluster, exit_code=0)["seen"]["dublin/a"]["networks"] >= 2
 
 
+@pytest.mark.long
 def test_a_change_goes_through_during_an_incident_that_began_before_it(new_cluster):
     cluster = visit(prepare(new_cluster, round_trip_s=0.4), DUBLIN, VIRGINIA)
     fail_requests(cluster, "dublin")
@@ -191,6 +195,7 @@ def test_a_region_that_a_change_does_not_affect_keeps_it_whatever_fails(new_clus
 
 
 @pytest.mark.parametrize("size", [{}, {"edge_count": 2, "round_trip_s": 0.4, "loss": 0.03}])
+@pytest.mark.long
 def test_a_correction_after_a_refusal_is_watched_like_any_change(new_cluster, size):
     cluster = visit(prepare(new_cluster, region_count=3, **size), DUBLIN, VIRGINIA)
     servers = cluster.file("virginia.yaml").get("balancer/pools/web/servers")
@@ -203,6 +208,7 @@ def test_a_correction_after_a_refusal_is_watched_like_any_change(new_cluster, si
     assert cluster.get("virginia").status == 200
 
 
+@pytest.mark.long
 def test_an_interrupted_change_is_no_way_back_for_the_next(new_cluster):
     cluster = visit(prepare(new_cluster), DUBLIN, VIRGINIA)
     good = apply(cluster, "--skip-canary", exit_code=0)["version"]
@@ -236,6 +242,7 @@ def test_a_node_goes_back_even_if_a_file_of_its_confirmed_revision_is_gone(new_c
     assert cluster.get("dublin").status == 200
 
 
+@pytest.mark.long
 def test_a_node_that_catches_up_does_not_undo_an_effect_that_was_confirmed(new_cluster):
     cluster = visit(prepare(new_cluster), VIRGINIA)
     apply(cluster, "--skip-canary", exit_code=0)
@@ -270,6 +277,7 @@ def test_a_joining_region_is_compared_with_the_others_after_the_first_edge(new_c
     assert "edge-2" not in users_of(cluster, result)
 
 
+@pytest.mark.long
 def test_a_joining_region_may_have_the_errors_that_the_others_have(new_cluster):
     cluster = join_virginia(new_cluster, replace(VIRGINIA, paths=("/", "/missing")))
     for server in cluster.servers.values():
@@ -279,6 +287,7 @@ def test_a_joining_region_may_have_the_errors_that_the_others_have(new_cluster):
     assert result["seen"]["virginia/a"]["networks"] >= 5
 
 
+@pytest.mark.long
 def test_a_joining_standby_passes_after_it_has_waited_for_each_wave_of_edges(new_cluster):
     cluster = join_virginia(new_cluster, VIRGINIA, steering=["failover"])
     output = cluster.output(*apply_command(cluster))
@@ -289,6 +298,7 @@ def test_a_joining_standby_passes_after_it_has_waited_for_each_wave_of_edges(new
 # Edges
 
 
+@pytest.mark.long
 def test_an_edge_goes_back_if_a_service_gets_servfail_and_its_serial_rises(new_cluster):
     cluster = visit(prepare(new_cluster, edge_count=2))
     serials = [serial()]

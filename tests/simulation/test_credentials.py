@@ -165,6 +165,7 @@ def test_an_outdated_edge_refuses_tokens_and_updates_and_pages(new_cluster, monk
         client.request_json(url, "/status")
 
 
+@pytest.mark.long
 def test_applies_behind_a_partition_restore_no_token_on_the_other_side(new_cluster):
     cluster = started(new_cluster, edge_count=2)
     with cluster.partition("edge-2", STORE):

@@ -16,6 +16,7 @@ from tests.simulation.trace import NEAREST
         pytest.param(4, 3, 3, 60, id="three sites"),
     ],
 )
+@pytest.mark.long
 def test_400_ms_and_3_percent_loss_cause_no_failover_and_no_alert(
     new_cluster, seed, sites, store_count, duration_s
 ):

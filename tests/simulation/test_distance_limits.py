@@ -226,6 +226,7 @@ def test_a_service_that_returns_a_little_later_than_its_region_sends_no_alert(ne
     assert cluster.notified("service_down") == []
 
 
+@pytest.mark.long
 def test_a_new_service_sends_no_alert_while_a_region_waits_for_the_canary(new_cluster):
     cluster = new_cluster(servers_per_region=1)
     use_https(cluster)

@@ -28,6 +28,7 @@ SCENARIOS = [
 
 
 @pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda one: f"{one.fault}-{one.for_s:g}")
+@pytest.mark.long
 def test_only_a_lasting_fault_moves_clients(new_cluster, scenario):
     assert violations(scenario, play(scenario, new_cluster(**asdict(TWO_HOSTS)))) == []
 

@@ -40,6 +40,7 @@ def lose_state(cluster, edge):
     cluster.start(edge)
 
 
+@pytest.mark.long
 def test_a_rollover_while_a_region_is_lost_and_an_edge_is_off(new_cluster):
     cluster = small(new_cluster, edge_count=2, region_count=2)
     zone = SignedZone(cluster)

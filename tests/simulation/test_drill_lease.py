@@ -67,6 +67,7 @@ def past_overrides(cluster):
 
 
 @pytest.mark.parametrize("is_external", [False, True])
+@pytest.mark.long
 def test_a_drill_needs_no_silence_and_its_renewals_are_not_recorded(distant_cluster, is_external):
     cluster = distant_cluster()
     for region in cluster.topology.regions if is_external else ():

@@ -66,6 +66,7 @@ def step_names(report):
 # A good standby
 
 
+@pytest.mark.long
 def test_a_good_standby_passes_and_the_sessions_return(new_cluster):
     cluster = new_cluster(servers_per_region=1, nodes_per_region=2)
     prepare(cluster, ttl=TTL)
@@ -89,6 +90,7 @@ def test_a_good_standby_passes_and_the_sessions_return(new_cluster):
     assert cluster.trace.notifications == []
 
 
+@pytest.mark.long
 def test_a_cold_cache_gets_a_second_try(cluster):
     start_with(cluster, users(16))
     later(AT_50_S, setattr, cluster.servers[STANDBY], "delay_s", 3)
@@ -117,6 +119,7 @@ def test_a_broken_standby_fails_after_few_requests(cluster, statuses, crowd):
     assert "DNS" not in step_names(report)
 
 
+@pytest.mark.long
 def test_the_standbys_own_clients_do_not_hide_that_it_is_read_only(cluster):
     cluster.servers[STANDBY].is_read_only = True
     start_with(cluster, users(16), users(16, "virginia", write_share=0))
@@ -128,6 +131,7 @@ def test_the_standbys_own_clients_do_not_hide_that_it_is_read_only(cluster):
     assert failures(cluster) <= 40
 
 
+@pytest.mark.long
 def test_rare_writes_are_judged_by_themselves(cluster):
     cluster.servers[STANDBY].is_read_only = True
     start_with(cluster, users(16, write_share=0.02))
@@ -183,6 +187,7 @@ def test_a_login_from_a_drill_that_passed_outlasts_the_next_drill(shops):
     assert user.visit("dublin", "virginia") == 1
 
 
+@pytest.mark.long
 def test_new_sessions_stay_after_a_pass(cluster):
     use_sticky_sessions(cluster)
     start_with(cluster, users(16, until_s=clock.elapsed_s + 80))
@@ -239,6 +244,7 @@ def test_a_new_session_keeps_its_server_until_a_killed_drill_expires(shops):
     assert server_via("dublin") == server
 
 
+@pytest.mark.long
 def test_only_the_sessions_that_begin_in_the_dns_step_stay_and_are_reported(cluster):
     use_sticky_sessions(cluster)
     start_with(cluster, users(2, "virginia", networks=2, keeps_cookies=True, write_share=0))
@@ -254,6 +260,7 @@ def test_only_the_sessions_that_begin_in_the_dns_step_stay_and_are_reported(clus
     assert serving_regions(cluster, after_s=2) == {"dublin"}
 
 
+@pytest.mark.long
 def test_a_small_standby_fails(cluster):
     cluster.add(STANDBY, partial(FiniteServer, workers=2))
     start_with(cluster, users(16), users(4, "virginia"))
@@ -265,12 +272,14 @@ def test_lost_logins_fail(cluster):
     assert "with 302" in drill(cluster, "failed", step="5s")["reason"]
 
 
+@pytest.mark.long
 def test_lost_logins_can_be_accepted(cluster):
     start_with(cluster, users(16, has_logins=True))
     [accepted] = drill(cluster, "passed", "--accept", "redirects")["accepted"]
     assert accepted.startswith("redirects: virginia answers")
 
 
+@pytest.mark.long
 def test_a_firewall_that_admits_only_gslb_fails_when_dns_changes(cluster):
     network.firewalls["virginia-a", HTTP_PORT] = ["dublin-a", "edge-1"]
     start_with(cluster, users(16))
@@ -299,6 +308,7 @@ def test_a_quiet_site_is_inconclusive(cluster):
     assert f"the content of the responses of {NEAREST}" in result.stdout
 
 
+@pytest.mark.long
 def test_errors_that_also_occur_at_home_are_inconclusive(cluster):
     start_with(cluster, users(16))
     for server in cluster.servers.values():

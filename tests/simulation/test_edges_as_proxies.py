@@ -53,6 +53,7 @@ def server_behind(edge):
         return get(f"http://{address(edge)}:{PLAIN_PORT}/", NEAREST, timeout_s=5).body.decode()
 
 
+@pytest.mark.long
 def test_a_failed_edge_is_omitted_and_an_edge_forwards_to_the_next_region(cluster):
     assert answered_edges() == ["edge-1", "edge-2"]
     assert server_behind("edge-1") == "dublin-web-1"

@@ -25,6 +25,7 @@ def reload_in_turn(cluster, *options, pause_s=0):
         cluster.wait(pause_s)
 
 
+@pytest.mark.long
 def test_a_host_that_is_replaced_under_another_name_is_forgotten(cluster, tmp_path):
     cluster.kill("dublin-a")
     cluster.until(cluster.firing, within_s=30)

@@ -31,6 +31,7 @@ def set_servers(cluster, **attributes):
         vars(cluster.programs[name]).update(attributes)
 
 
+@pytest.mark.long
 def test_streams_that_stall_page_with_the_command_that_moves_their_clients(new_cluster):
     cluster = visit(new_cluster, delay_s=1, omits_length=True)
     cluster.wait(20)

@@ -52,6 +52,7 @@ def problems(cluster):
     return " ".join(problem.text for problem in cluster.status().problems)
 
 
+@pytest.mark.long
 def test_files_with_a_replaced_redis_are_reported_and_restore_no_token(new_cluster):
     cluster = with_ada(new_cluster, store_count=2)
     file = cluster.file("gslb.yaml")

@@ -330,6 +330,7 @@ def test_after_a_restart_of_everything_the_primary_may_come_up_a_little_later(ne
     assert waiting(cluster) == []
 
 
+@pytest.mark.long
 def test_a_rolling_upgrade_makes_no_region_wait(new_cluster):
     cluster = started(new_cluster, nodes_per_region=2)
     for node in cluster.nodes:
@@ -376,6 +377,7 @@ def test_at_the_first_installation_the_standby_may_be_first(new_cluster):
     assert waiting(cluster) == []
 
 
+@pytest.mark.long
 def test_if_all_regions_wait_they_forward_to_the_one_that_dns_names(new_cluster):
     cluster = prepare(new_cluster, shares_hosts=True)
     cluster.file("gslb.yaml").update(f"services/{NEAREST}", steering=["nearest"])
@@ -392,6 +394,7 @@ def test_if_all_regions_wait_they_forward_to_the_one_that_dns_names(new_cluster)
     assert {serving_region(cluster, region) for region in cluster.topology.regions} == {last}
 
 
+@pytest.mark.long
 def test_a_failed_apply_names_the_hold_that_it_has_caused(new_cluster):
     cluster = with_bundles(new_cluster, canary="10s", region_count=2)
     configure(cluster, steering=["failover"], failback="manual", failover_delay="0s")

@@ -1,10 +1,13 @@
 """The limits of reports and alerts lose nothing when many things fail at once."""
 
+import pytest
+
 from tests.simulation.cluster import address
 
 POOLS = 150
 
 
+@pytest.mark.long
 def test_each_of_many_failed_pools_is_notified_once(new_cluster):
     from tests.simulation.config_edits import use_node_keys
 

@@ -24,11 +24,13 @@ def play(new_cluster, scenario):
 
 
 @pytest.mark.parametrize("seed", [3, 21, 28])
+@pytest.mark.long
 def test_a_mistake_affects_at_most_one_region_and_a_harmless_change_none(new_cluster, seed):
     assert play(new_cluster, generate_mistake(seed)) == []
 
 
 @pytest.mark.parametrize("entry", UNDETECTED)
+@pytest.mark.long
 def test_a_documented_mistake_is_still_confirmed_and_fails_requests(new_cluster, entry):
     violated = {violation.invariant for violation in play(new_cluster, UNDETECTED[entry])}
     expected = {"only_harmless_changes_are_confirmed"}
@@ -37,6 +39,7 @@ def test_a_documented_mistake_is_still_confirmed_and_fails_requests(new_cluster,
     assert violated == expected
 
 
+@pytest.mark.long
 def test_a_mistake_that_spares_the_canary_affects_the_whole_second_wave(new_cluster):
     topology = Topology(region_count=3, servers_per_region=1)
     scenario = MistakeScenario("allow-dublin", (*topology.regions,), topology=topology)

@@ -69,6 +69,7 @@ def outage(cluster, host="dublin", then="up"):
 
 
 @pytest.mark.parametrize("host", ["dublin", "dublin-web-1"], ids=["own", "external"])
+@pytest.mark.long
 def test_clients_return_over_a_minute_and_the_edges_agree(new_cluster, host):
     cluster = started(new_cluster(edge_count=2), *["dublin"] * (host != "dublin"))
     outage(cluster, host)
@@ -87,6 +88,7 @@ def test_clients_return_over_a_minute_and_the_edges_agree(new_cluster, host):
     assert events(cluster) == ["returning", "restored"]
 
 
+@pytest.mark.long
 def test_the_return_begins_when_a_delayed_failback_ends(new_cluster):
     cluster = new_cluster()
     cluster.file("dublin.yaml").add("failback", "after 70s")

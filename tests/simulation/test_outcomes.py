@@ -41,36 +41,43 @@ def play(new_cluster, scenario):
 @pytest.mark.parametrize(
     "name", ["few-networks", "slow-standby", "late-check", "neighbour", "no-harm"]
 )
+@pytest.mark.long
 def test_a_named_scenario_reaches_its_aim(new_cluster, name):
     play(new_cluster, NAMED[name])
 
 
 @pytest.mark.parametrize("seed", [1, 3])  # a dead region, and errors in all regions
+@pytest.mark.long
 def test_a_random_scenario_keeps_the_invariants(new_cluster, seed):
     play(new_cluster, generate_load(seed))
 
 
 @pytest.mark.parametrize("seed", [17, 28])  # scanners at night, and two nodes with long polls
+@pytest.mark.long
 def test_a_healthy_but_untidy_cluster_moves_and_pages_nobody(new_cluster, seed):
     play(new_cluster, generate_untidy(seed))
 
 
 @pytest.mark.parametrize("seed", [1])
+@pytest.mark.long
 def test_a_region_serves_the_product_of_two_factors(new_cluster, seed):
     play(new_cluster, generate_factors(seed))
 
 
 @pytest.mark.parametrize("seed", [4, 376])  # the second has a hang, and a read-only standby
+@pytest.mark.long
 def test_redirects_to_the_login_page_do_not_bring_two_offices_back_at_once(new_cluster, seed):
     _, by_default, _ = generate_incident(seed)
     play(new_cluster, by_default)
 
 
+@pytest.mark.long
 def test_redirects_to_the_login_page_leave_no_network_in_a_region_that_hangs(new_cluster):
     *_, always = generate_incident(204)
     play(new_cluster, always)
 
 
+@pytest.mark.long
 def test_mild_errors_cost_logins_only_if_the_service_allows_it(new_cluster):
     off, outage, always = generate_incident(29)
     # A process has only one cluster, so the first two run in child processes.

@@ -186,6 +186,7 @@ def test_force_does_not_skip_a_node_that_has_not_paused(cluster):
 
 
 @pytest.mark.parametrize("design", ["leader", "tcp", "writes"])
+@pytest.mark.long
 def test_a_pause_can_wait_for_a_switchover_that_its_command_only_starts(cluster, design):
     if design == "leader":
         configure(cluster, steering=["leader"], check=PRIMARY)

@@ -60,6 +60,7 @@ def served_by(requests):
     return {each.served_by for each in requests if not each.has_failed}
 
 
+@pytest.mark.long
 def test_a_slow_region_is_left_and_says_so_and_its_clients_return(new_cluster):
     cluster = prepare(new_cluster, redis=True, service=ALWAYS)
     cluster.start()
@@ -104,6 +105,7 @@ def test_a_slow_region_is_left_and_says_so_and_its_clients_return(new_cluster):
     assert [status for status, _ in cluster.notified("region_degraded")] == ["firing", "resolved"]
 
 
+@pytest.mark.long
 def test_two_nodes_move_their_clients_to_another_continent(new_cluster):
     """The responses take 1.8 s everywhere, and so over 2 s if they are forwarded."""
     cluster = prepare(new_cluster, nodes_per_region=2, round_trip_s=0.4)
@@ -114,6 +116,7 @@ def test_two_nodes_move_their_clients_to_another_continent(new_cluster):
     assert error_rate(after(cluster, 30)) < 0.1
 
 
+@pytest.mark.long
 def test_one_failing_service_does_not_move_the_others_of_its_pool(new_cluster):
     cluster = prepare(new_cluster)
     cluster.file("gslb.yaml").add(f"services/{API}", {"regions": cluster.topology.regions})
@@ -317,6 +320,7 @@ def test_a_region_that_cannot_forward_moves_its_clients_by_dns(new_cluster):
     assert all(each.served_by == each.by_dns for each in cluster.trace.requests)
 
 
+@pytest.mark.long
 def test_a_region_that_cannot_reach_the_others_moves_its_clients_by_dns(new_cluster):
     cluster = prepare(new_cluster, redis=True, edge_count=2)
     visit(cluster)
@@ -327,6 +331,7 @@ def test_a_region_that_cannot_reach_the_others_moves_its_clients_by_dns(new_clus
     assert cluster.logged("dublin", "no request could be forwarded")
 
 
+@pytest.mark.long
 def test_the_clients_of_a_route_that_is_never_forwarded_move_by_dns(new_cluster):
     cluster = prepare(new_cluster)
     listen = [{"address": "0.0.0.0:80", "name": "public"}]
@@ -350,6 +355,7 @@ def test_a_tcp_pool_whose_connections_fail_moves_its_clients_by_dns(new_cluster)
     assert error_rate(after(cluster, 50)) < 0.25
 
 
+@pytest.mark.long
 def test_a_capacity_is_an_upper_limit_that_one_network_cannot_exceed(new_cluster):
     cluster = prepare(new_cluster)
     cluster.file("dublin.yaml").update("", capacity=30)

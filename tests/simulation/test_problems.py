@@ -110,6 +110,7 @@ def test_the_command_for_a_failing_server_drains_it_from_an_edge(new_cluster):
     assert {cluster.get("dublin").body for _ in range(10)} == {b"dublin-web-2"}
 
 
+@pytest.mark.long
 def test_the_errors_of_an_outage_do_not_page_after_its_end(new_cluster):
     """They are a symptom while the regions are down, and are counted for another minute."""
     cluster = started(new_cluster, servers_per_region=1)

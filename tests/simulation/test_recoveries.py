@@ -23,6 +23,7 @@ def play(new_cluster, scenario):
     return cluster
 
 
+@pytest.mark.long
 def test_a_slow_start_does_not_keep_clients_in_a_full_region(new_cluster, monkeypatch):
     # The backlog of that wait would overload the standby before the slow start: see the next test.
     monkeypatch.setattr(primary_wait, "RESTART_TIMEOUT_S", 0.0)
@@ -39,6 +40,7 @@ def test_a_slow_start_does_not_keep_clients_in_a_full_region(new_cluster, monkey
     raises=AssertionError,
     reason="the backlog of `restart_timeout` overloads a standby that has no `max_connections`",
 )
+@pytest.mark.long
 def test_the_wait_for_a_restart_does_not_harm_a_standby_that_is_too_small(new_cluster):
     off, default = (shortened(each, 30) for each in generate_recovery(13))
     requests, _ = compare({"off": run(off), "outage": play(new_cluster, default).trace})
@@ -47,6 +49,7 @@ def test_the_wait_for_a_restart_does_not_harm_a_standby_that_is_too_small(new_cl
     assert requests.is_within_aim
 
 
+@pytest.mark.long
 def test_a_read_only_standby_fails_more_writes_but_far_fewer_requests(new_cluster):
     """docs/concepts/outcomes.md promises this where the mode is chosen."""
     off, default = generate_recovery(2)
@@ -56,6 +59,7 @@ def test_a_read_only_standby_fails_more_writes_but_far_fewer_requests(new_cluste
     assert writes.off < writes.default < 2 * writes.off
 
 
+@pytest.mark.long
 def test_clients_soon_leave_a_read_only_standby(new_cluster):
     _, default = generate_recovery(23)
     cluster = play(new_cluster, shortened(default, 50))
@@ -63,6 +67,7 @@ def test_clients_soon_leave_a_read_only_standby(new_cluster):
     assert moved_share(between(cluster.trace.requests, default.phases[0].until_s + 40)) == 0
 
 
+@pytest.mark.long
 def test_a_pool_with_max_connections_is_full_once_spillover_overloads_it(new_cluster):
     _, default = generate_recovery(36)  # a surge in dublin
     cluster = new_cluster(default.seed, **asdict(default.topology))

@@ -39,6 +39,7 @@ def regions_of_berlin(trace, service=NEAREST):
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_the_command_gives_the_same_run_for_the_same_seed():
     scenario = Scenario(1, Topology(), (Step(Action.KILL, "dublin", at_s=20, for_s=10),)).to_json()
     command = [sys.executable, "-m", "tests.simulation", "--json", *("--scenario", scenario) * 2]
@@ -66,6 +67,7 @@ def test_a_silent_region_is_left_while_the_store_is_down(new_cluster, action):
     assert regions_of_berlin(trace) == ["dublin", "virginia", "dublin"]
 
 
+@pytest.mark.long
 def test_one_of_two_hosts_loses_power_and_its_clients_leave(new_cluster):
     steps = (Step(Action.POWER_OFF, host, 20, 15) for host in ("virginia", "edge-2", "redis-2"))
     trace = play(new_cluster, *steps, edge_count=2, store_count=2, shares_hosts=True)
@@ -78,6 +80,7 @@ def test_one_of_two_hosts_loses_power_and_its_clients_leave(new_cluster):
     assert during == {("dublin",)}
 
 
+@pytest.mark.long
 def test_planned_work_of_all_kinds_is_accepted_and_sends_no_alert(new_cluster):
     trace = play(
         new_cluster,
@@ -116,6 +119,7 @@ def test_a_node_that_was_dead_during_a_rollback_ends_with_the_same_configuration
     assert any("a rollback of this node" in line for line in trace.log)
 
 
+@pytest.mark.long
 def test_bad_configurations_are_refused_even_by_an_edge_that_restarts(new_cluster):
     trace = play(
         new_cluster,
@@ -129,6 +133,7 @@ def test_bad_configurations_are_refused_even_by_an_edge_that_restarts(new_cluste
     assert regions_of_berlin(trace) == ["dublin"]
 
 
+@pytest.mark.long
 def test_a_full_disk_is_reported_and_an_override_works_despite_it(new_cluster):
     trace = play(
         new_cluster, Step(Action.FILL_DISK, "edge-1", 20, 75), Step(Action.DRAIN, "dublin", 22, 5)
@@ -161,6 +166,7 @@ def test_claims_keep_changing_while_an_edge_restarts_without_redis(new_cluster):
     assert late == {("dublin",), ("virginia",)}
 
 
+@pytest.mark.long
 def test_a_region_keeps_its_clients_while_a_balancer_drops_a_dead_node(new_cluster):
     loss = Step(Action.POWER_OFF, "dublin-a", at_s=20, for_s=20)
     size = {"nodes_per_region": 2, "has_balancers": True}

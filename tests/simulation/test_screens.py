@@ -83,6 +83,7 @@ def assert_table_and_map_are_true(cluster):
     assert [on_map, on_map + (1 - on_map) * arrow] == roughly([by_dns, served])
 
 
+@pytest.mark.long
 def test_a_dead_region_and_its_recovery(new_cluster):
     cluster = with_clients(new_cluster)
     assert events(cluster) == []
@@ -112,6 +113,7 @@ def test_a_dead_region_and_its_recovery(new_cluster):
     [("always", {"delay_s": 3}, 45), ("outage", {"status": 500}, 115)],
     ids=["slow and forwarded", "failing and moved by DNS"],
 )
+@pytest.mark.long
 def test_a_region_with_spillover(new_cluster, spillover, fault, wait_s):
     cluster = with_clients(new_cluster, spillover)
     vars(cluster.servers["dublin-web-1"]).update(fault)
@@ -243,6 +245,7 @@ def wait_after_last_failure(cluster, duration_s):
     ("wait_for_primary", "effect"),
     [("50s", "requests wait for a primary"), ("0s", "100 % errors seen by clients (last 10 s)")],
 )
+@pytest.mark.long
 def test_the_loss_of_the_primary_site_is_one_problem(new_cluster, wait_for_primary, effect):
     cluster = with_database(new_cluster, wait_for_primary)
     loss = "dublin is down, together with edge-1. Its clients now go to virginia"
@@ -284,6 +287,7 @@ def test_a_silenced_loss_of_a_site_does_not_delay_the_page_for_errors_elsewhere(
         ]
 
 
+@pytest.mark.long
 def test_a_switchover_shows_its_errors_and_their_end_without_a_page(new_cluster):
     cluster = with_database(new_cluster, wait_for_primary="0s")
     set_primary(cluster, None)
@@ -316,6 +320,7 @@ def test_the_requests_that_a_pause_parks_are_shown_without_a_page(new_cluster):
     assert sent_pages(cluster) == []
 
 
+@pytest.mark.long
 def test_an_overload_is_the_cause_of_the_errors_until_they_end(new_cluster):
     cluster = new_cluster(servers_per_region=1)
     configure(cluster, spillover="off")
@@ -380,6 +385,7 @@ def test_a_paused_machine_is_only_history(new_cluster):
     assert "region dublin is down" in summary
 
 
+@pytest.mark.long
 def test_a_spillover_is_one_incident_with_its_steps(new_cluster):
     cluster = with_clients(new_cluster)
     cluster.wait(10)
@@ -395,6 +401,7 @@ def test_a_spillover_is_one_incident_with_its_steps(new_cluster):
     assert other_events == ""
 
 
+@pytest.mark.long
 def test_a_ticket_that_becomes_a_page_ends_only_with_the_page(new_cluster):
     cluster = with_clients(new_cluster, "off")
     scanner = Crowd("dublin", 5, from_s=0, until_s=60, networks=2, paths=(BROKEN_PATH,))
@@ -414,6 +421,7 @@ def test_a_ticket_that_becomes_a_page_ends_only_with_the_page(new_cluster):
     assert [step["state"] for step in incident["steps"]].count("ended") == 1
 
 
+@pytest.mark.long
 def test_a_drain_that_does_not_help(new_cluster):
     cluster = new_cluster(servers_per_region=1)
     configure(cluster, spillover="off")

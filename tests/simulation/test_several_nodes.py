@@ -182,6 +182,7 @@ def test_a_node_without_servers_does_not_lower_the_traffic_weight(new_cluster):
         keeps(cluster, lambda: weight() == 1.0, 12)
 
 
+@pytest.mark.long
 def test_no_node_is_withdrawn_when_the_servers_fail_and_return(new_cluster):
     cluster = started(new_cluster)
     for _ in range(3):
@@ -245,6 +246,7 @@ def test_the_nodes_of_a_drained_region_stay_ready_to_forward(new_cluster):
 # Draining a node
 
 
+@pytest.mark.long
 def test_a_rolling_reboot_behind_a_balancer_fails_no_request(new_cluster):
     cluster = started(new_cluster, has_balancers=True, **ACTIVE_PASSIVE)
     client = SteadyClient(cluster, "dublin-lb")
@@ -260,6 +262,7 @@ def test_a_rolling_reboot_behind_a_balancer_fails_no_request(new_cluster):
     assert all(" /health " in head for head in cluster.servers["virginia-web-1"].requests)
 
 
+@pytest.mark.long
 def test_a_drained_node_is_idle_only_after_its_address_has_expired(new_cluster):
     cluster = started(new_cluster, ttl={"max": "30s"})
     began_s = clock.elapsed_s

@@ -117,6 +117,7 @@ def with_stalling_check(new_cluster):
     return cluster, clients
 
 
+@pytest.mark.long
 def test_timeouts_are_ignored_for_a_minute_while_clients_are_served(new_cluster):
     cluster, _ = with_stalling_check(new_cluster)
     stays(cluster, IGNORED_MAX_S - 1)

@@ -2,6 +2,8 @@
 
 from functools import partial
 
+import pytest
+
 from tests.simulation.cluster import address
 from tests.simulation.crowds import Crowd, locate_crowds, start_crowds
 from tests.simulation.helpers import configure, start, withhold
@@ -43,6 +45,7 @@ def test_the_capacity_limits_the_sum_of_all_nodes(new_cluster):
     assert 18 < sum(each.served_by == "dublin" for each in requests) / 10 <= 34
 
 
+@pytest.mark.long
 def test_a_withheld_rate_does_not_keep_a_region_at_its_capacity(new_cluster, monkeypatch):
     cluster = with_two_nodes(new_cluster, in_dns="ab", capacity=12)
     cluster.wait(5)

@@ -1,6 +1,7 @@
 """A pytest plug-in that divides the tests between `make test` and `make test-all`.
 
 A test with one of the EXTENDED_MARKS is left to `make test-all`; `make check` also runs it if it has the mark `rule`.
+`.ci/run` leaves out the tests with the mark `long`, to stay within its hour.
 
 A test that names no program in `needs` runs with a PATH that has only `.venv/bin` and BASIC_PROGRAMS. So a forgotten
 mark makes the test fail on its author's machine, and not only for a user who lacks the program.
@@ -34,6 +35,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--rules", action="store_true", help="with --basic, keep the tests marked rule"
     )
+    parser.addoption("--no-long", action="store_true", help="leave out the tests marked long")
     parser.addoption(
         "--require-programs", action="store_true", help="a test whose program is missing fails"
     )
@@ -62,6 +64,9 @@ def needs_of(item: pytest.Item) -> set[str]:
 
 @pytest.hookimpl(trylast=True)  # after -k and -m
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if config.option.no_long:
+        config.hook.pytest_deselected(items=[item for item in items if _is_long(item)])
+        items[:] = [item for item in items if not _is_long(item)]
     if config.option.basic:
         _leave_out_extended(config, items)
     for item in items:
@@ -72,6 +77,10 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             item.add_marker(
                 pytest.mark.skip(reason=f"needs {', '.join(map(description, missing))}")
             )
+
+
+def _is_long(item: pytest.Item) -> bool:
+    return item.get_closest_marker("long") is not None
 
 
 def _leave_out_extended(config: pytest.Config, items: list[pytest.Item]) -> None:

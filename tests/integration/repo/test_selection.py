@@ -23,6 +23,7 @@ def test_unmarked():
 def test_installed():
     assert subprocess.run(["nginx"]).returncode == 42
 
+@pytest.mark.long
 @pytest.mark.needs("knotd")
 def test_missing():
     pass
@@ -44,7 +45,7 @@ def run(tmp_path):
     """Runs the sample on a machine that has nginx, but no Knot; returns the output."""
     (tmp_path / "test_sample.py").write_text(SAMPLE)
     (tmp_path / "conftest.py").write_text(CONFTEST)
-    (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers =\n  needs\n  slow\n  rule\n")
+    (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers =\n  needs\n  slow\n  rule\n  long\n")
     (tmp_path / "nginx").write_text("#!/bin/sh\nexit 42\n")
     (tmp_path / "nginx").chmod(0o755)
     environment = os.environ | {
@@ -73,6 +74,10 @@ def test_the_basic_set_announces_the_others_before_it_runs(run, options):
 
 def test_the_scenario_of_a_rule_can_join_the_basic_set(run):
     assert run("--basic", "--rules").splitlines()[-1].startswith("2 passed, 2 deselected")
+
+
+def test_long_tests_can_be_left_out(run):
+    assert run("--no-long").splitlines()[-1].startswith("3 passed, 1 deselected")
 
 
 @pytest.mark.slow
