@@ -216,6 +216,8 @@ def test_bodies_stay_intact_through_aborts_of_others_a_reload_and_a_restart(regi
 
 @pytest.mark.needs("namespaces", "mount")
 def test_bodies_leave_room_for_the_state_on_a_small_disk(region):
+    # The transfers stall during the restart, which can take longer than a full disk tolerates.
+    region.box.constants["common.fair_share.CREDIT_MAX_S"] = 300
     region.mount_disk("size=32m")
     region.start(workers=2)
     transfers = [kind(region) for kind in 6 * (Download, Upload)]
