@@ -92,7 +92,7 @@ workers = $(shell n=$$(($$(nproc) + $(1))); echo $$((n < 8 ? n : 8)))
 test: .venv/.tools  ## run the tests that need nothing outside .venv, as any user; PYTEST="-k dns" runs some
 	$(BIN)/pytest --basic $(REPEATABLE) $(DURATIONS) $(IN_PARALLEL) $(call workers,1) $(PYTEST)
 
-check: lint  ## run what a pull request must pass, in about ten minutes: lint, make test, each rule's scenarios, some pairs of settings
+check: lint  ## run what a pull request must pass, in about eight minutes: lint, make test, a scenario of each rule, some pairs of settings
 	$(BIN)/pytest --basic --rules $(REPEATABLE) $(DURATIONS) $(IN_PARALLEL) $(call workers,1)
 	$(MAKE) -C tests/lab combinations COMBINATIONS=--share
 
