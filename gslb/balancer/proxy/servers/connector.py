@@ -133,7 +133,7 @@ class Connector:
         Args:
             connections: The server's connections.
             request: The request that gets the connection. If it is None, or if its `attempt` has
-                changed in the meantime, the connection is kept for the next request.
+                changed in the meantime, the connection is idle: see `ServerConnections.sweep`.
             opened: Called if the connection is kept.
         """
         # Count the connection right away, so that `connections` isn't dropped as unused meanwhile.
@@ -207,7 +207,7 @@ class Connector:
             # The server has accepted the connection, and closed it right away.
             return _unreachable("connect_failed", "server")
         if not dial.is_wanted:
-            # No request is waiting for this connection, so keep it for the next one.
+            # No request is waiting for this connection, so offer it to the next one.
             connections.add_idle(upstream, runtime.now)
             opened()
         return upstream

@@ -420,11 +420,18 @@ class ServerConnections:
             self.idle.remove(upstream)
 
     def sweep(self, now: float) -> Generator[None, None, int]:
-        """Close the connections that have been idle for too long, and return how many are open."""
+        """Close the connections that have been idle for too long, and return how many are open.
+
+        One that has never carried a request is closed, too. A synchronous server, such as gunicorn,
+        has a worker waiting for that request, which serves nobody else meanwhile.
+        """
+        may_be_synchronous = not (self.http2 or self.rule.between_sites)
+
         # Check all of them, because their timeouts may differ.
         for upstream in tuple(self.idle):
+            is_due = upstream.idle_until < now or (upstream.fresh and may_be_synchronous)
             # A request may have taken it since the sweep began.
-            if upstream.idle_until < now and upstream in self.idle:
+            if is_due and upstream in self.idle:
                 upstream.abort()
             yield
         yield

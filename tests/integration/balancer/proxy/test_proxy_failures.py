@@ -362,7 +362,7 @@ async def test_a_client_that_goes_away_frees_the_server(when, start, backend):
     assert running.proxy.pools["web"].state.active("web-1") == 0
 
 
-async def test_a_connection_without_its_client_is_kept_for_the_next_request(start, backend):
+async def test_a_client_that_leaves_during_the_connect_frees_its_slot(start, backend):
     server = await backend()
     running = await start(plan_of(pool_of([server])))
     _, writer = await asyncio.open_connection("127.0.0.1", running.port)

@@ -279,10 +279,10 @@ async def test_a_server_that_could_not_be_reached_gets_requests_again_when_it_li
         assert parsed(await talk(running.port, GET)).status == 200
     back = await Backend().start(away.port)
     await until(lambda: back.connections == 1)  # the test, without a request
-    await until(lambda: running.proxy.pools["web"].connections["web-1"].idle)
+    await until(lambda: not running.proxy.pools["web"].state.suspects)
     for _ in range(4):
         assert parsed(await talk(running.port, GET)).status == 200
-    assert (len(back.heads), back.connections) == (2, 1)
+    assert len(back.heads) == 2
     await back.stop()
 
 

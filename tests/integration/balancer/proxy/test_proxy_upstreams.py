@@ -13,7 +13,7 @@ from gslb.balancer.proxy.proxy import SWEEP_INTERVAL_S
 from gslb.common.distance import ROUND_TRIP_MAX_S
 from gslb.model import Connections
 from tests.support.clocks.async_wait import until
-from tests.support.proxy.proxy_harness import OK, one_response, plan_of, pool_of
+from tests.support.proxy.proxy_harness import OK, one_response, plan_of, pool_of, read_head
 
 pytestmark = pytest.mark.quick_clock
 
@@ -124,13 +124,25 @@ async def test_a_post_replaces_an_old_connection_unless_its_timeout_is_known(
     assert len(running.proxy.pools["web"].connections["web-1"].idle) == 1
 
 
+async def fill_idle(running, server, count: int) -> None:
+    """Leaves `count` idle connections to the server, each of which has served a request."""
+    usual_handler = server.handler
+    all_connected = asyncio.Barrier(count)
+
+    async def answers_together(backend, reader, writer):
+        await all_connected.wait()
+        await usual_handler(backend, reader, writer)
+
+    server.handler = answers_together
+    await asyncio.gather(*(status_of(running, GET) for _ in range(count)))
+    server.handler = usual_handler
+
+
 async def test_a_streamed_put_replaces_one_old_connection_and_leaves_the_others(start, backend):
     server = await backend()
     running = await start(plan_of(replace(pool_of([server]), buffer=False)))
     connections = running.proxy.pools["web"].connections["web-1"]
-    for _ in range(3):
-        running.proxy.connector.connect(connections, None)
-    await until(lambda: len(connections.idle) == 3)
+    await fill_idle(running, server, 3)
     sweep_at(running.proxy, running.proxy.runtime.now + 2)
 
     reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
@@ -143,19 +155,47 @@ async def test_a_streamed_put_replaces_one_old_connection_and_leaves_the_others(
 
 
 async def test_an_announced_timeout_applies_only_to_its_connection(start, backend):
-    server = await backend(reply=announcing(b"timeout=5"))
+    server = await backend()
     running = await start(plan_of(pool_with([server])))
     connections = running.proxy.pools["web"].connections["web-1"]
-    for _ in range(2):
-        running.proxy.connector.connect(connections, None)
-    await until(lambda: len(connections.idle) == 2)
-    unused = connections.idle[0]
-    reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
-    writer.write(GET)
-    await one_response(reader)
-    writer.close()
+    await fill_idle(running, server, 2)
+    other = connections.idle[0]
+    server.reply = announcing(b"timeout=5")
+    await status_of(running, GET)
     sweep_at(running.proxy, running.proxy.runtime.now + 5)
-    assert connections.idle == [unused]
+    assert connections.idle == [other]
+
+
+async def test_an_unused_connection_does_not_block_a_synchronous_server(start, backend):
+    """Like a worker of gunicorn, this server reads no other connection until the first has ended."""
+    worker = asyncio.Lock()
+
+    async def answers_one_at_a_time(_backend, reader, writer):
+        async with worker:
+            await read_head(reader)
+            writer.write(OK)
+
+    server = await backend(answers_one_at_a_time)
+    plan = plan_of(pool_with([server]))
+    first = await start(plan)
+    second = await start(plan)
+
+    # As after a failed connect, the first proxy tests the server with a connection.
+    first.proxy.pools["web"].state.suspect("web-1", first.proxy.runtime.now)
+    await until(lambda: server.connections == 1)
+    async with asyncio.timeout(5):
+        assert await status_of(second, GET) == 200
+
+
+@pytest.mark.parametrize(("options", "kept"), [({}, 0), ({"between_sites": True}, 1)])
+async def test_an_unused_connection_is_kept_only_to_another_region(start, backend, options, kept):
+    running = await start(plan_of(pool_with([await backend()], **options)))
+    connections = running.proxy.pools["web"].connections["web-1"]
+    opened = asyncio.Event()
+    running.proxy.connector.connect(connections, None, opened.set)
+    await opened.wait()
+    sweep_at(running.proxy, running.proxy.runtime.now + SWEEP_INTERVAL_S)
+    assert len(connections.idle) == kept
 
 
 async def test_pools_with_the_same_settings_share_connections(start, backend):
