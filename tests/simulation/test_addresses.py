@@ -1,5 +1,7 @@
 """Health belongs to each address: of a region, for internal clients, and of a service."""
 
+import pytest
+
 from gslb.config.schema.services import FAILOVER_DELAY_S
 from gslb.health.regions.probe_options import ACCEPTED_TIMEOUT_S
 from tests.simulation.cluster import address, ipv6_address
@@ -96,6 +98,7 @@ def test_an_edge_without_ipv6_follows_those_that_have_it(new_cluster):
         assert region_states(cluster)["mumbai"] != "down"
 
 
+@pytest.mark.long
 def test_two_hosts_leave_a_closed_ipv6_port_but_not_a_cut_between_them(new_cluster):
     cluster = dual_stack(new_cluster, edge_count=2, store_count=2, shares_hosts=True)
     use_node_keys(cluster)
@@ -110,6 +113,7 @@ def test_two_hosts_leave_a_closed_ipv6_port_but_not_a_cut_between_them(new_clust
         stays(cluster, ["dublin", "virginia"], 3, edges)
 
 
+@pytest.mark.long
 def test_an_active_passive_service_is_not_split_by_family(new_cluster):
     cluster = dual_stack(new_cluster)
     cluster.file("dublin.yaml").add("failback", "manual")
@@ -135,6 +139,7 @@ def test_a_dual_stack_region_is_left_as_fast_as_any_other(new_cluster):
         stays(cluster, ["virginia", "virginia"], 3)
 
 
+@pytest.mark.long
 def test_forwarding_does_not_wait_for_an_address_that_drops_packets(new_cluster):
     cluster = dual_stack(new_cluster)
     configure(cluster, frontdoor={"mode": "proxy"})

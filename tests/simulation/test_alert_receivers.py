@@ -1,5 +1,7 @@
 """Test alerts, and receivers that fail."""
 
+import pytest
+
 from tests.simulation.cluster import RECEIVER, address
 from tests.simulation.helpers import alert_at_once, start
 
@@ -33,6 +35,7 @@ def test_a_failing_receiver_is_reported_to_the_others_until_a_test_succeeds(new_
     assert cluster.notified("test") == [("firing", "hook")]
 
 
+@pytest.mark.long
 def test_a_receiver_that_another_node_reaches_is_no_problem(new_cluster):
     cluster = new_cluster(edge_count=2, servers_per_region=1)
     alert_at_once(cluster, "region_down", "receiver_failing")

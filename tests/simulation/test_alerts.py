@@ -34,6 +34,7 @@ def kill_dublin(new_cluster, **size):
     return cluster
 
 
+@pytest.mark.long
 def test_a_restarted_node_does_not_resolve_a_new_incident_with_the_end_of_an_old_one(new_cluster):
     cluster = start(new_cluster, {"region_down": {"for": "10s"}}, edge_count=2)
     cluster.kill("dublin")
@@ -49,6 +50,7 @@ def test_a_restarted_node_does_not_resolve_a_new_incident_with_the_end_of_an_old
     assert cluster.notified("region_down") == [FIRING, RESOLVED, FIRING]
 
 
+@pytest.mark.long
 def test_a_restarted_node_does_not_fire_an_alert_that_was_resolved_without_it(new_cluster):
     cluster = kill_dublin(new_cluster, edge_count=2)
     cluster.wait(2)
@@ -92,6 +94,7 @@ def test_an_edge_that_starts_without_redis_resolves_no_problem_of_a_region(new_c
     wait_for(cluster, "servers_down", firing, ("resolved", "dublin/web"))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", ["frozen", "without Redis"])
 def test_a_node_that_has_missed_the_return_of_a_problem_does_not_resolve_it(new_cluster, fault):
     cluster = start(new_cluster, {"region_down": {"keep": "15s"}}, edge_count=2)
@@ -111,6 +114,7 @@ def test_a_node_that_has_missed_the_return_of_a_problem_does_not_resolve_it(new_
     assert cluster.notified("region_down") == [FIRING]
 
 
+@pytest.mark.long
 def test_a_dead_edge_is_not_resolved_when_all_its_observers_have_restarted(new_cluster):
     cluster = start(new_cluster, {"node_unreachable": {"for": "1s", "keep": "10s"}}, edge_count=2)
     cluster.kill("edge-2")
@@ -122,6 +126,7 @@ def test_a_dead_edge_is_not_resolved_when_all_its_observers_have_restarted(new_c
     assert cluster.notified("node_unreachable") == [("firing", "edge-2")]
 
 
+@pytest.mark.long
 def test_the_reboot_of_an_edge_sends_nothing(new_cluster):
     cluster = start(new_cluster, {}, edge_count=2)
     cluster.wait(5)
@@ -131,6 +136,7 @@ def test_the_reboot_of_an_edge_sends_nothing(new_cluster):
     assert cluster.trace.notifications == []
 
 
+@pytest.mark.long
 def test_a_silence_for_the_maintenance_of_an_edge_lets_other_pages_through(new_cluster):
     """This is the silence in docs/howto/deploy.md."""
     cluster = start(new_cluster, {}, edge_count=2)
@@ -144,6 +150,7 @@ def test_a_silence_for_the_maintenance_of_an_edge_lets_other_pages_through(new_c
     wait_for(cluster, "region_down", FIRING)
 
 
+@pytest.mark.long
 def test_a_different_cookie_key_is_sent_a_minute_after_it_is_shown_as_a_page(new_cluster):
     cluster = new_cluster(servers_per_region=1)
     file = cluster.file("gslb.yaml")
@@ -156,6 +163,7 @@ def test_a_different_cookie_key_is_sent_a_minute_after_it_is_shown_as_a_page(new
     cluster.until(lambda: cluster.notified("node_differs") == [("firing", "cookie")], within_s=65)
 
 
+@pytest.mark.long
 def test_the_loss_of_redis_does_not_resolve_the_alert_of_a_missing_edge(new_cluster):
     cluster = new_cluster(edge_count=2, servers_per_region=1)
     rule = {"for": "1s", "keep": f"{KEEP_S}s"}
@@ -179,6 +187,7 @@ def test_a_region_that_flaps_pages_within_30_s(new_cluster):
     assert cluster.notified("region_down") == [FIRING]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("write_share", "within_s"), [(1.0, 30), (0.0, 60)])
 def test_four_networks_whose_requests_all_fail_cause_a_page(new_cluster, write_share, within_s):
     """After the move, no GET fails any more, so their page has the delay of `region_degraded`."""
@@ -190,6 +199,7 @@ def test_four_networks_whose_requests_all_fail_cause_a_page(new_cluster, write_s
     assert (alert.rule, alert.level) == ("region_degraded", "page")  # they have been moved
 
 
+@pytest.mark.long
 def test_the_maintenance_of_a_drained_region_pages_nobody(new_cluster):
     cluster = start(new_cluster, {})
     start_crowds(cluster, Crowd("dublin", 5, from_s=0, networks=10, ignores_ttl=True))

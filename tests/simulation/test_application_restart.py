@@ -191,6 +191,7 @@ def test_a_short_stall_moves_nobody_but_a_hang_does(new_cluster, spillover, coun
     cluster.until(lambda: has_failed_over(cluster), SLOW_GRACE_S + SERVER_DOWN_S)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("delay_s", [LONG_CHECK_S - 0.5, LONG_CHECK_S + 0.5])
 def test_a_slow_application_without_clients_stays_up_within_a_limit(new_cluster, delay_s):
     cluster = running(new_cluster, servers=2, spillover="off")
@@ -201,6 +202,7 @@ def test_a_slow_application_without_clients_stays_up_within_a_limit(new_cluster,
     assert bool(cluster.logged("dublin", "is down")) == is_too_slow
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("are_most_served", [True, False])
 def test_without_spillover_one_served_client_keeps_no_pool_up(new_cluster, are_most_served):
     cluster = running(new_cluster, spillover="off")

@@ -123,6 +123,7 @@ def announce(monkeypatch, node, data):
     monkeypatch.setattr(BundleSync, "report", false_report)
 
 
+@pytest.mark.long
 def test_apply_goes_in_waves_and_rollback_undoes_it(new_cluster):
     cluster = started(new_cluster, canary_s=CANARY_S)
     [files] = versions(cluster)
@@ -166,6 +167,7 @@ def test_the_first_apply_is_rolled_back_to_the_files_that_each_host_has_used(new
     assert releases(cluster) == {""}
 
 
+@pytest.mark.long
 def test_root_rolls_back_only_its_host_and_until_a_newer_version_arrives(new_cluster):
     cluster = started(new_cluster)
     first = apply(cluster, 1)
@@ -308,6 +310,7 @@ def test_after_a_killed_command_the_nodes_go_back_and_one_that_returns_takes_not
     assert releases(cluster) == {"2"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("remedy", ["Ctrl-C", "rollback", "skip-canary"])
 def test_a_trial_can_be_ended_at_once(new_cluster, remedy):
     cluster = started(new_cluster, canary_s=CANARY_S)
@@ -379,6 +382,7 @@ def test_of_two_applies_with_the_same_plan_the_second_fails(new_cluster, monkeyp
     cluster.until(lambda: versions(cluster) == {"20000101000000-000000"}, within_s=3)
 
 
+@pytest.mark.long
 def test_of_two_confirmations_across_a_partition_the_higher_wins_and_says_so(new_cluster):
     cluster = started(new_cluster)
     first = apply(cluster, 1)
@@ -447,6 +451,7 @@ def kill_nodes_that_apply(cluster, monkeypatch, after_s=0):
     monkeypatch.setattr(Plans, "apply", apply_and_die)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("after_s", [0, 0.9])  # the second has passed by then
 def test_a_bundle_that_kills_a_node_kills_no_other(new_cluster, monkeypatch, after_s):
     cluster = started(new_cluster, edge_count=1, region_count=3)
@@ -465,6 +470,7 @@ def test_a_bundle_that_kills_a_node_kills_no_other(new_cluster, monkeypatch, aft
     assert cluster.is_running("virginia-a")
 
 
+@pytest.mark.long
 def test_apply_does_not_wait_for_a_node_whose_key_it_revokes(new_cluster):
     cluster = new_cluster(edge_count=2, region_count=2, servers_per_region=1)
     configure(cluster)
@@ -488,6 +494,7 @@ def with_broken_edge(monkeypatch, respond):
     return "--node", BROKEN, "--node", EDGE_URL
 
 
+@pytest.mark.long
 def test_a_node_that_asks_for_older_texts_delays_no_other(new_cluster, monkeypatch):
     cluster = started(new_cluster)
     apply(cluster, 0)
@@ -581,6 +588,7 @@ def test_a_compromised_node_can_not_introduce_a_bundle(new_cluster, monkeypatch)
         assert configuration(cluster)["version"] == configuration(cluster)["highest"] == version
 
 
+@pytest.mark.long
 def test_a_new_node_gets_the_newest_bundle_despite_a_compromised_node(new_cluster, monkeypatch):
     cluster = started(new_cluster)
     apply(cluster, 1)
@@ -605,6 +613,7 @@ def test_a_new_node_gets_the_newest_bundle_despite_a_compromised_node(new_cluste
     assert len(cluster.logged("edge-2", "the configuration is applied")) == 1
 
 
+@pytest.mark.long
 def test_a_leaked_key_is_replaced_and_its_candidate_ends(new_cluster):
     cluster = started(new_cluster, edge_count=1)
     first = apply(cluster, 1)
@@ -634,6 +643,7 @@ def test_a_leaked_key_is_replaced_and_its_candidate_ends(new_cluster):
 # What the commands report
 
 
+@pytest.mark.long
 def test_an_apply_with_a_key_in_another_folder_can_be_rolled_back(
     new_cluster, monkeypatch, tmp_path
 ):
@@ -688,6 +698,7 @@ def change_region(cluster):
     cluster.file("dublin.yaml").update("balancer/pools/web", algorithm="least_connections")
 
 
+@pytest.mark.long
 def test_a_rollback_that_reaches_no_region_fails_until_redis_is_back(new_cluster):
     cluster = started(new_cluster, edge_count=1)
     apply(cluster, "good")
@@ -703,6 +714,7 @@ def test_a_rollback_that_reaches_no_region_fails_until_redis_is_back(new_cluster
     assert releases(cluster) == {"good"}
 
 
+@pytest.mark.long
 def test_the_documented_steps_replace_a_redis_that_is_gone(new_cluster):
     cluster = with_bundles(new_cluster, edge_count=1, store_count=2)
     old, new = cluster.file("gslb.yaml").get("state/redis")
@@ -749,6 +761,7 @@ def test_a_node_that_is_stopped_does_not_abort_an_apply(new_cluster, node):
     assert versions(cluster) == {result["version"]}
 
 
+@pytest.mark.long
 def test_hosts_that_lack_a_file_keep_no_other_from_rolling_back(new_cluster):
     cluster = started(new_cluster, region_count=2)
     use_secret_file(cluster)
@@ -778,6 +791,7 @@ def test_commands_on_a_host_use_the_applied_configuration_and_not_its_files(new_
     cluster.output("zone", "delegation", "example.org")
 
 
+@pytest.mark.long
 def test_commands_for_emergencies_work_despite_a_syntax_error(new_cluster):
     cluster = started(new_cluster, edge_count=1, region_count=2)
     apply(cluster, 1)

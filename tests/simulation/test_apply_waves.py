@@ -76,6 +76,7 @@ def test_a_region_is_probed_at_its_new_url(new_cluster, port, exit_code):
     assert findings(result) == [f"unreachable/dublin/{address('dublin-a')}"] * exit_code
 
 
+@pytest.mark.long
 def test_a_new_zone_and_a_dead_edge_do_not_hide_a_wrong_dns_port(new_cluster):
     cluster = visit(restartable(new_cluster, edge_count=3, region_count=1))
     cluster.kill("edge-3")
@@ -106,6 +107,7 @@ def test_a_check_cannot_lose_its_route_before_the_edges_have_changed(new_cluster
     apply(cluster, exit_code=0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("options", [(), ("--without", "dublin")], ids=["busy", "hidden"])
 def test_a_joining_region_with_few_clients_must_not_deny_them(new_cluster, options):
     cluster = restartable(new_cluster)
@@ -132,6 +134,7 @@ def test_requests_still_wait_for_a_leader_during_an_unrelated_trial(new_cluster)
         cluster.get("dublin-a")
 
 
+@pytest.mark.long
 def test_an_untrusted_certificate_for_a_service_is_rolled_back(new_cluster, tmp_path):
     cluster = restartable(new_cluster, region_count=1)
     trusted = Authority(tmp_path / "trusted")
@@ -181,6 +184,7 @@ def test_dead_nodes_a_broken_path_and_a_stop_do_not_abort_a_change(new_cluster, 
         apply(cluster, *options, exit_code=0)
 
 
+@pytest.mark.long
 def test_only_a_change_to_an_absent_region_needs_a_confirmation(new_cluster):
     cluster = visit(restartable(new_cluster))
     edit_routes(cluster, HARMLESS, "dublin")

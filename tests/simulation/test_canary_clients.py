@@ -84,6 +84,7 @@ def test_a_new_access_rule_is_undone_and_can_then_be_confirmed(new_cluster):
     assert [cluster.get(region).status for region in ("dublin", "virginia")] == [200, 200]
 
 
+@pytest.mark.long
 def test_a_reload_is_a_trial_on_one_node_and_only_another_reload_repeats_it(new_cluster):
     cluster = visit(prepare(new_cluster), DUBLIN)
     edit_routes(cluster, DENY)
@@ -107,6 +108,7 @@ def test_a_reload_is_a_trial_on_one_node_and_only_another_reload_repeats_it(new_
     assert (state["confirmed"], state["refused"]) == (state["version"], "")
 
 
+@pytest.mark.long
 def test_a_change_with_skip_canary_is_never_undone(new_cluster):
     cluster = visit(prepare(new_cluster), DUBLIN)
     edit_routes(cluster, DENY)
@@ -115,6 +117,7 @@ def test_a_change_with_skip_canary_is_never_undone(new_cluster):
     assert cluster.get("dublin").status == 403
 
 
+@pytest.mark.long
 def test_the_404_of_a_confirmed_loss_of_a_route_is_no_reason_to_go_back(new_cluster):
     cluster = visit(prepare(new_cluster), DUBLIN)
     edit_routes(cluster, {"match": {"path": "/api/*"}}, "dublin")
@@ -123,6 +126,7 @@ def test_the_404_of_a_confirmed_loss_of_a_route_is_no_reason_to_go_back(new_clus
     assert cluster.get("dublin").status == 404
 
 
+@pytest.mark.long
 def test_a_canary_with_too_few_clients_says_so_and_the_next_region_watches_its_own(new_cluster):
     cluster = visit(prepare(new_cluster), VIRGINIA)
     edit_routes(cluster, DENY)
@@ -185,6 +189,7 @@ def test_a_change_goes_through_during_an_incident_that_began_before_it(new_clust
     apply(cluster, exit_code=0)
 
 
+@pytest.mark.long
 def test_a_region_that_a_change_does_not_affect_keeps_it_whatever_fails(new_cluster):
     cluster = visit(prepare(new_cluster), DUBLIN, VIRGINIA)
     cluster.file("gslb.yaml").update(
@@ -220,6 +225,7 @@ def test_an_interrupted_change_is_no_way_back_for_the_next(new_cluster):
     assert versions(cluster) == {good}
 
 
+@pytest.mark.long
 def test_a_trial_goes_on_after_a_restart_in_place(new_cluster):
     cluster = prepare(new_cluster)
     cluster.nodes["dublin-a"].restarts_in_place = True
@@ -232,6 +238,7 @@ def test_a_trial_goes_on_after_a_restart_in_place(new_cluster):
     assert cluster.get("dublin").status == 200
 
 
+@pytest.mark.long
 def test_a_node_goes_back_even_if_a_file_of_its_confirmed_revision_is_gone(new_cluster):
     cluster = visit(prepare(new_cluster), DUBLIN)
     for node in cluster.nodes.values():
@@ -267,6 +274,7 @@ def join_virginia(new_cluster, crowd, **service):
     return cluster
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("networks", [2, 60])
 def test_a_joining_region_is_compared_with_the_others_after_the_first_edge(new_cluster, networks):
     cluster = join_virginia(new_cluster, replace(VIRGINIA, networks=networks))

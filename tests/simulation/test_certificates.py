@@ -88,6 +88,7 @@ def with_https_probes(new_cluster):
     return cluster, ca
 
 
+@pytest.mark.long
 def test_an_installation_pages_nobody_but_an_outage_after_it_does(new_cluster):
     cluster, ca = with_https_probes(new_cluster)
     ca.unreachable_from = {"edge-1"}
@@ -112,6 +113,7 @@ def test_an_installation_pages_nobody_but_an_outage_after_it_does(new_cluster):
     cluster.until(lambda: ("mass_failure", "regions") in pages(cluster), 20, 1.0)
 
 
+@pytest.mark.long
 def test_regions_page_nobody_while_they_wait_for_certificates_or_when_they_get_them(new_cluster):
     cluster, ca = with_https_probes(new_cluster)
     region_monitor.INSTALLATION_MAX_S = 0  # the wait may take days
@@ -130,6 +132,7 @@ def test_regions_page_nobody_while_they_wait_for_certificates_or_when_they_get_t
     assert pages(cluster) == set()
 
 
+@pytest.mark.long
 def test_a_missing_leader_pages_only_after_the_installation(new_cluster):
     cluster, ca = with_https_probes(new_cluster)
     check = {"type": "http", "path": "/primary"}
@@ -233,6 +236,7 @@ def test_a_resolver_that_denies_the_challenge_prevents_no_order(new_cluster, is_
     cluster.until(lambda: ca.orders and ca.orders[0].serial, ORDERED_S + 4)
 
 
+@pytest.mark.long
 def test_a_cname_counts_although_its_target_is_denied_and_an_edge_is_off(new_cluster):
     cluster, ca = small(new_cluster, edge_count=2)
     resolver = use_caching_resolver(cluster, address("edge-1"), address("edge-2"))
@@ -423,6 +427,7 @@ def test_the_cas_window_decides_when_to_renew(new_cluster):
     wait_for_serial(cluster, 2, within_s=5)
 
 
+@pytest.mark.long
 def test_a_leaked_key_is_replaced_and_only_then_revoked_at_any_edge(new_cluster):
     cluster, ca = small(new_cluster, edge_count=2)
     cluster.start()

@@ -83,6 +83,7 @@ def test_a_token_returns_only_if_it_is_accepted_by_name(new_cluster):
     assert [len(tokens(cluster, node)) for node in cluster.nodes] == [2, 2]
 
 
+@pytest.mark.long
 def test_a_trial_neither_grants_nor_revokes_and_the_command_names_who_is_missing(new_cluster):
     cluster = started(new_cluster, canary="3s", edge_count=2)
     cluster.stop("edge-2")
@@ -94,6 +95,7 @@ def test_a_trial_neither_grants_nor_revokes_and_the_command_names_who_is_missing
     assert tokens(cluster) == tokens(cluster, "dublin-a") == {"gslb_ada"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("key", ["cookie", "cluster"])
 def test_a_shared_key_is_replaced_without_cutting_off_a_node(new_cluster, key):
     cluster = with_bundles(new_cluster, canary="3s", region_count=2, round_trip_s=0.3)
@@ -116,6 +118,7 @@ def test_a_shared_key_is_replaced_without_cutting_off_a_node(new_cluster, key):
     assert not cluster.trace.notifications
 
 
+@pytest.mark.long
 def test_an_outdated_edge_refuses_tokens_and_updates_and_pages(new_cluster, monkeypatch):
     monkeypatch.setenv("GSLB_ADMIN_TOKEN", TOKEN)
     cluster = with_bundles(new_cluster, edge_count=2)
@@ -235,6 +238,7 @@ def test_a_revoked_node_key_sets_no_override(new_cluster):
     assert not cluster.api("/status")["overrides"]
 
 
+@pytest.mark.long
 def test_a_host_that_has_missed_a_new_deploy_key_is_a_problem_until_it_has_it(new_cluster):
     cluster = started(new_cluster, edge_count=2)
     cluster.stop("dublin")
@@ -267,6 +271,7 @@ def test_secrets_are_updated_while_the_newest_revision_can_not_be_used(new_clust
     assert config_of(cluster, "dublin-a").secrets.cookie == ("b" * 32,)
 
 
+@pytest.mark.long
 def test_a_token_from_another_host_can_not_roll_back(new_cluster, monkeypatch):
     monkeypatch.setenv("GSLB_ADMIN_TOKEN", TOKEN)
     cluster = with_bundles(new_cluster)

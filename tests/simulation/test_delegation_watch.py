@@ -1,5 +1,7 @@
 """Edges notice that the parent zone no longer delegates a zone."""
 
+import pytest
+
 from gslb.control.dns.dnssec.keys import IDLE_QUERY_INTERVAL_S, QUERY_INTERVAL_S
 from tests.simulation.cluster import RECEIVER
 from tests.simulation.config_edits import remove_redis
@@ -10,6 +12,7 @@ from tests.simulation.signed_zone import PARENTS, ZONE
 UNTIDY = {"edge-1": "edge-1", "old": RECEIVER}
 
 
+@pytest.mark.long
 def test_a_deleted_delegation_pages_and_is_remembered_over_a_restart(new_cluster):
     def has_problem_after(duration_s):
         skip_time(cluster, duration_s)

@@ -41,6 +41,7 @@ def wait_until_down(cluster, within_s):
     return region_status(cluster, "virginia")["reason"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("round_trip_s", [0.02, 0.1, 0.22, 0.4])
 def test_packet_loss_takes_no_region_down_even_for_a_single_observer(new_cluster, round_trip_s):
     cluster = single_observer(new_cluster, round_trip_s=round_trip_s, loss=0.03)
@@ -122,6 +123,7 @@ def test_a_distant_node_that_stops_is_not_reported_as_unreachable(new_cluster):
     assert states["edge-2"] == "stopped"
 
 
+@pytest.mark.long
 def test_an_empty_redis_hides_no_node_that_reports_through_another(new_cluster):
     cluster = new_cluster(edge_count=3, store_count=2, servers_per_region=1)
     start(cluster)
@@ -191,6 +193,7 @@ def test_a_service_that_no_region_can_serve_pages_after_a_grace_period(
     assert cluster.until(pages, 30) == [("firing", "service_down", "services")]
 
 
+@pytest.mark.long
 def test_the_front_door_waits_for_the_tls_handshake_of_a_distant_region(new_cluster):
     cluster = new_cluster(servers_per_region=1, round_trip_s=0.4)
     use_https(cluster)

@@ -127,6 +127,7 @@ def test_a_clock_that_is_a_month_ahead_ends_no_wait(new_cluster):
     assert "caches need" in zone.refusal(*SWITCH)
 
 
+@pytest.mark.long
 def test_the_ds_record_and_a_new_key_wait_for_a_secondary(new_cluster):
     cluster = small(new_cluster)
     zone = SignedZone(cluster, has_secondary=True)
@@ -159,6 +160,7 @@ def test_the_ds_record_and_a_new_key_wait_for_a_secondary(new_cluster):
     assert zone.caches.validations
 
 
+@pytest.mark.long
 def test_a_zone_stays_signed_until_its_ds_record_has_left_all_caches(new_cluster):
     cluster = small(new_cluster)
     zone = SignedZone(cluster)
@@ -184,6 +186,7 @@ def test_a_zone_stays_signed_until_its_ds_record_has_left_all_caches(new_cluster
     assert zone.records("DNSKEY") == []
 
 
+@pytest.mark.long
 def test_bundles_rollbacks_and_old_files_do_not_unsign_a_zone(new_cluster):
     cluster = small(new_cluster)
     zone = SignedZone(cluster)
@@ -282,6 +285,7 @@ def test_a_signed_domain_moves_here(new_cluster):
     assert len(zone.records("DNSKEY")) == 1
 
 
+@pytest.mark.long
 def test_a_rollover_of_a_child_waits_for_the_ds_record_in_our_own_parent_zone(new_cluster):
     cluster = small(new_cluster)
     zone = SignedZone(cluster)

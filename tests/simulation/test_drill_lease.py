@@ -94,6 +94,7 @@ def test_a_drill_needs_no_silence_and_its_renewals_are_not_recorded(distant_clus
     assert cluster.trace.notifications == []
 
 
+@pytest.mark.long
 def test_a_killed_drill_returns_the_region_and_hides_no_page(cluster):
     keep(cluster, hold(), 9)
     cluster.kill("virginia")
@@ -106,6 +107,7 @@ def test_a_killed_drill_returns_the_region_and_hides_no_page(cluster):
     assert len(cluster.logged("edge-1", "override expired")) == 1
 
 
+@pytest.mark.long
 def test_an_expired_lease_is_not_renewed_but_another_can_begin(cluster):
     lease = hold()
     cluster.wait(LEASE_S)
@@ -117,6 +119,7 @@ def test_an_expired_lease_is_not_renewed_but_another_can_begin(cluster):
     assert actions(cluster) == ["drain", "drain"]
 
 
+@pytest.mark.long
 def test_a_page_ends_the_drill_and_an_operators_silence_stays(cluster):
     cluster.api("/silence", method="POST", body={"rule": "latency"})
     lease = hold()
@@ -130,6 +133,7 @@ def test_a_page_ends_the_drill_and_an_operators_silence_stays(cluster):
     assert [one["rule"] for one in cluster.api("/alerts")["silences"]] == ["latency"]
 
 
+@pytest.mark.long
 def test_another_edge_takes_over_and_a_ticket_does_not_end_the_drill(distant_cluster):
     cluster = distant_cluster(edge_count=3)
     start(cluster)

@@ -101,6 +101,7 @@ def test_a_cold_cache_gets_a_second_try(cluster):
 # Faults
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("statuses", "crowd"),
     [
@@ -197,6 +198,7 @@ def test_new_sessions_stay_after_a_pass(cluster):
     assert serving_regions(cluster, after_s=20) == {"virginia"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("action", ["drain", "forward"])
 def test_the_standby_ends_keep_alive_once_the_answers_of_a_drill_have_expired(cluster, action):
     def is_kept(connection):
@@ -267,6 +269,7 @@ def test_a_small_standby_fails(cluster):
     assert "virginia" in drill(cluster, "failed")["reason"]
 
 
+@pytest.mark.long
 def test_lost_logins_fail(cluster):
     start_with(cluster, users(16, has_logins=True))
     assert "with 302" in drill(cluster, "failed", step="5s")["reason"]
@@ -288,6 +291,7 @@ def test_a_firewall_that_admits_only_gslb_fails_when_dns_changes(cluster):
     assert f"no client has reached {address('virginia-a')} (virginia)" in report["reason"]
 
 
+@pytest.mark.long
 def test_a_standby_that_dies_fails_the_drill_but_hardly_any_request(cluster):
     start_with(cluster, users(10))
     later(16, cluster.kill, STANDBY)
@@ -316,6 +320,7 @@ def test_errors_that_also_occur_at_home_are_inconclusive(cluster):
     assert "but so does dublin" in drill(cluster, "inconclusive")["reason"]
 
 
+@pytest.mark.long
 def test_sessions_stay_in_a_drain_and_the_report_says_so(cluster):
     use_sticky_sessions(cluster)
     start_with(cluster, users(10, networks=10, keeps_cookies=True))
@@ -324,6 +329,7 @@ def test_sessions_stay_in_a_drain_and_the_report_says_so(cluster):
     assert {request.served_by for request in cluster.trace.requests} == {"dublin"}
 
 
+@pytest.mark.long
 def test_requests_that_cannot_leave_are_inconclusive(cluster):
     for region in cluster.topology.regions:
         file = cluster.file(f"{region}.yaml")
@@ -336,6 +342,7 @@ def test_requests_that_cannot_leave_are_inconclusive(cluster):
     assert "DNS" not in step_names(report)
 
 
+@pytest.mark.long
 def test_dns_is_not_changed_for_less_than_the_ttl(cluster):
     cluster.file("gslb.yaml").update(f"services/{NEAREST}", ttl={"min": "1h", "max": "1h"})
     start_with(cluster, users(2))
@@ -344,6 +351,7 @@ def test_dns_is_not_changed_for_less_than_the_ttl(cluster):
     assert "DNS" not in step_names(report)
 
 
+@pytest.mark.long
 def test_a_drill_stops_when_the_counts_no_longer_arrive(cluster):
     start_with(cluster, users(6))
     later(16, cluster.kill, "redis")
@@ -379,6 +387,7 @@ def test_the_link_to_the_timeline_has_no_wildcard_address(cluster, url):
 # The override
 
 
+@pytest.mark.long
 def test_forwarding_stays_within_a_fence(new_cluster):
     cluster = new_cluster(servers_per_region=1, region_count=3)
     farthest = cluster.topology.regions[2]

@@ -63,6 +63,7 @@ FAULTS = pytest.mark.parametrize(
 )
 
 
+@pytest.mark.long
 @FAULTS
 def test_requests_wait_for_a_primary_that_returns_in_time(new_cluster, victim, entry):
     cluster = started(new_cluster)
@@ -78,6 +79,7 @@ def test_requests_wait_for_a_primary_that_returns_in_time(new_cluster, victim, e
     assert waiting(cluster) == []
 
 
+@pytest.mark.long
 @FAULTS
 def test_waiting_requests_move_with_the_hold_which_pages(new_cluster, victim, entry):
     cluster = started(new_cluster, round_trip_s=0.4)
@@ -115,6 +117,7 @@ def test_an_operator_need_not_wait(new_cluster, command):
     cluster.until(lambda: dns_regions(cluster) == STANDBY, SPREAD_S)
 
 
+@pytest.mark.long
 def test_an_edge_that_starts_during_the_delay_waits_too(new_cluster):
     cluster = started(new_cluster)
     cluster.kill("dublin")
@@ -139,6 +142,7 @@ def test_a_dead_pool_beside_that_of_another_site_causes_a_hold(new_cluster):
     assert request(cluster, "dublin", Host="other.example.org").body == b"other"
 
 
+@pytest.mark.long
 def test_the_loss_of_one_of_its_pools_pages_with_the_command_that_moves_a_service(new_cluster):
     cluster = started(new_cluster, {"path": "/api"})
     cluster.servers["other"].statuses["/health"] = 503
@@ -156,6 +160,7 @@ def test_the_loss_of_one_of_its_pools_pages_with_the_command_that_moves_a_servic
     assert [post(cluster, path=path)() for path in ("/", "/api")] == ["virginia-web-1"] * 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("options", "is_forwarded"),
     [({}, True), ({"nodes_per_region": 2}, False), ({"second_pool": {"host": "b.example"}}, False)],
@@ -174,6 +179,7 @@ def test_without_redis_a_node_forwards_only_if_edges_must_have_moved(
     assert write() == ("virginia-web-1" if is_forwarded else 503)
 
 
+@pytest.mark.long
 def test_without_redis_and_edges_a_node_does_not_forward(new_cluster):
     """The standby still probes the node, but only an edge can set a hold."""
     cluster = started(new_cluster)

@@ -37,6 +37,7 @@ def test_a_host_that_is_replaced_under_another_name_is_forgotten(cluster, tmp_pa
     assert "4 of 4 nodes reporting" in cluster.output("status")
 
 
+@pytest.mark.long
 def test_dead_hosts_that_are_removed_are_forgotten(cluster):
     cluster.kill("virginia-a", "edge-2")
     cluster.wait(25)
@@ -70,6 +71,7 @@ def test_a_region_that_is_added_before_its_host_exists_gets_no_clients(new_clust
             cluster.wait(0.2)
 
 
+@pytest.mark.long
 def test_rotating_the_cluster_key_sends_no_alert(cluster):
     new = "n" * 32
     for keys in ((CLUSTER_KEY, new), (new, CLUSTER_KEY), (new,)):

@@ -146,6 +146,7 @@ def test_no_request_fails_while_the_checks_fail_in_one_region_after_another(
     assert region_states(cluster) == dict.fromkeys(REGIONS, "down")
 
 
+@pytest.mark.long
 def test_no_request_fails_if_the_code_of_a_check_has_a_bug(new_cluster, monkeypatch):
     evaluate = HttpCheck.evaluate
 

@@ -60,6 +60,7 @@ def states(cluster):
     return {server["state"] for server in node_status(cluster, "dublin")["servers"].values()}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("patience_s", [1.5, 10])
 def test_overloaded_servers_stay_up_and_recover(new_cluster, monkeypatch, patience_s):
     monkeypatch.setattr(crowds, "PATIENCE_S", patience_s)
@@ -70,6 +71,7 @@ def test_overloaded_servers_stay_up_and_recover(new_cluster, monkeypatch, patien
     assert not cluster.logged("dublin", "is down")
 
 
+@pytest.mark.long
 def test_operators_see_the_overload_and_its_remedy(new_cluster):
     cluster = with_peak(new_cluster)
     wait_for_shedding(cluster)
@@ -90,6 +92,7 @@ def test_our_own_timeouts_count_for_clients_that_keep_waiting(new_cluster, monke
     assert states(cluster) == {"up"}
 
 
+@pytest.mark.long
 def test_servers_that_fail_open_recover_too(new_cluster, monkeypatch):
     monkeypatch.setattr(server_verdict, "UNPASSED_MAX_S", 10)  # so that a short peak outlasts it
     cluster = with_peak(new_cluster, spillover="off")
@@ -98,6 +101,7 @@ def test_servers_that_fail_open_recover_too(new_cluster, monkeypatch):
     assert cluster.logged("dublin", "fails open")
 
 
+@pytest.mark.long
 def test_it_can_be_turned_off(new_cluster):
     health = "balancer/pools/web/health"
     cluster = with_peak(new_cluster, edit=lambda file: file.update(health, shed_load=False))
@@ -116,6 +120,7 @@ def test_a_region_whose_servers_hang_fails_over_as_usual(
     cluster.until(lambda: dns_region(cluster) == "virginia", SLOW_GRACE_S + SERVER_DOWN_S + 1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("fault", "within_s"), [("kill", 4), ("freeze", 75)])
 def test_overloaded_servers_that_fail_go_down(new_cluster, fault, within_s):
     cluster = with_peak(new_cluster, peak_s=20)

@@ -47,6 +47,7 @@ def test_streams_that_stall_page_with_the_command_that_moves_their_clients(new_c
     cluster.until(lambda: not cluster.problems(), within_s=75, poll_s=5)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("usual_s", "level"), [(0, "page"), (LONG_S, "ticket")])
 def test_slow_responses_page_only_if_they_used_to_be_quick(new_cluster, usual_s, level):
     cluster = visit(new_cluster, delay_s=usual_s)

@@ -83,6 +83,7 @@ def cut(cluster, ours, theirs):
 # The region gets no clients
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("kind", "options"),
     [("external", {}), ("own", {"of_service": True}), ("own", {"store_count": 1})],
@@ -103,6 +104,7 @@ def test_a_site_that_returns_after_a_power_failure_gets_no_client(new_cluster, k
     cluster.until(lambda: dns_regions(cluster) == PRIMARY, 2 * SPREAD_S)
 
 
+@pytest.mark.long
 @KINDS
 def test_if_the_standby_fails_too_it_keeps_the_clients_and_somebody_is_paged(new_cluster, kind):
     cluster = started(new_cluster, kind)
@@ -121,6 +123,7 @@ def test_if_the_standby_fails_too_it_keeps_the_clients_and_somebody_is_paged(new
     assert region_states(cluster) == {"dublin": "draining", "virginia": "up"}
 
 
+@pytest.mark.long
 @KINDS
 def test_after_a_cut_in_which_the_standby_has_served_everybody_gets_it(new_cluster, kind):
     cluster = started(new_cluster, kind)
@@ -133,6 +136,7 @@ def test_after_a_cut_in_which_the_standby_has_served_everybody_gets_it(new_clust
     assert waiting(cluster) == waiting(cluster, "edge-2") == ["dublin"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("of_service", [False, True], ids=["region", "service"])
 def test_no_request_reaches_the_servers_of_a_region_that_waits(new_cluster, of_service):
     cluster = prepare(new_cluster, of_service=of_service)
@@ -171,6 +175,7 @@ def test_the_sessions_of_the_standby_return_with_the_failback(new_cluster):
     assert request(cluster, "edge-1", Cookie=cookie).headers["x-gslb-region"] == "dublin"
 
 
+@pytest.mark.long
 def test_the_standby_closes_its_connections_after_the_failback(new_cluster):
     cluster = started(new_cluster)
     fail_over(cluster)
@@ -193,6 +198,7 @@ def test_a_region_that_waits_still_pages_while_it_has_no_servers(new_cluster):
     assert "override_stale" not in dict(cluster.problems())
 
 
+@pytest.mark.long
 def test_a_drain_for_the_repair_does_not_end_the_wait(new_cluster):
     cluster = started(new_cluster)
     fail_over(cluster)
@@ -203,6 +209,7 @@ def test_a_drain_for_the_repair_does_not_end_the_wait(new_cluster):
     assert cluster.get("dublin").status == 503
 
 
+@pytest.mark.long
 def test_an_edge_remembers_who_had_the_clients_before_everything_failed(new_cluster):
     cluster = started(new_cluster)
     cluster.kill(*cluster.programs)
@@ -212,6 +219,7 @@ def test_an_edge_remembers_who_had_the_clients_before_everything_failed(new_clus
     stays(cluster, STANDBY, for_s=RETURN_S + 3)
 
 
+@pytest.mark.long
 def test_a_region_that_is_down_when_its_drain_expires_waits(new_cluster):
     cluster = started(new_cluster)
     cluster.output("drain", "dublin", "--for", "6s")
@@ -237,6 +245,7 @@ def test_a_manual_failback_that_is_set_during_the_outage_counts(new_cluster):
     stays(cluster, STANDBY, for_s=RETURN_S + 3)
 
 
+@pytest.mark.long
 def test_a_drain_for_the_repair_does_not_change_which_region_served_last(new_cluster):
     cluster = started(new_cluster)
     fail_over(cluster)
@@ -269,6 +278,7 @@ def test_a_region_that_waits_closes_new_tcp_connections(new_cluster):
 # Nothing waits without a reason
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("shares_hosts", [False, True], ids=["site", "host"])
 def test_a_failed_uplink_of_the_standby_does_not_make_the_primary_wait(new_cluster, shares_hosts):
     cluster = prepare(new_cluster, shares_hosts=shares_hosts)
@@ -284,6 +294,7 @@ def test_a_failed_uplink_of_the_standby_does_not_make_the_primary_wait(new_clust
     assert waiting(cluster) == waiting(cluster, "edge-2") == []
 
 
+@pytest.mark.long
 def test_an_edge_that_has_missed_a_failback_does_not_go_back_to_the_standby(new_cluster):
     cluster = started(new_cluster)
     fail_over(cluster)
@@ -298,6 +309,7 @@ def test_an_edge_that_has_missed_a_failback_does_not_go_back_to_the_standby(new_
     assert waiting(cluster) == []
 
 
+@pytest.mark.long
 def test_a_healthy_cluster_does_not_wait_despite_packet_loss_and_an_outage_of_redis(new_cluster):
     cluster = started(new_cluster, round_trip_s=0.4, loss=0.03)
     cluster.kill("redis", "redis-2")
@@ -307,6 +319,7 @@ def test_a_healthy_cluster_does_not_wait_despite_packet_loss_and_an_outage_of_re
     assert waiting(cluster) == []
 
 
+@pytest.mark.long
 def test_a_standby_that_failed_without_clients_can_still_take_over(new_cluster):
     cluster = started(new_cluster)
     cluster.kill("virginia")
@@ -317,6 +330,7 @@ def test_a_standby_that_failed_without_clients_can_still_take_over(new_cluster):
     assert waiting(cluster) == ["dublin"]
 
 
+@pytest.mark.long
 def test_after_a_restart_of_everything_the_primary_may_come_up_a_little_later(new_cluster):
     cluster = started(new_cluster)
     cluster.kill(*cluster.programs)
@@ -348,6 +362,7 @@ def test_a_drain_that_expires_at_the_region_itself_is_no_loss(new_cluster):
     cluster.until(lambda: dns_regions(cluster) == PRIMARY, within_s=15)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("kind", "reaches_standby"), [("own", False), ("own", True), ("external", True)]
 )

@@ -126,6 +126,7 @@ def make_stale(cluster, *names):
     cluster.until(lambda: problems <= levels(cluster).keys(), 200, poll_s=5)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("are_mirrors", [True, False])
 def test_stale_regions_are_preferred_to_a_dead_one_between_slow_probes(cluster, are_mirrors):
     cluster.file("gslb.yaml").add(f"services/{DOWNLOADS}/check", {"type": "http", "path": "/TIME"})
@@ -146,6 +147,7 @@ def test_stale_regions_are_preferred_to_a_dead_one_between_slow_probes(cluster, 
     cluster.until(lambda: mirror_of(cluster) == "m3", DETECTION_S, poll_s=5)
 
 
+@pytest.mark.long
 def test_the_log_reports_a_recovery_only_when_a_check_passes(cluster):
     cluster.file("gslb.yaml").add(f"services/{DOWNLOADS}/check", {"type": "http", "path": "/TIME"})
     start(cluster)
@@ -195,6 +197,7 @@ class DualStackMirror(Mirror):
         await asyncio.get_running_loop().create_server(server, self.host.ipv6_address, 80)
 
 
+@pytest.mark.long
 def test_clients_get_a_mirror_of_their_address_family_if_one_is_up(cluster, resolver):
     def mirrors_by_family():
         clients = ({"X-Forwarded-For": one} for one in ("203.0.113.7", "2001:db8:7::7"))

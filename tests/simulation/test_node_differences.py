@@ -2,6 +2,8 @@
 
 import time
 
+import pytest
+
 from data.geoip.mmdb import ABSENT, MmdbHeader, serialize
 from gslb import __version__
 from gslb.admin import client
@@ -171,6 +173,7 @@ def test_after_redis_was_added_the_edge_that_still_runs_without_it_is_named(new_
     cluster.until(lambda: not missing_edge(), within_s=3, poll_s=1)
 
 
+@pytest.mark.long
 def test_an_edge_with_a_wrong_cluster_key_is_not_called_stopped(new_cluster):
     cluster = new_cluster(edge_count=2, servers_per_region=1)
     cluster.file("cluster.key").path.write_text("a" * 32)
@@ -205,6 +208,7 @@ def reload_with_cluster_key(cluster, node, key):
     cluster.output("reload", on=node)
 
 
+@pytest.mark.long
 def test_a_node_that_still_has_the_old_cluster_key_is_not_called_unreachable(new_cluster):
     """After a compromise, the hosts get a new key one by one, and don't keep the old one."""
     cluster = start_with_cluster_key(new_cluster)
@@ -219,6 +223,7 @@ def test_a_node_that_still_has_the_old_cluster_key_is_not_called_unreachable(new
     cluster.until(lambda: cluster.notified("node_unreachable"), within_s=60, poll_s=1)
 
 
+@pytest.mark.long
 def test_forged_heartbeats_in_one_redis_do_not_hide_a_crash(new_cluster):
     cluster = start_with_cluster_key(new_cluster, edge_count=2)
     redis = cluster.programs["redis"].client()
@@ -232,6 +237,7 @@ def test_forged_heartbeats_in_one_redis_do_not_hide_a_crash(new_cluster):
     assert cluster.problems() >= {("invalid_signature", "edge-2"), ("node_unreachable", "edge-2")}
 
 
+@pytest.mark.long
 def test_nobody_is_accused_after_a_wrong_cluster_key_is_repaired(new_cluster):
     cluster = start_with_cluster_key(new_cluster, edge_count=2)
     reload_with_cluster_key(cluster, "edge-2", "b" * 32)

@@ -211,6 +211,7 @@ def test_the_shared_key_alone_speaks_for_any_configured_node_but_for_no_other(ne
     assert "dublin" in hosts.overridden("edge-1"), "this is why nodes have keys of their own"
 
 
+@pytest.mark.long
 def test_a_running_cluster_gets_node_keys_and_replaces_one_node_by_node(new_cluster):
     """These are the steps that `gslb generate keys` prints."""
     hosts = Hosts(new_cluster, uses_node_keys=False)

@@ -99,6 +99,7 @@ def is_paused(cluster, region="dublin"):
     return not request.done()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("design", ["leader", "tcp", "writes"])
 def test_switchovers_fail_no_request_and_page_nobody(cluster, design):
     if design == "leader":
@@ -153,6 +154,7 @@ def test_a_node_waits_some_time_for_its_standby(cluster, restart_s, wait_s):
     assert pause(cluster, during=switch)["longest_wait_s"] == pytest.approx(wait_s, abs=1)
 
 
+@pytest.mark.long
 def test_the_command_runs_only_after_the_requests_in_flight(cluster):
     configure(cluster)
     cluster.file("dublin.yaml").update("balancer/pools/web", health={"type": "tcp"})
@@ -257,6 +259,7 @@ def test_the_service_resumes_however_the_command_ends(cluster, tmp_path):
     assert not is_paused(cluster)
 
 
+@pytest.mark.long
 def test_expiry_is_an_error_and_failed_checks_count_again(cluster):
     add_primary_pool(cluster, is_tcp=True)
     set_primary(cluster, "dublin")
@@ -269,6 +272,7 @@ def test_expiry_is_an_error_and_failed_checks_count_again(cluster):
     assert result["errors"] == ["the pause expired after 30 s, while the command was running"]
 
 
+@pytest.mark.long
 def test_a_region_that_dies_in_a_pause_loses_its_clients(cluster):
     settle(cluster)
 
@@ -300,6 +304,7 @@ def test_a_restart_while_the_command_runs_is_an_error(cluster):
     assert error.startswith("dublin/a: it started or restarted")
 
 
+@pytest.mark.long
 def test_nothing_extends_an_abandoned_pause(cluster):
     settle(cluster)
     step(cluster, "pause")

@@ -135,6 +135,7 @@ def test_a_replaced_primary_stays_down_until_it_has_been_a_standby(new_cluster):
     assert serving(cluster) == {FIRST}
 
 
+@pytest.mark.long
 def test_a_node_that_crashes_remembers_which_server_was_dead(new_cluster):
     cluster = run(new_cluster, TCP)
     cluster.wait(60)  # from now on, nothing else makes the node save its state
@@ -268,6 +269,7 @@ def test_a_write_is_aborted_only_if_its_server_has_lost_the_role(
     assert states(cluster)[0] != "up"
 
 
+@pytest.mark.long
 def test_a_successor_gets_clients_only_when_a_slow_disk_has_the_replaced_primary(new_cluster):
     cluster = run(new_cluster, TCP)
     cluster.nodes[NODE].host.write_s = 12

@@ -145,6 +145,7 @@ def test_a_split_moves_only_the_requests_for_its_failing_pool(new_cluster):
     assert 0.4 < moved_share(requests) < 0.6
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("file", "section", "settings"),
     [
@@ -165,6 +166,7 @@ def test_these_settings_keep_all_clients_and_page_instead(new_cluster, file, sec
     assert ("error_rate", "page") in {(one.rule, one.level) for one in cluster.trace.notifications}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("policy", "in_an_outage"),
     [
@@ -185,6 +187,7 @@ def test_a_rule_yields_only_to_an_outage_and_a_weight_of_0_to_nothing(
     assert served_by(after(cluster, MOVE_S)) == in_an_outage
 
 
+@pytest.mark.long
 def test_dns_and_forwarding_take_the_same_networks_first(new_cluster):
     cluster = prepare(new_cluster)
     share_cookie_key(cluster)
@@ -196,6 +199,7 @@ def test_dns_and_forwarding_take_the_same_networks_first(new_cluster):
     assert {each.by_dns for each in after(cluster, 75) if each.network in first} == {"virginia"}
 
 
+@pytest.mark.long
 def test_requests_that_are_retried_count_as_served_but_the_fault_is_reported(new_cluster):
     cluster = prepare(new_cluster, redis=True, service=ALWAYS | {"outage": {"for": "2m"}})
     visit(cluster, Crowd("dublin", 10, from_s=0, networks=3))
@@ -222,6 +226,7 @@ def test_a_url_that_is_always_slow_is_not_hedged_during_spillover(new_cluster):
     assert hedges() == while_learning
 
 
+@pytest.mark.long
 def test_fences_and_drains_hold(new_cluster):
     cluster = prepare(new_cluster, region_count=3, redis=True)
     steering = [{"fence": {"countries": {"IE": ["dublin"]}}}, "nearest"]
@@ -236,6 +241,7 @@ def test_fences_and_drains_hold(new_cluster):
     assert moved_share([each for each in requests if not each.is_measured]) == 0
 
 
+@pytest.mark.long
 def test_the_overflow_region_is_preferred(new_cluster):
     cluster = prepare(new_cluster, region_count=3, service={"overflow": {"dublin": ["mumbai"]}})
     visit(cluster)
@@ -243,6 +249,7 @@ def test_the_overflow_region_is_preferred(new_cluster):
     assert served_by(after(cluster, MOVE_S)) == {"mumbai"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("status", [404, 500])
 def test_an_idle_region_that_is_no_better_gets_only_a_trial(new_cluster, status):
     cluster = prepare(new_cluster, region_count=3)
@@ -254,6 +261,7 @@ def test_an_idle_region_that_is_no_better_gets_only_a_trial(new_cluster, status)
     assert served_by(requests) == {"mumbai"}
 
 
+@pytest.mark.long
 def test_a_scanner_at_an_idle_region_does_not_delay_the_move(new_cluster):
     cluster = prepare(new_cluster)
     for name in cluster.topology.servers:
@@ -264,6 +272,7 @@ def test_a_scanner_at_an_idle_region_does_not_delay_the_move(new_cluster):
     assert moved_share([each for each in after(cluster, MOVE_S) if each.is_measured]) > 0.8
 
 
+@pytest.mark.long
 def test_the_usual_4xx_responses_do_not_fail_a_trial(new_cluster):
     cluster = prepare(new_cluster)
     for name in cluster.topology.servers:
@@ -273,6 +282,7 @@ def test_the_usual_4xx_responses_do_not_fail_a_trial(new_cluster):
     assert moved_share(after(cluster, 25)) > 0.8
 
 
+@pytest.mark.long
 def test_a_request_is_served_here_if_the_other_region_cannot_take_it(new_cluster):
     cluster = prepare(new_cluster, service=ALWAYS)
     visit(cluster, Crowd("dublin", 15, from_s=0, write_share=1))
@@ -310,6 +320,7 @@ def test_a_request_that_comes_back_after_a_reload_takes_the_new_route(new_cluste
     assert served_by(each for each in requests if each.duration_s > 1) == {"dublin"}
 
 
+@pytest.mark.long
 def test_a_region_that_cannot_forward_moves_its_clients_by_dns(new_cluster):
     cluster = prepare(new_cluster)
     cluster.file("dublin.yaml").update("balancer", region_failover="refuse")
@@ -342,6 +353,7 @@ def test_the_clients_of_a_route_that_is_never_forwarded_move_by_dns(new_cluster)
     assert error_rate(after(cluster, 90)) < 0.25
 
 
+@pytest.mark.long
 def test_a_tcp_pool_whose_connections_fail_moves_its_clients_by_dns(new_cluster):
     cluster = prepare(new_cluster)
     file = cluster.file("dublin.yaml")
@@ -384,6 +396,7 @@ def test_a_few_networks_move_nobody_in_a_quiet_region(new_cluster):
     assert moved_share(cluster.trace.requests) == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("networks", [1, 3])
 @pytest.mark.parametrize("fault", [{"status": 500}, {"delay_s": 30}], ids=["errors", "timeouts"])
 def test_the_few_clients_of_an_internal_service_are_forwarded(new_cluster, networks, fault):
@@ -395,6 +408,7 @@ def test_the_few_clients_of_an_internal_service_are_forwarded(new_cluster, netwo
     assert {each.by_dns for each in requests} == {"dublin"}
 
 
+@pytest.mark.long
 def test_the_only_client_of_a_standby_cannot_keep_others_from_moving_there(new_cluster):
     cluster = prepare(new_cluster)
     stranger = Crowd("virginia", 4, from_s=0, networks=1, paths=("/x",), is_measured=False)
@@ -419,6 +433,7 @@ def test_responses_that_break_off_are_errors(new_cluster):
     assert cluster.logged("dublin", "spill over to other regions")
 
 
+@pytest.mark.long
 def test_a_service_can_wait_longer_before_it_moves_clients(new_cluster):
     cluster = prepare(new_cluster, service={"outage": {"for": "30s"}})
     visit(cluster, Crowd("dublin", 5, from_s=0))
@@ -441,6 +456,7 @@ def test_min_networks_decides_whether_the_errors_of_one_network_page(
     assert (("error_rate", "page") in sent) is pages
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_worked", [True, False])
 def test_one_url_moves_clients_only_if_it_has_stopped_working(new_cluster, has_worked):
     def break_url():
@@ -497,6 +513,7 @@ def use_sticky_sessions(cluster):
         cluster.file(f"{region}.yaml").update("balancer/pools/web", sticky={"by": "cookie"})
 
 
+@pytest.mark.long
 def test_a_region_in_which_every_client_has_a_session_is_left_too(new_cluster):
     cluster = prepare(new_cluster)
     use_sticky_sessions(cluster)
@@ -511,6 +528,7 @@ def patient_clients(monkeypatch):
     monkeypatch.setattr("tests.simulation.crowds.PATIENCE_S", 300)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("patient_clients")
 @pytest.mark.parametrize("is_sticky", [False, True])
 def test_a_region_that_hangs_is_left_although_its_clients_keep_waiting(new_cluster, is_sticky):
@@ -523,6 +541,7 @@ def test_a_region_that_hangs_is_left_although_its_clients_keep_waiting(new_clust
     assert cluster.logged("dublin", "most requests have no response after 5 times timeouts.slow")
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("patient_clients")
 def test_an_application_that_hangs_everywhere_pages_and_gets_only_a_trial(new_cluster):
     cluster = prepare(new_cluster)
@@ -536,6 +555,7 @@ def test_an_application_that_hangs_everywhere_pages_and_gets_only_a_trial(new_cl
     assert ("error_rate", "page") in {(one.rule, one.level) for one in cluster.trace.notifications}
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("patient_clients")
 def test_responses_that_arrive_late_move_nobody_and_are_no_errors(new_cluster):
     cluster = prepare(new_cluster)
@@ -547,6 +567,7 @@ def test_responses_that_arrive_late_move_nobody_and_are_no_errors(new_cluster):
     assert not cluster.notified("error_rate")
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("patient_clients")
 def test_late_responses_do_not_bring_clients_back_after_a_hang_has_moved_them(new_cluster):
     cluster = prepare(new_cluster)
@@ -584,6 +605,7 @@ def failure_of(cluster):
     return next(problem for problem in cluster.status().problems if problem.rule == "error_rate")
 
 
+@pytest.mark.long
 def test_a_lost_trial_is_explained_with_the_time_of_the_next(new_cluster):
     cluster = prepare(new_cluster, redis=True)
     visit(cluster, Crowd("dublin", 8, from_s=0))
@@ -603,6 +625,7 @@ def test_a_lost_trial_is_explained_with_the_time_of_the_next(new_cluster):
     cluster.until(lambda: cluster.logged("dublin", "spill over to other regions"), within_s=10)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_sticky", [False, True])
 def test_the_suggested_command_moves_clients_whose_errors_are_no_outage(new_cluster, is_sticky):
     cluster = prepare(new_cluster, redis=True, service={"outage": {"error_rate": "50%"}})
@@ -635,6 +658,7 @@ def test_explain_knows_that_the_only_client_is_forwarded(new_cluster):
     assert "Clients stay" not in explained
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_scanner", [False, True])
 def test_responses_that_stall_after_their_head_page(new_cluster, has_scanner):
     cluster = prepare(new_cluster, redis=True)
@@ -648,6 +672,7 @@ def test_responses_that_stall_after_their_head_page(new_cluster, has_scanner):
     assert "stall after their head" in failure_of(cluster).text
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("networks", [4, 60])
 def test_a_url_that_stalls_in_all_regions_moves_nobody(new_cluster, networks):
     cluster = prepare(new_cluster, redis=True, service=ALWAYS)

@@ -160,6 +160,7 @@ def test_an_edge_probes_only_a_few_configured_targets_at_once(cluster):
             cluster.api("/preflight/probes", method="POST", targets=targets)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("capacity", "expected"), [(3, ["capacity/virginia"]), (6, [])])
 def test_the_standby_needs_capacity_for_its_own_and_the_moved_requests(cluster, capacity, expected):
     for region in cluster.topology.regions:

@@ -123,6 +123,7 @@ def test_a_drain_at_an_edge_waits_for_the_websockets_of_the_region(new_cluster):
     assert "its nodes have no clients left" in cluster.output("drain", "dublin", "--wait", "30s")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("returns", [True, False])
 def test_an_undrained_region_pages_only_if_it_does_not_return(new_cluster, returns):
     cluster = new_cluster(servers_per_region=1)

@@ -28,6 +28,7 @@ def occupy(cluster, host, port):
     return sock
 
 
+@pytest.mark.long
 def test_one_edge_restarts_first_for_another_redis_and_for_its_rollback(new_cluster):
     cluster = with_bundles(new_cluster, canary="3s", edge_count=3)
     # Unlike a real restart, a simulated one closes the ports for a second.
@@ -47,6 +48,7 @@ def test_one_edge_restarts_first_for_another_redis_and_for_its_rollback(new_clus
     assert not [alert for alert in cluster.trace.notifications if alert.level == "page"]
 
 
+@pytest.mark.long
 def test_a_region_is_removed_while_it_runs_and_added_before_its_host_exists(new_cluster):
     cluster = with_bundles(new_cluster, canary="2s", region_count=2)
     start(cluster)

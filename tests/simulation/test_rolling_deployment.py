@@ -39,6 +39,7 @@ async def warm_up(server):
     server.status = server.statuses["/health"] = 200
 
 
+@pytest.mark.long
 def test_the_script_fails_no_request(cluster):
     cluster.file("dublin.yaml").update("balancer/pools/web", retries={"attempts": 1})
     start(cluster)
@@ -73,6 +74,7 @@ def test_a_server_stays_drained_until_every_node_finds_it_healthy(cluster):
     assert "no running node has this name, or uses such a server" in output
 
 
+@pytest.mark.long
 def test_a_node_without_redis_blocks_the_wait_and_a_stopped_one_does_not(cluster):
     start(cluster)
     run(cluster, DRAIN)
@@ -106,6 +108,7 @@ def test_sessions_and_websockets_at_another_node_keep_a_server_busy(cluster):
     assert user.visit("dublin-b") == 2
 
 
+@pytest.mark.long
 def test_the_last_usable_server_is_not_drained(cluster):
     start(cluster)
     other = "dublin/web/dublin-web-2"

@@ -60,6 +60,7 @@ def test_a_killed_region_is_left_and_used_again(new_cluster):
     assert alerts == ["firing", "resolved"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("action", [Action.FREEZE, Action.ISOLATE])
 def test_a_silent_region_is_left_while_the_store_is_down(new_cluster, action):
     silence = Step(action, "dublin", 26, 10 + stall_s(action))
@@ -99,6 +100,7 @@ def test_planned_work_of_all_kinds_is_accepted_and_sends_no_alert(new_cluster):
     assert trace.notifications == []
 
 
+@pytest.mark.long
 def test_open_connections_follow_a_switchover_and_the_way_back_without_redis(new_cluster):
     trace = play(
         new_cluster,
@@ -114,6 +116,7 @@ def test_open_connections_follow_a_switchover_and_the_way_back_without_redis(new
         assert [region for region, _ in regions] == ["virginia", "dublin", "virginia"]
 
 
+@pytest.mark.long
 def test_a_node_that_was_dead_during_a_rollback_ends_with_the_same_configuration(new_cluster):
     trace = play(new_cluster, Step(Action.ROLLBACK, "", 20, 5), Step(Action.KILL, "dublin", 23, 6))
     assert any("a rollback of this node" in line for line in trace.log)
@@ -143,6 +146,7 @@ def test_a_full_disk_is_reported_and_an_override_works_despite_it(new_cluster):
     assert "resource_shortage" in {alert.rule for alert in trace.notifications}
 
 
+@pytest.mark.long
 def test_two_applies_at_once_a_replay_and_a_rollback_end_with_one_version(new_cluster):
     trace = play(
         new_cluster,
@@ -155,6 +159,7 @@ def test_two_applies_at_once_a_replay_and_a_rollback_end_with_one_version(new_cl
     assert [one.exit_code for one in trace.commands if one.arguments[0] == "rollback"] == [0]
 
 
+@pytest.mark.long
 def test_claims_keep_changing_while_an_edge_restarts_without_redis(new_cluster):
     trace = play(
         new_cluster,

@@ -140,6 +140,7 @@ def test_a_region_with_spillover(new_cluster, spillover, fault, wait_s):
     assert "weight" in {event["kind"] for event in cluster.api("/history")["events"]}
 
 
+@pytest.mark.long
 def test_the_error_rate_follows_a_fault_and_its_repair(new_cluster):
     cluster = with_clients(new_cluster, "off")
     cluster.servers["dublin-web-1"].error_share = 0.3
@@ -161,6 +162,7 @@ def error_rates(cluster, region):
     return fractions(row["errors at the servers"] + row["errors seen by clients"])
 
 
+@pytest.mark.long
 def test_errors_that_retries_hide_show_only_at_the_servers(new_cluster):
     cluster = with_clients(new_cluster, "always")
     cluster.servers["dublin-web-1"].status = 500
@@ -168,6 +170,7 @@ def test_errors_that_retries_hide_show_only_at_the_servers(new_cluster):
     assert error_rates(cluster, "virginia") == [0, 0]
 
 
+@pytest.mark.long
 def test_all_screens_count_forwarded_requests_for_the_errors_seen_by_clients(new_cluster):
     cluster = with_clients(new_cluster, write_share=1.0)  # a GET that stays would be retried
     cluster.servers["dublin-web-1"].status = 500
@@ -269,6 +272,7 @@ def test_the_loss_of_the_primary_site_is_one_problem(new_cluster, wait_for_prima
     assert sent_pages(cluster)[1:] == [("resolved", "region_down", "dublin")]
 
 
+@pytest.mark.long
 def test_a_database_that_does_not_fail_over_pages_again(new_cluster):
     cluster = with_database(new_cluster)
     with cluster.power_off("dublin"):
@@ -277,6 +281,7 @@ def test_a_database_that_does_not_fail_over_pages_again(new_cluster):
         assert "100 % errors seen by clients (last 10 s)" in cluster.status("edge-2").impact.text
 
 
+@pytest.mark.long
 def test_a_silenced_loss_of_a_site_does_not_delay_the_page_for_errors_elsewhere(new_cluster):
     cluster = with_database(new_cluster, wait_for_primary="0s")
     cluster.output("alerts", "silence", "region_down", on="edge-2")
@@ -301,6 +306,7 @@ def test_a_switchover_shows_its_errors_and_their_end_without_a_page(new_cluster)
     assert sent_pages(cluster) == []
 
 
+@pytest.mark.long
 def test_the_requests_that_a_pause_parks_are_shown_without_a_page(new_cluster):
     cluster = with_database(new_cluster)
     impacts = []
@@ -368,6 +374,7 @@ def assert_one_level_and_start(cluster, page):
     assert starts == pytest.approx([page.started_unix_s] * 3, abs=1)
 
 
+@pytest.mark.long
 def test_a_paused_machine_is_only_history(new_cluster):
     cluster = with_clients(new_cluster)
     assert cluster.api("/history")["problems"] == []

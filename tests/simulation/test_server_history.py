@@ -48,6 +48,7 @@ def totals(cluster, figure="requests", exit_code=0):
     return {series["server"]: series["total"][figure] for series in json.loads(output)["servers"]}
 
 
+@pytest.mark.long
 def test_an_operator_finds_the_server_that_was_slow(new_cluster):
     cluster = new_cluster(region_count=1, nodes_per_region=2)
     configure(cluster)

@@ -125,6 +125,7 @@ def test_the_loss_of_the_site_is_not_waited_for(new_cluster, has_balancers):
 # A node that can't reach the servers
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_balancers", [False, True])
 def test_a_node_without_servers_leaves_its_clients_to_the_other(new_cluster, has_balancers):
     cluster = started(new_cluster, has_balancers=has_balancers, **ACTIVE_PASSIVE)
@@ -152,6 +153,7 @@ def test_a_service_check_that_fails_first_waits_for_the_server_checks(new_cluste
         keeps(cluster, lambda: cluster.resolve() == ["dublin"], 5)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("service", "status"), [(ACTIVE_PASSIVE, 503), ({}, 200)])
 def test_a_node_without_servers_forwards_nothing_to_a_passive_region(new_cluster, service, status):
     cluster = started(new_cluster, **service)
@@ -193,6 +195,7 @@ def test_no_node_is_withdrawn_when_the_servers_fail_and_return(new_cluster):
         keeps(cluster, lambda: ready(cluster) == [200, 200], 8)
 
 
+@pytest.mark.long
 def test_a_lost_check_does_not_end_the_drain_of_the_other_node(new_cluster):
     cluster = started(new_cluster)
     cluster.output("drain", "dublin/a")
@@ -221,6 +224,7 @@ def test_a_node_whose_own_server_fails_is_withdrawn(new_cluster):
     cluster.until(lambda: ready(cluster) == [503, 200], within_s=10)
 
 
+@pytest.mark.long
 def test_the_passive_region_gets_requests_only_when_both_local_servers_stop(new_cluster):
     cluster, servers = with_local_servers(new_cluster, **ACTIVE_PASSIVE)
     servers[0].kill()
@@ -277,6 +281,7 @@ def test_a_drained_node_is_idle_only_after_its_address_has_expired(new_cluster):
     assert in_dns() == list(NODES)
 
 
+@pytest.mark.long
 def test_a_drained_node_serves_late_clients_itself_and_is_not_idle(new_cluster):
     cluster = started(new_cluster)
     client = SteadyClient(cluster, "dublin-a")
@@ -303,6 +308,7 @@ def test_a_drained_node_closes_connections_and_does_not_wait_for_websockets(new_
     assert websocket.exchange("hello")
 
 
+@pytest.mark.long
 def test_a_drain_fails_if_no_other_node_takes_the_address(new_cluster):
     cluster = started(new_cluster, has_balancers=True)
     cluster.output("drain", "dublin/a")
@@ -325,6 +331,7 @@ def test_the_last_serving_node_keeps_its_clients(new_cluster):
     assert "no other node of its region is serving" in output
 
 
+@pytest.mark.long
 def test_a_node_stays_drained_until_it_runs_and_reaches_the_servers(new_cluster):
     cluster = started(new_cluster)
     cluster.output("drain", "dublin/a")

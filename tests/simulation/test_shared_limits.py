@@ -47,6 +47,7 @@ def test_nodes_count_together_and_alone_while_redis_is_down(new_cluster, options
     assert 10 <= admitted(cluster, "dublin", "ab" * 12, "with Redis again") <= 11
 
 
+@pytest.mark.long
 def test_a_distant_redis_keeps_the_rate_and_refuses_nothing_below_it(new_cluster):
     cluster = with_limit(new_cluster, rate="20/s", burst=5)
     assert admitted(cluster, "virginia", "ab" * 40, "steady", pause_s=0.055) == 80

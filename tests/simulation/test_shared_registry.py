@@ -139,6 +139,7 @@ def test_servers_on_loopback_or_a_unix_socket_stay_with_their_node(new_cluster):
     assert "remove it first" in moved
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_5000_saved_servers_are_shared_and_cause_no_idle_traffic(new_cluster):
     cluster = prepare(new_cluster)

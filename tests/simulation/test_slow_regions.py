@@ -125,6 +125,7 @@ def test_timeouts_are_ignored_for_a_minute_while_clients_are_served(new_cluster)
     leaves(cluster, FROZEN_FAILOVER_S + 1)
 
 
+@pytest.mark.long
 def test_timeouts_count_if_only_a_few_clients_get_through(new_cluster):
     cluster, clients = with_stalling_check(new_cluster)
     for client in clients[1:]:

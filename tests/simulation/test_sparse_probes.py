@@ -1,5 +1,7 @@
 """Among seven regions, each probes only three others, and can still forward to all of them."""
 
+import pytest
+
 from tests.simulation.applications import Shop
 from tests.simulation.config_edits import remove_redis
 from tests.simulation.helpers import (
@@ -33,6 +35,7 @@ def probed_by_dublin(cluster):
     return {name for name, region in regions.items() if "probe" in region["evidence"]}
 
 
+@pytest.mark.long
 def test_a_region_follows_the_votes_and_forgets_them_when_redis_is_lost(new_cluster):
     cluster = seven_regions(new_cluster)
     cluster.start()

@@ -4,6 +4,8 @@ import hashlib
 import json
 from collections import Counter
 
+import pytest
+
 from tests.simulation.config_edits import remove_redis
 
 # As from another version, or written by hand: the checksum is right, but the content isn't.
@@ -102,6 +104,7 @@ def test_request_totals_begin_at_zero_after_a_stop_and_a_start(new_cluster):
         cluster.stop("dublin")
 
 
+@pytest.mark.long
 def test_idle_nodes_write_only_their_uptimes_and_traffic_and_those_once_a_minute(new_cluster):
     cluster = new_cluster(servers_per_region=1)
     cluster.start()

@@ -38,6 +38,7 @@ def test_an_idle_standby_does_not_add_to_the_load(new_cluster):
     assert moved_share(requests_after(cluster, 0, for_s=10)) == 0
 
 
+@pytest.mark.long
 def test_the_capacity_limits_the_sum_of_all_nodes(new_cluster):
     cluster = with_two_nodes(new_cluster, in_dns="ab", capacity=30)
     start_crowds(cluster, Crowd("dublin", 45, from_s=0, networks=200))

@@ -43,6 +43,7 @@ def run(new_cluster, **intervals):
     return cluster
 
 
+@pytest.mark.long
 def test_clients_leave_a_region_that_has_lost_its_link_to_the_primary(new_cluster):
     cluster = run(new_cluster)
     lost_s = clock.elapsed_s
@@ -55,6 +56,7 @@ def test_clients_leave_a_region_that_has_lost_its_link_to_the_primary(new_cluste
         assert "can't reach its primary, although dublin can" in problem.headline
 
 
+@pytest.mark.long
 def test_requests_wait_again_if_the_other_region_loses_the_primary_too(new_cluster):
     cluster = run(new_cluster)
     with cluster.partition("virginia", PRIMARY):
@@ -69,6 +71,7 @@ def test_requests_wait_again_if_the_other_region_loses_the_primary_too(new_clust
     assert requests and error_rate(requests) == 0
 
 
+@pytest.mark.long
 def test_requests_wait_for_a_restart_that_the_other_region_notices_late(new_cluster):
     cluster = run(new_cluster, dublin="15s")
     database = cluster.programs[PRIMARY]
