@@ -12,6 +12,7 @@ from pathlib import Path
 from tests.lab.deployment.deployment import MONITOR, WAIT_S, Deployment, log
 from tests.lab.deployment.sites import NAMES, Site, sites_named
 from tests.lab.deployment.tutorial import Reader, Step, step_with
+from tests.lab.interop.apps.application import DEBIAN_PYTHON
 from tests.lab.interop.apps.databases import patroni_settings
 from tests.support.clusters.sandbox import ROOT, until
 from tests.support.config.config_file import ConfigFile
@@ -20,7 +21,8 @@ from tests.support.hosts.network import inside
 from tests.support.measuring.cpu_time import hurry
 from tests.support.repo.primary_designs import apply_design
 
-PYTHONPATH = f"{ROOT / '.cache/django'}:{Path(__file__).parent}"
+PACKAGES = ROOT / ".cache/django"  # those of requirements.txt
+PYTHONPATH = f"{PACKAGES}:{Path(__file__).parent}"
 THREADS = 40  # as in the guide
 
 
@@ -40,6 +42,8 @@ class PrimaryDeployment(Deployment):
         self.folder.chmod(0o711)  # PostgreSQL doesn't run as root
         self._data.mkdir()
         shutil.chown(self._data, "postgres")
+        # That user may be unable to read the checkout.
+        shutil.copytree(PACKAGES / "patroni", self._data / "patroni")
         for site in self.sites:
             self._start_etcd(site)
         self._start_patroni(first)
@@ -139,7 +143,8 @@ class PrimaryDeployment(Deployment):
         # PostgreSQL leaves the process group, but it ends with these namespaces, as does its shared memory.
         contained = ("unshare", "--pid", "--ipc", "--mount-proc", "--fork")
         as_postgres = ("setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups")
-        self._start(site, "patroni", *contained, *as_postgres, "patroni", str(file))
+        patroni = ("env", f"PYTHONPATH={self._data}", DEBIAN_PYTHON, "-m", "patroni", str(file))
+        self._start(site, "patroni", *contained, *as_postgres, *patroni)
 
     def _start_django(self, site: Site) -> None:
         gunicorn = self._python(site, 5433 if self.design == "tcp" else 5432, "gunicorn")
