@@ -8,7 +8,7 @@ from functools import partial
 from tests.lab.deployment.deployment import DOMAIN, WAIT_S, log
 from tests.lab.deployment.monitor import Monitor
 from tests.lab.deployment.primary.deployment import PrimaryDeployment
-from tests.lab.deployment.primary.users import UserRequest, Users
+from tests.lab.deployment.primary.users import BROWSER_AGENTS, UserRequest, Users
 from tests.lab.deployment.scenario import afterwards
 from tests.lab.deployment.sites import Site
 from tests.support.clusters.sandbox import until
@@ -136,7 +136,8 @@ class PrimaryScenario:
                 self._wait_for_promotion()
             else:
                 time.sleep(WATCH_S)
-            self._wait_until_served(time.monotonic())
+            # If an upload has filled the socket, Chromium keeps a dead connection until TCP gives up.
+            self._wait_until_served(time.monotonic(), with_browser=site == self._deployment.witness)
 
     def _partition(self) -> None:
         """Users who reach the isolated site may fail until the end, so only the others must be served."""
@@ -179,16 +180,18 @@ class PrimaryScenario:
             return all(answer.regions == {self._primary.name} for answer in answers)
         return all(one.is_nearest for one in answers if one.client in self._deployment.regions)
 
-    def _wait_until_served(self, since_s: float) -> None:
+    def _wait_until_served(self, since_s: float, *, with_browser: bool = True) -> None:
         """Waits for a period in which there are requests of all kinds, and all succeed."""
+        ignored = () if with_browser else BROWSER_AGENTS
+        kinds = {"read", "write", "upload"} | ({"message"} if with_browser else set())
 
         def is_steady() -> bool:
             to_s = time.monotonic() - STEADY_S / 2
             from_s = to_s - STEADY_S
-            if from_s < since_s or not self._users.have_finished(from_s, to_s):
+            if from_s < since_s or not self._users.have_finished(from_s, to_s, without=ignored):
                 return False
-            requests = self._users.started_between(from_s, to_s)
-            has_all = {one.kind for one in requests} == {"read", "write", "upload", "message"}
+            requests = self._users.started_between(from_s, to_s, without=ignored)
+            has_all = {one.kind for one in requests} == kinds
             return has_all and not any(request.failure for request in requests)
 
         try:

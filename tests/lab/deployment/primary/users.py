@@ -7,7 +7,7 @@ import random
 import secrets
 import ssl
 import time
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable, Collection, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import Literal
@@ -31,6 +31,8 @@ UPLOAD_BYTES = (200_000, 1_500_000)  # on both sides of `buffers.body`
 UPLOAD_INTERVAL_S = 4.0
 MESSAGE_INTERVAL_S = 0.5
 LOOKUPS_MAX = 200
+WEBSOCKET = "WebSocket"
+BROWSER_AGENTS = (Chromium.name, WEBSOCKET)
 
 Kind = Literal["login", "read", "write", "upload", "message"]
 
@@ -53,7 +55,7 @@ class Users(Clients):
     def __init__(self, deployment: PrimaryDeployment, rate: float) -> None:
         super().__init__(deployment, dict.fromkeys(deployment.regions, rate))
         self.active_sites: set[Site] = set()
-        self._unfinished_since_s: list[float] = []
+        self._unfinished: list[tuple[float, str]] = []  # the start of each request, and its agent
         self._agents: list[Agent] = []
         self._http2 = ssl.create_default_context(cafile=deployment.folder / "root.pem")
         self._http2.set_alpn_protocols(["h2"])
@@ -63,12 +65,21 @@ class Users(Clients):
             if isinstance(agent, KeepsConnection):
                 agent.reconnect()
 
-    def have_finished(self, from_s: float, to_s: float) -> bool:
-        """Whether all requests that began in this period have a result."""
-        return not any(from_s <= time_s < to_s for time_s in self._unfinished_since_s.copy())
+    def have_finished(self, from_s: float, to_s: float, without: Collection[str] = ()) -> bool:
+        """Whether all requests that began in this period have a result, except those of some agents."""
+        return not any(
+            from_s <= started_s < to_s and agent not in without
+            for started_s, agent in self._unfinished.copy()
+        )
 
-    def started_between(self, from_s: float, to_s: float) -> list[UserRequest]:
-        return [request for request in self.requests if from_s <= request.started_s < to_s]
+    def started_between(
+        self, from_s: float, to_s: float, without: Collection[str] = ()
+    ) -> list[UserRequest]:
+        return [
+            request
+            for request in self.requests
+            if from_s <= request.started_s < to_s and request.agent not in without
+        ]
 
     def _run(self, site: Site) -> None:
         if site in self.rates:
@@ -156,7 +167,8 @@ class Users(Clients):
     ) -> bool:
         """Waits for a response, and returns whether it is a success."""
         started_s = time.monotonic()
-        self._unfinished_since_s.append(started_s)
+        agent_name = WEBSOCKET if kind == "message" else agent.name
+        self._unfinished.append((started_s, agent_name))
         status = None
         served_by = failure = ""
         try:
@@ -175,11 +187,11 @@ class Users(Clients):
         self.requests.append(
             UserRequest(
                 *outcome,
-                agent="WebSocket" if kind == "message" else agent.name,
+                agent=agent_name,
                 kind=kind,
                 token=token,
                 status=status,
             )
         )
-        self._unfinished_since_s.remove(started_s)
+        self._unfinished.remove((started_s, agent_name))
         return not failure
