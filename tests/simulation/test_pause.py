@@ -7,6 +7,7 @@ import signal
 import pytest
 
 from gslb.admin.client import NodeRefused
+from gslb.control.health.traffic_monitor import COMPARE_S
 from gslb.runtime import clock as node_clock
 from tests.simulation.cluster import address
 from tests.simulation.config_edits import remove_redis, use_node_keys
@@ -363,7 +364,8 @@ def test_an_external_balancer_must_be_skipped(cluster):
 def test_a_small_queue_causes_a_warning(cluster):
     cluster.file("dublin.yaml").update("balancer/pools/web", queue={"size": 10})
     settle(cluster)
-    for _ in range(40):
+    # The rate is reported every COMPARE_S, and needs time to reach the edge.
+    for _ in range(int(2 * COMPARE_S / 0.25)):
         send_request("dublin")
         cluster.wait(0.25)
     during_commands(lambda: None)
