@@ -77,7 +77,12 @@ def run(server: str, limits: Sequence[int], addresses: Addresses) -> bool:
     missed = [cell for cell, result in results if cell.balancer == "gslb" and not result.meets_aim]
     for cell in missed:
         print(f"MISSED: {cell.load}, limit {cell.pool.max_connections} ({cell.pool.name})")
-    return not missed
+    # No request takes that long, so a worker has waited on a connection without one.
+    log = folder / "gunicorn.log"
+    was_blocked = log.exists() and "WORKER TIMEOUT" in log.read_text()
+    if was_blocked:
+        print(f"MISSED: a worker of gunicorn has timed out ({log})")
+    return not missed and not was_blocked
 
 
 def main() -> int:

@@ -55,9 +55,6 @@ def gunicorn(folder: Path, ports: Sequence[int]) -> Iterator[None]:
             stack.enter_context(program(command, folder / "gunicorn.log", cwd=HERE))
             wait_for_port(HOST, port)
         yield
-    log = folder / "gunicorn.log"
-    # No request takes that long, so a balancer has left a connection without one.
-    assert "WORKER TIMEOUT" not in log.read_text(), f"see {log}"
 
 
 @contextlib.contextmanager
