@@ -422,8 +422,8 @@ class ServerConnections:
     def sweep(self, now: float) -> Generator[None, None, int]:
         """Close the connections that have been idle for too long, and return how many are open.
 
-        One that has never carried a request is closed, too. A synchronous server, such as gunicorn,
-        has a worker waiting for that request, which serves nobody else meanwhile.
+        One that has never carried a request is closed, too, if the server may be synchronous. Such a
+        server, like gunicorn, has a worker waiting for that request, which serves nobody else.
         """
         may_be_synchronous = not (self.http2 or self.rule.between_sites)
 

@@ -13,6 +13,7 @@ from gslb.balancer.proxy.proxy import SWEEP_INTERVAL_S
 from gslb.common.distance import ROUND_TRIP_MAX_S
 from gslb.model import Connections
 from tests.support.clocks.async_wait import until
+from tests.support.http.http2_server import serving
 from tests.support.proxy.proxy_harness import OK, one_response, plan_of, pool_of, read_head
 
 pytestmark = pytest.mark.quick_clock
@@ -187,9 +188,11 @@ async def test_an_unused_connection_does_not_block_a_synchronous_server(start, b
         assert await status_of(second, GET) == 200
 
 
-@pytest.mark.parametrize(("options", "kept"), [({}, 0), ({"between_sites": True}, 1)])
-async def test_an_unused_connection_is_kept_only_to_another_region(start, backend, options, kept):
-    running = await start(plan_of(pool_with([await backend()], **options)))
+@pytest.mark.parametrize(("kind", "kept"), [("http1", 0), ("http2", 1), ("region", 1)])
+async def test_an_unused_connection_is_kept_if_it_blocks_no_worker(start, backend, kind, kept):
+    server = await backend(serving()) if kind == "http2" else await backend()
+    pool = replace(pool_with([server], between_sites=kind == "region"), http2=kind == "http2")
+    running = await start(plan_of(pool))
     connections = running.proxy.pools["web"].connections["web-1"]
     opened = asyncio.Event()
     running.proxy.connector.connect(connections, None, opened.set)
