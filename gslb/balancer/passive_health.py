@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from gslb.balancer.routing.pool_services import PoolServices
 from gslb.balancer.self_report import checked_capacity, has_servers
+from gslb.health.passive.busy_pool import pages_hang
 from gslb.health.passive.full_pool import NOTICED_S, is_full
 from gslb.health.passive.hang import HangDetector
 from gslb.health.passive.outage import KnownClients
@@ -38,6 +39,7 @@ from gslb.health.passive.stalls import StallDetector
 from gslb.health.passive.stay import Stay, StayReason, fails_late, needs_reason
 from gslb.health.passive.usual_speed import UsualSpeed
 from gslb.health.regions.region_reports import PoolReport, RegionReports
+from gslb.health.server_verdict import SLOW_GRACE_S
 from gslb.model import (
     Destination,
     OutageRule,
@@ -175,8 +177,9 @@ class PassiveHealth:
             if sample.group.served in _SERVED_HERE:
                 self.stalls[key].add(sample)
                 self.small_stalls[key].add(sample)
-            if sample.progress and not (sample.votes or sample.overdue or sample.answered_late):
-                continue  # it has nothing for spillover
+            news = sample.votes or sample.overdue or sample.answered_late or sample.slow_answers
+            if sample.progress and not news:
+                continue  # only the stall detectors read it
             if sample.group.served not in {Served.BY_NODE, Served.BY_SERVER, Served.NOT_YET}:
                 self.windows[sample.group].add(sample, now)
             if sample.group.served in _SERVED_HERE:
@@ -242,6 +245,20 @@ class PassiveHealth:
         """Whether most client networks of a pool get their responses, however slowly, if it has any."""
         score = Score.of(self.votes_of_pool(pool, now - COUNTED_S, now))
         return not score.networks or score.failed < 1 / 2
+
+    def with_hanging_pages(self, pools: Collection[str], now: float) -> set[str]:
+        """Return those of the pools whose `pages_hang`."""
+
+        def was_quick(sample: RequestSample, path: bytes) -> bool:
+            paths = self._paths.get(sample.group.key)
+            return paths is not None and not paths.has_never_worked(path)
+
+        samples = self.samples_by_pool(now - SLOW_GRACE_S, now) if pools else {}
+        return {
+            pool
+            for pool in pools
+            if pages_hang(samples.get(pool, ()), was_quick, self.min_networks_of(pool))
+        }
 
     def broken_paths(self, pool: str) -> set[bytes]:
         """Return the paths of a pool that have never worked."""

@@ -24,6 +24,7 @@ CPU = 8
 MEMORY = 9
 QUEUE_RANK = 10  # of the sessions that wait for it: see proxy/servers/request_queue.py
 SLOTLESS = 11  # those of the active requests that hold no slot: see proxy/streams.py
+SLOW_ANSWERS = 12  # good responses that may have waited in a queue: see health/passive/busy_pool.py
 # The remaining cells are a histogram of response times. Each covers four buckets of TIMES.
 TIMES_FIRST = SERVER_CELLS - len(SERVER_TIMES) - 1
 _LOAD_UNIT = 1_000_000
@@ -83,6 +84,7 @@ class ServerStats:
     cpu: float | None = None
     memory: float | None = None
     slots_in_use: int = 0  # the running requests that count towards `max_connections`
+    slow_answers: int = 0
 
     @property
     def total(self) -> int:
@@ -120,6 +122,7 @@ def stats_of(rows: Sequence[Cells], first: int) -> ServerStats:
         cpu=cpu,
         memory=memory,
         slots_in_use=cells[ACTIVE] - cells[SLOTLESS],
+        slow_answers=cells[SLOW_ANSWERS],
     )
 
 

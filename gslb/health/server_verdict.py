@@ -26,7 +26,7 @@ class CheckVerdict(Enum):
     COUNTS = ""
     PAUSED = "its service is paused"
     OVERLOADED = "it is working off its queue"
-    BUSY = "its pool is busy and it answers requests"
+    BUSY = "its pool is busy and it answers requests that have waited"
     SLOW = "it has answered recently, and no other server passes"
     RESTARTING = "it may be restarting, and no other server passes"
 
@@ -43,8 +43,8 @@ class FailureEvidence:
         is_decisive: This failure would take it down.
         is_last: See `PoolHistory.is_last`.
         refused_s: For how long it has refused connections; infinite unless it has refused this one.
-        silent_s: The time since it has passed a check or answered a request, or its pool has passed
-            a check within LONG_CHECK_S.
+        silent_s: The time since it has passed a check or given a slow answer (busy_pool.py), or its
+            pool has passed a check within LONG_CHECK_S.
         unpassed_s: The time since it has passed a check.
         has_spillover: No service of its pool has `spillover: off`.
         serves_most_clients: Its pool does, or has none.

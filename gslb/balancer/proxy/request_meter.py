@@ -164,7 +164,8 @@ class RequestMeter:
         if (
             tally is not None
             and is_usual
-            and self._clock() - request.started <= exchange.route.deadlines.timeouts.slow_s
+            and (took_s := self._clock() - request.started) < pool.slow_answer_s
+            and took_s <= exchange.route.deadlines.timeouts.slow_s
             and not self._session_failures
         ):
             tally.add_good(network_of(exchange.address), exchange.target)
@@ -183,6 +184,7 @@ class RequestMeter:
             session = self._session_of(exchange)
             if session is not None:
                 self._session_failures.pop(session, None)
+        self._count_if_slow_answer(exchange)
         if exchange.is_overdue:
             self._tally_of(exchange).add_late_answer(network_of(exchange.address), exchange.target)
         if self.count_if_slow(exchange):
@@ -199,6 +201,20 @@ class RequestMeter:
                 tally.add_refusal(network)
         elif refusals > REFUSALS_MAX:
             tally.add_failure(network, exchange.target, is_seen=False)
+
+    def _count_if_slow_answer(self, exchange: HttpExchange) -> None:
+        """Count a response that may have waited where its server's check waits: see busy_pool.py.
+
+        Only the server's own time counts, and not that of an upload, our queue or an earlier try.
+        """
+        request = exchange.request
+        pool = exchange.pool
+        if request.pool is not pool or request.server is None or request.has_unsent_body:
+            return
+        waited_s = self._clock() - max(request.tried_at, request.completed_at)
+        if waited_s >= pool.slow_answer_s and not exchange.wants_event_stream:
+            pool.answered_slowly(request.server.id)
+            self._tally_of(exchange).add_slow_answer(network_of(exchange.address), exchange.target)
 
     def _count_refusal(self, exchange: HttpExchange, head: bytes) -> int:
         """Return how many 4xx responses in a row a region has given in a trial, up to this one.

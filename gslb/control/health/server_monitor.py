@@ -246,7 +246,9 @@ class ServerMonitor(Component):
         self._state_changes = StateChanges()
         self.paused: Collection[str] = ()  # the pools that may lack a database: see PauseControl
         self.unreachable_primaries: Mapping[str, str] = {}  # see PrimaryMonitor
-        self.serving_most_clients: Collection[str] = ()  # of `slow_pools`: see SpilloverMonitor
+        # Two subsets of `slow_pools`, which the SpilloverMonitor sets.
+        self.serving_most_clients: Collection[str] = ()
+        self.with_hanging_pages: Collection[str] = ()
         publisher.on(RequestSamples, self._record_requests)
 
     def restore(self, saved: SavedServers, *, is_recent: bool) -> None:
@@ -448,11 +450,13 @@ class ServerMonitor(Component):
         self._pools[name].busy.record(
             server,
             stats.answers - stats.errors,
+            stats.slow_answers,
             probe.took_s / watched.health.timeout_s,
             now,
             passed=probe.ok,
             has_replied=probe.has_replied,
             is_working=watched.is_working(probe, now),
+            has_hanging_pages=name in self.with_hanging_pages,
         )
 
     def _record_pass(self, key: str, began: float) -> None:
@@ -474,7 +478,7 @@ class ServerMonitor(Component):
         is_repeated = history.failing_since < began
         if is_last and is_repeated and (other := pool.history.take_recheck()):
             self.probes.hurry({str(ServerKey(name, other))})
-        answered_at = max(history.passed_at, pool.busy.answered_at(server))
+        answered_at = max(history.passed_at, pool.busy.answered_slowly_at(server))
         is_idle = answered_at < began and watched.state is State.UP and not watched.is_strict
         if is_last and is_idle and is_unanswered(probe):
             self._begin_long_check(key)

@@ -105,11 +105,13 @@ class SpilloverMonitor(Component):
             cluster = ClusterEvidence(status, reports, round_trips_s, rates, saturated)
             old = pool_reports(self._pool_spillover)
             self._pool_spillover = self.passive_health.update(cluster, now)
+            slow_pools = self._servers.slow_pools()
             self._servers.serving_most_clients = {
-                pool
-                for pool in self._servers.slow_pools()
-                if self.passive_health.serves_most_clients(pool, now)
+                pool for pool in slow_pools if self.passive_health.serves_most_clients(pool, now)
             }
+            self._servers.with_hanging_pages = self.passive_health.with_hanging_pages(
+                slow_pools, now
+            )
             self._log_changes()
             self._log_spillover()
             self._log_full_pools()

@@ -4,32 +4,73 @@ A check waits in the same queue as the requests, so under load it times out, or 
 request. Taking the server out would overload the other servers, which would go down in turn. So a
 failed check doesn't count if both of these are true:
 
-- The server is busy: it answers requests, and its checks have to wait.
+- The server is busy: its checks have to wait, and it answers requests that had to wait, too.
 - Most servers of its pool are busy. A server that fails its checks without being busy counts against this
   majority. Otherwise the last server would take all the load, and keep the pool from failing open.
 
 For example, three servers answer requests, and their checks have a timeout of 1 s. One check times
 out. If the other two take 0.6 s, all three servers are busy, and the failure is *excused*. If they
 take 10 ms, the fault is that server's own, and the failure counts.
+
+A *slow answer* is a good response whose head came at least half of the check's timeout after the end
+of its request. A quick one didn't wait where the check waits: static files are served while the
+database hangs. Long polls are served then, too, and look like slow answers. `pages_hang` tells when
+they are the only ones.
 """
 
 from __future__ import annotations
 
 import math
+from collections.abc import Callable, Collection
 from dataclasses import dataclass
 
-SLOW_SHARE = 0.5  # of its timeout; a check that takes longer has waited
+from gslb.health.passive.passive_checks import RequestSample
+from gslb.model import Pool
+
+SLOW_SHARE = 0.5  # of its timeout; a check or a request that takes longer has waited
 # Checks can be 0.3 s apart, and a slow server may finish no request from one check to the next.
 ANSWER_S = 3.0
 WAIT_S = 15.0  # a full queue refuses most checks at once, but admits a check within this time
 
 
+def slow_answer_s(pool: Pool) -> float:
+    """Return from when on an answer is slow, by the shortest timeout of a pool's checks."""
+    checks = filter(None, (server.health or pool.health for server in pool.servers))
+    return SLOW_SHARE * min((check.timeout_s for check in checks), default=math.inf)
+
+
+def pages_hang(
+    samples: Collection[RequestSample],
+    was_quick: Callable[[RequestSample, bytes], bool],
+    min_networks: int,
+) -> bool:
+    """Whether requests for a pool's usually quick paths wait, and only other paths get slow answers.
+
+    The paths of long polls can't simply be left out: in a pool whose pages always take seconds,
+    their answers are the only sign of work. So they are disregarded only beside pages that hang.
+
+    Args:
+        samples: Those of the last seconds.
+        was_quick: Whether a path in a sample is usually answered within `timeouts.slow`.
+        min_networks: So many networks must wait, or else half of those with slow requests. One
+            client could send such a request, and leave before its answer.
+    """
+    if any(was_quick(sample, path) for sample in samples for path in sample.slow_answers):
+        return False
+    slow = [(sample, vote) for sample in samples for vote in sample.votes if vote.slow]
+    waiting = {vote.network for sample, vote in slow if was_quick(sample, vote.slow_path)}
+    networks = {vote.network for _, vote in slow}
+    return bool(waiting) and len(waiting) >= min(min_networks, len(networks) / 2)
+
+
 @dataclass(slots=True)
 class _Server:
-    """A server's total of answers at its last check, and when it last showed signs of load."""
+    """A server's totals at its last check, and when it last showed signs of load."""
 
     answers: int
+    slow_answers: int
     answered_at: float = -math.inf
+    answered_slowly_at: float = -math.inf
     waited_at: float = -math.inf
 
 
@@ -52,28 +93,35 @@ class BusyPool:
         self,
         name: str,
         answers: int,
+        slow_answers: int,
         timeout_share: float,
         now: float,
         *,
         passed: bool,
         has_replied: bool,
         is_working: bool = False,
+        has_hanging_pages: bool = False,
     ) -> None:
         """Record the result of a server's check.
 
         Args:
             name: The server.
             answers: The total of its responses to requests, without those with a 5xx status.
+            slow_answers: The total of the slow ones among them.
             timeout_share: The duration of the check, as a share of its timeout.
             now: The time on the monotonic clock.
             passed: Whether the check has passed.
             has_replied: Whether the check has got a reply, even a wrong one.
             is_working: Whether the server answers clients that have left: see load_shedding.py.
+            has_hanging_pages: See `pages_hang`.
         """
-        server = self._servers.setdefault(name, _Server(answers))
+        server = self._servers.setdefault(name, _Server(answers, slow_answers))
         if answers > server.answers:
             server.answered_at = now
+        if slow_answers > server.slow_answers and not has_hanging_pages:
+            server.answered_slowly_at = now
         server.answers = answers
+        server.slow_answers = slow_answers
         if timeout_share >= SLOW_SHARE:
             server.waited_at = now
 
@@ -81,14 +129,15 @@ class BusyPool:
         is_evidence = is_answering if passed else has_replied
         self._busy.discard(name)
         self._not_busy.discard(name)
-        if is_answering and now - server.waited_at < WAIT_S:
+        has_queue = is_working or now - server.answered_slowly_at < ANSWER_S
+        if has_queue and now - server.waited_at < WAIT_S:
             self._busy.add(name)
         elif is_evidence:
             self._not_busy.add(name)
 
-    def answered_at(self, name: str) -> float:
-        """Return when a check last found that a server had answered more requests."""
-        return self._servers[name].answered_at
+    def answered_slowly_at(self, name: str) -> float:
+        """Return when a check last found that a server had given more slow answers."""
+        return self._servers[name].answered_slowly_at
 
     def excuses(self, name: str) -> bool:
         """Whether a server and most of its pool are busy. server_verdict.py makes the final decision."""

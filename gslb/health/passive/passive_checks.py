@@ -184,6 +184,7 @@ class RequestSample(NamedTuple):
             that count them as `failed`. These are selected at the same rate as `votes`.
         answered_late: The overdue requests that have just got a good response, in the same form.
         progress: The progress of the watched requests, selected at the same rate.
+        slow_answers: The paths of slow answers (busy_pool.py), at most one for each network.
     """
 
     group: RequestGroup
@@ -194,6 +195,7 @@ class RequestSample(NamedTuple):
     overdue: tuple[Vote, ...] = ()
     answered_late: tuple[Vote, ...] = ()
     progress: tuple[UrlVote, ...] = ()
+    slow_answers: tuple[bytes, ...] = ()
 
 
 class _NetworkTally:
@@ -249,6 +251,7 @@ class VoteTally:
         "_overdue",
         "_passed_on",
         "_progress",
+        "_slow_answers",
         "new_denials",
     )
 
@@ -259,6 +262,7 @@ class VoteTally:
         self._overdue: dict[int, Vote] = {}
         self._answered_late: dict[int, Vote] = {}
         self._progress = defaultdict[RequestProgress, dict[int, bytes]](dict)  # targets by network
+        self._slow_answers: dict[int, bytes] = {}  # the same
         # By network. A further slot in _NetworkTally would cost time on the hot path.
         self.new_denials: dict[int, int] = {}
 
@@ -287,6 +291,9 @@ class VoteTally:
     def add_late_answer(self, network: int, target: bytes) -> None:
         """Note that an overdue request has got a response that is no error."""
         _add_to_vote(self._answered_late, network, target)
+
+    def add_slow_answer(self, network: int, target: bytes) -> None:
+        self._slow_answers[network] = target
 
     def add_progress(self, network: int, target: bytes, progress: RequestProgress) -> None:
         self._progress[progress][network] = target
@@ -378,7 +385,11 @@ class VoteTally:
             for kind, targets in self._progress.items()
             for network, target in islice(targets.items(), 0, stride * SAMPLED_MAX, stride)
         )
-        return RequestSample(group, counts, round(load), votes, stride, overdue, late, progress)
+        targets = self._slow_answers
+        paths = tuple(path_prefix(targets[network]) for network in _selection(targets))
+        return RequestSample(
+            group, counts, round(load), votes, stride, overdue, late, progress, paths
+        )
 
 
 def _add_to_vote(votes: dict[int, Vote], network: int, target: bytes) -> None:

@@ -1,10 +1,11 @@
-"""A failed check doesn't count while its server answers requests in a busy pool."""
+"""A failed check doesn't count while its server gives slow answers in a busy pool."""
 
 from typing import NamedTuple
 
 import pytest
 
-from gslb.health.passive.busy_pool import ANSWER_S, WAIT_S, BusyPool
+from gslb.health.passive.busy_pool import ANSWER_S, WAIT_S, BusyPool, pages_hang
+from gslb.health.passive.passive_checks import RequestGroup, VoteTally
 
 SECONDS = 60
 
@@ -14,11 +15,13 @@ class Check(NamedTuple):
     timeout_share: float
     has_replied: bool
     answers_per_s: int = 10
+    are_slow: bool = True
 
     def record(self, pool, name, now):
         answers = int(now * self.answers_per_s)
+        totals = answers, answers if self.are_slow else 0
         pool.record(
-            name, answers, self.timeout_share, now, passed=self.passed, has_replied=self.has_replied
+            name, *totals, self.timeout_share, now, passed=self.passed, has_replied=self.has_replied
         )
 
 
@@ -57,6 +60,32 @@ def test_a_server_that_answers_no_request_is_not_excused():
     assert excused(TIMEOUT._replace(answers_per_s=0)) == 0
 
 
+def test_quick_answers_excuse_nothing():
+    assert excused(TIMEOUT._replace(are_slow=False)) == 0
+
+
+@pytest.mark.parametrize(
+    ("waiting", "polling", "answered", "expected"),
+    [
+        pytest.param(5, 50, b"/poll", True, id="hung database"),
+        pytest.param(2, 3, b"/poll", True, id="three offices"),
+        pytest.param(50, 50, b"/page", False, id="overload"),
+        pytest.param(4, 50, b"/poll", False, id="strangers"),
+        pytest.param(0, 50, b"/poll", False, id="only long requests"),
+        pytest.param(0, 0, b"/poll", False, id="idle"),
+    ],
+)
+def test_pages_hang_if_many_wait_and_none_is_answered(waiting, polling, answered, expected):
+    pages, polls = VoteTally(), VoteTally()
+    for network in range(waiting):
+        pages.add_slow(network, b"/page")
+    for network in range(polling):
+        polls.add_slow(network, b"/poll")
+    polls.add_slow_answer(0, answered)
+    samples = [tally.sample(RequestGroup("", "web")) for tally in (pages, polls)]
+    assert pages_hang(samples, lambda _, path: path == b"/page", min_networks=5) is expected
+
+
 def test_errors_are_excused_only_for_a_while_after_a_check_has_waited():
     assert excused(ERROR) == WAIT_S - 1
 
@@ -73,7 +102,7 @@ def test_a_server_that_stops_answering_is_excused_only_for_a_moment():
     pool = BusyPool()
     results = []
     for answers, now in ((0, 0), (1, 1), (1, 1 + ANSWER_S)):
-        pool.record("web-1", answers, 1.0, now, passed=False, has_replied=False)
+        pool.record("web-1", answers, answers, 1.0, now, passed=False, has_replied=False)
         results.append(pool.excuses("web-1"))
     assert results == [False, True, False]
 
