@@ -42,7 +42,9 @@ class FailureEvidence:
         is_busy: It is busy, like most servers of its pool: see busy_pool.py.
         is_decisive: This failure would take it down.
         is_last: See `PoolHistory.is_last`.
-        refused_s: For how long it has refused connections; infinite unless it has refused this one.
+        restarting_s: The time since its first check that failed without timing out; infinite if
+            this one has timed out. A server that restarts refuses connections, but a proxy in front
+            of it accepts and closes them, or responds with 502.
         silent_s: The time since it has passed a check or given a slow answer (busy_pool.py), or its
             pool has passed a check within LONG_CHECK_S.
         unpassed_s: The time since it has passed a check.
@@ -57,7 +59,7 @@ class FailureEvidence:
     is_busy: bool
     is_decisive: bool
     is_last: bool
-    refused_s: float
+    restarting_s: float
     restart_timeout_s: float
     silent_s: float
     unpassed_s: float
@@ -74,9 +76,6 @@ def judge_failure(evidence: FailureEvidence) -> CheckVerdict:
         return CheckVerdict.PAUSED
 
     would_fail_over = evidence.is_decisive and evidence.is_last
-    if would_fail_over and evidence.refused_s < evidence.restart_timeout_s:
-        return CheckVerdict.RESTARTING
-
     is_slow = is_unanswered(probe)
     is_credible = evidence.unpassed_s < UNPASSED_MAX_S or evidence.serves_most_clients
     if evidence.has_spillover or (is_slow and is_credible):
@@ -86,6 +85,8 @@ def judge_failure(evidence: FailureEvidence) -> CheckVerdict:
             return CheckVerdict.BUSY
         if is_slow and would_fail_over and evidence.silent_s < SLOW_GRACE_S:
             return CheckVerdict.SLOW
+    if would_fail_over and evidence.restarting_s < evidence.restart_timeout_s:
+        return CheckVerdict.RESTARTING
     return CheckVerdict.COUNTS
 
 
@@ -104,7 +105,7 @@ class CheckTimes:
 
     passed_at: float = -math.inf
     failing_since: float = math.inf
-    refusing_since: float = math.inf
+    restarting_since: float = math.inf  # a hang must not use up the time for its restart
 
 
 class PoolHistory:
@@ -134,13 +135,13 @@ class PoolHistory:
             self._passing[name] = began
             self._may_recheck = True
 
-    def record_failure(self, name: str, began: float, *, is_refused: bool) -> CheckTimes:
+    def record_failure(self, name: str, began: float, *, has_timed_out: bool) -> CheckTimes:
         self._passing.pop(name, None)
         self.failing_since = min(self.failing_since, began)
         server = self._servers[name]
         server.failing_since = min(server.failing_since, began)
-        if is_refused:
-            server.refusing_since = min(server.refusing_since, began)
+        if not has_timed_out:
+            server.restarting_since = min(server.restarting_since, began)
         return server
 
     def is_last(self, name: str) -> bool:

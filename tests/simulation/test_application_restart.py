@@ -1,9 +1,13 @@
 """A restart or a short stall of a pool's last servers moves nobody, and their loss still does."""
 
+import asyncio
+
 import pytest
+from aiohttp import web
 
 from gslb.balancer.primary_wait import RESTART_TIMEOUT_S
 from gslb.health.server_verdict import LONG_CHECK_S, SLOW_GRACE_S, UNPASSED_MAX_S
+from tests.simulation.applications import Application
 from tests.simulation.crowds import Crowd, locate_crowds, start_crowds
 from tests.simulation.helpers import (
     SERVER_DOWN_S,
@@ -15,7 +19,7 @@ from tests.simulation.helpers import (
 )
 from tests.simulation.http_clients import Connection, SteadyClient, request, serving_region
 from tests.simulation.processes import clock
-from tests.simulation.programs import Server
+from tests.simulation.programs import HTTP_PORT, Server
 
 APP = "dublin-web-1"
 RESTART_S = RESTART_TIMEOUT_S - 0.5
@@ -31,9 +35,34 @@ class StuckServer(Server):
             super().receive(head, transport)
 
 
-def running(new_cluster, pool=None, servers=1, slots=0, **service):
+class RelayedServer(Application):
+    """While it restarts, a relay closes each connection, or a local proxy responds with 502."""
+
+    shows_as = ""
+
+    async def main(self):
+        self._server = web.Server(self.respond, access_log=None)
+        await self._listen(
+            lambda: _Closing() if self.shows_as == "close" else self._server(), HTTP_PORT
+        )
+
+    async def respond(self, request):
+        return web.Response(status=502 if self.shows_as else 200, text=self.host.name)
+
+    def stop(self, shows_as):
+        self.shows_as = shows_as
+        for connection in self._server.connections:
+            connection.force_close()
+
+
+class _Closing(asyncio.Protocol):
+    def connection_made(self, transport):
+        transport.close()
+
+
+def running(new_cluster, pool=None, servers=1, slots=0, program=StuckServer, **service):
     cluster = new_cluster(servers_per_region=servers)
-    cluster.servers[APP] = cluster.add(APP, StuckServer)
+    cluster.servers[APP] = cluster.add(APP, program)
     configure(cluster, **service)
     share_cookie_key(cluster)
     locate_crowds(cluster)
@@ -111,6 +140,27 @@ def test_requests_for_a_dead_application_wait_only_once(new_cluster, settings, w
         assert expected_s <= clock.elapsed_s - started_s < expected_s + 1
 
 
+@pytest.mark.parametrize(("shows_as", "status"), [("close", b" 200 "), ("502", b" 502 ")])
+def test_a_restart_behind_a_proxy_moves_nobody_but_a_loss_does(new_cluster, shows_as, status):
+    cluster = running(new_cluster, program=RelayedServer)
+    server = cluster.servers[APP]
+    server.stop(shows_as)
+    cluster.wait(0.1)
+    assert request(cluster, "dublin", "POST").status == 502  # the server may have read this one
+    connections = []
+    for method in ("POST", "GET", "POST"):
+        connections.append(Connection(cluster, "dublin"))
+        connections[-1].send_request("/page", method)
+        cluster.wait(RESTART_S / 3)
+    server.shows_as = ""
+    assert all(status in each.read_until(b"dublin-web") for each in connections)
+    cluster.wait(6)
+    assert not cluster.logged("dublin", "is down")
+
+    server.stop(shows_as)
+    cluster.until(lambda: has_failed_over(cluster), SERVERS_LOST_S)
+
+
 def test_the_backlog_respects_max_connections_and_the_size_of_the_queue(new_cluster):
     cluster = running(new_cluster, {"queue": {"size": 6}}, slots=2)
     cluster.servers[APP].delay_s = 0.8
@@ -159,6 +209,17 @@ def test_an_application_in_a_crash_loop_fails_over(new_cluster):
         cluster.start(APP)
         cluster.wait(1)
     assert has_failed_over(cluster)
+
+
+def test_repeated_restarts_are_reported_as_flapping(new_cluster):
+    cluster = running(new_cluster)
+    for restarts in range(1, 4):
+        cluster.kill(APP)
+        cluster.wait(RESTART_S)
+        cluster.start(APP)
+        cluster.wait(7)
+        assert any(rule == "flapping" for rule, _ in cluster.problems()) == (restarts == 3)
+    assert not has_failed_over(cluster)
 
 
 @pytest.mark.parametrize(("begin", "end"), [("kill", "start"), ("freeze", "thaw"), ("freeze", "")])

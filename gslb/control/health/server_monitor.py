@@ -471,8 +471,7 @@ class ServerMonitor(Component):
         name, server = ServerKey.parse(key)
         pool = self._pools[name]
         began = now - probe.took_s
-        is_refused = not (probe.failed_while_running or watched.has_timed_out)
-        history = pool.history.record_failure(server, began, is_refused=is_refused)
+        history = pool.history.record_failure(server, began, has_timed_out=watched.has_timed_out)
         is_last = pool.history.is_last(server)
         # Otherwise a single dead server would stay up until the next regular check of another one.
         is_repeated = history.failing_since < began
@@ -490,7 +489,7 @@ class ServerMonitor(Component):
             is_busy=pool.busy.excuses(server),
             is_decisive=watched.tracker.is_about_to_fall,
             is_last=is_last,
-            refused_s=now - history.refusing_since if is_refused else math.inf,
+            restarting_s=math.inf if watched.has_timed_out else now - history.restarting_since,
             restart_timeout_s=pool.restart_timeout_s,
             silent_s=now - max(answered_at, pool.long_check_passed_at),
             unpassed_s=now - history.passed_at,

@@ -23,16 +23,16 @@ TIMEOUT = FailureEvidence(
     is_busy=False,
     is_decisive=True,
     is_last=True,
-    refused_s=math.inf,
+    restarting_s=math.inf,
     restart_timeout_s=4.5,
     silent_s=3,
     unpassed_s=3,
     has_spillover=True,
     serves_most_clients=False,
 )
-ERROR = replace(TIMEOUT, probe=ProbeResult(False, "", b"", may_be_overload=True))
+ERROR = replace(TIMEOUT, probe=ProbeResult(False, "", b"", may_be_overload=True), restarting_s=9)
 SILENT = replace(TIMEOUT, probe=ProbeResult(False, ""))
-REFUSED = replace(SILENT, refused_s=4.4)
+REFUSED = replace(SILENT, restarting_s=4.4)
 UNPASSED = replace(TIMEOUT, has_spillover=False, unpassed_s=UNPASSED_MAX_S)
 
 
@@ -46,6 +46,8 @@ UNPASSED = replace(TIMEOUT, has_spillover=False, unpassed_s=UNPASSED_MAX_S)
         (replace(ERROR, is_busy=True), CheckVerdict.BUSY),
         (replace(ERROR, is_paused=True), CheckVerdict.PAUSED),
         (REFUSED, CheckVerdict.RESTARTING),
+        (replace(ERROR, restarting_s=4.4), CheckVerdict.RESTARTING),
+        (replace(ERROR, restarting_s=4.4, is_busy=True), CheckVerdict.BUSY),
     ],
 )
 def test_these_failures_count_only_in_a_strict_pool(evidence, verdict):
@@ -63,7 +65,7 @@ def test_these_failures_count_only_in_a_strict_pool(evidence, verdict):
         replace(TIMEOUT, is_last=False),
         replace(TIMEOUT, is_decisive=False),
         replace(UNPASSED, is_busy=True),
-        replace(REFUSED, refused_s=4.5),
+        replace(REFUSED, restarting_s=4.5),
         replace(REFUSED, is_last=False),
     ],
 )
@@ -74,7 +76,7 @@ def test_these_failures_count(evidence):
 def test_only_a_server_in_use_that_passes_after_a_failure_can_take_over():
     pool = PoolHistory()
     pool.record_pass("b", 1, is_in_use=True, is_stable=True)
-    pool.record_failure("a", 2, is_refused=True)
+    pool.record_failure("a", 2, has_timed_out=False)
     pool.record_pass("drained", 3, is_in_use=False, is_stable=True)
     assert pool.is_last("a")
     assert [pool.take_recheck(), pool.take_recheck()] == ["b", None]

@@ -55,6 +55,11 @@ POLL_S = 0.005
 # No common server closes an idle connection this soon. gunicorn does after 2 s, uvicorn after 5 s.
 SAFE_IDLE_S = 1.0
 
+# A relay such as docker-proxy accepts a connection for a server that is gone, and then closes it. A
+# write that was sent on it would fail, because nobody can tell whether a server has read it. So after
+# a failure, a new connection gets no request until it has stayed open for this long and a round trip.
+RELAY_CLOSE_S = 0.05
+
 # These errors mean that this host lacks descriptors, ports or memory. The server isn't to blame.
 _LOCAL_ERRNOS = frozenset(
     {errno.EMFILE, errno.ENFILE, errno.EADDRNOTAVAIL, errno.ENOBUFS, errno.ENOMEM}
@@ -194,7 +199,11 @@ class Connector:
             )
             timing.slow_connect_s = max(threshold_min_s, 2 * dial.silent_s())
             dial.succeeded()
+            # The handshakes of TLS and HTTP/2 already show that a server is there.
+            if connections.may_be_gone and connections.tls is None and not connections.http2:
+                await asyncio.sleep(RELAY_CLOSE_S + dial.round_trip_s())
         except OSError as error:
+            connections.may_be_gone = True
             _discard_failed(upstream)
             return self._to_http_error(error, dial)
         except BaseException:
@@ -203,7 +212,8 @@ class Connector:
         finally:
             dial.leave_waiting()
 
-        if upstream.phase == DISCONNECTED:
+        connections.may_be_gone = upstream.phase == DISCONNECTED
+        if connections.may_be_gone:
             # The server has accepted the connection, and closed it right away.
             return _unreachable("connect_failed", "server")
         if not dial.is_wanted:
@@ -484,9 +494,11 @@ class _Dial:
     def tcp_connected(self) -> None:
         """Give a region that is evidently alive the time to repeat lost packets of TLS."""
         if self.connections.rule.between_sites and not self.deadlines.timeouts.connect_s:
-            # The wait for a repeated SYN is no distance.
-            round_trip_s = max(0.0, self.waited_s()) % SYN_RETRANSMISSION_S
-            self._travel_s = travel_allowance_s(round_trip_s)
+            self._travel_s = travel_allowance_s(self.round_trip_s())
+
+    def round_trip_s(self) -> float:
+        """Return how long TCP's handshake has just taken, without the wait for a repeated SYN."""
+        return max(0.0, self.waited_s()) % SYN_RETRANSMISSION_S
 
     def succeeded(self) -> None:
         """Record the times of a completed TLS handshake, which `silent_s` uses."""

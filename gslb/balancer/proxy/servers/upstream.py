@@ -255,6 +255,8 @@ class ServerConnections:
         streams_max: The server's limit of concurrent streams per connection; 0 if unknown.
         handshakes: The start and end times of the most recent TLS handshakes.
         slow_connect_s: How long a request waits for a connection before it tries another server.
+        may_be_gone: The last connect has failed, or the server has since dropped a request. See
+            `RELAY_CLOSE_S` in connector.py.
         unsafe_until: When requests that aren't safe to repeat may use idle connections again.
         tls_log_due: The earliest time to log another failed handshake.
     """
@@ -271,6 +273,7 @@ class ServerConnections:
         "idle",
         "idle_max",
         "last_contexts",
+        "may_be_gone",
         "open",
         "parent",
         "port",
@@ -335,6 +338,7 @@ class ServerConnections:
         # Timing, which adapts to how the server has behaved recently.
         self.handshakes: deque[tuple[float, float]] = deque(maxlen=HANDSHAKES_KEPT)
         self.slow_connect_s = rule.slow_s
+        self.may_be_gone = False
         self.unsafe_until = 0.0
         self.tls_log_due = 0.0
 
@@ -348,6 +352,10 @@ class ServerConnections:
         ):
             return other
         return self
+
+    def request_dropped(self) -> None:
+        """Note that the server has closed a connection instead of responding."""
+        self.may_be_gone = True
 
     def close_idle(self) -> None:
         """Close the idle connections that any client may use."""

@@ -756,6 +756,10 @@ class UpstreamRequest:
         """
         connections = self.upstream.connections if self.upstream is not None else None
         self.upstream = None
+        # Some servers close each idle connection at once. A request that reconnects finds out more.
+        reconnects = stale and self.repeatable
+        if connections is not None and not reconnects and self.blamed("upstream_closed"):
+            connections.request_dropped()
 
         if self.body_left and self._downstream.waits_for_client() and self.idle_s > LATE_BODY_S:
             error = TryError.LATE_BODY
