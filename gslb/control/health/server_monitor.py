@@ -119,6 +119,7 @@ class WatchedServer:
         is_redirected: Whether its last check has passed only with a redirect to HTTPS.
         was_refused: Whether it was too busy for the last check. The next one follows soon, because
             only a check that gets into its queue shows that it isn't failing them on purpose.
+        has_restarted: Whether a failure was ignored as a restart, and the tracker still counts it.
         shedder: Decides whether it is overloaded.
         is_timing_out: See `Status.timing_out`.
         has_timed_out: Whether its last check has timed out.
@@ -140,6 +141,7 @@ class WatchedServer:
     passed_at: float | None = None
     is_redirected: bool = False
     was_refused: bool = False
+    has_restarted: bool = False
     shedder: LoadShedder = field(default_factory=LoadShedder)
     is_timing_out: bool = False
     has_timed_out: bool = False
@@ -400,6 +402,7 @@ class ServerMonitor(Component):
         if new_state is State.UP and was_unknown:
             self._first_passes += 1
         watched.reason = probe.reason
+        watched.has_restarted &= watched.tracker.changing
         if probe.ok:
             self._record_pass(str(key), now - probe.took_s)
         if watched.role is not None:
@@ -514,6 +517,7 @@ class ServerMonitor(Component):
     ) -> None:
         watched = self._watched[key]
         watched.reason = f"{probe.reason}; ignored, because {verdict.value}"
+        watched.has_restarted |= verdict is CheckVerdict.RESTARTING
         if verdict in {CheckVerdict.SLOW, CheckVerdict.RESTARTING}:
             watched.tracker.defer_failure(now, math.inf)  # it still ends a series of passes
         pool, server = ServerKey.parse(key)
@@ -753,7 +757,10 @@ class ServerMonitor(Component):
         healthy = healthy_capacity(balancer, snapshot.status)
         yield from region_capacity_short(balancer.region, healthy, threshold)
         exempt = {*self._overrides, *self._roles}
-        counts = self._state_changes.update(snapshot.status.servers, exempt, snapshot.now)
+        # A server that keeps crashing flaps, even if `restart_timeout` keeps it up each time.
+        restarted = {key: State.DOWN for key, one in self._watched.items() if one.has_restarted}
+        states = {**restarted, **snapshot.status.servers}
+        counts = self._state_changes.update(states, exempt, snapshot.now)
         yield from flapping_servers(balancer.region, counts)
         yield from self._find_servers_down(threshold)
         yield from self._find_unclear_primaries()
