@@ -146,7 +146,7 @@ def test_a_dead_pool_beside_that_of_another_site_causes_a_hold(new_cluster):
 def test_the_loss_of_one_of_its_pools_pages_with_the_command_that_moves_a_service(new_cluster):
     cluster = started(new_cluster, {"path": "/api"})
     cluster.servers["other"].statuses["/health"] = 503
-    cluster.wait(5)
+    cluster.wait(5 + RESTART_TIMEOUT_S)
     assert post(cluster, path="/api")() == "other"  # the pool fails open, since nothing moves
     cluster.kill("other")
     cluster.wait(0.1)
@@ -192,5 +192,5 @@ def test_without_redis_and_edges_a_node_does_not_forward(new_cluster):
 def test_a_standby_without_servers_passes_late_clients_to_the_primary(new_cluster):
     cluster = started(new_cluster)
     set_health(cluster, "virginia", 503)
-    cluster.wait(5)
+    cluster.wait(5 + RESTART_TIMEOUT_S)
     assert request(cluster, "virginia", "POST").body == b"dublin-web-1"

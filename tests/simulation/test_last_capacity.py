@@ -41,7 +41,7 @@ POOL = "balancer/pools/web"
 API = "api.example.com"
 REGIONS = ("dublin", "virginia")
 FIRST, SECOND, THIRD = "dublin-web-1", "dublin-web-2", "dublin-web-3"
-DOWN_S = 5.0  # servers that fail their checks are down within this time, and all nodes know it
+DOWN_S = SERVERS_LOST_S + 1.5  # by then, all nodes know that a pool's last servers are down
 
 
 class Site(Application):

@@ -268,8 +268,8 @@ class PoolSection(Section):
         None,
         alias="restart_timeout",
         description=(
-            "when the last server refuses connections, requests and the failover wait this long for "
-            "it: see docs/reference/health.md; default: 4.5s, or 0s with `spillover: always`, "
+            "when the last server fails, the failover and the requests that it refuses wait this long "
+            "for it: see docs/reference/health.md; default: 4.5s, or 0s with `spillover: always`, "
             "`panic: fail` or a single region"
         ),
     )
