@@ -31,6 +31,8 @@ SLOW_SHARE = 0.5  # of its timeout; a check or a request that takes longer has w
 # Checks can be 0.3 s apart, and a slow server may finish no request from one check to the next.
 ANSWER_S = 3.0
 WAIT_S = 15.0  # a full queue refuses most checks at once, but admits a check within this time
+# On a busy host, a static file is slow now and then. That must not hide that all pages hang.
+ANSWERED_SHARE_MIN = 0.1
 
 
 def slow_answer_s(pool: Pool) -> float:
@@ -44,7 +46,7 @@ def pages_hang(
     was_quick: Callable[[RequestSample, bytes], bool],
     min_networks: int,
 ) -> bool:
-    """Whether requests for a pool's usually quick paths wait, and only other paths get slow answers.
+    """Whether requests for a pool's usually quick paths wait, and get no answer.
 
     The paths of long polls can't simply be left out: in a pool whose pages always take seconds,
     their answers are the only sign of work. So they are disregarded only beside pages that hang.
@@ -55,12 +57,16 @@ def pages_hang(
         min_networks: So many networks must wait, or else half of those with slow requests. One
             client could send such a request, and leave before its answer.
     """
-    if any(was_quick(sample, path) for sample in samples for path in sample.slow_answers):
-        return False
-    slow = [(sample, vote) for sample in samples for vote in sample.votes if vote.slow]
-    waiting = {vote.network for sample, vote in slow if was_quick(sample, vote.slow_path)}
-    networks = {vote.network for _, vote in slow}
-    return bool(waiting) and len(waiting) >= min(min_networks, len(networks) / 2)
+    answers = [path for one in samples for path in one.slow_answers if was_quick(one, path)]
+    answered = set(answers)
+    slow = [(one, vote) for one in samples for vote in one.votes if vote.slow]
+    stuck = [
+        vote.network
+        for one, vote in slow
+        if was_quick(one, vote.slow_path) and vote.slow_path not in answered
+    ]
+    networks_min = min(min_networks, len({vote.network for _, vote in slow}) / 2)
+    return len(answers) < ANSWERED_SHARE_MIN * len(stuck) and len(set(stuck)) >= networks_min
 
 
 @dataclass(slots=True)

@@ -69,6 +69,8 @@ def test_quick_answers_excuse_nothing():
     [
         pytest.param(5, 50, b"/poll", True, id="hung database"),
         pytest.param(2, 3, b"/poll", True, id="three offices"),
+        pytest.param(50, 0, b"/static", True, id="one slow file"),
+        pytest.param(10, 0, b"/static", False, id="overload with many paths"),
         pytest.param(50, 50, b"/page", False, id="overload"),
         pytest.param(4, 50, b"/poll", False, id="strangers"),
         pytest.param(0, 50, b"/poll", False, id="only long requests"),
@@ -83,7 +85,7 @@ def test_pages_hang_if_many_wait_and_none_is_answered(waiting, polling, answered
         polls.add_slow(network, b"/poll")
     polls.add_slow_answer(0, answered)
     samples = [tally.sample(RequestGroup("", "web")) for tally in (pages, polls)]
-    assert pages_hang(samples, lambda _, path: path == b"/page", min_networks=5) is expected
+    assert pages_hang(samples, lambda _, path: path != b"/poll", min_networks=5) is expected
 
 
 def test_errors_are_excused_only_for_a_while_after_a_check_has_waited():
