@@ -14,9 +14,11 @@ import logging
 import os
 import select
 import socket
+import struct
 import sys
 import termios
 from collections.abc import Callable, Iterable
+from typing import NamedTuple
 
 from gslb.common.logs import is_repeat
 from gslb.http.scheduler import get_scheduler
@@ -29,6 +31,9 @@ UNREAD_BYTES_MAX = 262_144
 # How long a closing connection waits for the peer to close, once all data is delivered.
 SHUTDOWN_S = 2.0
 UNREAD_S = 60.0  # how long it waits for a peer that reads none of its last data
+# Of `struct tcp_info`: the state, last_data_recv, last_ack_recv and bytes_received.
+_TCP_INFO = struct.Struct("=B51xII68xQ")
+_TCP_CLOSE = 7
 
 log = logging.getLogger("gslb.limits")
 
@@ -68,6 +73,26 @@ def closed_by_peer(transports: Iterable[asyncio.Transport]) -> list[asyncio.Tran
             by_descriptor[sock.fileno()] = transport
             poll.register(sock.fileno(), select.POLLRDHUP)
     return closed + [by_descriptor[descriptor] for descriptor, _ in poll.poll(0)]
+
+
+class Arrivals(NamedTuple):
+    """What the kernel has received on a connection, whether or not it was read."""
+
+    data_age_s: float  # how long ago the last data arrived
+    segment_age_s: float  # the same for any segment, such as a FIN; 0 after a reset
+    size_bytes: int  # of all data so far; a FIN counts as one byte
+
+
+def arrivals(transport: asyncio.Transport) -> Arrivals | None:
+    """Return what has arrived on a TCP connection; None if it is closed, or on a Unix socket."""
+    if sys.platform == "linux" and (sock := open_socket(transport)) is not None:
+        with contextlib.suppress(OSError, struct.error):
+            info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
+            state, data_ms, segment_ms, size_bytes = _TCP_INFO.unpack(info)
+            if state:
+                segment_age_s = 0.0 if state == _TCP_CLOSE else segment_ms / 1000
+                return Arrivals(data_ms / 1000, segment_age_s, size_bytes)
+    return None
 
 
 def unacknowledged_bytes(transport: asyncio.Transport) -> int:

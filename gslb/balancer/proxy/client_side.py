@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+from abc import abstractmethod
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Protocol
@@ -190,6 +191,10 @@ class ClientSide(HttpConnection):
         # Clear that reason as well, and forward the data.
         self.socket.resume(reason | PIPELINED)
         self._process_buffered()
+
+    @abstractmethod
+    def wants_write(self) -> bool:
+        """Whether the current request, a write, may be sent to a server now: see departure.py."""
 
     def waits_for_client(self) -> bool:
         """Whether the request is waiting for the client to send more of its body.

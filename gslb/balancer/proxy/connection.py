@@ -18,8 +18,9 @@ from collections.abc import Sequence
 from gslb.balancer.proxy.abandoned import keep_slot_if_running
 from gslb.balancer.proxy.bodies.uploads import remove_chunking
 from gslb.balancer.proxy.client_side import CLIENT_LEFT, ClientSide
-from gslb.balancer.proxy.handler import DROP_AFTER_S, RequestHandler, SharedComponents
-from gslb.balancer.proxy.phases import COLLECTING, CONNECTING, QUEUED, STREAMING, WAITING
+from gslb.balancer.proxy.departure import Departure
+from gslb.balancer.proxy.handler import RequestHandler, SharedComponents
+from gslb.balancer.proxy.phases import COLLECTING, QUEUED, STREAMING, WAITING
 from gslb.balancer.retry_policy import SAFE_METHODS
 from gslb.common.tasks import Recovering
 from gslb.errors import HttpError
@@ -46,7 +47,7 @@ from gslb.http.request_head import (
     is_connection_login,
 )
 from gslb.http.scheduler import LARGE_READ_BYTES, OVERLOADED_S
-from gslb.http.socket_reader import LONG_READ_BYTES, SLOW_SINK, closed_by_peer
+from gslb.http.socket_reader import LONG_READ_BYTES, SLOW_SINK, unacknowledged_bytes
 from gslb.model import BuiltinLimit
 
 # In a drain, a connection that hasn't sent a request yet may stay idle this much longer.
@@ -73,9 +74,11 @@ class Connection(ClientSide):
 
     __slots__ = (
         "_deferred_at",
+        "_departure",
         "_has_pipelined",
         "_host",
         "_host_name",
+        "_read_at",
         "_shared",
         "_suffix",
         "handler",
@@ -91,6 +94,8 @@ class Connection(ClientSide):
         super().__init__(shared.runtime, scheme, source, listener_address)
         self._shared = shared
         self._has_pipelined = False
+        self._departure = Departure()
+        self._read_at = 0.0  # when data was last read
 
         # `_suffix` holds the forwarding fields that are appended to plain heads. It is valid as
         # long as the Host field equals `_host`.
@@ -111,6 +116,7 @@ class Connection(ClientSide):
     def data_received(self, data: bytes) -> None:
         runtime = self.runtime
         runtime.received += len(data)
+        self._read_at = runtime.clock()
 
         # A new request can begin only in the phase IDLE, which is 0.
         try:
@@ -251,6 +257,8 @@ class Connection(ClientSide):
             and (request.upstream is not None or request.phase == COLLECTING)
         ):
             self._forward_body(data)
+        elif self.phase == DEFERRED and len(self._buffer) + len(data) <= LONG_READ_BYTES:
+            self._buffer += data  # a pause would hide a close_notify
         else:
             super()._receive_slow_path(data)
 
@@ -381,6 +389,7 @@ class Connection(ClientSide):
     def _next_request(self) -> None:
         if self.phase == FLUSHING:  # or the connection was lost since this call was scheduled
             self._has_pipelined = self._uses_pipelining()
+            self._poll_close()  # while the socket is still paused: see `Departure.closed`
             super()._next_request()
 
     def _uses_pipelining(self) -> bool:
@@ -412,105 +421,146 @@ class Connection(ClientSide):
             elif self.phase == FLUSHING:
                 self.response_done()
 
+    def wants_write(self) -> bool:
+        self._poll_close()
+        return self._allows_write()
+
+    def _allows_write(self) -> bool:
+        # A client that pipelines often half-closes after its last request, and then reads all its
+        # responses. If it has really left, its host resets the connection at the first of them.
+        if self._uses_pipelining() and not self.socket.is_paused(CLIENT_LEFT):
+            return not self._departure.has_given_up
+        return self._departure.allows_write(self.runtime.clock())
+
+    def _poll_close(self) -> bool:
+        """Return whether the client has closed its side, although we may not have read that."""
+        if is_closed := self._departure.is_closed(self.socket):
+            self._note_close()
+        return is_closed
+
+    def _note_close(self) -> None:
+        now = self.runtime.clock()
+        # An HTTP/2 client cancels on purpose. So does another node: it has judged its own client,
+        # and stays connected for one that hasn't given up.
+        if self.socket.is_stream or self._is_forwarder:
+            self._departure.cancelled(now)
+        else:
+            pipelines = self._uses_pipelining()
+            self._departure.closed(self.socket, self._read_at, now, pipelines=pipelines)
+
     def eof_received(self) -> bool:
         """Handle the client's half-close, and return whether the connection stays open.
 
-        With TLS, this is a close_notify. Right after the request, it doesn't suggest that the
-        client has left, so the response may take any time. The proxy's sweep then looks for a closed
-        socket. But a client that has waited for a response has given up. aiohttp, for example,
-        keeps its socket open until it gets our close_notify.
+        With TLS, this is a close_notify. Unless the client has given up, it may still read, so the
+        response may take any time. The proxy's sweep then looks for a closed socket. aiohttp gives up
+        with a close_notify, and keeps its socket open until it gets ours.
         """
+        if self.phase not in (BUSY, DEFERRED):
+            return False
+        self._note_close()
         if self.phase == DEFERRED:
             # The EOF is read again when the request has started.
             self.socket.pause(PIPELINED)
             return True
 
         # Stay open only for a complete request that awaits its response.
-        if self.phase != BUSY:
-            return False
         is_close_notify = self._scheme == b"https" and not self.socket.is_stream
+        is_streaming = self.request.phase == STREAMING
         if self.request.body_left:
-            if is_close_notify and self.request.phase == STREAMING:
+            if is_close_notify and is_streaming:
                 self.abort()  # our close_notify would make an early response look complete
             return False
 
-        waited_s = self.runtime.clock() - self.request.completed_at
-        has_given_up = self.request.phase != STREAMING and waited_s >= DROP_AFTER_S
-        if (is_close_notify and not has_given_up) or self._has_pipelined:
+        may_read = is_close_notify and (is_streaming or not self._departure.has_given_up)
+        if self._is_unwanted():
+            self._drop()
+        elif may_read or self._has_pipelined:
             self.socket.pause(PIPELINED)
             self.request.became_last()
         else:
-            self.leave()
+            self._end_soon()
         return True
 
-    def leave(self) -> None:
+    def end_if_abandoned(self, now: float) -> None:
+        """End a request if its client has left. It is paused, so an EOF would go unnoticed."""
+        is_ending = self.socket.is_paused(CLIENT_LEFT)
+        is_closed = is_ending or self._poll_close()
+        if self._is_unwanted():
+            self._drop()
+        elif not is_ending:
+            if is_closed and not self.request.body_left:  # or the rest may be in the socket
+                self._end_soon()
+        elif self._is_in_transit():
+            self.deadline = now + LEAVE_S
+        elif self.deadline < now and not self._is_delivering():
+            self.abort()
+
+    def _end_soon(self) -> None:
         """End the request after LEAVE_S, because its client has left or has half-closed.
 
-        The two look the same. nginx ends the request at once. The delay lets servers get the
-        requests of clients that send and close ("fire and forget"). A request that has been queued
-        for a while is none of these, and ends at once.
-
-        A client that pipelines often half-closes after its last request, so it gets all its
-        responses. If it has really left, its host resets the connection at the first of them.
+        The two look the same. nginx ends the request at once. The delay lets a client that has
+        half-closed get a quick response, and lets a server begin with a request: many drop one whose
+        connection closes before that.
         """
         if self._uses_pipelining() and not self.socket.take_error():
             return
-        if self.handler.client_left():
-            # No server must get it before the connection is lost.
-            self.request.invalidate_callbacks()
-            self.abort()
-            return
-
+        self.handler.count_departure()
         self.deadline = self.runtime.now + LEAVE_S
         self.socket.pause(CLIENT_LEFT)
         self.request.became_last()
 
-    def end_if_abandoned(self, now: float) -> None:
-        """End a request if its client has left. It is paused, so an EOF would go unnoticed."""
-        if not self.socket.is_paused(CLIENT_LEFT):
-            if closed_by_peer((self.transport,)) and not self._will_read_body():
-                self.leave()
-        elif self._is_delivering():
-            self.deadline = now + LEAVE_S
-        elif self.deadline < now:
-            self.abort()
+    def _is_unwanted(self) -> bool:
+        """Whether the request waits in vain, here or at another node, because its client has left."""
+        request = self.request
+        has_given_up = self._departure.has_given_up
+        if request.method in SAFE_METHODS:
+            return has_given_up and request.phase == QUEUED
+        if request.phase == WAITING:
+            # The other node may not have sent it to a server yet. Only our close can stop that.
+            return has_given_up and self._is_forwarded()
+        return request.phase != STREAMING and not self._allows_write()
 
-    def _will_read_body(self) -> bool:
-        """Whether only its server or a write to the disk delays a body, which may be in the socket."""
-        is_waiting = self.request.phase == QUEUED or self.lacks_disk_space
-        return bool(self.request.body_left) and not is_waiting
+    def _drop(self) -> None:
+        self.request.invalidate_callbacks()
+        self.abort()
+
+    def _is_forwarded(self) -> bool:
+        upstream = self.request.upstream
+        return upstream is not None and upstream.connections.rule.between_sites
+
+    def _is_complete_write(self) -> bool:
+        request = self.request
+        is_write = request.method not in SAFE_METHODS and not self.handler.exchange.upgrade
+        return is_write and not request.body_left and request.phase != STREAMING
+
+    def _is_in_transit(self) -> bool:
+        """Whether we have all of a write, and its server or the next node doesn't yet."""
+        if not self._is_complete_write():
+            return False
+        if (upstream := self.request.upstream) is None or self.request.has_unsent_body:
+            return True
+        in_kernel_bytes = unacknowledged_bytes(upstream.transport) if self._is_forwarded() else 0
+        return upstream.transport.get_write_buffer_size() + in_kernel_bytes > 0
 
     def _is_delivering(self) -> bool:
-        """Whether a complete write is on its way to a server for which it has not had to wait."""
-        request = self.request
-        exchange = self.handler.exchange
-        is_write = request.method not in SAFE_METHODS and not exchange.upgrade
-        if not is_write or request.body_left or exchange.placement.history.wait:
-            return False
-        if request.phase == CONNECTING:
-            return exchange.is_unsent
-        if request.phase != WAITING or request.upstream is None:
-            return False
-        # Many servers drop a request whose connection closes before they have begun to handle it.
-        is_new = self.runtime.clock() - request.completed_at < DROP_AFTER_S
-        return (
-            is_new
-            or request.has_unsent_body
-            or request.upstream.transport.get_write_buffer_size() > 0
-        )
+        """Whether a write goes on without its client. Another node may be waiting for a server."""
+        is_allowed = self._departure.allows_write(self.runtime.clock())
+        return self._is_in_transit() or (is_allowed and self._is_complete_write())
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Cancel the current request, and break the reference cycles.
 
         Clients such as ffmpeg close right after a PUT. That request goes on as after a half-close,
-        and this method is called again at its end. An HTTP/2 client cancels on purpose.
+        and this method is called again at its end.
         """
-        if self.phase == BUSY and not self.socket.is_stream and self._is_delivering():
-            self.transport = DiscardingTransport(self.transport)
-            self.socket = ClientSocket(self.transport, self)
-            self.writer.use_transport(self.transport)
-            self.leave()
-            return
+        if self.phase == BUSY and not self.socket.is_stream:
+            self._note_close()
+            if self._is_delivering() and not self._is_unwanted():
+                self.transport = DiscardingTransport(self.transport)
+                self.socket = ClientSocket(self.transport, self)
+                self.writer.use_transport(self.transport)
+                self._end_soon()
+                return
 
         super().connection_lost(exc)
         if self.request.server is not None:

@@ -17,7 +17,7 @@ from gslb.balancer.proxy.bodies.downloads import Download, may_buffer
 from gslb.balancer.proxy.bodies.mirror import MirroredRequest, RequestMirroring
 from gslb.balancer.proxy.bodies.spool import SpoolStorage
 from gslb.balancer.proxy.bodies.uploads import UnfinishedRequest
-from gslb.balancer.proxy.client_side import CLIENT_LEFT, ClientSide
+from gslb.balancer.proxy.client_side import ClientSide
 from gslb.balancer.proxy.exchange import (
     NO_EXCHANGE,
     SWITCHING_PROTOCOLS,
@@ -89,9 +89,8 @@ _POOL_LIMITS = {
     "queue_timeout": BuiltinLimit.QUEUE_TIMEOUT,
 }
 
-# A client that closes its side at once may still want its request to be served (`Connection.leave`).
-# A client that closes it after this long in the queue has given up.
-DROP_AFTER_S = 0.5
+# A request counts as failed if its client leaves after this long in the queue.
+QUEUE_FAILURE_S = 0.5
 # A client may leave while a server has its request. The queue is to blame if the request has spent
 # this share of its time there. Otherwise the request may be a long poll.
 QUEUED_SHARE = 0.25
@@ -512,20 +511,17 @@ class RequestHandler:
         self._forward(exchange)
         request.resume_after_wait()
 
-    def client_left(self) -> bool:
-        """Note that the client has closed its side. Return whether to drop the request at once."""
+    def count_departure(self) -> None:
+        """Blame the queue, if it is why the client has left."""
         exchange = self.exchange
         request = self.request
-        if exchange.placement.is_parked:
-            return True
         if exchange.queued_at is None or request.phase not in BEFORE_RESPONSE:
-            return False
+            return
         waited_s = self._runtime.clock() - exchange.queued_at
         is_queued = request.phase == QUEUED
         if is_queued or request.tried_at - exchange.queued_at >= QUEUED_SHARE * waited_s:
             self._waited_in_vain()
-        exchange.gave_up(is_dropped=is_queued and waited_s >= DROP_AFTER_S)
-        return exchange.was_dropped
+        exchange.gave_up(is_dropped=is_queued and waited_s >= QUEUE_FAILURE_S)
 
     def _waited_in_vain(self) -> None:
         exchange = self.exchange
@@ -539,11 +535,6 @@ class RequestHandler:
         """Park the request in its pool's queue. See primary.py."""
         request = self.request
         exchange = self.exchange
-        if self._connection.socket.is_paused(CLIENT_LEFT):  # the client may repeat the request
-            request.invalidate_callbacks()
-            self._connection.abort()
-            return
-
         primary_gate = self._shared.primary_gate
         request.pool_chosen(exchange.pool)
         primary_gate.wait_began(exchange)
@@ -1057,7 +1048,7 @@ class RequestHandler:
         """Count and log an incomplete response once the connection has closed, and free the handler."""
         if self.request.private is not None:
             self.request.private.close()
-        self.client_left()
+        self.count_departure()
         self._meter.closed(self.exchange)
         if self.request.phase in BEFORE_RESPONSE:
             self.exchange.failed()

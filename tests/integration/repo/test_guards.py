@@ -565,6 +565,20 @@ GUARDS = [
         "if not has_servers(",
         "tests/simulation/test_failover_delay.py -k redis_and_edges",
     ),
+    Guard(
+        35,
+        "gslb/balancer/proxy/servers/upstream_request.py",
+        "elif self._downstream.wants_write():",
+        "elif True:",
+        "tests/integration/balancer/proxy/test_proxy_abandoned_writes.py -k unread_body",
+    ),
+    Guard(
+        35,
+        "gslb/balancer/proxy/connection.py",
+        "return has_given_up and self._is_forwarded()",
+        "return False",
+        "tests/integration/balancer/proxy/test_proxy_abandoned_writes.py -k gives_up",
+    ),
 ]
 
 

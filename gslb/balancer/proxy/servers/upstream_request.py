@@ -37,6 +37,7 @@ from gslb.balancer.proxy.servers.pool import ProxyPool
 from gslb.balancer.proxy.servers.upstream import ServerConnections, Upstream
 from gslb.balancer.retry_policy import (
     IDEMPOTENT,
+    SAFE_METHODS,
     FailedTry,
     NextStep,
     RetryState,
@@ -77,6 +78,7 @@ class Downstream(Protocol):
     def pause_body(self, reason: int) -> None: ...
     def resume_body(self, reason: int) -> None: ...
     def waits_for_client(self) -> bool: ...
+    def wants_write(self) -> bool: ...
     def report_timeout(self, limit: BuiltinLimit) -> None: ...
     def abort(self, *, truncated: bool = False) -> None: ...
 
@@ -282,8 +284,22 @@ class UpstreamRequest:
                 connections.waiting[self] = self.attempt
 
     def send(self, upstream: Upstream) -> None:
-        """Send the request, with the first part of its body."""
+        """Send the request, with the first part of its body.
+
+        Each try begins here, in this region or another. So this is the one place that keeps a write
+        from a server once its client has given up (rule 35 of ARCHITECTURE.md).
+        """
         self.upstream = upstream
+        if self.method in SAFE_METHODS:
+            may_wait = not self.body_left
+        elif self._downstream.wants_write():
+            may_wait = False  # that answer, like that of `has_safe_idle`, is valid only right now
+        else:
+            self._drop_upstream()
+            self.pause(self.deadline)
+            self._downstream.abort()
+            return
+
         self.phase = WAITING
         self.deadline = self.pool.try_deadline  # type: ignore[union-attr]  # set by `try_server`
         if self.spooled is not None:
@@ -293,8 +309,7 @@ class UpstreamRequest:
             upstream.send(self, self.message, may_wait=False)
             self.spooled.restart()
             return
-        # Write at once unless the request can be repeated: `has_safe_idle` is valid only right now.
-        upstream.send(self, self.message, may_wait=not self.body_left and self.method in IDEMPOTENT)
+        upstream.send(self, self.message, may_wait=may_wait)
 
     def response_done(self, status_line: bytes) -> None:
         """Count a complete response, whose connection is free again.

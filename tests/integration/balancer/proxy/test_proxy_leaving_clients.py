@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import fcntl
+import math
 import socket
 import ssl
 import termios
@@ -12,6 +13,7 @@ from functools import partial
 
 import pytest
 
+from gslb.balancer.proxy import departure
 from gslb.balancer.proxy.connection import LEAVE_S
 from gslb.balancer.proxy.phases import QUEUED
 from gslb.balancer.proxy.servers.upstream_request import SLOW_SERVER
@@ -240,7 +242,8 @@ async def test_a_complete_body_reaches_a_distant_and_slow_server(
     server = await backend(reads_late)
     running = await start(plan_of(replace(pool_of([server]), buffer=buffer)))
     connector = running.proxy.connector
-    connect_late = partial(asyncio.get_running_loop().call_later, 3 * LEAVE_S, connector.connect)
+    connect_late = partial(asyncio.get_running_loop().call_later, 2 * LEAVE_S, connector.connect)
+    monkeypatch.setattr(departure, "WAITED_S", math.inf)  # this client is slow to close
     monkeypatch.setattr(connector, "connect", connect_late)
     _, writer = await connect(running)
     writer.write(POST.replace(b"50000000", b"%d" % size))

@@ -646,17 +646,18 @@ async def test_the_request_of_a_client_that_gives_up_is_never_sent(regions):
     assert east.paths == ["/next"]
 
 
-@pytest.mark.parametrize("is_connecting", [False, True])
-async def test_a_write_does_not_wait_after_its_client_has_left(regions, is_connecting):
-    with unresponsive_port() as port:
-        east, _ = await regions(server={"port": port}, pool=ROLE)
-        proxy = east.running.proxy
-        east.sees("east", servers={} if is_connecting else DOWN)
-        _, writer = await asyncio.open_connection("127.0.0.1", east.running.port)
-        writer.write(f"POST / HTTP/1.1\r\nHost: {APP}\r\nContent-Length: 0\r\n\r\n".encode())
-        writer.close()
-        await until(
-            lambda: proxy.runtime.number and all(c.socket.paused for c in proxy.connections)
-        )
-        east.sees("east", servers=DOWN)
-        await until(lambda: not proxy.active)  # although the clock stands still
+@pytest.mark.parametrize("has_waited", [False, True])
+async def test_a_write_outlasts_a_short_pause_only_if_its_client_did_not_wait(regions, has_waited):
+    east, _ = await regions()
+    east.pause()
+    with socket.create_connection(("127.0.0.1", east.running.port)) as client:
+        head = f"POST /order HTTP/1.1\r\nHost: {APP}\r\nContent-Length: 0\r\n\r\n"
+        client.sendall(head.encode(), 0 if has_waited else socket.MSG_MORE)  # or with the FIN
+        if has_waited:
+            await until(lambda: east.waiting)
+            await east.advance(10)
+    await until(lambda: east.running.proxy.runtime.number)
+    await east.advance(2)
+    east.sees("east")
+    await until(lambda: not east.running.proxy.active)
+    assert east.paths == ([] if has_waited else ["/order"])
