@@ -13,7 +13,7 @@ moment, but keeps the client's sticky session.
 then fails open, if it has to (see balancer/availability.py).
 
 `;waited=yes` after that means that the request has passed the first region's limits, and then waited
-for a leader. Such requests arrive in a burst, which the receiver's limits don't refuse.
+for a leader. Such requests arrive in a burst, which the receiver's limits delay, but don't refuse.
 
 `;cert=…` before the signature is the digest of the fields with the client's certificate. Without
 it, the receiver removes them (see client_certificate.py).

@@ -6,7 +6,7 @@ of the other workers, so a limit applies to the node (docs/reference/limits.md#c
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from gslb.common.telemetry import Cells
 
@@ -24,7 +24,7 @@ class ConcurrencyLimiter:
         others: The shared memory of the other workers.
     """
 
-    __slots__ = ("_cell", "_cells", "_other_workers", "limit_max", "name")
+    __slots__ = ("_cell", "_cells", "_on_leave", "_other_workers", "limit_max", "name")
 
     def __init__(
         self, name: str, limit_max: int, cells: Cells, cell: int, others: Sequence[Cells] = ()
@@ -33,6 +33,7 @@ class ConcurrencyLimiter:
         self._cells = cells
         self._cell = cell
         self._other_workers = others
+        self._on_leave: set[Callable[[], None]] = set()
         self.limit_max = limit_max
 
     def retire(self) -> None:
@@ -45,6 +46,15 @@ class ConcurrencyLimiter:
     def running(self) -> int:
         """Requests of this worker that are running under this limit."""
         return self._cells[self._cell]
+
+    @property
+    def is_full(self) -> bool:
+        elsewhere = sum(other[self._cell] for other in self._other_workers)
+        return self.running + elsewhere >= self.limit_max
+
+    def call_on_leave(self, callback: Callable[[], None]) -> None:
+        """Call this once, when the next request of this worker ends."""
+        self._on_leave.add(callback)
 
     def enter(self) -> bool:
         """Admit a request if there is room. If it is admitted, call `leave` when it ends."""
@@ -64,3 +74,5 @@ class ConcurrencyLimiter:
         cell = self._cell
         if cells[cell] > 0:  # a new worker that has the cells of a dead one starts at 0
             cells[cell] -= 1
+        while self._on_leave:
+            self._on_leave.pop()()

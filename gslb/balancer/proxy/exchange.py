@@ -88,8 +88,10 @@ class ServedHere(NamedTuple):
     session: str  # what becomes of that: MOVES or STAYS
 
 
-class Wait:
-    """The decision to let a request wait for a primary, or for the end of a pause."""
+class Wait(NamedTuple):
+    """The decision to park a request. See regions/primary.py for when it resumes."""
+
+    is_held: Callable[[], bool] = lambda: False  # whether a further reason to wait still applies
 
 
 class WaitForStreams:
@@ -119,7 +121,6 @@ class CompiledRoute:
         checks: The steps that run before a body is buffered.
         steps: The steps of a request. The last one picks a server, or returns a verdict.
         shedding_steps: They replace `steps` in overload, in a drain, and while clients are moved.
-        resumed_steps: The same without the limits, which must not count a request again after a Wait.
         location_step: Precedes the `response_steps`, but only for a parsed head with a status above
             200. Nearly all routes have it, so it must cost other responses nothing.
     """
@@ -137,7 +138,6 @@ class CompiledRoute:
     checks: tuple[Step, ...] = ()
     steps: tuple[Step, ...] = ()
     shedding_steps: tuple[Step, ...] = ()
-    resumed_steps: tuple[Step, ...] = ()
     location_step: ResponseStep | None = None
     response_steps: tuple[ResponseStep, ...] = ()
 
@@ -177,6 +177,7 @@ class HttpExchange(Request):
     has_event_stream = False  # as its response; only known if the pool has slots
 
     queued_at: float | None = None  # when it began to wait for a free server, until it `gave_up`
+    limit_deadline: float | None = None  # of its waits for room under a concurrency limit
     was_dropped = False  # from the queue, because its client has left
 
     # The request holds these until `release`.
@@ -331,6 +332,11 @@ class HttpExchange(Request):
     def admitted_by(self, limiter: ConcurrencyLimiter) -> None:
         self.concurrency += (limiter,)
         self.needs_release = True
+
+    def limit_awaited(self, deadline: float) -> float:
+        """Begin a wait for a concurrency limit. Return the deadline, which all such waits share."""
+        self.limit_deadline = self.limit_deadline or deadline
+        return self.limit_deadline
 
     def rewritten(self, message: bytes) -> None:
         """Change the request for the servers of this region. Another region gets the `original`."""

@@ -402,7 +402,7 @@ class RequestHandler:
         elif isinstance(verdict, OwnResponse):
             self._respond(verdict)
         elif isinstance(verdict, Wait):
-            self.park()
+            self.park(verdict.is_held)
         else:
             self._send_to_region(verdict)
 
@@ -531,15 +531,17 @@ class RequestHandler:
 
     # Waiting for a primary
 
-    def park(self) -> None:
-        """Park the request in its pool's queue. See primary.py."""
+    def park(self, is_held: Callable[[], bool] = lambda: False) -> None:
+        """Park the request in its pool's queue. See primary.py, and `Wait` for the argument."""
         request = self.request
         exchange = self.exchange
         primary_gate = self._shared.primary_gate
         request.pool_chosen(exchange.pool)
         primary_gate.wait_began(exchange)
 
-        may_resume = partial(primary_gate.may_resume, exchange)
+        def may_resume() -> bool:
+            return not is_held() and primary_gate.may_resume(exchange)
+
         request.invalidate_callbacks()
         parked = Parked(request, may_resume, self._resume)
         if self._rules.pools.get(exchange.pool.name) is not exchange.pool:
@@ -552,8 +554,7 @@ class RequestHandler:
     def _resume(self) -> None:
         self._shared.primary_gate.wait_ended(self.exchange)
         route = self._rules.find(self.exchange)
-        has_passed_limits = self.exchange.placement.history.has_passed_limits
-        self._run_again(route, route.resumed_steps if has_passed_limits else route.shedding_steps)
+        self._run_again(route, route.shedding_steps)
 
     def _run_again(self, route: CompiledRoute, steps: Sequence[Step]) -> None:
         exchange = self.exchange

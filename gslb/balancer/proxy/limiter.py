@@ -19,7 +19,7 @@ from gslb.balancer.limits.concurrency import (
 )
 from gslb.balancer.limits.rate import LimitKey, Usage, counter_of, short
 from gslb.balancer.limits.table import CounterTable
-from gslb.balancer.proxy.exchange import HttpExchange, Refusal, Step, Verdict
+from gslb.balancer.proxy.exchange import HttpExchange, Refusal, Step, Verdict, Wait
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.routing.possible_routes import PossibleRoutes
 from gslb.common.metrics import LIMITED
@@ -32,6 +32,7 @@ from gslb.model import (
     ConcurrencyLimit,
     Limits,
     NetworkSet,
+    Queue,
     RateLimit,
     Route,
 )
@@ -228,7 +229,9 @@ class Limiter:
                 steps = route_steps[id(other)]
                 for count, step in steps.items():
                     if count not in counted and (verdict := step(exchange)) is not None:
-                        self.runtime.limit_log.refused_by(other, exchange.path, exchange.address)
+                        if isinstance(verdict, Refusal):
+                            log = self.runtime.limit_log
+                            log.refused_by(other, exchange.path, exchange.address)
                         return verdict
                 counted = counted | steps.keys()
             return None
@@ -254,6 +257,8 @@ class Limiter:
         route_id = blake2b(repr(match).encode(), digest_size=8).hexdigest().encode()
 
         def limit_rate(exchange: HttpExchange) -> Refusal | None:
+            if exchange.placement.history.has_passed_limits:  # it was counted before its wait
+                return None
             if has_exemptions and self._is_exempt(name, exchange.client):
                 return None
             key = exact_key or rate.key.of(exchange, route_id)
@@ -267,16 +272,38 @@ class Limiter:
 
     def _limit_concurrency(
         self, limiter: ConcurrencyLimiter, exchange: HttpExchange
-    ) -> Refusal | None:
+    ) -> Refusal | Wait | None:
         if exchange.is_signed_check or self._is_exempt(limiter.name, exchange.client):
             return None
-        if not limiter.enter():
-            if exchange.has_waited_elsewhere:
-                return None
-            refusal = Refusal(503, "concurrency_limited", _RETRY_AFTER_FIELD)
-            return self._refuse(limiter.name, refusal)
-        exchange.admitted_by(limiter)
-        return None
+        if limiter.enter():
+            exchange.admitted_by(limiter)
+            return None
+        if (wait := self._wait_for_room(limiter, exchange)) is not None:
+            return wait
+        return self._refuse(limiter.name, Refusal(503, "concurrency_limited", _RETRY_AFTER_FIELD))
+
+    def _wait_for_room(self, limiter: ConcurrencyLimiter, exchange: HttpExchange) -> Wait | None:
+        """Let a request that was parked wait for its turn, for as long as it would wait for a server.
+
+        Such requests resume in a burst that we have caused, so they are not refused. A request that
+        ends in another worker wakes nobody here: the proxy's sweep finds its place.
+        """
+        history = exchange.placement.history
+        pool = exchange.pool
+        if pool is None or not (history.has_passed_limits or exchange.has_waited_elsewhere):
+            return None
+        clock = self.runtime.clock
+        now = clock()
+        waited_s = now - history.wait.began if history.wait else 0.0
+        timeout_s = (pool.state.pool.queue or Queue()).timeout_s
+        deadline = exchange.limit_awaited(now + waited_s + timeout_s)
+
+        def is_held() -> bool:
+            limiter.call_on_leave(pool.resume_parked_soon)
+            return limiter.is_full and clock() < deadline
+
+        limiter.call_on_leave(pool.resume_parked_soon)
+        return Wait(is_held) if now < deadline else None
 
     def _is_exempt(self, name: str, client: Address) -> bool:
         return name in self.exempt and not client.is_unspecified and client in self.exempt[name]

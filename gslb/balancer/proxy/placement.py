@@ -98,6 +98,10 @@ TRANSITIONS: Mapping[PlacementState, Sequence[tuple[PlacementState, str]]] = {
         (OFFERED, f"{_LEAVES_IN_DRAIN}, but its Host names neither a service nor this region"),
         (EVACUATED, _LEAVES_IN_DRAIN),
         (MOVED, "the request is free, and spillover takes its client"),
+        (
+            PARKED,
+            "the request was parked before, here or elsewhere, and a concurrency limit is full",
+        ),
         # This one also applies after the route's steps:
         (PARKED, "the request is unsent, and its service is paused or awaits a leader"),
         # If the request gets no server, or its tries fail (handler.py):

@@ -149,7 +149,6 @@ class Rules:
         route = CompiledRoute(_NOT_FOUND, cast("ProxyPool", None), self._runtime)
         route.steps = *checks, _fail_without_route
         route.shedding_steps = *checks, *shedding, _fail_without_route
-        route.resumed_steps = route.shedding_steps
         return route
 
     def _compile(self, config: Route, service: str) -> CompiledRoute:
@@ -194,10 +193,8 @@ class Rules:
         limiting = tuple(self._limit_steps(route))
         actions = tuple(self._action_steps(route))
         picking = tuple(self._picking_steps(config, pools)) if pools else ()
-        first = *checks, *leader, *shedding
         route.steps = *checks, *limiting, *actions, *picking
-        route.shedding_steps = *first, *limiting, *actions, *wait, *picking
-        route.resumed_steps = *first, *actions, *wait, *picking
+        route.shedding_steps = *checks, *leader, *shedding, *limiting, *actions, *wait, *picking
         if config.rewrite_location:
             route.location_step = partial(_remove_server_origin, self._own_ports)
         route.response_steps = tuple(self._response_steps(route, pools))
@@ -314,8 +311,6 @@ class Rules:
         exchange.pool_chosen(self._sticky.choose_split_pool(split, exchange))
         if (forward := self._spillover.move(exchange)) is not None:
             return forward
-        if exchange.placement.history.has_passed_limits:  # see `resumed_steps`
-            return None
         for step in pool_steps.get(exchange.pool.name, ()):
             if (verdict := step(exchange)) is not None:
                 return verdict

@@ -285,7 +285,6 @@ class ForwardingRules(Rules):
                 checks=checks,
                 steps=steps,
                 shedding_steps=steps,
-                resumed_steps=steps,
             )
             for route in balancer.routes
         }

@@ -383,6 +383,10 @@ class ProxyPool:
             self.runtime.limit_log.reached(BuiltinLimit.PRIMARY_TIMEOUT, pool=self.name)
         self._choose_queue()
 
+    def resume_parked_soon(self) -> None:
+        """Like `resume_parked`, for a caller that is still finishing a request."""
+        self.runtime.loop.call_soon(self.resume_parked)
+
     def record_outcomes(self, reporter: OutcomeReporter) -> None:
         """Start or stop recording the results of requests, as the new Plan requires."""
         if self.state.pool.breaker is None and self.state.observe is None:

@@ -403,6 +403,53 @@ async def test_limits_count_a_waiting_request_only_when_it_arrives(regions):
     assert await asyncio.gather(*requests) == [200, 200]
 
 
+ONE_AT_A_TIME = {"one": {"concurrency": 1}}
+
+
+@pytest.mark.parametrize("wait", ["leader", "pause", "primary", "restart", "leader elsewhere"])
+async def test_the_backlog_of_a_wait_respects_a_concurrency_limit(regions, wait):
+    pool = {"limits": ["one"]} | (ROLE if wait == "primary" else {"restart_timeout": "5s"})
+    east, west = await regions(stay_silent, pool=pool, limits=ONE_AT_A_TIME)
+    entry = west if wait == "leader elsewhere" else east
+    if wait == "pause":
+        east.pause()
+    elif wait == "primary":
+        east.sees("east", servers=DOWN)
+    elif wait == "restart":
+        await east.server.stop()
+    else:
+        entry.sees()
+    requests = [await entry.queue(f"/{number}") for number in range(3)]
+
+    if wait == "restart":
+        await east.server.start(east.server.port)
+        await east.advance(1)
+    entry.sees("east")
+    for number in range(3):
+        await until(
+            lambda number=number: len(east.paths) + east.waiting >= 3 and east.paths[number:]
+        )
+        assert len(east.paths) == number + 1
+        east.answer()
+    assert await asyncio.gather(*requests) == [200] * 3
+
+
+async def test_the_wait_for_a_concurrency_limit_has_a_timeout(regions):
+    pool = {"limits": ["one"], "queue": {"timeout": "5s"}}
+    east, _ = await regions(stay_silent, pool=pool, limits=ONE_AT_A_TIME)
+    east.pause()
+    first, second = [await east.queue() for _ in range(2)]
+    await east.advance(10)
+    east.sees("east")
+    assert await east.send() == "concurrency_limited"  # it hasn't waited
+    await east.advance(14)
+    assert east.waiting == 1
+    await east.advance(2)
+    assert await second == "concurrency_limited"
+    east.answer()
+    assert await first == 200
+
+
 async def test_a_request_waits_on_if_a_reload_renames_its_pool(regions):
     east, _ = await regions()
     east.sees()
