@@ -51,6 +51,12 @@ def failures(monkeypatch) -> Iterator[list[BaseException]]:
         raise errors[0]
 
 
+@pytest.fixture(autouse=True)
+def _kernel_times(monkeypatch) -> None:
+    """Lets only the test's clock say how long a client has waited. A busy machine moves the kernel's."""
+    monkeypatch.setattr("gslb.balancer.proxy.departure.arrivals", lambda _transport: None)
+
+
 @pytest.fixture
 def bug(monkeypatch, failures) -> Iterator[Callable[..., None]]:
     """Makes a function raise once, `after` that many good calls. The exception must be logged."""

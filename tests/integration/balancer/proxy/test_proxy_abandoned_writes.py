@@ -38,6 +38,11 @@ PATIENCE_S = 0.2
 CLOSES = ["fin", "reset", "tls close_notify", "tls close_notify fin", "tls fin"]
 
 
+@pytest.fixture(autouse=True)
+def _kernel_times():
+    """Replaces the fixture in conftest.py, so that these tests use the kernel's times."""
+
+
 class Client:
     """Sends and closes with single system calls, so that the proxy reads nothing in between."""
 

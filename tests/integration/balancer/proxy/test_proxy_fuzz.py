@@ -78,10 +78,11 @@ class Bench:
             contextlib.suppress(OSError),
             socket.create_connection(("127.0.0.1", self.port), 60) as sock,
         ):
-            sock.sendall(data[:split])
+            # The last piece leaves with the FIN, or the client might seem to have given up.
+            sock.sendall(data[:split], 0 if split else socket.MSG_MORE)
             if split:
                 time.sleep(0.0005)  # so that they arrive apart
-                sock.sendall(data[split:])
+                sock.sendall(data[split:], socket.MSG_MORE)
             sock.shutdown(socket.SHUT_WR)
             while piece := sock.recv(65_536):
                 received += piece
