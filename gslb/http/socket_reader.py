@@ -75,7 +75,7 @@ def closed_by_peer(transports: Iterable[asyncio.Transport]) -> list[asyncio.Tran
     return closed + [by_descriptor[descriptor] for descriptor, _ in poll.poll(0)]
 
 
-class Arrivals(NamedTuple):
+class TcpArrivals(NamedTuple):
     """What the kernel has received on a connection, whether or not it was read."""
 
     data_age_s: float  # how long ago the last data arrived
@@ -83,7 +83,7 @@ class Arrivals(NamedTuple):
     size_bytes: int  # of all data so far; a FIN counts as one byte
 
 
-def arrivals(transport: asyncio.Transport) -> Arrivals | None:
+def arrivals(transport: asyncio.Transport) -> TcpArrivals | None:
     """Return what has arrived on a TCP connection; None if it is closed, or on a Unix socket."""
     if sys.platform == "linux" and (sock := open_socket(transport)) is not None:
         with contextlib.suppress(OSError, struct.error):
@@ -91,7 +91,7 @@ def arrivals(transport: asyncio.Transport) -> Arrivals | None:
             state, data_ms, segment_ms, size_bytes = _TCP_INFO.unpack(info)
             if state:
                 segment_age_s = 0.0 if state == _TCP_CLOSE else segment_ms / 1000
-                return Arrivals(data_ms / 1000, segment_age_s, size_bytes)
+                return TcpArrivals(data_ms / 1000, segment_age_s, size_bytes)
     return None
 
 

@@ -16,7 +16,7 @@ from __future__ import annotations
 import math
 
 from gslb.http.listeners.client_socket import ClientSocket
-from gslb.http.socket_reader import Arrivals, arrivals, closed_by_peer
+from gslb.http.socket_reader import TcpArrivals, arrivals, closed_by_peer
 
 # A client that closes this long after its last byte has waited. It can't be much longer: with a
 # timeout of 1 s and a round trip of 400 ms, the handshakes leave a client only 0.2 s to wait.
@@ -65,7 +65,7 @@ class Departure:
         """Note a FIN, a close_notify or a reset. `read_at` is when we last read data."""
         if self.closed_at <= now:
             return
-        seen = arrivals(socket.transport) or Arrivals(now - read_at, 0.0, 0)
+        seen = arrivals(socket.transport) or TcpArrivals(now - read_at, 0.0, 0)
         self.closed_at = now - seen.segment_age_s
         sent_at = now - seen.data_age_s
         if (
