@@ -20,18 +20,20 @@ TARGET = f"{NEAREST}@dublin"
 WAIT_MAX_S = RESTART_TIMEOUT_S + FAILOVER_DELAY_S + FAILOVER_LAG_S
 
 
-def started(new_cluster, second_pool=None, **size):
-    """Start a cluster. `second_pool` is the `match` of a route to another pool in dublin."""
+def started(new_cluster, second_pool=None, routes=None, **size):
+    """Start a cluster. Dublin's pool `other` has `routes`, or one with the match `second_pool`."""
     cluster = new_cluster(edge_count=2, store_count=2, servers_per_region=1, **size)
     configure(cluster, steering=["failover"], failback="manual", frontdoor={"mode": "proxy"})
     share_cookie_key(cluster)
     if second_pool:
+        routes = [{"match": second_pool, "pool": "other"}, {"pool": "web"}]
+    if routes:
         cluster.servers["other"] = cluster.add("other", Server, "10.99.0.1")
         file = cluster.file("dublin.yaml")
         servers = [{"host": address("other"), "port": HTTP_PORT}]
         health = {"type": "http", "path": "/health"}
         file.update("balancer/pools", other={"servers": servers, "health": health})
-        file.update("balancer", routes=[{"match": second_pool, "pool": "other"}, {"pool": "web"}])
+        file.update("balancer", routes=routes)
     start(cluster)
     cluster.wait(SPREAD_S)
     return cluster
@@ -177,6 +179,19 @@ def test_without_redis_a_node_forwards_only_if_edges_must_have_moved(
         cluster.until(lambda: dns_regions(cluster) == STANDBY, WAIT_MAX_S)
         assert writes_at_standby(cluster) == 0
     assert write() == ("virginia-web-1" if is_forwarded else 503)
+
+
+@pytest.mark.long
+def test_a_stopped_canary_pages_nobody(new_cluster):
+    """Another site has lost its only pool with it, but that isn't the service's concern."""
+    other_site = {"match": {"host": "other.example.org"}, "pool": "other"}
+    cluster = started(new_cluster, routes=[other_site, {"pools": {"web": 50, "other": 50}}])
+    cluster.kill("other")
+    for _ in range(20):
+        assert post(cluster)() == "dublin-web-1"
+        cluster.wait(1)
+    assert "service_down" not in dict(cluster.problems())
+    assert [one.rule for one in cluster.trace.notifications if one.level == "page"] == []
 
 
 @pytest.mark.long

@@ -22,6 +22,7 @@ class PoolServices:
 
     Attributes:
         local: The services that have this region.
+        by_route: The services that each route may serve, in the order of the routes.
         by_pool: The services that each pool may serve.
     """
 
@@ -32,7 +33,8 @@ class PoolServices:
             for name, service in plan.services.items()
             if not service.home and any(other.name == region for other in service.regions)
         )
-        self.by_pool = _services_by_pool(plan, self.local)
+        self.by_route = _services_by_route(plan, self.local)
+        self.by_pool = _services_by_pool(plan, self.by_route)
 
     @classmethod
     def of(cls, plan: Plan) -> PoolServices:
@@ -103,15 +105,14 @@ def reachable_listeners(listeners: Iterable[Listener], region: Region) -> Iterat
             yield listener
 
 
-def _services_by_pool(plan: Plan, local: frozenset[str]) -> Mapping[str, frozenset[str]]:
-    balancer = plan.balancer
-    if balancer is None:
-        return {}
+def _services_by_route(plan: Plan, local: frozenset[str]) -> list[set[str]]:
+    if plan.balancer is None:
+        return []
     service_by_name = {
         **{name: name for name in local},
         **{alias: name for alias, name in plan.aliases.items() if name in local},
     }
-    routes = balancer.routes
+    routes = plan.balancer.routes
     by_route = [
         {plan.service_of(host) for host in _hosts(route) if not host.startswith("*")}
         for route in routes
@@ -120,11 +121,16 @@ def _services_by_pool(plan: Plan, local: frozenset[str]) -> Mapping[str, frozens
     for name, service in service_by_name.items():
         for index in by_host.reachable(name):
             by_route[index].add(service)
+    return [services - {""} for services in by_route]
 
-    by_pool = dict.fromkeys(balancer.pools, frozenset[str]())
-    for route, services in zip(routes, by_route, strict=True):
+
+def _services_by_pool(plan: Plan, by_route: Iterable[set[str]]) -> Mapping[str, frozenset[str]]:
+    if plan.balancer is None:
+        return {}
+    by_pool = dict.fromkeys(plan.balancer.pools, frozenset[str]())
+    for route, services in zip(plan.balancer.routes, by_route, strict=True):
         for pool in route.pools:
-            by_pool[pool] = by_pool.get(pool, frozenset()) | (services - {""})
+            by_pool[pool] = by_pool.get(pool, frozenset()) | services
     return by_pool
 
 

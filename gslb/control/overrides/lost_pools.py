@@ -2,7 +2,8 @@
 
 A region stays up while any of its sites works, and forwards the requests of the others. With a
 manual failback it must not, so its nodes report these services. One that has lost all its pools is
-down there, and fails over as a whole. If it has a pool left, an operator decides.
+down there, and fails over as a whole. If only some of its routes have no pool left, an operator
+decides. The loss of one pool of a split doesn't count, because the others take its requests.
 """
 
 from __future__ import annotations
@@ -24,13 +25,18 @@ def find_lost_pools(
     counts = usable_counts(plan.balancer, status)
     if all(counts.values()):
         return
-    by_pool = PoolServices.of(plan).by_pool
-    served = {name for pool, count in counts.items() if count for name in by_pool[pool]}
-    losses = sorted((since_ms(pool), pool) for pool, count in counts.items() if not count)
-    latest = {name: loss for loss in losses for name in by_pool[loss[1]]}
+    served: set[str] = set()
+    lost: dict[str, set[str]] = {}  # the pools, by service
+    for route, names in zip(plan.balancer.routes, PoolServices.of(plan).by_route, strict=True):
+        pools = counts.keys() & route.pools
+        if any(counts[pool] for pool in pools):
+            served |= names
+        elif pools:
+            for name in names:
+                lost.setdefault(name, set()).update(pools)
     for service in services:
-        if service.name in latest:
-            at_ms, pool = latest[service.name]
+        if service.name in lost:
+            at_ms, pool = max((since_ms(pool), pool) for pool in lost[service.name])
             yield LostPool(service.name, pool, at_ms, is_last=service.name not in served)
 
 

@@ -109,7 +109,7 @@ def partly_served(
     serving: Mapping[str, Sequence[str]],
     services: Iterable[Service],
 ) -> Iterator[Problem]:
-    """Page for a service that has lost a pool where its clients are, but not enough to fail over."""
+    """Page for a service that has routes without servers, but not enough of them to fail over."""
     for service in services:
         for region in filter(service.has_manual_failback_in, serving.get(service.name, ())):
             row = lost.get((service.name, region))
