@@ -39,10 +39,10 @@ def started(new_cluster, second_pool=None, routes=None, **size):
     return cluster
 
 
-def post(cluster, to="dublin", path="/"):
-    """Send a write. The result waits for the name of its server, or else the status."""
+def send(cluster, method, to="dublin", path="/"):
+    """Send a request. The result waits for the name of its server, or else the status."""
     connection = http.client.HTTPConnection(address_of(cluster, to), timeout=WAIT_MAX_S + 10)
-    connection.request("POST", path, headers={"Host": NEAREST})
+    connection.request(method, path, headers={"Host": NEAREST})
 
     def result():
         with contextlib.closing(connection):
@@ -50,6 +50,10 @@ def post(cluster, to="dublin", path="/"):
             return response.read().decode() if response.status == 200 else response.status
 
     return result
+
+
+def post(cluster, to="dublin", path="/"):
+    return send(cluster, "POST", to, path)
 
 
 def writes_at_standby(cluster):
@@ -119,6 +123,24 @@ def test_an_operator_need_not_wait(new_cluster, command):
     cluster.until(lambda: dns_regions(cluster) == STANDBY, SPREAD_S)
 
 
+@pytest.mark.parametrize("command", [pytest.param("", marks=pytest.mark.long), "drain dublin"])
+def test_reads_at_a_frozen_node_move_with_the_clients_but_writes_stay(new_cluster, command):
+    cluster = started(new_cluster)
+    cluster.freeze("dublin")
+    read, write = send(cluster, "GET", "edge-1"), post(cluster, "edge-1")
+    cluster.until(lambda: cluster.status().notices, within_s=FAILOVER_DELAY_S)
+    if command:
+        cluster.output(*command.split())
+    cluster.until(lambda: dns_regions(cluster) == STANDBY, WAIT_MAX_S)
+    moved_s = clock.elapsed_s
+    assert read() == "virginia-web-1"
+    assert clock.elapsed_s - moved_s < SPREAD_S
+    cluster.wait(SPREAD_S)
+    assert writes_at_standby(cluster) == 0
+    cluster.thaw("dublin")
+    write()
+
+
 @pytest.mark.long
 def test_an_edge_that_starts_during_the_delay_waits_too(new_cluster):
     cluster = started(new_cluster)
@@ -163,6 +185,19 @@ def test_the_loss_of_one_of_its_pools_pages_with_the_command_that_moves_a_servic
 
 
 @pytest.mark.long
+def test_a_stopped_canary_pages_nobody(new_cluster):
+    """Another site has lost its only pool with it, but that isn't the service's concern."""
+    other_site = {"match": {"host": "other.example.org"}, "pool": "other"}
+    cluster = started(new_cluster, routes=[other_site, {"pools": {"web": 50, "other": 50}}])
+    cluster.kill("other")
+    for _ in range(20):
+        assert post(cluster)() == "dublin-web-1"
+        cluster.wait(1)
+    assert "service_down" not in dict(cluster.problems())
+    assert [one.rule for one in cluster.trace.notifications if one.level == "page"] == []
+
+
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("options", "is_forwarded"),
     [({}, True), ({"nodes_per_region": 2}, False), ({"second_pool": {"host": "b.example"}}, False)],
@@ -179,19 +214,6 @@ def test_without_redis_a_node_forwards_only_if_edges_must_have_moved(
         cluster.until(lambda: dns_regions(cluster) == STANDBY, WAIT_MAX_S)
         assert writes_at_standby(cluster) == 0
     assert write() == ("virginia-web-1" if is_forwarded else 503)
-
-
-@pytest.mark.long
-def test_a_stopped_canary_pages_nobody(new_cluster):
-    """Another site has lost its only pool with it, but that isn't the service's concern."""
-    other_site = {"match": {"host": "other.example.org"}, "pool": "other"}
-    cluster = started(new_cluster, routes=[other_site, {"pools": {"web": 50, "other": 50}}])
-    cluster.kill("other")
-    for _ in range(20):
-        assert post(cluster)() == "dublin-web-1"
-        cluster.wait(1)
-    assert "service_down" not in dict(cluster.problems())
-    assert [one.rule for one in cluster.trace.notifications if one.level == "page"] == []
 
 
 @pytest.mark.long

@@ -18,6 +18,7 @@ import asyncio
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from http import HTTPStatus
+from itertools import chain
 from typing import cast
 
 from gslb.balancer.primary_wait import FAILOVER_LAG_S, RETRY_DELAY_S
@@ -120,6 +121,7 @@ class ForwardingProxy(Proxy):
         """Use this World from now on, with the decisions in `redirects`."""
         old = self.world.plan
         new = world.plan
+        old_held = self.world.status.held
         self.world = world
         self.redirects = redirects
         self.cells = counters.cells
@@ -147,10 +149,12 @@ class ForwardingProxy(Proxy):
             for name, status in world.status.regions.items()
             if status.state is State.DOWN and not status.forced
         }
-        newly_down = down - self._down_regions
-        self._down_regions = down
-        if newly_down:
-            self._abandon_regions(newly_down)
+        # A request may have had nowhere to go when its region went down: no other one was up, or
+        # the hold was still to come. If an operator's drain is that hold, it hides the failure.
+        held = world.status.held
+        was_down, self._down_regions = self._down_regions, down
+        if down != was_down or (was_down and held != old_held):
+            self._abandon_regions(down | was_down.intersection(chain(*held.values())))
 
     def protocol(
         self, scheme: bytes = b"http", source: str = "", listener_address: str = ""
@@ -177,12 +181,15 @@ class ForwardingProxy(Proxy):
                 pool.state.trust(name)
 
     def _abandon_regions(self, down: Collection[str]) -> None:
-        """Stop waiting for regions that have just gone down.
+        """Stop waiting for regions that are down.
 
         Idle connections are closed, and requests that may be sent twice go to another region. The
         other requests may still get their response, since a region is also down while it only lacks
         servers. If it is unreachable, balancer/proxy/servers/dead_peers.py ends them.
         """
+        if not down:
+            return
+
         # Close the idle connections.
         for pool in self.pools.values():
             for name in pool.connections.keys() & down:
