@@ -165,7 +165,7 @@ def _describe_override(override: ActiveOverride) -> str:
     if override.sessions_end_in_s:
         details.append(f"keeps its sessions for another {override.sessions_end_in_s:.0f} s")
     elif override.sessions_end_in_s is not None:
-        details.append("its session deadline has passed")
+        details.append("keeps no sessions")
     if override.broke_glass:
         details.append("violates a safety rule")
     reason = f"{quoted(override.reason)} " if override.reason else ""

@@ -76,7 +76,7 @@ override_options = together(
     metavar="TIME",
     help=(
         "How long a region keeps its sticky sessions and WebSockets, such as 1h [default: until "
-        "they end]."
+        "they end; with a manual failback, not at all]."
     ),
 )
 @click.option(
@@ -88,8 +88,9 @@ override_options = together(
 def drain(**options: Any) -> int:
     """Send no new clients to TARGET.
 
-    Running requests finish, and sticky sessions stay. The command first reports who will have to
-    log in again. The override applies to all nodes of the cluster.
+    Running requests finish, and sticky sessions stay, except those of a service with a manual
+    failback. The command first reports who will have to log in again. The override applies to all
+    nodes of the cluster.
 
     TARGET is region, region/pool, region/pool/server or service@region, and may contain the
     wildcards * and ?. It may also be one node of a region, as gslb status names it: region/host.
@@ -350,6 +351,11 @@ def _print_cost(cost: DrainCost) -> None:
     if cost.stranded_names:
         click.echo(
             f"no other region can serve {some_names(cost.stranded_names)}; see `gslb zone claims`"
+        )
+    if cost.moved_services:
+        click.echo(
+            f"{some_names(cost.moved_services)}: sessions move at once, because the failback is "
+            "manual. A region's drain with --sessions-until lets them go on writing there."
         )
     losses = cost.lost_logins
     for loss in losses:

@@ -202,6 +202,7 @@ class StatusEvaluator:
         status = components.signing.with_signatures(status)
 
         is_region = self._context.role == "region"
+        sessions_end_in_s = sessions_end_in_s if status.session_share else 0.0
         components.drain.update(drain_reason if is_region else "", now, sessions_end_in_s)
         return status, drain_reason
 

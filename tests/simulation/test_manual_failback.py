@@ -12,6 +12,7 @@ from gslb.control.overrides.manual_failback import RETURN_TOGETHER_S, SAME_LOSS_
 from gslb.http.probe_token import probe_tokens
 from gslb.tools.demo.clients import NoAnswer, get
 from tests.simulation.active_passive import PRIMARY, STANDBY, set_health, stays, waiting
+from tests.simulation.applications import Shop
 from tests.simulation.bundles import apply_command, with_bundles
 from tests.simulation.cluster import address
 from tests.simulation.config_edits import use_node_keys
@@ -22,18 +23,28 @@ from tests.simulation.helpers import (
     SPREAD_S,
     configure,
     dns_regions,
+    node_status,
     redirect_region,
     region_states,
     share_cookie_key,
     start,
     use_other_balancer,
 )
-from tests.simulation.http_clients import Connection, request, serving_region
+from tests.simulation.http_clients import (
+    Browser,
+    Connection,
+    WebSocket,
+    client_at,
+    request,
+    serving_region,
+)
 from tests.simulation.network import network
 from tests.simulation.trace import NEAREST
 
 SITES = ("edge-1", "redis", "dublin"), ("edge-2", "redis-2", "virginia")
 CALM_S = SAME_LOSS_MS / 1000  # until then, the start of a node confirms any loss
+OTHER = "other.example.com"
+TARGET = f"{NEAREST}@dublin"
 KINDS = pytest.mark.parametrize("kind", ["own", "external"])
 
 
@@ -275,6 +286,163 @@ def test_a_region_that_waits_closes_new_tcp_connections(new_cluster):
     assert cluster.until(lambda: get(url), 2 * SPREAD_S).body == b"dublin-web-1"
 
 
+# An operator moves the clients
+
+
+def with_shops(new_cluster, *, has_other_service=False):
+    """Start a cluster with sticky sessions. The service OTHER has the default failback."""
+    cluster = prepare(new_cluster, of_service=True)
+    if has_other_service:
+        service = {"regions": cluster.topology.regions, "steering": ["failover"]}
+        cluster.file("gslb.yaml").update("services", **{OTHER: service})
+    for name in cluster.topology.servers:
+        cluster.servers[name] = cluster.add(name, Shop)
+    for region in cluster.topology.regions:
+        cluster.file(f"{region}.yaml").update("balancer/pools/web", sticky={"by": "cookie"})
+    start(cluster)
+    return cluster
+
+
+def writes_at(cluster, browser, host=NEAREST):
+    """Return the servers that execute the writes of a session, which is sent to each region."""
+    fields = {"Host": host, "Cookie": browser.cookie_header}
+    regions = cluster.topology.regions
+    return {request(cluster, region, "POST", **fields).body.decode() for region in regions}
+
+
+@pytest.mark.parametrize(
+    ("command", "has_other_service"),
+    [
+        pytest.param("drain dublin", False, marks=pytest.mark.rule(34)),
+        ("drain dublin", True),
+        (f"drain {TARGET}", True),
+        (f"override force down {TARGET}", True),
+        ("override weight dublin 0%", True),
+    ],
+)
+def test_sessions_and_websockets_move_with_the_other_clients(
+    new_cluster, command, has_other_service
+):
+    cluster = with_shops(new_cluster, has_other_service=has_other_service)
+    user, other_user = Browser(cluster), Browser(cluster, host=OTHER)
+    user.visit("dublin")
+    other_user.visit("dublin")
+    websocket = WebSocket(cluster, "dublin", user.cookie_header)
+
+    cluster.output(*command.split())
+    cluster.wait(SPREAD_S)
+    assert dns_regions(cluster) == STANDBY
+    assert writes_at(cluster, user) == {"virginia-web-1"}
+    assert websocket.wait_for_close() == 1012
+    at_edge = request(cluster, "edge-1", Cookie=user.cookie_header)
+    assert at_edge.headers["x-gslb-region"] == "virginia"
+    if has_other_service:
+        assert writes_at(cluster, other_user, OTHER) == {"dublin-web-1"}
+
+
+def test_a_drain_says_that_sessions_move_and_does_not_wait_for_them(new_cluster):
+    cluster = with_shops(new_cluster)
+    output = cluster.output("drain", "dublin", "--wait", "30s")
+    assert f"{NEAREST}: sessions move at once, because the failback is manual" in output
+    assert "will have to log in again" in output
+    assert node_status(cluster)["overrides"][0]["sessions_end_in_s"] == 0
+
+
+def test_a_drain_keeps_sessions_for_as_long_as_the_operator_allows(new_cluster):
+    cluster = with_shops(new_cluster)
+    user = Browser(cluster)
+    user.visit("dublin")
+    websocket = WebSocket(cluster, "dublin", user.cookie_header)
+    assert "at once" not in cluster.output("drain", "dublin", "--sessions-until", "6s")
+    cluster.wait(SPREAD_S)
+    assert writes_at(cluster, user) == {"dublin-web-1"}
+    assert websocket.exchange("hello") == "dublin-web-1: hello"
+    cluster.wait(6)
+    assert writes_at(cluster, user) == {"virginia-web-1"}
+    assert websocket.wait_for_close() == 1012
+
+
+@pytest.mark.parametrize("target", ["dublin", TARGET])
+def test_queued_writes_move_and_running_ones_finish(new_cluster, target):
+    cluster = prepare(new_cluster, of_service=True)
+    file = cluster.file("dublin.yaml")
+    servers = [one | {"max_connections": 1} for one in file.get("balancer/pools/web/servers")]
+    file.update("balancer/pools/web", servers=servers, queue={"timeout": "30s"})
+    start(cluster)
+    server = cluster.servers["dublin-web-1"]
+    running, queued = Connection(cluster, "dublin"), Connection(cluster, "dublin")
+    server.delay_s = 4.0
+    running.send_request("/", "POST")
+    cluster.wait(0.1)
+    server.delay_s = 0.0
+    queued.send_request("/", "POST")
+    cluster.output("drain", target)
+    assert running.read_until(b"-web-1").endswith(b"dublin-web-1")
+    assert queued.read_until(b"-web-1").endswith(b"virginia-web-1")
+
+
+@pytest.mark.parametrize("target", ["dublin", TARGET])
+def test_tcp_clients_leave_when_all_services_have_moved(new_cluster, target):
+    cluster = prepare(new_cluster, of_service=True)
+    cluster.file("dublin.yaml").append("balancer/listen", {"address": "0.0.0.0:81", "tcp": "web"})
+    start(cluster)
+    url = f"http://{address('dublin-a')}:81/"
+    assert get(url).body == b"dublin-web-1"
+    cluster.output("drain", target)
+    cluster.wait(SPREAD_S)
+    with pytest.raises(NoAnswer):
+        get(url)
+    with client_at("dublin-web-1"):  # the application may need its database to pass its checks
+        assert get(url).body == b"dublin-web-1"
+
+
+def kept_alive(cluster, **fields):
+    """Return a used connection to dublin. A node that isn't ready yet keeps none open."""
+
+    def connect():
+        connection = Connection(cluster, "dublin")
+        connection.send_request("/", **fields)
+        return None if b"Connection: close" in connection.read_until(b"-web-1") else connection
+
+    return cluster.until(connect, within_s=10)
+
+
+def test_a_connection_with_a_login_writes_no_more_at_a_drained_region(new_cluster):
+    cluster = started(new_cluster, of_service=True)
+    connection = kept_alive(cluster, Authorization="NTLM TlRMTVNTUAAD")
+    cluster.output("drain", "dublin")
+    cluster.wait(SPREAD_S)
+    connection.send_request("/", "POST")
+    assert connection.read_until(b"-web-1").endswith(b"virginia-web-1")
+
+
+def test_a_write_that_cannot_be_forwarded_is_refused(new_cluster):
+    cluster = prepare(new_cluster, of_service=True)
+    file = cluster.file("dublin.yaml")
+    file.set("balancer/listen", [{"address": "0.0.0.0:80", "name": "public"}])
+    file.set("balancer/routes", [{"match": {"listener": "public"}, "pool": "web"}])
+    start(cluster)
+    connection = kept_alive(cluster)
+    cluster.output("drain", TARGET)
+    cluster.wait(SPREAD_S)
+    connection.send_request("/", "POST")
+    head = connection.read_until(b"\r\n\r\n")
+    assert head.startswith(b"HTTP/1.1 503")
+    assert b"Connection: close" in head  # so that the client asks DNS again
+
+
+def test_a_drained_node_executes_no_write_after_a_restart_without_redis(new_cluster):
+    cluster = with_shops(new_cluster)
+    user = Browser(cluster)
+    user.visit("dublin")
+    cluster.output("drain", "dublin")
+    cluster.wait(SPREAD_S)
+    cluster.kill("dublin", "redis", "redis-2")
+    cluster.start("dublin")
+    first = cluster.until(lambda: user.send("dublin", "POST"), within_s=10, poll_s=0.02)
+    assert first.body != b"dublin-web-1"
+
+
 # Nothing waits without a reason
 
 
@@ -418,14 +586,13 @@ def test_a_failed_apply_names_the_hold_that_it_has_caused(new_cluster):
     for region in cluster.topology.regions:
         cluster.file(f"{region}.yaml").set("balancer/listen", ["0.0.0.0:8080"])
     output = cluster.output(*apply_command(cluster, "--accept", "port-closed"), exit_code=1)
-    target = f"{NEAREST}@dublin"
-    assert f"gslb undrain {target}" in output
+    assert f"gslb undrain {TARGET}" in output
     cluster.wait(RETURN_S)
     assert cluster.resolve() == ["virginia"]
 
-    assert target not in cluster.output(
+    assert TARGET not in cluster.output(
         *apply_command(cluster, "--accept", "port-closed"), exit_code=1
     )
     cluster.wait(RETURN_S)
-    cluster.output("undrain", target)
+    cluster.output("undrain", TARGET)
     cluster.until(lambda: cluster.resolve() == ["dublin"], RETURN_S)

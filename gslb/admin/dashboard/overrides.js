@@ -88,7 +88,7 @@ function headline(preview, receivers) {
 const effect = (iconName, text) => h("li", {}, icon(iconName), h("span", {}, text));
 
 // What happens to sticky sessions and open connections: see docs/howto/draining.md.
-function sessionEffect({ action, target, lost_logins, moved_share }) {
+function sessionEffect({ action, target, lost_logins, moved_services, moved_share }) {
   if (isServerTarget(target)) {
     if (action === "down") {
       return effect(
@@ -106,6 +106,9 @@ function sessionEffect({ action, target, lost_logins, moved_share }) {
       "Sessions move to another region at once, and WebSockets are closed, unless no other " +
         "region is up or this one has “region_failover: refuse”. Drain it to keep them.",
     );
+  }
+  if (moved_services?.length > 0) {
+    return effect("ticket", "The sessions of services with a manual failback move at once.");
   }
   if (action === "drain" && lost_logins.length === 0 && moved_share > 0) {
     return effect("ok", "Nobody is logged out: sessions stay until they end.");

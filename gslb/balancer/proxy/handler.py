@@ -563,7 +563,7 @@ class RequestHandler:
             self.request.resume_after_wait()
 
     def leave_standby(self) -> None:
-        """Keep a request in progress from reaching a server in a region that no longer leads."""
+        """Keep a request in progress from the servers of a region that is held or no longer leads."""
         request = self.request
         exchange = self.exchange
         if request.phase not in BEFORE_RESPONSE or exchange.placement.is_parked:

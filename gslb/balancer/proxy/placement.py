@@ -107,7 +107,7 @@ TRANSITIONS: Mapping[PlacementState, Sequence[tuple[PlacementState, str]]] = {
         # If the request gets no server, or its tries fail (handler.py):
         (AT_SESSION, "the request's sticky session lives in another region"),
         (PARKED, "the request is unsent, and the pool's primary is awaited or unreachable"),
-        (PARKED, "the request is unsent, and the service's leader changes"),
+        (PARKED, "the request is unsent, and the service's leader changes or this region is held"),
         (
             PARKED,
             "a restart is awaited, the queue has room, and the request is unsent or would fail over",

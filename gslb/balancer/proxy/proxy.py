@@ -226,7 +226,7 @@ class Proxy:
         failed_over = {name for name in self._stick_tables() if not self._serves_locally(name)}
 
         old_pools = self.pools
-        old_leaders = self.primary_gate.leaders
+        old_primaries = self._primaries()
 
         # A new Plan reconfigures everything, while a new Status only changes the servers' health.
         if world.plan is not self._world.plan or not self.pools:
@@ -258,13 +258,17 @@ class Proxy:
         if self._closes_connections:
             self.runtime.sweeper.start(self._close_after_response)
         self._report_region()
-        if self.primary_gate.leaders != old_leaders:
+        if self._primaries() != old_primaries:
             self._leave_standbys()
         self._close_on_down()
         for name in old_pools.keys() - self.pools.keys():
             old_pools[name].resume_parked(all_of_them=True)
         self._sweep_waits()
         self.serve_queues()
+
+    def _primaries(self) -> tuple[object, ...]:
+        """Return the facts that decide which regions may execute a service's writes."""
+        return self.primary_gate.leaders, self._world.status.held, self.failover.moved_services
 
     def _serves_locally(self, pool: str) -> bool:
         """Whether a pool serves its requests; otherwise they go to other regions."""
@@ -455,10 +459,12 @@ class Proxy:
         return sorted(routed, key=lambda connection: connection.request.number)
 
     def _leave_standbys(self) -> None:
-        """Call back the requests for a region that no longer leads, and end its tunnels."""
+        """Call back the requests for a region that is held or no longer leads, and end its tunnels."""
         for connection in self._routed(self.connections):
             with connection.contained():
-                if not self.primary_gate.is_at_standby(connection.handler.exchange):
+                exchange = connection.handler.exchange
+                is_held = not exchange.placement.region and self.failover.must_leave(exchange)
+                if not (is_held or self.primary_gate.is_at_standby(exchange)):
                     continue
                 if connection.phase == BUSY:
                     connection.handler.leave_standby()

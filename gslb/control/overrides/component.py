@@ -530,6 +530,9 @@ class OverrideControl(Component):
         target = OverrideTarget.parse(override.target)
         if override.action != "drain" or target.pool or target.service:
             return override
+        region = self._publisher.status.regions.get(override.target)
+        if region is not None and not region.session_share:  # see `without_sessions`
+            override = replace(override, sessions_end_in_s=0.0)
         members = self._members.alive(time.monotonic())
         nodes = [each for each in members if each.region and matches(override.target, each.region)]
         if not nodes:

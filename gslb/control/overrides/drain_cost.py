@@ -13,6 +13,7 @@ from collections.abc import Set as AbstractSet
 from dataclasses import replace
 from typing import NamedTuple
 
+from gslb.control.overrides.manual_failback import is_held_by_drain
 from gslb.control.overrides.models import LostLogins
 from gslb.control.plans.comparison.answers import (
     WORK_MAX,
@@ -95,8 +96,9 @@ def drain_cost(
                 if region in remaining_regions and service_key(service.name, region) in drained:
                     covered.add(region)
                     new_regions = [plan.regions[name] for name in new_names]
+                    must_move = move_sessions or is_held_by_drain(service, region)
                     reason = _logout_reason(
-                        plan.regions[region], new_regions, rules, move_sessions=move_sessions
+                        plan.regions[region], new_regions, rules, move_sessions=must_move
                     )
                     if reason:
                         units_by_cause.setdefault((region, reason), set()).add(unit)

@@ -9,6 +9,7 @@ from gslb.admin.handlers import Operations
 from gslb.admin.request_schema import DrainCostQuery
 from gslb.config.schema.config import Config
 from gslb.control.overrides.drain_cost import SessionRule, drain_cost
+from gslb.control.overrides.manual_failback import is_held_by_drain
 from gslb.control.overrides.models import DrainCost
 from gslb.control.plans.comparison.statuses import with_own_region
 from gslb.control.plans.component import Plans
@@ -57,11 +58,19 @@ class DrainCosts(Component):
             lost_logins = drain_cost(
                 plan, locator_of(plan), status, recent, drained, rules, move_sessions=move_sessions
             )
-            return DrainCost(lost_logins, _stranded_names(plan, status, target))
+            moved = () if move_sessions else _held_services(plan, drained)
+            return DrainCost(lost_logins, _stranded_names(plan, status, target), moved)
 
         async with self._lock:
             # The drain of a server costs nothing, because the server keeps its sessions.
             return await asyncio.to_thread(find) if drained else DrainCost(())
+
+
+def _held_services(plan: Plan, drained: frozenset[str]) -> list[str]:
+    pairs = ((plan.services[one.service], one.region) for one in map(OverrideTarget.parse, drained))
+    return sorted(
+        {one.name for one, region in pairs if not one.home and is_held_by_drain(one, region)}
+    )
 
 
 def _stranded_names(plan: Plan, status: Status, target: OverrideTarget) -> list[str]:

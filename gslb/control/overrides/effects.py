@@ -62,10 +62,6 @@ def forced_services(overrides: Overrides, plan: Plan, now_ms: int) -> dict[str, 
             if override is not None and None not in others:
                 reason = f"an override forces it for {service.name}: {override.text}"
                 status = RegionStatus(STATES[override.action], reason, forced=True)
-                # Sessions and open connections that stayed would write to both regions.
-                is_moved = override.action == "down" and service.has_manual_failback_in(region.name)
-                if is_moved or override.hold_stamp is not None:
-                    status = replace(status, session_share=0.0)
                 statuses[service_key(service.name, region.name)] = status
     return statuses
 

@@ -30,6 +30,7 @@ from gslb.control.overrides.manual_failback import (
     is_lost,
     standbys_of,
     with_holds,
+    without_sessions,
 )
 from gslb.control.overrides.models import (
     FAILING_MAX,
@@ -339,9 +340,10 @@ class FailbackMonitor(Component):
 
     def _with_held(self, status: Status) -> Status:
         services = self._plans.plan.services
-        active = self._overrides.overrides.states(self._context.now_ms())
+        active = self._overrides.overrides.active(self._context.now_ms())
         held = held_regions(services, active) if self._services else {}
-        return replace(with_holds(status, active, services.values()), held=held)
+        status = replace(with_holds(status, active, services.values()), held=held)
+        return without_sessions(status, active, services, self._context.region)
 
     def _settle_own_holds(self, status: Status, now: float) -> None:
         """Share or withdraw the drains that only this edge has, as soon as it can tell."""
@@ -406,11 +408,13 @@ class FailbackMonitor(Component):
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         if self._context.role == "edge":
-            active = self._overrides.overrides.states(self._context.now_ms())
-            yield from new_holds([one for one in active if one.target not in self._unproven])
+            now_ms = self._context.now_ms()
+            states = self._overrides.overrides.states(now_ms)
+            yield from new_holds([one for one in states if one.target not in self._unproven])
             staying = {key: row for key, row in self._lost_pools.items() if key not in self._lost}
             yield from partly_served(staying, self._serving.by_service, self._services)
-            yield from failback_pending(active, snapshot.status, self._context.now_ms())
+            yield from failback_pending(states, snapshot.status, now_ms)
+            active = self._overrides.overrides.active(now_ms)
             yield from only_held_left(self._services, active, snapshot.status)
 
 

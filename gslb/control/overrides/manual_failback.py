@@ -1,8 +1,9 @@
 """The rules of `failback: manual`: once a region's clients were sent elsewhere, it gets none.
 
-A region is **held** while it has a manual failback for a service, and an override drains it or forces
-it down. `Status.held` lists these regions, and no client gets one of them while there is a choice
-(see `without_held` in steering/restrictions.py).
+A region is **held** while it has a manual failback for a service, and an override moves its clients:
+a drain, `force down` or a weight of 0. `Status.held` lists these regions, and no client gets one of
+them while there is a choice (see `without_held` in steering/restrictions.py). That includes clients
+with a session: see `without_sessions`.
 
 An edge sets such a drain in the same evaluation in which it moves the clients, and not when the
 region recovers. By then, the edge may have restarted, or another one may have noticed first.
@@ -22,7 +23,7 @@ from itertools import product
 from typing import NamedTuple
 
 from gslb.control.overrides.failover_delay import FailureTimer, with_clients_kept
-from gslb.health.overrides import Override, OverrideIndex
+from gslb.health.overrides import STATES, Override, OverrideIndex
 from gslb.model import (
     Candidate,
     Client,
@@ -56,6 +57,11 @@ def has_manual_failback(service: Service) -> bool:
     return service.is_active_passive and not follows_leader(service.chain)
 
 
+def is_held_by_drain(service: Service, region: str) -> bool:
+    """Whether a drain of this region would hold it for the service."""
+    return has_manual_failback(service) and service.has_manual_failback_in(region)
+
+
 def is_lost(status: RegionStatus | None) -> bool:
     """Whether a region can't take clients for a reason of its own, and not by an override."""
     return status is not None and not status.forced and status.state in {State.DOWN, State.DRAINING}
@@ -64,25 +70,37 @@ def is_lost(status: RegionStatus | None) -> bool:
 # The effects of a hold
 
 
+class HoldIndex:
+    """Finds the override that holds a region, among all active ones."""
+
+    def __init__(self, active: Sequence[Override]) -> None:
+        self._states = OverrideIndex(one for one in active if one.action in STATES)
+        self._weights = OverrideIndex(one for one in active if one.weight is not None)
+
+    def of(self, service: str, region: str) -> Override | None:
+        """Return the override that moves all clients of a service out of a region, if any."""
+        override = self._states.of_service(service, region)
+        if override is not None and override.action != "up":
+            return override
+        weights = map(self._weights.latest, (service_key(service, region), region))
+        return next((one for one in weights if one is not None and not one.weight), None)
+
+
 def held_regions(
     services: Mapping[str, Service], active: Sequence[Override]
 ) -> dict[str, tuple[str, ...]]:
-    """Return `Status.held`, given the active overrides of states."""
+    """Return `Status.held`, given the active overrides."""
     if not active:
         return {}
-    index = OverrideIndex(active)
+    index = HoldIndex(active)
     held = {}
     for service in filter(has_manual_failback, services.values()):
         if service.home:
             continue
         stamps = {}
         for region in service.regions:
-            override = index.of_service(service.name, region.name)
-            if (
-                override is not None
-                and override.action != "up"
-                and service.has_manual_failback_in(region.name)
-            ):
+            override = index.of(service.name, region.name)
+            if override is not None and service.has_manual_failback_in(region.name):
                 stamps[region.name] = override.hold_stamp or override.stamp
         if stamps:
             held[service.name] = tuple(sorted(stamps, key=stamps.__getitem__))
@@ -94,6 +112,53 @@ def held_regions(
             if shared := tuple(name for name in first if all(name in each for each in others)):
                 held[service.name] = shared
     return held
+
+
+def without_sessions(
+    status: Status, active: Sequence[Override], services: Mapping[str, Service], here: str
+) -> Status:
+    """Let no session stay in a held region, unless its drain has `--sessions-until`.
+
+    New clients write to the standby, so whatever an old session wrote here would be lost. If that
+    applies to all its services, the region itself keeps none, which also ends its TCP clients.
+
+    Args:
+        status: With `held`.
+        active: The active overrides.
+        services: All services of the Plan.
+        here: The region of this node; "" at an edge.
+    """
+    if not status.held:
+        return status
+    index = HoldIndex(active)
+
+    def keeps_sessions(service: Service, region: str) -> bool:
+        holds = (index.of(name, region) for name in service.users or (service.name,))
+        return any(hold is None or hold.sessions_until_ms > hold.since_ms for hold in holds)
+
+    moved = {
+        (name, region)
+        for name, regions in status.held.items()
+        for region in regions
+        if not keeps_sessions(services[name], region)
+    }
+    vacated = {region for _, region in moved}
+    for name, service in services.items():
+        if not service.home:
+            vacated -= {region for region in service.region_names if (name, region) not in moved}
+
+    regions = {
+        name: replace(health, session_share=0.0) if name in vacated else health
+        for name, health in status.regions.items()
+    }
+    share = 0.0 if here in vacated else status.session_share
+    status = replace(status, regions=regions, session_share=share)
+    by_pair = dict(status.services)
+    for name, region in moved:
+        health = status.of(name, region) or RegionStatus(State.UNKNOWN, session_share=share)
+        if health.session_share:
+            by_pair[service_key(name, region)] = replace(health, session_share=0.0)
+    return replace(status, services=by_pair)
 
 
 def expiring_pairs(services: Iterable[Service], active: Sequence[Override]) -> set[str]:

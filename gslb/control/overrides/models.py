@@ -144,6 +144,9 @@ class LostLogins:
 
 
 StrandedNames = Annotated[Sequence[str], doc("the claimed names that no other region can serve")]
+MovedServices = Annotated[
+    Sequence[str], doc("the services whose sessions move at once, because their failback is manual")
+]
 
 
 @dataclass(frozen=True, slots=True)
@@ -152,6 +155,7 @@ class DrainCost:
 
     lost_logins: Sequence[LostLogins]
     stranded_names: StrandedNames = ()
+    moved_services: MovedServices = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -7,7 +7,13 @@ from dataclasses import dataclass, replace
 from typing import Annotated
 
 from gslb.control.overrides.drain_cost_api import DrainCosts
-from gslb.control.overrides.models import DrainCost, LostLogins, OverrideRequest, StrandedNames
+from gslb.control.overrides.models import (
+    DrainCost,
+    LostLogins,
+    MovedServices,
+    OverrideRequest,
+    StrandedNames,
+)
 from gslb.control.plans.comparison.statuses import after_override
 from gslb.control.plans.component import Plans
 from gslb.control.status.client_map import ClientGroup, moved, shares_by_region
@@ -47,6 +53,7 @@ class OverridePreview:
     regions: Sequence[RegionLoadChange] = ()
     lost_logins: Sequence[LostLogins] = ()
     stranded_names: StrandedNames = ()
+    moved_services: MovedServices = ()
 
 
 class OverridePreviews:
@@ -97,6 +104,7 @@ class OverridePreviews:
             regions=regions,
             lost_logins=cost.lost_logins,
             stranded_names=cost.stranded_names,
+            moved_services=cost.moved_services,
         )
 
     def _load_changes(

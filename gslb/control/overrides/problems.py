@@ -7,8 +7,9 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 
 from gslb.common.text import quoted, some_names
+from gslb.control.overrides.manual_failback import HoldIndex
 from gslb.control.overrides.models import LostPool
-from gslb.health.overrides import FAILBACK, Override, OverrideIndex
+from gslb.health.overrides import FAILBACK, Override
 from gslb.model import Service, State, Status, service_key
 from gslb.model.problems import Aspect, Problem, Subject
 
@@ -144,8 +145,8 @@ def only_held_left(
 
     There is one problem for each override that an operator could remove.
     """
-    index = OverrideIndex(active)
-    affected: dict[str, list[str]] = {}
+    index = HoldIndex(active)
+    affected: dict[Override, list[str]] = {}
     for service in services:
         held = status.held.get(service.name)
         if not held or len(service.regions) < 2:
@@ -154,14 +155,16 @@ def only_held_left(
         usable = [name for name, each in health.items() if each and each.state is not State.DOWN]
         if set(usable) <= set(held):
             for name in usable:
-                override = index.of_service(service.name, name)
+                override = index.of(service.name, name)
                 if override is not None:
-                    affected.setdefault(override.target, []).append(service.name)
-    for target, names in affected.items():
+                    affected.setdefault(override, []).append(service.name)
+    for override, names in affected.items():
+        target = override.target
+        removal = "undrain {}" if override.weight is None else "override weight {} auto"
         headline = f"All regions of {some_names(names)} are down or held for manual failback"
         details = (
             "clients stay with the one that served last",
-            f"if the data of {target} is up to date, run: gslb undrain {shlex.quote(target)}",
+            f"if the data of {target} is up to date, run: gslb {removal.format(shlex.quote(target))}",
         )
         # The subject belongs to no region, so that `region_down` doesn't hide the problem.
         subject = Subject(aspect=f"failback {target.replace('@', ' in ')}")

@@ -566,6 +566,13 @@ GUARDS = [
         "tests/simulation/test_failover_delay.py -k redis_and_edges",
     ),
     Guard(
+        34,
+        "gslb/control/overrides/manual_failback.py",
+        "if not keeps_sessions(services[name], region)",
+        "if False",
+        "tests/simulation/test_manual_failback.py -k websockets_move",
+    ),
+    Guard(
         35,
         "gslb/balancer/proxy/servers/upstream_request.py",
         "elif self._downstream.wants_write():",

@@ -32,6 +32,17 @@ def is_held(regions: KnownRegions) -> bool:
     return any(regions.here in names for names in regions.status.held.values())
 
 
+def moved_services(regions: KnownRegions) -> frozenset[str]:
+    """Return the services for which this region is held, and keeps no sessions."""
+    held = (name for name, names in regions.status.held.items() if regions.here in names)
+    return frozenset(name for name in held if not _keeps_sessions(name, regions))
+
+
+def _keeps_sessions(service: str, regions: KnownRegions) -> bool:
+    own = regions.status.of(service, regions.here)
+    return bool(regions.status.session_share and (own is None or own.session_share))
+
+
 def is_held_as_a_whole(regions: KnownRegions) -> bool:
     """Whether the whole region is held, and has not served last for any service."""
     services, status = regions.plan.services, regions.status
@@ -59,15 +70,15 @@ def must_all_clients_leave(regions: KnownRegions) -> bool:
 def must_leave(request: RequestFacts, client: Address, regions: KnownRegions) -> bool:
     """Whether a request must not be served in this region, which `is_held`.
 
-    An operator's drain lets sessions and late clients finish, so it counts only once they end.
+    A drain with `--sessions-until` counts only from that time on.
     """
     plan, status, site = regions.plan, regions.status, request.site
-    if request.route.stays_in_region:
-        return False
+    named = plan.service_of(request.host)
+    if request.route.stays_in_region and not named:
+        return False  # such as an internal listener
     # Without `secrets.cookie`, no other node can sign a check for this one.
     if request.is_check and plan.probe_tokens == probe_tokens(plan.cluster, ()):
         return False
-    named = plan.service_of(request.host)
 
     # The region's own name may stand for several services, of which only some are held.
     is_for_all = not status.session_share or all(
@@ -92,10 +103,7 @@ def _is_held_for(name: str, request: RequestFacts, client: Address, regions: Kno
     """Whether this region is held for a service, and the client has another one."""
     status = regions.status
     service = regions.plan.services.get(name)
-    if service is None or not status.held.get(name):
-        return False
-    own = status.of(name, regions.here)
-    if status.session_share and (own is None or own.session_share):
+    if service is None or not status.held.get(name) or _keeps_sessions(name, regions):
         return False
 
     # A fence may allow the client no other region. Only the steering of region failover could

@@ -22,6 +22,7 @@ from gslb.balancer.proxy.regions import local_service
 from gslb.balancer.proxy.regions.destinations import (
     Failover,
     ForDrain,
+    ForFailback,
     ForLeader,
     ForServers,
     ForSession,
@@ -89,6 +90,7 @@ class RegionFailover:
             session stays here.
         session_share: The share of the sessions that stay during a drain. See Status.
         is_held: Whether this region is held for manual failback of any service.
+        moved_services: See `local_service.moved_services`.
         is_standby: Whether it is in `Status.standbys` for any.
     """
 
@@ -105,6 +107,7 @@ class RegionFailover:
         self.draining = False
         self.session_share = 1.0
         self.is_held = False
+        self.moved_services = frozenset[str]()
         self.is_standby = False
 
     # Worlds
@@ -135,6 +138,7 @@ class RegionFailover:
         self.draining = self.regions.is_draining
         self.session_share = status.session_share
         self.is_held = local_service.is_held(self.regions)
+        self.moved_services = local_service.moved_services(self.regions)
         self.is_standby = any(self.regions.here in names for names in status.standbys.values())
 
         # Keep retries from regions that are down or drain. The pool for sessions is exempt, because
@@ -273,9 +277,10 @@ class RegionFailover:
     def leave(
         self, exchange: HttpExchange, purpose: Failover, *, keeps_session: bool = False
     ) -> Forward | RegionRedirect | None:
-        """Like `decide`. In a drain, it also makes the client reconnect, which it does elsewhere."""
+        """Like `decide`. In a drain or a hold, it also makes the client reconnect elsewhere."""
         # A connection with a login stays open, because the login would be lost.
-        if self.draining and exchange.request.private is None:
+        is_left = self.draining or isinstance(purpose, ForFailback)
+        if is_left and exchange.request.private is None:
             _close_after_response(exchange)
         if exchange.route.config.stays_in_region:
             return None

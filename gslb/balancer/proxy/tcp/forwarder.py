@@ -62,7 +62,7 @@ class Forwarder:
         pools: Returns the worker's current pools, by name.
         clients: The connections of all listeners of the worker.
         meter: Counts the outcomes of the connections.
-        is_closed: Returns whether new connections must not reach the region's servers.
+        is_closed: Returns whether new connections of clients must not reach the region's servers.
         must_clients_leave: Returns whether a drain of the region has reached its last session.
     """
 
@@ -318,7 +318,7 @@ class TcpSession:
         result = "no_server"
         timeouts = self._timeouts
         attempts = self._pool.state.pool.retries.attempts
-        if self._forwarder.is_closed():
+        if self._forwarder.is_closed() and not self.is_internal:
             attempts = 0
         for attempt in range(1, attempts + 1):
             server = self._pool.pick(key, self._forwarder.clock(), tried)

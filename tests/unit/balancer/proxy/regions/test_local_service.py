@@ -14,11 +14,13 @@ from tests.unit.balancer.proxy.regions.known_regions import (
 )
 
 
-def test_a_held_region_serves_only_other_services_and_local_routes(plan):
+def test_a_held_region_serves_only_other_services_and_local_routes_of_other_hosts(plan):
     regions = known(plan, held={WWW: ("here",)}, session_share=0.0)
     assert must_leave(request_for(WWW), ANYONE, regions)
     assert not must_leave(request_for(APP), ANYONE, regions)
-    assert not must_leave(request_for(WWW, route=Route(requires_certificate=True)), ANYONE, regions)
+    local = Route(requires_certificate=True)
+    assert must_leave(request_for(WWW, route=local), ANYONE, regions)
+    assert not must_leave(request_for(WWW, route=local)._replace(host="admin"), ANYONE, regions)
 
 
 @pytest.mark.parametrize(
