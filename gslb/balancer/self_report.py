@@ -70,6 +70,18 @@ def usable_counts(balancer: Balancer, status: Status) -> dict[str, int]:
     return {pool.name: len(_usable_servers(pool, status, {})) for pool in _counted_pools(balancer)}
 
 
+def spare_pools(balancer: Balancer, status: Status) -> set[str]:
+    """Return the pools without which each of their routes still has a server, such as a canary."""
+    usable = usable_counts(balancer, status)
+    needed = {
+        pool
+        for route in balancer.routes
+        for pool in route.pools
+        if not any(usable.get(other) for other in route.pools if other != pool)
+    }
+    return usable.keys() - needed - {*balancer.tcp_pools}
+
+
 def _can_serve(balancer: Balancer, usable: Mapping[str, int]) -> bool:
     """Whether the region can serve, given the number of usable servers of each counted pool."""
     pools_by_route = [route.pools for route in balancer.routes if route.takes_any and route.pools]

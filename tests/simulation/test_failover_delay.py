@@ -184,17 +184,20 @@ def test_the_loss_of_one_of_its_pools_pages_with_the_command_that_moves_a_servic
     assert [post(cluster, path=path)() for path in ("/", "/api")] == ["virginia-web-1"] * 2
 
 
-@pytest.mark.long
-def test_a_stopped_canary_pages_nobody(new_cluster):
-    """Another site has lost its only pool with it, but that isn't the service's concern."""
-    other_site = {"match": {"host": "other.example.org"}, "pool": "other"}
-    cluster = started(new_cluster, routes=[other_site, {"pools": {"web": 50, "other": 50}}])
+@pytest.mark.parametrize(
+    ("other_routes", "pages"),
+    [([], set()), ([{"match": {"host": "other.example.org"}, "pool": "other"}], {"servers_down"})],
+    ids=["canary", "also_the_only_pool_of_another_site"],
+)
+def test_a_lost_pool_pages_only_if_a_route_has_none_left(new_cluster, other_routes, pages):
+    cluster = started(new_cluster, routes=[*other_routes, {"pools": {"web": 50, "other": 50}}])
     cluster.kill("other")
-    for _ in range(20):
+    for _ in range(12):
         assert post(cluster)() == "dublin-web-1"
         cluster.wait(1)
-    assert "service_down" not in dict(cluster.problems())
-    assert [one.rule for one in cluster.trace.notifications if one.level == "page"] == []
+    problems = cluster.status().problems
+    assert [one.rule for one in problems] == ["servers_down"]
+    assert {one.rule for one in problems if one.level == "page"} == pages
 
 
 @pytest.mark.long

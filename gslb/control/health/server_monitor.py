@@ -16,7 +16,7 @@ from dataclasses import dataclass, field, replace
 from gslb.balancer.availability import eligible, of_pool
 from gslb.balancer.primary_wait import restart_timeout_s
 from gslb.balancer.routing.pool_services import PoolServices
-from gslb.balancer.self_report import has_servers, healthy_capacity, reported_state
+from gslb.balancer.self_report import has_servers, healthy_capacity, reported_state, spare_pools
 from gslb.balancer.server_stats import NOTHING, ServerStats
 from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject
@@ -762,7 +762,9 @@ class ServerMonitor(Component):
         states = {**restarted, **snapshot.status.servers}
         counts = self._state_changes.update(states, exempt, snapshot.now)
         yield from flapping_servers(balancer.region, counts)
-        yield from self._find_servers_down(threshold)
+        # `servers_down` hides `capacity_short`, so it must page in its place.
+        spare = spare_pools(balancer, snapshot.status) if threshold <= healthy < 1.0 else set()
+        yield from self._find_servers_down(threshold, spare)
         yield from self._find_unclear_primaries()
         yield from self._find_dead_standbys(balancer)
         redirected = (key for key, watched in self._watched.items() if watched.is_redirected)
@@ -801,11 +803,12 @@ class ServerMonitor(Component):
                 reached_by = self.unreachable_primaries.get(pool.name)
                 yield from unclear_primary(region, pool.name, primaries, results, reached_by)
 
-    def _find_servers_down(self, threshold: float) -> Iterator[Problem]:
+    def _find_servers_down(self, threshold: float, spare: set[str]) -> Iterator[Problem]:
         """Report the pools with servers that are down without an override.
 
         Args:
             threshold: The share of a pool's servers below which the problem pages.
+            spare: The pools that never page, because others take their requests.
         """
         pools: dict[str, dict[str, tuple[str, float]]] = {}
         for key, state in self._publisher.status.servers.items():
@@ -818,7 +821,8 @@ class ServerMonitor(Component):
         for name, down in pools.items():
             if self._balancer is not None and name in self._balancer.pools:
                 count = len(self._balancer.pools[name].servers)
-                yield servers_down(self._balancer.region, name, count, down, threshold)
+                page_below = 0.0 if name in spare else threshold
+                yield servers_down(self._balancer.region, name, count, down, page_below)
 
     # Status and metrics
 
