@@ -15,15 +15,13 @@ from gslb.balancer.routing.pool_services import PoolServices
 from gslb.balancer.self_report import checked_capacity, has_servers
 from gslb.health.passive.busy_pool import pages_hang
 from gslb.health.passive.full_pool import NOTICED_S, is_full
-from gslb.health.passive.hang import HangDetector
-from gslb.health.passive.outage import KnownClients
+from gslb.health.passive.hang import is_hanging
 from gslb.health.passive.passive_checks import (
     COUNTED_S,
     NETWORKS_MIN,
     PRECISE_VOTES,
     RECENT_S,
     RECENT_VOTES,
-    PathHistory,
     RequestCounts,
     RequestGroup,
     RequestSample,
@@ -33,11 +31,10 @@ from gslb.health.passive.passive_checks import (
     Vote,
 )
 from gslb.health.passive.pool_evidence import PoolEvidence
+from gslb.health.passive.pool_history import PoolHistory
 from gslb.health.passive.score_comparison import MARGIN
 from gslb.health.passive.spillover_controller import Phase, SpilloverController
-from gslb.health.passive.stalls import StallDetector
 from gslb.health.passive.stay import Stay, StayReason, fails_late, needs_reason
-from gslb.health.passive.usual_speed import UsualSpeed
 from gslb.health.regions.region_reports import PoolReport, RegionReports
 from gslb.health.server_verdict import SLOW_GRACE_S
 from gslb.model import (
@@ -130,6 +127,7 @@ class PassiveHealth:
     Times are monotonic seconds.
 
     Attributes:
+        histories: What is usual for each of them, also while it has no requests.
         spills: Those that move clients, other than for a trial, or retry many requests elsewhere.
         stays: Those whose clients get errors here, and aren't moved. Their service is known.
         full_regions: `Status.full_regions`.
@@ -141,15 +139,9 @@ class PassiveHealth:
         self.spills: dict[ServicePool, Spill] = {}
         self.stays: dict[ServicePool, Stay] = {}
         self.full_regions: dict[ServicePool, frozenset[str]] = {}
-        self.stalls = defaultdict[ServicePool, StallDetector](StallDetector)
-        # These believe a single client network, such as a gateway, and so never page.
-        self.small_stalls = defaultdict[ServicePool, StallDetector](StallDetector)
-        self.speeds = defaultdict[ServicePool, UsualSpeed](UsualSpeed)
+        self.histories = defaultdict[ServicePool, PoolHistory](PoolHistory)
         self._saturated_updates: dict[str, int] = {}  # in a row, by pool
         self._has_servers = True
-        self._paths = defaultdict[ServicePool, PathHistory](PathHistory)
-        self._hangs = defaultdict[ServicePool, HangDetector](HangDetector)
-        self._clients = defaultdict[ServicePool, KnownClients](KnownClients)
         # By worker: when its last messages came, with their load and duration.
         self._loads: dict[int, deque[tuple[float, int, float]]] = {}
         # By service and pool, and when they were counted: see `_is_major`.
@@ -173,21 +165,15 @@ class PassiveHealth:
     ) -> None:
         load = 0
         for sample in samples:
-            key = sample.group.key
-            if sample.group.served in _SERVED_HERE:
-                self.stalls[key].add(sample)
-                self.small_stalls[key].add(sample)
+            if sample.group.served in {Served.BY_NODE, Served.BY_SERVER, Served.NOT_YET}:
+                continue
+            self.histories[sample.group.key].add(sample, now)
             news = sample.votes or sample.overdue or sample.answered_late or sample.slow_answers
             if sample.progress and not news:
                 continue  # only the stall detectors read it
-            if sample.group.served not in {Served.BY_NODE, Served.BY_SERVER, Served.NOT_YET}:
-                self.windows[sample.group].add(sample, now)
+            self.windows[sample.group].add(sample, now)
             if sample.group.served in _SERVED_HERE:
                 load += sample.load
-            if sample.group.served is Served.HERE:
-                self._paths[key].add(sample.votes)
-            if sample.group.served in {Served.HERE, Served.MOVED}:
-                self._clients[key].add(sample.votes, now)
         self._loads.setdefault(worker, deque(maxlen=LOAD_SAMPLES)).append((now, load, duration_s))
 
     def counts(self, since: float) -> dict[RequestGroup, RequestCounts]:
@@ -250,8 +236,8 @@ class PassiveHealth:
         """Return those of the pools whose `pages_hang`."""
 
         def was_quick(sample: RequestSample, path: bytes) -> bool:
-            paths = self._paths.get(sample.group.key)
-            return paths is not None and not paths.has_never_worked(path)
+            history = self.histories.get(sample.group.key)
+            return history is not None and not history.paths.has_never_worked(path)
 
         samples = self.samples_by_pool(now - SLOW_GRACE_S, now) if pools else {}
         return {
@@ -260,10 +246,10 @@ class PassiveHealth:
             if pages_hang(samples.get(pool, ()), was_quick, self.min_networks_of(pool))
         }
 
-    def broken_paths(self, pool: str) -> set[bytes]:
-        """Return the paths of a pool that have never worked."""
-        histories = (history for key, history in self._paths.items() if key.pool == pool)
-        return {path for history in histories for path in history.usually_bad()}
+    def usually_bad_paths(self, pool: str) -> set[bytes]:
+        """Return the paths of a pool that are always slow, such as long polls, or always fail."""
+        histories = (history for key, history in self.histories.items() if key.pool == pool)
+        return {path for history in histories for path in history.paths.usually_bad()}
 
     def seems_repaired(self, key: ServicePool, now: float) -> bool:
         """Whether the requests that stay in a pool succeed. Its clients return on more evidence."""
@@ -282,21 +268,19 @@ class PassiveHealth:
 
     def has_become_slow(self, key: ServicePool, margin: float, now: float) -> bool:
         """Whether a pool is slower than usual, apart from URLs that have never been quick."""
-        if key not in self._paths or (here := self.windows.get(RequestGroup(*key))) is None:
+        if (here := self.windows.get(RequestGroup(*key))) is None:
             return False
-        always_slow = self._paths[key].usually_bad()
+        history = self.histories[key]
+        always_slow = history.paths.usually_bad()
         votes = (
             vote._replace(slow=0) if vote.slow_path in always_slow else vote
             for vote in here.all_votes(now, now - COUNTED_S, PRECISE_VOTES)
         )
-        return self.speeds[key].is_slower(votes, margin, self._min_networks(key))
+        return history.speed.is_slower(votes, margin, self._min_networks(key))
 
     def _min_networks(self, key: ServicePool) -> int:
         service = self._plan.services.get(key.service)
         return service.outage.min_networks if service else self.min_networks_of(key.pool)
-
-    def has_served(self, key: ServicePool, path: bytes) -> bool:
-        return self._clients[key].has_served(path)
 
     def spillover_of(self, pool: str) -> Spillover:
         """Return the strictest setting of the services that a pool may serve."""
@@ -345,7 +329,7 @@ class PassiveHealth:
             for key in sorted(windows.keys() | self.spills.keys())
             if key.pool in self._balancer.pools
         }
-        self._forget_idle_pools()
+        self._forget_removed_pools()
 
         load = self._load(cluster, now)
         pool_spillover = {}
@@ -354,11 +338,13 @@ class PassiveHealth:
         self.full_regions = self._find_full_regions(cluster)
         for key, controller in self.controllers.items():
             own = windows[key]
+            history = self.histories[key]
             here = own.get(RequestGroup(*key)) or SampleWindow()
             self._ignore_always_bad_paths(key, here, own.values(), now)
             has_moved = controller.is_outage and controller.phase is Phase.MOVING
-            self._hangs[key].update(here, own.values(), self._paths[key], now, has_moved=has_moved)
-            self.speeds[key].update(here, self._min_networks(key), now)
+            for window in own.values():
+                window.is_hanging = is_hanging(window, history, now, has_moved=has_moved)
+            history.speed.update(here, self._min_networks(key), now)
             if controller.rest(here, load, now):
                 if fails_late(here, now) and needs_reason(here, now):
                     self._note_stay(key, Stay(StayReason.LATE_FAILURES))
@@ -375,7 +361,7 @@ class PassiveHealth:
                 dns_ttl_s=None if _forwards(scope, controller) else scope.ttl_s,
                 needs_outage=scope.spillover is not Spillover.ALWAYS,
                 rule=scope.outage,
-                clients=self._clients[key],
+                history=history,
             )
             if (stay := controller.update(evidence, now)) is not None:
                 self._note_stay(key, stay)
@@ -400,25 +386,19 @@ class PassiveHealth:
         return pool_spillover
 
     def _update_stalls(self, cluster: ClusterEvidence, now: float) -> None:
-        for key, detector in self.stalls.items():
-            detector.update(self._min_networks(key), now)
-            self.small_stalls[key].update(1, now)
-            if detector.stalled and key not in self.stays:
+        for key, history in self.histories.items():
+            history.stalls.update(self._min_networks(key), now)
+            history.small_stalls.update(1, now)
+            if history.stalls.stalled and key not in self.stays:
                 others = self._reported_scores(key, self._scope_of(key), cluster)
                 reason = StayReason.LATE_FAILURES if others else StayReason.NO_REGION
                 self._note_stay(key, Stay(reason))
 
-    def _forget_idle_pools(self) -> None:
-        """Drop the state of pools without requests. What is usual for them stays known."""
-        for key in self._paths.keys() - self.controllers.keys():
-            del self._paths[key]
-            self._hangs.pop(key, None)
-        histories = self._clients, self.stalls, self.small_stalls, self.speeds
-        for key in set().union(*histories) - self.controllers.keys():
+    def _forget_removed_pools(self) -> None:
+        for key in self.histories.keys() - self.controllers.keys():
             is_known_service = not key.service or key.service in self._plan.services
             if not is_known_service or key.pool not in self._balancer.pools:
-                for history in histories:
-                    history.pop(key, None)
+                del self.histories[key]
 
     def _note_stay(self, key: ServicePool, stay: Stay) -> None:
         scope = self._scope_of(key)
@@ -470,7 +450,9 @@ class PassiveHealth:
         """Let the same paths be ignored wherever a pool's requests are served, for a fair comparison."""
         paths = here.ignored_paths
         if any(vote.bad for vote in here.all_votes(now, -math.inf, RECENT_VOTES)):
-            paths = self._paths[key].always_bad(here.all_votes(now, -math.inf, PRECISE_VOTES))
+            paths = self.histories[key].paths.always_bad(
+                here.all_votes(now, -math.inf, PRECISE_VOTES)
+            )
         for window in windows:
             window.ignored_paths = paths
 
@@ -546,7 +528,7 @@ class PassiveHealth:
         if not (here and score.failed and scope.can_forward):
             return score
         votes = here.all_votes(now, -math.inf, PRECISE_VOTES)
-        return Score() if self._paths[key].is_idle(votes) else score
+        return Score() if self.histories[key].paths.is_idle(votes) else score
 
     def _is_major(self, key: ServicePool, now: float) -> bool:
         """Whether a pool has got at least MAJOR_SHARE of the requests for its service."""

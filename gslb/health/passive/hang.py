@@ -26,52 +26,26 @@ from gslb.health.passive.passive_checks import (
     Score,
     Vote,
 )
+from gslb.health.passive.pool_history import PoolHistory
+from gslb.health.passive.usual_speed import QUICK_BELOW
 
 OVERDUE_FACTOR = 5
+# The gap to QUICK_BELOW keeps a steady share of long polls from crossing both thresholds by chance.
 HANGING_SHARE = 0.5
-# A pool is quick while less than this share of its requests is slow. The gap to HANGING_SHARE keeps
-# a steady share of long polls from crossing both thresholds by chance.
-QUICK_BELOW = 1 / 3
 # A pool that answers this share of its overdue requests is only slow. A smaller share proves
 # nothing: even a quick pool can have that many long polls, which are answered while all else hangs.
 ANSWERED_SHARE = QUICK_BELOW
-QUICK_UPDATES_MAX = 300  # after five minutes, slowness is usual for a pool
 
 
-class HangDetector:
-    """Watches one service and pool. Call `update` once a second."""
+def is_hanging(window: SampleWindow, history: PoolHistory, now: float, *, has_moved: bool) -> bool:
+    """Whether one of the places that serve a pool's requests hangs.
 
-    def __init__(self) -> None:
-        # The quick seconds minus the slow ones. The pool "used to be quick" while this is above 0.
-        # A flag would not do, because even a pool of long polls has no slow request in its first
-        # seconds.
-        self._quick_updates = 0
-
-    def update(
-        self,
-        here: SampleWindow,
-        windows: Iterable[SampleWindow],
-        paths: PathHistory,
-        now: float,
-        *,
-        has_moved: bool,
-    ) -> None:
-        """Set `is_hanging` for each place that serves the pool's requests. `here` is one of them.
-
-        `has_moved` means that clients have left in an outage. Late responses then don't end a hang:
-        the clients fare better where they are, and their return would look like a new hang.
-        """
-        was_quick = self._quick_updates > 0
-        for window in windows:
-            overdue, answered = _overdue_shares(window, paths, now)
-            is_only_slow = answered >= ANSWERED_SHARE * overdue and not has_moved
-            window.is_hanging = was_quick and overdue > HANGING_SHARE and not is_only_slow
-
-        votes = here.all_votes(now, -math.inf, RECENT_VOTES)
-        if not any(vote.slow for vote in votes) or Score.of(votes).slow < QUICK_BELOW:
-            self._quick_updates = min(QUICK_UPDATES_MAX, self._quick_updates + 1)
-        elif not here.is_hanging:
-            self._quick_updates = max(0, self._quick_updates - 1)
+    `has_moved` means that clients have left in an outage. Late responses then don't end a hang:
+    the clients fare better where they are, and their return would look like a new hang.
+    """
+    overdue, answered = _overdue_shares(window, history.paths, now)
+    is_only_slow = answered >= ANSWERED_SHARE * overdue and not has_moved
+    return history.speed.was_quick and overdue > HANGING_SHARE and not is_only_slow
 
 
 def _overdue_shares(window: SampleWindow, paths: PathHistory, now: float) -> tuple[float, float]:

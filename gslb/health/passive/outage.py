@@ -34,7 +34,6 @@ from typing import NamedTuple
 
 from gslb.health.passive.passive_checks import (
     NETWORKS_MIN,
-    PATHS_MAX,
     PRECISE_VOTES,
     RECENT_S,
     RECENT_VOTES,
@@ -42,15 +41,13 @@ from gslb.health.passive.passive_checks import (
     Score,
     Vote,
     by_network,
-    remember,
 )
+from gslb.health.passive.pool_history import PoolHistory
 from gslb.health.passive.stay import StayReason
 from gslb.model import OutageRule
 
 SCANNER_S = 10.0  # the networks that fail in this time may be scanners, if they are few
 VOTES_PER_NETWORK = RECENT_VOTES // NETWORKS_MIN
-CLIENT_S = 600.0  # a network that has been served is a client until it is silent for this long
-CLIENTS_MAX = 32  # more than the highest `min_networks`
 FAILURES_MIN = 5  # a small outage needs as many failures as the smallest large outage has
 EXCESS_SIGMAS = 2.5  # standard deviations by which a small outage must exceed `error_rate`
 TOTAL_ERROR_RATE = 0.9  # not 1, because a request that times out is counted before it fails
@@ -72,46 +69,6 @@ class SmallOutage(NamedTuple):
 
 # What the detector finds: an outage, or else the condition that isn't met.
 OutageFinding = LargeOutage | SmallOutage | StayReason
-
-
-class KnownClients:
-    """Remembers the last networks that one service and pool has served, and the paths.
-
-    Only newer entries replace them, so that an application that breaks at night is still known to
-    have worked when its users return in the morning.
-    """
-
-    def __init__(self) -> None:
-        self._seen_at: dict[int, float] = {}
-        self._was_quick: dict[bytes, bool] = {}  # by path; False if it has only been slow
-
-    def add(self, votes: Iterable[Vote], now: float) -> None:
-        for vote in votes:
-            if vote.was_served:
-                remember(self._seen_at, vote.network, now, CLIENTS_MAX)
-                path = vote.good_path or vote.slow_path
-                was_quick = bool(vote.good_path) or self._was_quick.get(path, False)
-                remember(self._was_quick, path, was_quick, PATHS_MAX)
-            elif vote.network in self._seen_at:
-                self._seen_at[vote.network] = now
-
-    def networks(self, now: float) -> frozenset[int]:
-        """Return the known networks that have sent a request within CLIENT_S."""
-        return frozenset(one for one, at in self._seen_at.items() if now - at < CLIENT_S)
-
-    def has_served(self, path: bytes) -> bool:
-        return path in self._was_quick
-
-    def without_broken_paths(self, votes: Iterable[Vote]) -> list[Vote]:
-        """Return the votes without their failures for paths that have never been served."""
-        return [vote if self._is_new_failure(vote) else vote._replace(failed=0) for vote in votes]
-
-    def _is_new_failure(self, vote: Vote) -> bool:
-        was_quick = self._was_quick.get(vote.failed_path or vote.slow_path)
-        if was_quick is None:
-            return False
-        # On a path that was always slow, such as a long poll, only an immediate error is new.
-        return was_quick or vote.failed == vote.failed_at_once
 
 
 class _FailureTimer:
@@ -151,19 +108,19 @@ class OutageDetector:
         self,
         window: SampleWindow,
         rule: OutageRule,
-        known: KnownClients,
+        history: PoolHistory,
         elapsed_s: float,
         now: float,
     ) -> OutageFinding:
         """Return the outage that the pool has now, or why it has none."""
         latest = window.votes(now, now - SCANNER_S, PRECISE_VOTES)
         of_many = self._find_of_many(window, latest, rule, elapsed_s, now)
-        of_clients = self._find_of_clients(window, latest, rule, known, elapsed_s, now)
+        of_clients = self._find_of_clients(window, latest, rule, history, elapsed_s, now)
         if isinstance(of_clients, StayReason):
             return of_clients if of_many is StayReason.FEW_NETWORKS else of_many
         # One client and four scanners are five networks, but scanners fail in every region, and would spoil
         # a trial. So a large outage needs enough known clients, or enough other failing networks.
-        clients = known.networks(now)
+        clients = history.clients(now)
         others = _with_failures(latest) - clients
         has_many = max(len(clients), len(others)) >= large_from(rule)
         return of_many if isinstance(of_many, LargeOutage) and has_many else of_clients
@@ -213,15 +170,15 @@ class OutageDetector:
         window: SampleWindow,
         latest: list[Vote],
         rule: OutageRule,
-        known: KnownClients,
+        history: PoolHistory,
         elapsed_s: float,
         now: float,
     ) -> OutageFinding:
         """Look for an outage of all clients, however few they are."""
-        clients = known.networks(now)
+        clients = history.clients(now)
         active = {vote.network for vote in latest} & clients
         if not active:  # such as a laptop that has a new address
-            active = _with_failures(known.without_broken_paths(latest))
+            active = _with_failures(history.paths.without_broken_paths(latest))
         if len(active - _with_failures(latest)) >= NETWORKS_MIN:
             self._of_clients = _FailureTimer()  # the usual case, which is worth a shortcut
             return StayReason.FEW_NETWORKS
@@ -229,7 +186,7 @@ class OutageDetector:
         theirs = window.select(clients | active)
         recent = _recent_votes(theirs, len(active), now)
         # The only user of the moment may keep reloading a page that is broken everywhere.
-        score = Score.of(known.without_broken_paths(recent))
+        score = Score.of(history.paths.without_broken_paths(recent))
         # Every active client must be failing. Otherwise one client's errors could make a short
         # deployment look like an outage of all clients.
         counted = Score() if active & well_served(latest, VOTES_PER_NETWORK) else score

@@ -567,42 +567,80 @@ def remember(entries: dict[_Key, _Value], key: _Key, value: _Value, limit: int) 
         del entries[next(iter(entries))]
 
 
+@dataclass(slots=True)
+class PathRecord:
+    """What is known about one path. See `PathHistory`."""
+
+    balance: int = 0
+    was_quick: bool = False  # at least once
+
+
 class PathHistory:
     """Remembers which paths have worked in a pool, to tell a fault from a URL that is always bad.
 
     Long polls are always slow, and an old link may always get a 500. They would be no better in another
     region. But if the only URL of an API stops working, that is a fault like any other.
 
-    The *balance* of a path is its good votes minus its bad ones. Once that reaches WORKING_BALANCE,
-    the path *has worked*, and no later failure changes this. It never falls below BALANCE_MIN, so
-    a repaired path needs at most 25 good votes. The PATHS_MAX paths that were requested last are
-    remembered.
+    A path *was served* once a request has neither failed nor been refused. That is enough for a pool
+    with a few clients. Other decisions need more: the *balance* of a path is its good votes minus its
+    bad ones. Once that reaches WORKING_BALANCE, the path *has worked*, and no later failure changes
+    this. It never falls below BALANCE_MIN, so a repaired path needs at most 25 good votes.
+
+    The last PATHS_MAX paths that were served are remembered, and as many others. So a scanner that
+    gets 404 all night displaces no path of the application.
     """
 
     def __init__(self) -> None:
-        self._balances: dict[bytes, int] = {}
+        self._served: dict[bytes, PathRecord] = {}
+        self._others: dict[bytes, PathRecord] = {}
 
-    def add(self, votes: Iterable[Vote]) -> None:
+    def add(self, votes: Iterable[Vote], *, is_here: bool = True) -> None:
+        """Learn from votes. Those of clients that were moved to another region change no balance."""
         for vote in votes:
+            if vote.was_served:
+                self._note_served(vote.good_path or vote.slow_path, is_quick=bool(vote.good_path))
+            if not is_here:
+                continue
             if vote.good_path:
                 self._change(vote.good_path, +1)
             for path in filter(None, (vote.slow_path, vote.failed_path)):
                 self._change(path, -1)
 
+    def _note_served(self, path: bytes, *, is_quick: bool) -> None:
+        record = self._served.get(path) or self._others.pop(path, None) or PathRecord()
+        record.was_quick |= is_quick
+        remember(self._served, path, record, PATHS_MAX)
+
     def _change(self, path: bytes, step: int) -> None:
-        balance = self._balances.get(path, 0)
-        if balance < WORKING_BALANCE:
-            balance = max(BALANCE_MIN, balance + step)
-        remember(self._balances, path, balance, PATHS_MAX)
+        records = self._served if path in self._served else self._others
+        record = records.get(path) or PathRecord()
+        if record.balance < WORKING_BALANCE:
+            record.balance = max(BALANCE_MIN, record.balance + step)
+        remember(records, path, record, PATHS_MAX)
+
+    def has_served(self, path: bytes) -> bool:
+        return path in self._served
 
     def has_never_worked(self, path: bytes) -> bool:
-        return bool(path) and self._balances.get(path, 0) < WORKING_BALANCE
+        record = self._served.get(path) or self._others.get(path)
+        return bool(path) and (record is None or record.balance < WORKING_BALANCE)
 
     def usually_bad(self) -> frozenset[bytes]:
-        """Return all paths that have never worked, and have clearly more bad votes than good ones."""
-        return frozenset(
-            path for path, balance in self._balances.items() if balance <= -WORKING_BALANCE
-        )
+        """Return all paths that have never worked, and have clearly more bad votes than good ones.
+
+        These are long polls and reports, which are always slow, and broken URLs.
+        """
+        records = chain(self._served.items(), self._others.items())
+        return frozenset(path for path, record in records if record.balance <= -WORKING_BALANCE)
+
+    def without_broken_paths(self, votes: Iterable[Vote]) -> list[Vote]:
+        """Return the votes without their failures for paths that have never been served."""
+        return [vote if self._is_new_failure(vote) else vote._replace(failed=0) for vote in votes]
+
+    def _is_new_failure(self, vote: Vote) -> bool:
+        record = self._served.get(vote.failed_path or vote.slow_path)
+        # On a path that was always slow, such as a long poll, only an immediate error is new.
+        return record is not None and (record.was_quick or vote.failed == vote.failed_at_once)
 
     def is_idle(self, votes: Iterable[Vote]) -> bool:
         """Whether a pool has hardly any clients, apart from those that only ask for broken URLs."""

@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from itertools import chain
 
-from gslb.health.passive.outage import TOTAL_ERROR_RATE, KnownClients
+from gslb.health.passive.outage import TOTAL_ERROR_RATE
 from gslb.health.passive.passive_checks import (
     NETWORKS_MIN,
     PRECISE_VOTES,
@@ -17,6 +17,7 @@ from gslb.health.passive.passive_checks import (
     Score,
     by_network,
 )
+from gslb.health.passive.pool_history import PoolHistory
 from gslb.model.steering import DEFAULT_OUTAGE_RULE, OutageRule
 
 TRIED_NETWORKS_MIN = 3  # fewer say nothing about another region
@@ -45,7 +46,7 @@ class PoolEvidence:
         dns_ttl_s: How long DNS takes to move clients; None if the node can forward their requests.
         needs_outage: Whether the service has `spillover: outage`, and not `always`.
         rule: The service's `outage`.
-        clients: The client networks that have been served, here or after a move.
+        history: Has the client networks and the paths that have been served.
     """
 
     here: SampleWindow
@@ -56,7 +57,7 @@ class PoolEvidence:
     dns_ttl_s: float | None = None
     needs_outage: bool = False
     rule: OutageRule = DEFAULT_OUTAGE_RULE
-    clients: KnownClients = field(default_factory=KnownClients)
+    history: PoolHistory = field(default_factory=PoolHistory)
 
     @property
     def witnesses_min(self) -> int:

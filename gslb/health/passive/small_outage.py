@@ -28,7 +28,7 @@ class SmallOutageClients:
         # region has served that network, it can't be a scanner, and its votes count, too.
         votes = evidence.here.votes(now, self._began_at, PRECISE_VOTES)
         failing = failing_networks(votes, evidence.rule)
-        self.clients = (self.clients | failing) & evidence.clients.networks(now) or self.clients
+        self.clients = (self.clients | failing) & evidence.history.clients(now) or self.clients
         # A network that keeps failing must not keep the other networks from returning.
         recovered = well_served(votes, PRECISE_VOTES)
         self.forwarded = (self.clients | failing) - recovered or self.clients

@@ -67,7 +67,6 @@ from gslb.health.passive.other_region import PAUSE_MIN_S, OtherRegion
 from gslb.health.passive.outage import (
     RELAPSE_S,
     TOTAL_ERROR_RATE,
-    KnownClients,
     LargeOutage,
     OutageDetector,
     OutageFinding,
@@ -90,6 +89,7 @@ from gslb.health.passive.pool_evidence import (
     is_fading,
     is_over,
 )
+from gslb.health.passive.pool_history import PoolHistory
 from gslb.health.passive.score_comparison import (
     CUT_SIGMAS,
     MARGIN,
@@ -319,8 +319,8 @@ class SpilloverController:
     def _detect_outage(self, evidence: PoolEvidence, elapsed_s: float, now: float) -> OutageFinding:
         """Set `is_outage` and `_small`."""
         # Only forwarding can move selected networks.
-        known = KnownClients() if evidence.is_dns_only else evidence.clients
-        finding = self._outage.update(evidence.here, evidence.rule, known, elapsed_s, now)
+        history = PoolHistory() if evidence.is_dns_only else evidence.history
+        finding = self._outage.update(evidence.here, evidence.rule, history, elapsed_s, now)
         if evidence.is_dns_only and isinstance(finding, SmallOutage):
             finding = LargeOutage()  # the service has lowered `min_networks`
         is_large = isinstance(finding, LargeOutage)
@@ -353,7 +353,7 @@ class SpilloverController:
             self._keep_all("it serves its other clients")
         elif evidence.is_dns_only:  # after a reload
             self._keep_all(_NOT_FORWARDED)
-        elif has_spread and len(evidence.clients.networks(now)) >= large_from(evidence.rule):
+        elif has_spread and len(evidence.history.clients(now)) >= large_from(evidence.rule):
             if self.phase is Phase.TRYING:
                 self._keep_all("more clients fail, so the trial begins again")
             self._small = None

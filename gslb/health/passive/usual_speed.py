@@ -1,7 +1,10 @@
 """Tells a pool that has become slow from one whose requests have always been long.
 
-Only alerts use this. It compares shares of slow requests, so that a pool with a steady tenth of slow
-ones doesn't page after a quick minute.
+Two decisions ask, and they need different answers about the same requests:
+
+- The alert `latency` compares shares of slow requests, so that a pool with a steady tenth of slow
+  ones doesn't page after a quick minute. For it, an incident never becomes usual.
+- hang.py may move clients, so it needs a pool that was quick in the last minutes with requests.
 """
 
 from __future__ import annotations
@@ -21,6 +24,8 @@ from gslb.health.passive.score_comparison import MARGIN
 
 PERIOD_S = 10.0  # it is longer in a pool that takes longer for RECENT_VOTES
 PERIODS_MAX = 360  # about so many are averaged
+QUICK_BELOW = 1 / 3  # a pool is quick while less than this share of its requests is slow
+QUICK_UPDATES_MAX = 300  # after five minutes, a slow pool is no longer one that was quick
 
 
 class UsualSpeed:
@@ -30,8 +35,30 @@ class UsualSpeed:
         self._slow_share = 0.0
         self._periods = 0
         self._period_began = math.inf
+        # The quick seconds minus the slow ones. A flag would not do, because even a pool of long
+        # polls has no slow request in its first seconds.
+        self._quick_updates = 0
+        self._updated_at = -math.inf
+
+    @property
+    def was_quick(self) -> bool:
+        return self._quick_updates > 0
 
     def update(self, here: SampleWindow, min_networks: int, now: float) -> None:
+        # A second without a request says nothing, although the window still has older votes.
+        if any(vote.requests for vote in here.all_votes(now, self._updated_at, RECENT_VOTES)):
+            self._count_second(here, now)
+        self._updated_at = now
+        self._learn_share(here, min_networks, now)
+
+    def _count_second(self, here: SampleWindow, now: float) -> None:
+        votes = here.all_votes(now, -math.inf, RECENT_VOTES)
+        if not any(vote.slow for vote in votes) or Score.of(votes).slow < QUICK_BELOW:
+            self._quick_updates = min(QUICK_UPDATES_MAX, self._quick_updates + 1)
+        elif not here.is_hanging:
+            self._quick_updates = max(0, self._quick_updates - 1)
+
+    def _learn_share(self, here: SampleWindow, min_networks: int, now: float) -> None:
         # The first period is a whole one, too: no request is slow in its first seconds.
         self._period_began = min(self._period_began, now)
         if now - self._period_began < PERIOD_S:

@@ -148,7 +148,22 @@ def test_the_retries_of_one_busy_client_are_not_those_of_most_clients(passive_he
     assert passive_health.spills[KEY].share == 0.9
 
 
-def test_nothing_is_left_of_a_pool_without_requests(passive_health):
+@pytest.mark.parametrize("pause_s", [0, int(VOTES_S) + 10])
+def test_a_hang_is_found_also_after_a_time_without_requests(passive_health, pause_s):
+    hanging = VoteTally()
+    for network in range(20):
+        hanging.add_slow(network, b"/")
+        hanging.add_overdue(network, b"/")
+    group = RequestGroup(*KEY)
+    seconds = [[sample(group, 20, fails=False)]] * 20 + [[]] * pause_s
+    for now, samples in enumerate(seconds + [[hanging.sample(group)]] * 15):
+        passive_health.add(1, samples, 1.0, now)
+        shares = passive_health.update(ClusterEvidence(UP), now)
+    assert passive_health.hanging() == {KEY}
+    assert "east" in shares[KEY].destinations
+
+
+def test_only_the_history_is_left_of_a_pool_without_requests(passive_health):
     run(passive_health, ClusterEvidence(UP))
     for second in range(21, int(3 * VOTES_S)):
         shares = passive_health.update(ClusterEvidence(UP), second)

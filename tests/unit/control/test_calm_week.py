@@ -336,7 +336,7 @@ class RegionNode:
             group = RequestGroup(f"{pool}.example.com", pool)
             outcomes = RequestSample(group, counts, 0, votes_of(counts))
             self.passive_health.add(1, [outcomes], STEP, self.shop.now)
-            speed = self.passive_health.speeds[group.key]
+            speed = self.passive_health.histories[group.key].speed
             speed.update(self.passive_health.windows[group], NETWORKS_MIN, self.shop.now)
             self.passive_health.windows[group].expire(self.shop.now)
         servers = {}

@@ -132,15 +132,15 @@ def _failing_busy_pools(
 
 
 def _stalled_pools(region: str, passive_health: PassiveHealth) -> Iterator[Problem]:
-    for key, detector in passive_health.stalls.items():
-        paths = detector.stalled or passive_health.small_stalls[key].stalled
+    for key, history in passive_health.histories.items():
+        paths = history.stalls.stalled or history.small_stalls.stalled
         if not paths:
             continue
         subject = Subject(region=region, pool=key.pool)
         path = quote(min(paths), safe="/%:")
         headline = f"Most responses of pool {key.pool} for {path} stall at {{nodes}}"
         evidence = f"almost none has completed in the last {COUNTED_S:.0f} s"
-        if detector.stalled:
+        if history.stalls.stalled:
             yield Problem("error_rate", subject, headline, (evidence,))
         else:
             yield Problem("error_rate", subject, headline, (evidence, GATEWAY_HINT), "ticket")
@@ -153,6 +153,7 @@ def _failing_quiet_pools(
     rule = rules.error_rate
     delivered = cache(lambda last_s: passive_health.delivered_by_pool(now - last_s))
     samples = cache(lambda: passive_health.samples_by_pool(now - VOTES_S, now))
+    histories = passive_health.histories
     for pool, recent in delivered(QUIET_RECENT_S).items():
         if not recent.failed:
             continue
@@ -171,7 +172,7 @@ def _failing_quiet_pools(
             for sample in own
             for vote in sample.votes
             if vote.failed > vote.failed_at_once
-            or (vote.failed and passive_health.has_served(sample.group.key, vote.failed_path))
+            or (vote.failed and histories[sample.group.key].paths.has_served(vote.failed_path))
         }
         if not victims or _are_cancellations(passive_health, own, rule.above, now):
             continue
@@ -244,7 +245,7 @@ def are_others_served(
         error_rate,
         tolerated,
         passive_health.min_networks_of(pool),
-        passive_health.broken_paths(pool),
+        passive_health.usually_bad_paths(pool),
     )
 
 

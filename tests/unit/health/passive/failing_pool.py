@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from statistics import median_high
 
 from gslb.balancer.proxy.regions.spillover import EVIDENCE_EVERY
-from gslb.health.passive.outage import KnownClients
 from gslb.health.passive.passive_checks import RequestGroup, SampleWindow, Score, VoteTally
 from gslb.health.passive.pool_evidence import PoolEvidence
+from gslb.health.passive.pool_history import PoolHistory
 from gslb.health.passive.spillover_controller import Phase, SpilloverController
 from gslb.model.steering import DEFAULT_OUTAGE_RULE, OutageRule
 from gslb.steering.hashing import unit_share
@@ -63,7 +63,7 @@ class FailingPool:
         self._chance = random.Random(seed)
         self._key = spillover_key([str(seed)])
         self._windows = defaultdict[str, SampleWindow](SampleWindow)
-        self._clients = KnownClients()
+        self._history = PoolHistory()
         self._leaving = 0
 
     def run(self, until_s: float) -> FailingPool:
@@ -115,7 +115,7 @@ class FailingPool:
         for region, tally in tallies.items():
             sample = tally.sample(RequestGroup("www", "web"))
             self._windows[region].add(sample, self.now)
-            self._clients.add(sample.votes, self.now)
+            self._history.add(sample, self.now)
 
     def _region_of(self, network: int) -> str:
         if not self.forwards(network):
@@ -132,7 +132,7 @@ class FailingPool:
             others={STANDBY: Score()},
             needs_outage=True,
             rule=self.fault.rule,
-            clients=self._clients,
+            history=self._history,
         )
         if not self.controller.rest(evidence.here, 0.0, self.now):
             self.controller.update(evidence, self.now)

@@ -4,8 +4,10 @@ import math
 
 import pytest
 
-from gslb.health.passive.hang import QUICK_UPDATES_MAX, HangDetector
-from gslb.health.passive.passive_checks import PathHistory, RequestGroup, SampleWindow, VoteTally
+from gslb.health.passive.hang import is_hanging
+from gslb.health.passive.passive_checks import NETWORKS_MIN, RequestGroup, SampleWindow, VoteTally
+from gslb.health.passive.pool_history import PoolHistory
+from gslb.health.passive.usual_speed import QUICK_UPDATES_MAX
 
 ALL = range(20)
 
@@ -13,8 +15,7 @@ ALL = range(20)
 class Pool:
     def __init__(self):
         self.window = SampleWindow()
-        self.paths = PathHistory()
-        self.detector = HangDetector()
+        self.history = PoolHistory()
         self.now = 0
 
     def run(self, seconds, *, good=(), slow=(), overdue=(), answered=(), timed_out=(), path=b"/"):
@@ -34,8 +35,11 @@ class Pool:
         for _ in range(seconds):
             self.now += 1
             self.window.add(sample, self.now)
-            self.paths.add(sample.votes)
-            self.detector.update(self.window, [self.window], self.paths, self.now, has_moved=False)
+            self.history.add(sample, self.now)
+            self.window.is_hanging = is_hanging(
+                self.window, self.history, self.now, has_moved=False
+            )
+            self.history.speed.update(self.window, NETWORKS_MIN, self.now)
         return self.window.score(self.now).failed
 
 
@@ -68,6 +72,20 @@ def test_a_few_late_answers_do_not_hide_a_hang(pool, answered):
 
 def test_four_networks_cannot_hide_the_hang_of_a_quiet_pool(pool):
     assert pool.run(5, slow=ALL[:8], overdue=ALL[:8], answered=ALL[:4]) == 1
+
+
+def test_seconds_without_requests_do_not_make_a_pool_quick():
+    pool = Pool()
+    pool.run(1, good=ALL[:5])
+    pool.run(100)
+    pool.run(8, good=ALL[:5], slow=ALL[5:])
+    assert pool.run(5, good=ALL[:5], slow=ALL[5:], overdue=ALL[5:]) == 0
+
+
+def test_seconds_without_requests_do_not_make_a_pool_slow(pool):
+    pool.run(2, slow=ALL)
+    pool.run(100)
+    assert pool.run(2, slow=ALL, overdue=ALL) == 1
 
 
 def test_a_request_does_not_fail_again_when_it_times_out(pool):

@@ -5,15 +5,21 @@ import random
 import pytest
 
 from gslb.health.passive.outage import (
-    CLIENT_S,
-    CLIENTS_MAX,
     TOTAL_S,
-    KnownClients,
     LargeOutage,
     OutageDetector,
     SmallOutage,
 )
-from gslb.health.passive.passive_checks import RequestGroup, SampleWindow, Vote, VoteTally
+from gslb.health.passive.passive_checks import (
+    PathHistory,
+    RequestCounts,
+    RequestGroup,
+    RequestSample,
+    SampleWindow,
+    Vote,
+    VoteTally,
+)
+from gslb.health.passive.pool_history import CLIENT_S, CLIENTS_MAX, PoolHistory
 from gslb.health.passive.stay import StayReason
 from gslb.model.steering import DEFAULT_OUTAGE_RULE, OutageRule
 
@@ -36,7 +42,7 @@ def first_outage_s(
             tally.add_failure(network, b"/")
         window.add(tally.sample(RequestGroup("www", "web")), now)
         window.expire(now)
-        if not isinstance(detector.update(window, rule, KnownClients(), 1.0, now), StayReason):
+        if not isinstance(detector.update(window, rule, PoolHistory(), 1.0, now), StayReason):
             return now
     return None
 
@@ -111,7 +117,7 @@ class Offices:
 
     def __init__(self, *networks):
         self.window = SampleWindow()
-        self.known = KnownClients()
+        self.known = PoolHistory()
         self.detector = OutageDetector()
         self.now = 0
         self.run(1, served=networks)
@@ -128,7 +134,7 @@ class Offices:
             sample = tally.sample(RequestGroup("www", "web"))
             self.window.add(sample, self.now)
             self.window.expire(self.now)
-            self.known.add(sample.votes, self.now)
+            self.known.add(sample, self.now)
             self.finding = self.detector.update(
                 self.window, OutageRule(), self.known, 1.0, self.now
             )
@@ -206,14 +212,15 @@ def test_failures_before_a_pause_are_no_outage():
 
 
 def test_only_immediate_errors_count_for_a_path_that_has_always_been_slow():
-    known = KnownClients()
-    known.add([Vote(1, 1, 1, 1, 0, slow_path=b"/poll")], 0.0)
+    known = PathHistory()
+    known.add([Vote(1, 1, 1, 1, 0, slow_path=b"/poll")])
     abandoned = Vote(1, 0, 0, 0, 1, failed_path=b"/poll")
     refused = Vote(1, 1, 1, 0, 1, failed_path=b"/poll")
     assert [vote.failed for vote in known.without_broken_paths([abandoned, refused])] == [0, 1]
 
 
 def test_only_the_last_networks_are_remembered_and_a_404_makes_no_client():
-    known = KnownClients()
-    known.add((Vote(network, 1, 0, 0, 0, refused=network % 2) for network in range(1000)), 0.0)
-    assert known.networks(0.0) == set(range(1000 - 2 * CLIENTS_MAX, 1000, 2))
+    known = PoolHistory()
+    votes = tuple(Vote(network, 1, 0, 0, 0, refused=network % 2) for network in range(1000))
+    known.add(RequestSample(RequestGroup("www", "web"), RequestCounts(1000), 0, votes), 0.0)
+    assert known.clients(0.0) == set(range(1000 - 2 * CLIENTS_MAX, 1000, 2))

@@ -171,6 +171,14 @@ def test_made_up_paths_displace_only_those_that_nobody_requests(is_requested, ig
     assert history.always_bad(sample(good=[1], failed=[2], bad_path=b"/api").votes) == ignored
 
 
+def test_a_scanner_that_gets_404_displaces_no_path_that_has_worked():
+    history = PathHistory()
+    history.add(sample(good=range(WORKING_BALANCE), path=b"/api").votes)
+    for number in range(2 * PATHS_MAX):
+        history.add([Vote(1, 1, 0, 0, 0, good_path=b"/%d" % number, refused=1)])
+    assert not history.has_never_worked(b"/api")
+
+
 def test_abandoned_long_polls_are_counted_but_neither_move_clients_nor_page():
     window = SampleWindow()
     window.ignored_paths = frozenset({b"/poll"})

@@ -9,7 +9,7 @@ import pytest
 
 from gslb.health.passive.dns_weight import DNS_LAG_S
 from gslb.health.passive.other_region import PAUSE_MAX_S
-from gslb.health.passive.outage import RELAPSE_S, KnownClients
+from gslb.health.passive.outage import RELAPSE_S
 from gslb.health.passive.passive_checks import (
     RequestCounts,
     RequestGroup,
@@ -20,6 +20,7 @@ from gslb.health.passive.passive_checks import (
     VoteTally,
 )
 from gslb.health.passive.pool_evidence import PoolEvidence
+from gslb.health.passive.pool_history import PoolHistory
 from gslb.health.passive.spillover_controller import RETURN_S, SILENT_S, Phase, SpilloverController
 from gslb.health.passive.spillover_trial import SETTLE_S, TRIAL_MAX_S, TRIAL_S, WIDEN_S
 from gslb.health.passive.stay import Stay, StayReason
@@ -705,11 +706,15 @@ ONE_FAILS = (Vote(0, 10, 10, 0, 10, failed_path=b"/"),)
 ONE_IS_SERVED = (Vote(0, 10, 0, 0, 0, good_path=b"/"),)
 
 
+def sample_of(votes):
+    return RequestSample(RequestGroup("www", "web"), RequestCounts(), 0, votes)
+
+
 @pytest.fixture
 def small():
-    clients = KnownClients()
-    clients.add(ONE_IS_SERVED, 0.0)
-    return {"clients": clients, "needs_outage": True}
+    history = PoolHistory()
+    history.add(sample_of(ONE_IS_SERVED), 0.0)
+    return {"history": history, "needs_outage": True}
 
 
 def test_a_client_that_arrives_in_a_small_outage_is_forwarded_once_it_has_failed(small):
@@ -720,7 +725,7 @@ def test_a_client_that_arrives_in_a_small_outage_is_forwarded_once_it_has_failed
 def test_the_move_of_a_stranger_ends_when_real_clients_are_served(small):
     script = Script()
     assert script.run(15, ONE_FAILS, {"b": ONE_IS_SERVED}, **small).phase is Phase.MOVING
-    small["clients"].add(GOOD, script.now)
+    small["history"].add(sample_of(GOOD), script.now)
     assert script.run(1, ONE_FAILS + GOOD, **small).phase is Phase.KEEPING
 
 
@@ -728,14 +733,14 @@ def test_the_move_of_a_stranger_ends_when_real_clients_are_served(small):
 def test_the_trial_of_a_stranger_does_not_delay_a_large_outage(small, there):
     script = Script()
     script.run(15, ONE_FAILS, {"b": there}, **small)
-    small["clients"].add(GOOD, script.now)
+    small["history"].add(sample_of(GOOD), script.now)
     controller = script.run(15, FAILED, {"b": GOOD[1:]}, **small)
     assert (controller.phase, controller.only_networks) == (Phase.MOVING, set())
 
 
 def test_a_client_that_returns_too_early_leaves_again(small):
     other = Vote(1, 1, 0, 0, 0, good_path=b"/")
-    small["clients"].add([other], 0.0)
+    small["history"].add(sample_of([other]), 0.0)
     script = Script()
     script.run(15, (*ONE_FAILS, ONE_FAILS[0]._replace(network=1)), {"b": ONE_IS_SERVED}, **small)
     risen = script.run(30, (other,), **small).weight
@@ -745,7 +750,7 @@ def test_a_client_that_returns_too_early_leaves_again(small):
 def test_a_later_client_keeps_the_move_going_when_the_first_has_left(small):
     script = Script()
     script.run(15, ONE_FAILS, {"b": ONE_IS_SERVED}, **small)
-    small["clients"].add([ONE_IS_SERVED[0]._replace(network=1)], script.now)
+    small["history"].add(sample_of([ONE_IS_SERVED[0]._replace(network=1)]), script.now)
     assert script.run(20, (ONE_FAILS[0]._replace(network=1),), **small).weight == 0
 
 
@@ -759,7 +764,7 @@ def test_a_move_for_capacity_does_not_hide_a_small_outage(small, load):
 
 def test_a_client_that_fails_everywhere_neither_keeps_another_here_nor_away(small):
     fails, is_served = (one[0]._replace(network=1) for one in (ONE_FAILS, ONE_IS_SERVED))
-    small["clients"].add([is_served], 0.0)
+    small["history"].add(sample_of([is_served]), 0.0)
     script = Script()
     controller = script.run(15, (*ONE_FAILS, fails), {"b": (*ONE_FAILS, is_served)}, **small)
     assert (controller.phase, controller.only_networks) == (Phase.MOVING, {0, 1})

@@ -1,0 +1,55 @@
+"""Remembers what is usual for one service and pool, for as long as both are configured.
+
+Only requests change a history. Time doesn't, so an application that breaks at night is still known
+to have worked when its users return in the morning.
+"""
+
+from __future__ import annotations
+
+from gslb.health.passive.passive_checks import (
+    PathHistory,
+    RequestSample,
+    Served,
+    remember,
+)
+from gslb.health.passive.stalls import StallDetector
+from gslb.health.passive.usual_speed import UsualSpeed
+
+CLIENT_S = 600.0  # a network that has been served is a client until it is silent for this long
+CLIENTS_MAX = 32  # more than the highest `min_networks`
+
+
+class PoolHistory:
+    """Call `add` with each sample of the service and pool. Times are monotonic seconds.
+
+    Attributes:
+        paths: Which URLs have worked.
+        speed: Whether the pool used to be quick.
+        stalls: Which URLs used to complete their responses.
+        small_stalls: The same, but it believes a single client network, such as a gateway, and so
+            never pages.
+    """
+
+    def __init__(self) -> None:
+        self.paths = PathHistory()
+        self.speed = UsualSpeed()
+        self.stalls = StallDetector()
+        self.small_stalls = StallDetector()
+        self._seen_at: dict[int, float] = {}  # the last networks that were served
+
+    def add(self, sample: RequestSample, now: float) -> None:
+        served = sample.group.served
+        if served in {Served.HERE, Served.AS_GUEST}:
+            self.stalls.add(sample)
+            self.small_stalls.add(sample)
+        if served in {Served.HERE, Served.MOVED}:
+            self.paths.add(sample.votes, is_here=served is Served.HERE)
+            for vote in sample.votes:
+                if vote.was_served:
+                    remember(self._seen_at, vote.network, now, CLIENTS_MAX)
+                elif vote.network in self._seen_at:
+                    self._seen_at[vote.network] = now
+
+    def clients(self, now: float) -> frozenset[int]:
+        """Return the networks that were served, here or after a move, and were seen in CLIENT_S."""
+        return frozenset(one for one, at in self._seen_at.items() if now - at < CLIENT_S)
