@@ -48,7 +48,9 @@ from gslb.model import (
     State,
     Status,
 )
+from gslb.model.identifiers import service_key
 from gslb.model.steering import DEFAULT_OUTAGE_RULE
+from gslb.model.traffic_weights import Factor
 from gslb.steering.spillover import zero_weight_regions
 
 LOAD_SAMPLES = 2  # the load of a worker is that of its last messages, which come once a second
@@ -265,6 +267,34 @@ class PassiveHealth:
             if group.served in _SERVED_HERE:
                 samples[group.pool] += window.samples(now, since, PRECISE_VOTES)
         return samples
+
+    def samples_of_pool(self, pool: str, since: float, now: float) -> Iterator[RequestSample]:
+        """Like `samples_by_pool`, for one pool."""
+        for group, window in self.windows.items():
+            if group.pool == pool and group.served in _SERVED_HERE:
+                yield from window.samples(now, since, PRECISE_VOTES)
+
+    def gets_clients(self, pool: str, status: Status, weights: Mapping[str, Factor]) -> bool:
+        """Whether a pool exists, and this node knows of nothing that has moved all its clients.
+
+        `weights` are those that overrides set. A node's Status has none for its own region.
+        """
+        is_out = status.draining or status.is_withdrawn or not has_servers(self._balancer, status)
+        if is_out or pool not in self._balancer.pools:
+            return False
+        region = self._balancer.region
+
+        def has_left(service: str) -> bool:
+            key = service_key(service, region)
+            forced = status.services.get(key)
+            return (
+                region in (*status.held.get(service, ()), *status.standbys.get(service, ()))
+                or (forced is not None and forced.state in {State.DOWN, State.DRAINING})
+                or any(not weights[name].value for name in weights.keys() & {region, key})
+            )
+
+        services = self._services.by_pool.get(pool, ())
+        return not services or not all(map(has_left, services))
 
     def has_become_slow(self, key: ServicePool, margin: float, now: float) -> bool:
         """Whether a pool is slower than usual, apart from URLs that have never been quick."""

@@ -459,7 +459,13 @@ class Components:
         registry = self._registry
 
         self._traffic_monitor = TrafficMonitor(
-            context, plans, publisher, self.spillover.passive_health, self._traffic, members
+            context,
+            plans,
+            publisher,
+            self.spillover.passive_health,
+            self._traffic,
+            members,
+            self.overrides.region_weights,
         )
         self._problems = ProblemList(
             context,
@@ -472,7 +478,9 @@ class Components:
             being_installed=lambda: {*self.regions.new, *self.automatic_certificates.waiting},
             stays=self.spillover.stays,
         )
-        self._alerts = AlertManager(context, plans, self._problems, members)
+        self._alerts = AlertManager(
+            context, plans, self._problems, members, self._traffic_monitor.pages
+        )
 
         self._history = History(context, members)
         self._problem_events = ProblemEvents(context, self._problems)

@@ -18,7 +18,7 @@ from typing import Annotated
 
 from gslb.admin.handlers import Operations
 from gslb.common.events import emit
-from gslb.common.json_documents import JsonObject, to_json
+from gslb.common.json_documents import JsonObject, from_json, to_json
 from gslb.common.logs import is_repeat
 from gslb.common.patterns import wildcard_matcher
 from gslb.common.report_fields import Entries, ReportType
@@ -47,6 +47,7 @@ from gslb.control.alerts.notifications import AlertReceiver
 from gslb.control.alerts.rules import Alerts, headline
 from gslb.control.alerts.silences import Silence, Silences
 from gslb.control.cluster.members import Member, Members
+from gslb.control.health.problems.pool_pages import PoolPages, SavedPools
 from gslb.control.plans.component import Plans
 from gslb.control.problems.component import ProblemList
 from gslb.control.problems.symptoms import unlink_errors_elsewhere
@@ -84,6 +85,7 @@ class AlertManager(Component):
         plans: Provides the rules and the receivers.
         problems: The problems of the cluster.
         members: The other nodes, with their silences and what they have sent.
+        pool_pages: Keeps the pages about this node's pools open, also across a restart.
     """
 
     def __init__(
@@ -92,7 +94,9 @@ class AlertManager(Component):
         plans: Plans,
         problems: ProblemList,
         members: Members,
+        pool_pages: PoolPages,
     ) -> None:
+        self._pool_pages = pool_pages
         self._members = members
         self._context = context
         self._plans = plans
@@ -121,6 +125,17 @@ class AlertManager(Component):
         self._problems.restore(saved.get("problems"), time.monotonic())
         ended = _SAVED_EVENTS.parse(saved.get("ended"))
         self._ended = {event.fingerprint: event for event in ended}
+        if saved.get("pools"):
+            pools = from_json(SavedPools, saved["pools"])
+            self._pool_pages.restore(pools, time.monotonic(), self._context.unix_s())
+        self._note_pool_pages()
+
+    def _note_pool_pages(self) -> None:
+        self._pool_pages.fired = {
+            (rule, subject.pool)
+            for rule, subject in self._alerts.pages()
+            if subject.pool and subject.region == self._context.region
+        }
 
     async def run(self) -> None:
         while True:
@@ -130,6 +145,7 @@ class AlertManager(Component):
     async def stop(self) -> None:
         for task in self._tasks.values():
             task.cancel()
+        self._save()
 
     def tick(self, now: float) -> None:
         """Update the alerts, log their changes, and queue the notifications that are due."""
@@ -143,6 +159,7 @@ class AlertManager(Component):
         if self._members.is_connected or not self._members.has_store:
             silent -= self._problems.reporting_regions(now)
         events = self._alerts.update(problems, rules, now, unix_s, silent, self._problems.roots)
+        self._note_pool_pages()
         if self._alerts.ignored and not is_repeat("the limit of alerts"):
             log.error(
                 "the limit of alerts is reached: this node sends none for %d problems",
@@ -383,6 +400,7 @@ class AlertManager(Component):
             "ended": list(self._ended.values()),
             "sent": self._deduplicator.dump(),
             "problems": self._problems.dump(),
+            "pools": self._pool_pages.dump(self._context.unix_s()),
         }
         # The mark differs each time, so with it, even a file without entries would be rewritten.
         saved = to_json(state) | self._context.clock.mark() if any(state.values()) else {}

@@ -18,7 +18,7 @@ A symptom that outlives its cause fires after another `for_s`.
 
 A problem is also missing if nobody can see it. An alert therefore ends only while this node hears
 from those that have reported its problem. Alerts that were firing when the node stopped are still
-firing when it starts.
+firing when it starts. For pages about requests, see also control/health/problems/pool_pages.py.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ from gslb.control.problems.merge import ClusterProblem, Key, worst_level
 from gslb.control.problems.symptoms import escalated, paging_parts
 from gslb.model.alerts import AlertLevel, AlertRule
 from gslb.model.identifiers import region_of_node
-from gslb.model.problems import ProblemState
+from gslb.model.problems import ProblemState, Subject
 from gslb.model.units import iso_time, rough_duration
 
 ALERTS_MAX = 1000  # alerts at the same time; further problems are ignored
@@ -330,6 +330,14 @@ class Alerts:
             self._event("firing", key, alert, now, unix_s)
             for key, alert in self._alerts.items()
             if alert.state is not AlertState.PENDING
+        ]
+
+    def pages(self) -> list[tuple[str, Subject]]:
+        """Return the rule and the subject of each alert that has fired as a page."""
+        return [
+            (rule, alert.problem.subject)
+            for (rule, _), alert in self._alerts.items()
+            if alert.state is not AlertState.PENDING and alert.level == "page"
         ]
 
     def _event(

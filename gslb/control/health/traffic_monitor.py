@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import time
 from collections import Counter, deque
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cache, partial
 from operator import sub
@@ -21,6 +21,7 @@ from gslb.balancer.routing.pool_services import PoolServices, internal_pools, se
 from gslb.common.json_documents import json_fields
 from gslb.control.cluster.members import Members
 from gslb.control.health.problems.overload import LoadStep, PoolOverload
+from gslb.control.health.problems.pool_pages import PoolPages
 from gslb.control.health.problems.pools import (
     FAILING_MIN,
     FAILING_SHARE,
@@ -74,6 +75,7 @@ from gslb.http.request import host_name
 from gslb.model import WHOLE_LIMIT, BreakerPhase, Plan, ServicePool, State
 from gslb.model.identifiers import ServerKey
 from gslb.model.problems import Problem
+from gslb.model.traffic_weights import Factor
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.runtime.messages import FailedRequests, RequestSamples
@@ -101,6 +103,9 @@ class TrafficMonitor(Component):
     """Finds the slow and failing servers of a region node by comparing those of each pool.
 
     It also summarizes the node's traffic for its report to the other nodes. At an edge it is idle.
+
+    Attributes:
+        pages: The pages about its pools. The AlertManager saves them with their alerts.
     """
 
     def __init__(
@@ -111,6 +116,7 @@ class TrafficMonitor(Component):
         passive_health: PassiveHealth,
         traffic: TrafficSampler | None,
         members: Members,
+        weights: Callable[[], Mapping[str, Factor]] = dict,
     ) -> None:
         """Create the monitor.
 
@@ -121,11 +127,13 @@ class TrafficMonitor(Component):
             passive_health: What the clients of the node have got.
             traffic: Provides the samples; None at an edge.
             members: Provides the traffic of the region's other nodes.
+            weights: Returns the weights that overrides set.
         """
         self._context = context
         self._plans = plans
         self._publisher = publisher
         self._passive_health = passive_health
+        self.pages = PoolPages(passive_health, weights)
         self._traffic = traffic
         self._members = members
         # The time of the worker's message, the kind of request, and the count.
@@ -147,7 +155,7 @@ class TrafficMonitor(Component):
         self._bad_before_drain: set[str | None] = set()  # pools
         self._with_few_sources: set[str] = set()  # pools
         publisher.on(FailedRequests, self._receive_failures)
-        publisher.on(RequestSamples, self._receive_waiting)
+        publisher.on(RequestSamples, self._receive_samples)
 
     def configure(self, plan: Plan) -> None:
         if plan.balancer is not None:
@@ -166,7 +174,8 @@ class TrafficMonitor(Component):
         now = time.monotonic()
         self._failures.extend((now, request, count) for request, count in message.counts)
 
-    def _receive_waiting(self, slot: int, message: RequestSamples) -> None:
+    def _receive_samples(self, slot: int, message: RequestSamples) -> None:
+        self.pages.add(message.samples, time.monotonic())
         samples = (one for one in message.samples if one.group.served is Served.NOT_YET)
         counts = {sample.group.key: sample.counts.requests for sample in samples}
         self._waiting[slot] = time.monotonic(), counts
@@ -284,8 +293,10 @@ class TrafficMonitor(Component):
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         yield from self._problems
-        if self._traffic is None:
-            return
+        if self._traffic is not None:
+            yield from self.pages.update(self._judge_pools(snapshot), snapshot.status, snapshot.now)
+
+    def _judge_pools(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         region = self._context.region
         health = self._passive_health
         now = snapshot.now

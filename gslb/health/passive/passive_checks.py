@@ -618,6 +618,13 @@ class PathHistory:
             record.balance = max(BALANCE_MIN, record.balance + step)
         remember(records, path, record, PATHS_MAX)
 
+    def dump(self) -> list[tuple[bytes, PathRecord]]:
+        """Return the paths that were served. The one that was requested last is at the end."""
+        return list(self._served.items())
+
+    def restore(self, served: Iterable[tuple[bytes, PathRecord]]) -> None:
+        self._served = dict(served)
+
     def has_served(self, path: bytes) -> bool:
         return path in self._served
 

@@ -6,8 +6,11 @@ to have worked when its users return in the morning.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
 from gslb.health.passive.passive_checks import (
     PathHistory,
+    PathRecord,
     RequestSample,
     Served,
     remember,
@@ -17,6 +20,16 @@ from gslb.health.passive.usual_speed import UsualSpeed
 
 CLIENT_S = 600.0  # a network that has been served is a client until it is silent for this long
 CLIENTS_MAX = 32  # more than the highest `min_networks`
+SAVED_PATHS_MAX = 32  # the last ones that were requested, and so those that fail
+
+
+@dataclass(frozen=True, slots=True)
+class SavedHistory:
+    """What a node needs to find a fault again after its restart. Paths are decoded as Latin-1."""
+
+    served: list[tuple[str, PathRecord]]
+    completing: list[str]
+    speed: tuple[float, int, int]
 
 
 class PoolHistory:
@@ -53,3 +66,16 @@ class PoolHistory:
     def clients(self, now: float) -> frozenset[int]:
         """Return the networks that were served, here or after a move, and were seen in CLIENT_S."""
         return frozenset(one for one, at in self._seen_at.items() if now - at < CLIENT_S)
+
+    def dump(self) -> SavedHistory:
+        served = self.paths.dump()[-SAVED_PATHS_MAX:]
+        return SavedHistory(
+            [(path.decode("latin-1"), record) for path, record in served],
+            [path.decode("latin-1") for path in self.stalls.dump()[-SAVED_PATHS_MAX:]],
+            self.speed.dump(),
+        )
+
+    def restore(self, saved: SavedHistory) -> None:
+        self.paths.restore((path.encode("latin-1"), record) for path, record in saved.served)
+        self.stalls.restore(path.encode("latin-1") for path in saved.completing)
+        self.speed.restore(saved.speed)

@@ -77,6 +77,13 @@ class StallDetector:
         ]
         self._steps.append([])
 
+    def dump(self) -> list[bytes]:
+        """Return the paths that used to complete. The one that was judged last is at the end."""
+        return [path for path, balance in self._balances.items() if balance >= COMPLETING_BALANCE]
+
+    def restore(self, completing: Iterable[bytes]) -> None:
+        self._balances = dict.fromkeys(completing, BALANCE_MAX)
+
     def _learn(self, votes: Iterable[UrlVote], min_networks: int) -> None:
         rounds: dict[bytes, _Round] = {}
         for network, path, progress in votes:

@@ -79,6 +79,12 @@ class UsualSpeed:
         share = mean_without_worst(shares, min_networks)
         return self._periods > 0 and share > 2 * self._slow_share + margin
 
+    def dump(self) -> tuple[float, int, int]:
+        return self._slow_share, self._periods, self._quick_updates
+
+    def restore(self, saved: tuple[float, int, int]) -> None:
+        self._slow_share, self._periods, self._quick_updates = saved
+
 
 def mean_without_worst(rates: list[float], min_networks: int) -> float:
     """Average the rates of client networks, without a minority that may be strangers."""

@@ -5,11 +5,13 @@ from functools import partial
 
 import pytest
 
+from gslb.balancer.passive_health import PassiveHealth
 from gslb.control.alerts.api import SilenceRequest
 from gslb.control.alerts.component import CATCH_UP_MAX_S, REMIND_S, AlertManager
 from gslb.control.alerts.models import AlertEvent
 from gslb.control.alerts.rules import ALERTS_MAX
 from gslb.control.cluster.members import Members
+from gslb.control.health.problems.pool_pages import PoolPages
 from gslb.control.problems.component import RULE_PROBLEMS_MAX, ProblemList
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component
@@ -54,7 +56,9 @@ class Node(Component):
             self.members,
             lambda: self.out_of_service,
         )
-        self.alerts = AlertManager(self.context, self.plans, self.problems, self.members)
+        self.alerts = AlertManager(
+            self.context, self.plans, self.problems, self.members, PoolPages(PassiveHealth())
+        )
 
     def find_problems(self, snapshot):
         return self.found
