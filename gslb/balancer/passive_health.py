@@ -419,7 +419,8 @@ class PassiveHealth:
         for key, history in self.histories.items():
             history.stalls.update(self._min_networks(key), now)
             history.small_stalls.update(1, now)
-            if history.stalls.stalled and key not in self.stays:
+            stalls_everywhere = not all(history.stalls.stalled.values())
+            if stalls_everywhere and key not in self.stays:
                 others = self._reported_scores(key, self._scope_of(key), cluster)
                 reason = StayReason.LATE_FAILURES if others else StayReason.NO_REGION
                 self._note_stay(key, Stay(reason))

@@ -48,6 +48,21 @@ def test_streams_that_stall_page_with_the_command_that_moves_their_clients(new_c
 
 
 @pytest.mark.long
+def test_one_server_whose_streams_stall_pages_with_the_command_that_drains_it(new_cluster):
+    cluster = visit(new_cluster, delay_s=1, omits_length=True)
+    cluster.wait(30)
+    cluster.programs["dublin-web-2"].stalls = True
+    cluster.until(lambda: cluster.notified("error_rate"), within_s=100, poll_s=1)
+
+    [problem] = cluster.status().problems
+    assert problem.level == "page"
+    [command] = re.findall(r"`gslb (.+?)`", problem.text)
+    assert command == "drain dublin/web/dublin-web-2"
+    cluster.output(*command.split())
+    cluster.until(lambda: not cluster.problems(), within_s=75, poll_s=5)
+
+
+@pytest.mark.long
 @pytest.mark.parametrize(("usual_s", "level"), [(0, "page"), (LONG_S, "ticket")])
 def test_slow_responses_page_only_if_they_used_to_be_quick(new_cluster, usual_s, level):
     cluster = visit(new_cluster, delay_s=usual_s)

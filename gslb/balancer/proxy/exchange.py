@@ -200,6 +200,7 @@ class HttpExchange(Request):
     is_overdue = False  # see health/passive/hang.py
     silent_since: float | None = None  # None until it is watched: see `RequestMeter.watch`
     watched_deadline = 0.0  # the request's deadline at that time
+    watched_server = ""  # the id of its server at that time
     has_stalled = False
     has_failed_session = False  # it is among the failures of its sticky session
 
@@ -503,6 +504,7 @@ class HttpExchange(Request):
     def progress_seen(self, now: float) -> None:
         self.silent_since = now
         self.watched_deadline = self.request.deadline
+        self.watched_server = "" if self.request.server is None else self.request.server.id
         self.needs_release = True
 
     def stalled(self, now: float) -> None:

@@ -431,7 +431,9 @@ class RequestMeter:
     def _add_progress(self, exchange: HttpExchange, progress: RequestProgress) -> None:
         if _is_counted(exchange) and not exchange.placement.region:
             network = network_of(exchange.address)
-            self._tally_of(exchange).add_progress(network, exchange.target, progress)
+            self._tally_of(exchange).add_progress(
+                network, exchange.target, progress, exchange.watched_server
+            )
 
     # Groups
 

@@ -166,11 +166,16 @@ class RequestProgress(Enum):
 
 
 class UrlVote(NamedTuple):
-    """Says that at least one request of a network has reached `progress`, in one sample."""
+    """Says that at least one request of a network has reached `progress`, in one sample.
+
+    Attributes:
+        server: The id of the server of the last such request; "" if it is unknown.
+    """
 
     network: int
     path: bytes
     progress: RequestProgress
+    server: str = ""
 
 
 class RequestSample(NamedTuple):
@@ -261,8 +266,9 @@ class VoteTally:
         self._passed_on = 0
         self._overdue: dict[int, Vote] = {}
         self._answered_late: dict[int, Vote] = {}
-        self._progress = defaultdict[RequestProgress, dict[int, bytes]](dict)  # targets by network
-        self._slow_answers: dict[int, bytes] = {}  # the same
+        # The last target and server, by network.
+        self._progress = defaultdict[RequestProgress, dict[int, tuple[bytes, str]]](dict)
+        self._slow_answers: dict[int, bytes] = {}  # the last target, by network
         # By network. A further slot in _NetworkTally would cost time on the hot path.
         self.new_denials: dict[int, int] = {}
 
@@ -295,8 +301,10 @@ class VoteTally:
     def add_slow_answer(self, network: int, target: bytes) -> None:
         self._slow_answers[network] = target
 
-    def add_progress(self, network: int, target: bytes, progress: RequestProgress) -> None:
-        self._progress[progress][network] = target
+    def add_progress(
+        self, network: int, target: bytes, progress: RequestProgress, server: str = ""
+    ) -> None:
+        self._progress[progress][network] = target, server
 
     def add_failure(self, network: int, target: bytes, *, is_seen: bool = True) -> None:
         """Count a failed request.
@@ -381,9 +389,11 @@ class VoteTally:
         overdue = tuple(islice(self._overdue.values(), 0, stride * SAMPLED_MAX, stride))
         late = tuple(islice(self._answered_late.values(), 0, stride * SAMPLED_MAX, stride))
         progress = tuple(
-            UrlVote(network, path_prefix(target), kind)
+            UrlVote(network, path_prefix(target), kind, server)
             for kind, targets in self._progress.items()
-            for network, target in islice(targets.items(), 0, stride * SAMPLED_MAX, stride)
+            for network, (target, server) in islice(
+                targets.items(), 0, stride * SAMPLED_MAX, stride
+            )
         )
         targets = self._slow_answers
         paths = tuple(path_prefix(targets[network]) for network in _selection(targets))

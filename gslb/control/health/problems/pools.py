@@ -12,6 +12,7 @@ from urllib.parse import quote
 
 from gslb.balancer.failed_requests import NEARLY_ALL
 from gslb.balancer.passive_health import PassiveHealth
+from gslb.common.text import some_names
 from gslb.config.schema.alerts import RulesSection
 from gslb.control.health.problems.servers import BAD_MIN
 from gslb.health.passive.hang import OVERDUE_FACTOR
@@ -28,6 +29,7 @@ from gslb.health.passive.passive_checks import (
 )
 from gslb.health.passive.usual_speed import mean_without_worst
 from gslb.model import ServicePool, Spillover
+from gslb.model.identifiers import OverrideTarget
 from gslb.model.problems import Problem, ProblemState, Subject
 
 # A service is reported as failing from this share and this number of failed requests in a minute.
@@ -138,12 +140,17 @@ def _stalled_pools(region: str, passive_health: PassiveHealth) -> Iterator[Probl
             continue
         subject = Subject(region=region, pool=key.pool)
         path = quote(min(paths), safe="/%:")
-        headline = f"Most responses of pool {key.pool} for {path} stall at {{nodes}}"
-        evidence = f"almost none has completed in the last {COUNTED_S:.0f} s"
-        if history.stalls.stalled:
-            yield Problem("error_rate", subject, headline, (evidence,))
-        else:
-            yield Problem("error_rate", subject, headline, (evidence, GATEWAY_HINT), "ticket")
+        servers = paths[min(paths)]
+        owner = f"{some_names(servers)} in pool {key.pool}" if servers else f"pool {key.pool}"
+        headline = f"Most responses of {owner} for {path} stall at {{nodes}}"
+        details = [f"almost none has completed in the last {COUNTED_S:.0f} s"]
+        if not history.stalls.stalled:
+            yield Problem("error_rate", subject, headline, (*details, GATEWAY_HINT), "ticket")
+            continue
+        if servers:
+            target = OverrideTarget(region, key.pool, servers[0])
+            details.append(f"other servers complete them, so run `gslb drain {target}`")
+        yield Problem("error_rate", subject, headline, tuple(details))
 
 
 def _failing_quiet_pools(

@@ -23,18 +23,22 @@ END_LATE = (*STALL, *WAIT, RequestProgress.COMPLETED)
 
 
 def play(*periods):
-    """Each period has its seconds, and what happens to some networks in each of them."""
+    """Each period has its seconds, and what happens to some networks in each of them.
+
+    An event may begin with the id of the server.
+    """
     detector = StallDetector()
     seconds = (events for duration_s, events in periods for _ in range(duration_s))
     for now, events in enumerate(seconds):
         tally = VoteTally()
-        for networks, kinds in events.items():
+        for networks, event in events.items():
+            server, *kinds = event if isinstance(event[0], str) else ("", *event)
             for network in networks:
                 for kind in kinds:
                     if kind is RequestProgress.BEGUN:
                         tally.add_good(network, PATH)
                     else:
-                        tally.add_progress(network, PATH, kind)
+                        tally.add_progress(network, PATH, kind, server)
         detector.add(tally.sample(RequestGroup("www", "web")))
         detector.update(NETWORKS_MIN, now)
     return detector
@@ -68,7 +72,36 @@ def play(*periods):
     ],
 )
 def test_a_url_stalls_if_most_used_to_complete_and_almost_none_does(before, after, stalls):
-    assert play((30, before), (70, after)).stalled == [PATH] * stalls
+    assert play((30, before), (70, after)).stalled == ({PATH: ()} if stalls else {})
+
+
+OTHERS = range(20, 30)
+BALANCED = [(1, {USERS: ("a", *COMPLETE)}), (1, {USERS: ("b", *COMPLETE)})] * 15
+
+
+def test_a_url_stalls_at_one_server_of_two_for_as_long_as_that_hangs():
+    hang = [(1, {USERS: ("a", *COMPLETE)}), (1, {USERS: ("b", *STALL)})] * 150
+    assert play(*BALANCED, *hang).stalled == {PATH: ("b",)}
+    assert not play(*BALANCED, *hang, *BALANCED).stalled
+
+
+@pytest.mark.parametrize(
+    "after",
+    [
+        {USERS: ("a", *COMPLETE), STRANGERS: ("b", *STALL)},
+        {range(30, 110): ("a", *COMPLETE), range(5): ("b", *STALL)},
+        {OTHERS: ("a", *COMPLETE), range(30, 38): ("a", *STALL), range(5): ("b", *STALL)},
+        {STRANGERS: ("a", *COMPLETE), range(30, 60): QUICK, USERS: ("b", *STALL)},
+    ],
+    ids=["strangers", "few of all", "it stalls everywhere", "no peer completes"],
+)
+def test_these_stalls_are_not_those_of_a_hung_server(after):
+    assert not play(*BALANCED, (70, after)).stalled
+
+
+def test_a_few_stalls_may_be_all_responses_of_a_server_by_chance():
+    rare = [(1, {USERS: ("a", *COMPLETE)}), (69, {}), (1, {USERS: ("a", *COMPLETE)})]
+    assert not play(*BALANCED, *rare, (1, {range(6): ("b", *STALL)}), (10, {})).stalled
 
 
 def test_a_stall_is_reported_from_a_minute_until_the_repair():
