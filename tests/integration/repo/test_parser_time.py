@@ -56,6 +56,8 @@ NOT_DRIVEN = {
     "gslb.balancer.region_retry_budget.RegionRetryBudget.is_always_slow": "it looks up a short path",
     "gslb.health.passive.passive_checks.has_few_sources": "it looks up short paths",
     "gslb.health.passive.passive_checks.PathHistory.has_never_worked": "it looks up a short path",
+    "gslb.health.passive.passive_checks.PathHistory.restore": "it keeps what it is given",
+    "gslb.health.passive.stalls.StallDetector.restore": "it keeps what it is given",
     "gslb.health.passive.passive_checks.VoteTally.add_failure": "it keeps what it is given",
     "gslb.health.passive.passive_checks.PathHistory.has_served": "it looks up a short path",
     "gslb.health.passive.passive_checks.VoteTally.add_progress": "it keeps what it is given",

@@ -62,7 +62,7 @@ class _Page:
 
     def count_successes(self, sample: RequestSample) -> int:
         """Count those in other regions, too: a client that is forwarded and served has moved."""
-        paths = []
+        paths: list[bytes] = []
         if not self.is_stall or sample.group.region:
             paths += (
                 vote.good_path for vote in sample.votes if vote.requests > vote.bad + vote.refused

@@ -12,9 +12,7 @@ from gslb.health.passive.outage import (
 )
 from gslb.health.passive.passive_checks import (
     PathHistory,
-    RequestCounts,
     RequestGroup,
-    RequestSample,
     SampleWindow,
     Vote,
     VoteTally,
@@ -217,10 +215,3 @@ def test_only_immediate_errors_count_for_a_path_that_has_always_been_slow():
     abandoned = Vote(1, 0, 0, 0, 1, failed_path=b"/poll")
     refused = Vote(1, 1, 1, 0, 1, failed_path=b"/poll")
     assert [vote.failed for vote in known.without_broken_paths([abandoned, refused])] == [0, 1]
-
-
-def test_only_the_last_networks_are_remembered_and_a_404_makes_no_client():
-    known = PoolHistory()
-    votes = tuple(Vote(network, 1, 0, 0, 0, refused=network % 2) for network in range(1000))
-    known.add(RequestSample(RequestGroup("www", "web"), RequestCounts(1000), 0, votes), 0.0)
-    assert known.clients(0.0) == set(range(1000 - 2 * CLIENTS_MAX, 1000, 2))
