@@ -32,7 +32,7 @@ def parse_arguments() -> argparse.Namespace:
         "--disturbance",
         nargs="+",
         metavar="NAME",
-        help="play a short fault by its SEED, or as FAULT:SECONDS[:manual] (see the README)",
+        help="play a fault by its SEED, or as FAULT:SECONDS[:OPTION]... (see the README)",
     )
     parser.add_argument(
         "--drill", nargs="+", type=int, metavar="SEED", help="drill an untidy but healthy cluster"

@@ -114,6 +114,8 @@ class Cluster:
         for name in topology.nodes if topology.is_dual_stack else ():
             network.add_ipv6(hosts[name])
         self.servers = {name: Server(hosts[name]) for name in topology.servers}
+        for server in self.servers.values():
+            server.executions = self.trace.executions
         self.nodes: dict[str, Node] = {}
         for region in topology.regions:
             for name in topology.nodes_of(region):
@@ -201,6 +203,8 @@ class Cluster:
         if name not in network.hosts:
             network.add_host(name, host_address, self.topology.site_of(name))
         added = program(network.hosts[name])
+        if isinstance(added, Server):
+            added.executions = self.trace.executions
         self.programs[name] = added
         return added
 

@@ -10,7 +10,6 @@ import contextlib
 import itertools
 import math
 import random
-import re
 import socket
 from dataclasses import dataclass
 from functools import cache
@@ -21,14 +20,15 @@ from tests.simulation.clients import ID_BYTES, SET_COOKIE
 from tests.simulation.cluster import Cluster, address
 from tests.simulation.network import DNS_PORT, network
 from tests.simulation.processes import Process, clock
-from tests.simulation.programs import HTTP_PORT, LOGIN_COOKIE, LOGIN_PATH
+from tests.simulation.programs import CONTENT_LENGTH, HTTP_PORT, LOGIN_COOKIE, LOGIN_PATH
 from tests.simulation.scenario import WARM_UP_S
 from tests.simulation.topology import LOCATIONS
-from tests.simulation.trace import NEAREST, Request
+from tests.simulation.trace import NEAREST, WRITE_FIELD, Request
 
 PATIENCE_S = 5.0
 DNS_TIMEOUT_S = 1.0
-_CONTENT_LENGTH = re.compile(r"\r\ncontent-length: *(\d+)", re.IGNORECASE)
+LAST_CHUNK = "\r\n0\r\n\r\n"
+_write_numbers = itertools.count(1)
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +45,13 @@ class Crowd:
         paths: Each request gets one of these at random.
         is_measured: Whether its failures count. Its moves always do.
         ignores_ttl: Whether each client keeps its first addresses for ever.
+        front_door: The edge to which they connect, instead of asking DNS.
+        patience_s: How long they wait for a response, instead of PATIENCE_S.
+        leaves_s: When those give up who are still waiting.
+        repeats: How often a client sends a write anew after it has given up, as `curl --retry` does.
+        hangs_up: Whether they close the connection right after a request, as ffmpeg does.
+        body: That of their writes.
+        pause_s: From when until when they send nothing.
     """
 
     home: str
@@ -60,6 +67,13 @@ class Crowd:
     paths: tuple[str, ...] = ("/",)
     is_measured: bool = True
     ignores_ttl: bool = False
+    front_door: str = ""
+    patience_s: float | None = None
+    leaves_s: float = math.inf
+    repeats: int = 0
+    hangs_up: bool = False
+    body: str = ""
+    pause_s: tuple[float, float] = (0.0, 0.0)
 
 
 def start_crowds(cluster: Cluster, *crowds: Crowd) -> list[asyncio.Task[None]]:
@@ -103,6 +117,8 @@ async def _arrive(cluster: Cluster, crowd: Crowd) -> None:
     visits = []
     at_s = max(crowd.from_s, clock.elapsed_s)
     while (at_s := at_s + chance.expovariate(crowd.requests_per_s)) < crowd.until_s:
+        if crowd.pause_s[0] <= at_s < crowd.pause_s[1]:
+            continue
         await asyncio.sleep(at_s - clock.elapsed_s)
         client = chance.choice(clients)
         path = chance.choice(crowd.paths)
@@ -158,28 +174,39 @@ class _Client:
         self._cluster = cluster
         self._crowd = crowd
         self._cache = cache
-        self._pinned: tuple[str, ...] = ()
+        self._pinned = (address(crowd.front_door),) if crowd.front_door else ()
         self._idle: list[_Connection] = []
         self._cookies: dict[str, str] = {}
         if crowd.has_logins:
             self._cookies[LOGIN_COOKIE] = f"{LOGIN_COOKIE}={crowd.home}"
 
     async def visit(self, method: str, path: str) -> None:
+        for _ in range(1 + self._crowd.repeats * (method == "POST")):
+            request = await self._attempt(method, path)
+            self._cluster.trace.requests.append(request)
+            if request.result != "timeout" or clock.elapsed_s >= self._crowd.until_s:
+                return
+
+    async def _attempt(self, method: str, path: str) -> Request:
         crowd = self._crowd
         at_s = clock.elapsed_s
+        write = next(_write_numbers) if method == "POST" else 0
+        sent_s = math.inf
         by_dns = served_by = ""
         result = "no address"
         try:
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(min(crowd.patience_s or PATIENCE_S, crowd.leaves_s - at_s)):
                 if addresses := self._pinned or await self._cache.resolve():
-                    self._pinned = addresses if crowd.ignores_ttl else ()
+                    if crowd.ignores_ttl:
+                        self._pinned = addresses
                     by_dns = _region_at(self._cluster, addresses[0])
-                    head, body = await self._request(addresses, method, path)
-                    result = head.split(maxsplit=2)[1]
+                    connection = await self._connection(addresses)
+                    sent_s = clock.elapsed_s
+                    result, body = await self._exchange(connection, method, path, write)
                     if body in network.hosts:
                         served_by = network.hosts[body].site
                     if result == "302":
-                        await self._request(addresses, "POST", LOGIN_PATH)
+                        await self._exchange(await self._connection(addresses), "POST", LOGIN_PATH)
         except TimeoutError:
             result = "timeout"
         except ConnectionRefusedError:
@@ -187,17 +214,26 @@ class _Client:
         except ConnectionResetError:
             result = "reset"
         fields = self.process.host.address, crowd.home, by_dns, served_by, result
-        request = Request(at_s, *fields, clock.elapsed_s - at_s, crowd.is_measured, method)
-        self._cluster.trace.requests.append(request)
+        duration_s = clock.elapsed_s - at_s
+        return Request(at_s, *fields, duration_s, crowd.is_measured, method, write, sent_s)
 
-    async def _request(self, addresses: tuple[str, ...], method: str, path: str) -> tuple[str, str]:
+    async def _exchange(
+        self, connection: _Connection, method: str, path: str, write: int = 0
+    ) -> tuple[str, str]:
+        """Return the result of a request, and the body of its response."""
         lines = [f"{method} {path} HTTP/1.1", f"Host: {self._crowd.service}"]
+        body = self._crowd.body if write else ""
         if method != "GET":
-            lines.append("Content-Length: 0")
+            lines.append(f"Content-Length: {len(body)}")
+        if write:
+            lines.append(f"{WRITE_FIELD}: {write}")
         if self._cookies:
             lines.append(f"Cookie: {'; '.join(self._cookies.values())}")
-        request = "\r\n".join([*lines, "", ""]).encode()
-        connection = self._take_idle(addresses) or await self._connect(addresses)
+        request = "\r\n".join([*lines, "", body]).encode()
+        if self._crowd.hangs_up:
+            connection.transport.write(request)
+            connection.transport.close()
+            return "sent", ""
         try:
             head, body = await connection.exchange(request)
         except BaseException:
@@ -206,7 +242,10 @@ class _Client:
         self._idle.append(connection)
         if self._crowd.keeps_cookies or self._crowd.has_logins:
             self._cookies |= {c.partition("=")[0]: c for c in SET_COOKIE.findall(head)}
-        return head, body
+        return head.split(maxsplit=2)[1], body
+
+    async def _connection(self, addresses: tuple[str, ...]) -> _Connection:
+        return self._take_idle(addresses) or await self._connect(addresses)
 
     def _take_idle(self, addresses: tuple[str, ...]) -> _Connection | None:
         while self._idle:
@@ -249,8 +288,11 @@ class _Connection(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         self._received += data.decode("latin-1")
         head, end, body = self._received.partition("\r\n\r\n")
-        length = _CONTENT_LENGTH.search(head)  # a stream has none, and never ends
-        if end and length and len(body) >= int(length[1]) and not self._response.done():
+        if length := CONTENT_LENGTH.search(head):
+            is_complete = len(body) >= int(length[1])
+        elif is_complete := body.endswith(LAST_CHUNK):
+            body = "".join(body.split("\r\n")[1::2])
+        if end and is_complete and not self._response.done():
             self._response.set_result((head, body))
             if "\r\nconnection: close" in head.lower():
                 self.transport.close()

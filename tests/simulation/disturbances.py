@@ -1,6 +1,7 @@
-"""Short faults of the primary region, which must move nobody, and real losses that follow them.
+"""Short and lasting faults of the primary region, in an untidy world. promises.py judges them.
 
-The cluster has the default settings, and each region keeps its own logins.
+The cluster has the default settings, and each region keeps its own logins. Each scenario has a name,
+such as `database:60:manual:static=4`: the fault, its seconds, and the attributes of a `Disturbance`.
 """
 
 from __future__ import annotations
@@ -8,34 +9,42 @@ from __future__ import annotations
 import contextlib
 import math
 import random
-from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, fields, replace
 from enum import StrEnum
+from functools import partial
 from pathlib import Path
+from typing import NamedTuple, get_type_hints
 
 from gslb.balancer.primary_wait import RESTART_TIMEOUT_S
 from gslb.config.schema.services import FAILOVER_DELAY_S
 from gslb.health.regions.probe_options import ACCEPTED_TIMEOUT_S
-from gslb.health.server_verdict import SLOW_GRACE_S
 from tests.simulation.cluster import Cluster
 from tests.simulation.config_edits import use_node_keys
 from tests.simulation.crowds import PATIENCE_S, Crowd, locate_crowds, start_crowds
+from tests.simulation.distances import travel_s
 from tests.simulation.helpers import share_cookie_key
 from tests.simulation.invariants import Violation, check, no_exceptions
-from tests.simulation.load import use_finite_servers
+from tests.simulation.load import record_command
+from tests.simulation.load_scenarios import FAILOVER_MAX_S, PAGE_MAX_S, WORKERS_PER_REGION
 from tests.simulation.network import network
 from tests.simulation.processes import clock
+from tests.simulation.programs import HTTP_PORT, POLL_PATH, POLL_S, STATIC_PATH, Website
+from tests.simulation.promises import PROMISES, Outage, Period, Terms
 from tests.simulation.scenario import LOSSES, ROUND_TRIPS_S, WARM_UP_S
 from tests.simulation.topology import Topology
 from tests.simulation.trace import NEAREST, Trace
 
 PRIMARY, STANDBY = "dublin", "virginia"
-TWO_HOSTS = Topology(edge_count=2, store_count=2, servers_per_region=1, shares_hosts=True)
+REMOTE_EDGE = "edge-2"  # at the standby's site, so no fault hits it
 REQUESTS_PER_S = 8
-FAULT_S = WARM_UP_S + 5
+USERS_S = 10.0  # when they begin, so that gslb has seen the application work before it fails
 SLOW_RESPONSE_S = 3.0
 TTL_S = 10.0
-DETECTION_S = 8.0  # of a server or a host that is dead, also at 400 ms and with packet loss
+MARGIN_S = 4.0  # the documented times are means, and the first check may be an interval away
+NOTIFICATION_S = 20.0  # from a move to its page: the rule's `for`, and a second edge's turn to send
+STALL_PAGE_S = 120.0  # a minute of stalls, 30 s until the first one counts, and the rule's `for`
+RESTART_S = 15.0  # for a new node to check its servers, and to hear the others
 OBSERVED_S = 15.0  # how long a run goes on when all should be over
 FLAPS = 3
 FLAP_PAUSE_S = 4.0
@@ -45,102 +54,285 @@ class Fault(StrEnum):
     """What happens to the primary region."""
 
     RESTART = "restart"  # its servers refuse connections
-    SLOW = "slow"  # they respond after SLOW_RESPONSE_S
+    CLOSE = "close"  # a local proxy accepts their connections, and closes them
+    BAD_GATEWAY = "502"  # a local proxy responds with 502
+    SILENT = "silent"  # no packet reaches them, not even a SYN
     HANG = "hang"  # they accept connections, but are paused
-    FREEZE = "freeze"  # so are its nodes
+    DATABASE = "database"  # what needs the database waits for it
+    ERRORS = "errors"  # it gets 500
+    LATE_ERRORS = "late-errors"  # it gets 500 after SLOW_RESPONSE_S
+    SLOW = "slow"  # it succeeds after SLOW_RESPONSE_S
+    STALL = "stall"  # pages are streams, and stop after their head
+    FREEZE = "freeze"  # its nodes accept connections, but are paused
     CRASH = "crash"  # its nodes refuse connections
     UPLINK = "uplink"  # no packet reaches or leaves its site
 
 
-# The longest faults that move nobody. Checks need a moment to see that one has ended.
-HARMLESS_S = {
-    Fault.RESTART: RESTART_TIMEOUT_S - 0.5,
-    Fault.SLOW: 40.0,
-    Fault.HANG: SLOW_GRACE_S - 2,
-    Fault.FREEZE: ACCEPTED_TIMEOUT_S - 1,
+class Check(StrEnum):
+    """The health check of the pools."""
+
+    DEEP = "deep"  # a request that needs the database
+    SHALLOW = "shallow"  # one that doesn't
+    TCP = "tcp"  # only a connection, which is gslb's default
+
+
+class Event(StrEnum):
+    """What an operator does to the primary region during the fault."""
+
+    RESTART = "restart"  # of its nodes
+    DRAIN = "drain"
+    FORCE_DOWN = "force-down"
+
+
+class Times(NamedTuple):
+    """A row of docs/concepts/failover.md.
+
+    Attributes:
+        harmless_s: The longest fault that moves nobody. Checks need a moment to see it end.
+        down_s: When the clients move, if one of the checks in `seen_by` is used.
+    """
+
+    harmless_s: float
+    down_s: float
+    seen_by: tuple[Check, ...] = tuple(Check)
+
+
+_RESTART_S = RESTART_TIMEOUT_S - 0.5
+_HTTP = Check.DEEP, Check.SHALLOW
+TIMES = {
+    Fault.RESTART: Times(_RESTART_S, 7.0),
+    Fault.CLOSE: Times(_RESTART_S, 7.0, _HTTP),
+    Fault.BAD_GATEWAY: Times(_RESTART_S, 7.0, _HTTP),
+    Fault.SILENT: Times(1.0, 7.0),
+    Fault.HANG: Times(8.0, 14.0, _HTTP),
+    Fault.DATABASE: Times(8.0, 14.0, (Check.DEEP,)),
+    Fault.ERRORS: Times(_RESTART_S, 7.0, (Check.DEEP,)),
+    Fault.LATE_ERRORS: Times(_RESTART_S, 14.0, (Check.DEEP,)),
+    Fault.SLOW: Times(40.0, math.inf, ()),  # the alert `latency` pages after a minute
+    Fault.STALL: Times(8.0, math.inf, ()),
+    Fault.FREEZE: Times(ACCEPTED_TIMEOUT_S - 1, 11.0),
+    Fault.CRASH: Times(0.0, 1.5),
+    Fault.UPLINK: Times(0.0, 4.0),
 }
 HARMLESS_IF_MANUAL_S = FAILOVER_DELAY_S - 5
 DEATHS = Fault.RESTART, Fault.CRASH, Fault.UPLINK
+OF_NODES = Fault.FREEZE, Fault.CRASH, Fault.UPLINK
+
+
+class Spell(NamedTuple):
+    fault: Fault
+    from_s: float
+    until_s: float
 
 
 @dataclass(frozen=True, slots=True)
 class Disturbance:
-    """Everything that determines a run.
+    """Everything that determines a run. The attributes are also the options in its name.
 
     Attributes:
         death: A fault that follows, and never ends.
         pause_s: The time between the two. If it is negative, they overlap.
         flaps: Whether the fault comes FLAPS times, with FLAP_PAUSE_S in between.
-        has_check: Whether the service has a check of its own.
+        event_s: How long after the beginning of the fault the `event` comes.
+        manual: Whether the service has a manual failback.
+        spillover: That of the service.
+        service_check: Whether the service has a check of its own.
+        proxy: Whether users connect to the front door of REMOTE_EDGE.
+        sticky: Whether the pools have sticky sessions.
+        static: The requests a second for static files.
+        polls: Whether a long poll begins every second.
+        uploads: Whether a client writes every second, and closes without waiting for the response.
+        patience_s: How long users wait for a page.
+        repeats: How often they then repeat a write.
+        quiet_s: How long before the fault there are no requests.
+        own_hosts: Whether the edges and Redis have machines of their own.
+        one_redis: Whether only the standby's site has a Redis, which saves CPU time.
+        nodes: Those of each region, like `servers`.
+        round_trip_s: As in a Topology, like `loss`.
     """
 
     fault: Fault
     for_s: float
-    is_manual: bool = False
     death: Fault | None = None
     pause_s: float = 0.0
     flaps: bool = False
-    has_check: bool = False
-    topology: Topology = TWO_HOSTS
+    event: Event | None = None
+    event_s: float = 10.0
+    manual: bool = False
+    spillover: str = "outage"
+    check: Check = Check.DEEP
+    service_check: bool = False
+    proxy: bool = False
+    sticky: bool = False
+    static: float = 0.0
+    polls: bool = False
+    uploads: bool = False
+    patience_s: float = PATIENCE_S
+    repeats: int = 0
+    quiet_s: float = 0.0
+    own_hosts: bool = False
+    one_redis: bool = False
+    nodes: int = 1
+    servers: int = 1
+    round_trip_s: float | None = None
+    loss: float = 0.0
     seed: int = 1
+
+    def __str__(self) -> str:
+        """Return the name that `parse` accepts."""
+        parts = [self.fault, f"{self.for_s:g}"]
+        for field in fields(self)[2:]:
+            if (value := getattr(self, field.name)) != field.default:
+                text = f"{value:g}" if isinstance(value, float) else value
+                parts.append(field.name if value is True else f"{field.name}={text}")
+        return ":".join(parts)
+
+    @property
+    def topology(self) -> Topology:
+        return Topology(
+            edge_count=2,
+            store_count=1 if self.one_redis else 2,
+            store_sites=(STANDBY,) if self.one_redis else (),
+            nodes_per_region=self.nodes,
+            servers_per_region=self.servers,
+            round_trip_s=self.round_trip_s,
+            loss=self.loss,
+            shares_hosts=not self.own_hosts,
+        )
+
+    @property
+    def fault_s(self) -> float:
+        """When the fault begins."""
+        return WARM_UP_S + 5 + self.quiet_s
 
     @property
     def harmless_s(self) -> float:
-        return max(HARMLESS_S.get(self.fault, 0.0), HARMLESS_IF_MANUAL_S * self.is_manual)
+        return max(TIMES[self.fault].harmless_s, HARMLESS_IF_MANUAL_S * self.manual)
 
     @property
-    def death_s(self) -> float:
-        return FAULT_S + self.for_s + self.pause_s if self.death else math.inf
-
-    @property
-    def settled_s(self) -> float:
-        """When the clients must have been moved, or else when the fault ends."""
-        if self.death:
-            return self.death_s + DETECTION_S + FAILOVER_DELAY_S * self.is_manual + TTL_S
-        return FAULT_S + (FLAPS * (self.for_s + FLAP_PAUSE_S) if self.flaps else self.for_s)
-
-    def __str__(self) -> str:
-        topology = self.topology
-        parts = [
-            f"{self.fault} for {self.for_s:g} s",
-            f"{FLAPS} times" if self.flaps else "",
-            f"{self.death} for good after {self.pause_s:g} s" if self.death else "",
-            "manual failback" if self.is_manual else "",
-            "a service check" if self.has_check else "",
-            f"{topology.nodes_per_region} nodes and {topology.servers_per_region} servers",
-            f"{topology.round_trip_s * 1000:g} ms" if topology.round_trip_s else "",
-            f"{topology.loss:.0%} loss" if topology.loss else "",
+    def spells(self) -> list[Spell]:
+        starts_s = [self.fault_s + n * (self.for_s + FLAP_PAUSE_S) for n in range(FLAPS)]
+        *spells, last = [
+            Spell(self.fault, from_s, from_s + self.for_s)
+            for from_s in starts_s[: FLAPS if self.flaps else 1]
         ]
-        return ", ".join(filter(None, parts))
+        if not self.death:
+            return [*spells, last]
+        death = Spell(self.death, last.until_s + self.pause_s, math.inf)
+        return [*spells, last._replace(until_s=math.inf) if self.pause_s < 0 else last, death]
+
+    @property
+    def outage(self) -> Outage:
+        """What the last spell must lead to, if it lasts long enough."""
+        fault, from_s, until_s = self.spells[-1]
+        if self.flaps:  # the seconds of all spells add up, and a hold stays
+            return Outage(PRIMARY, self.fault_s, until_s + OBSERVED_S, until_s, until_s)
+        # A new node must detect the fault again.
+        since_s = from_s + (self.event_s + RESTART_S) * (self.event is Event.RESTART)
+        move_s, page_s = self._reaction_s(fault)
+        moved_s, paged_s = since_s + move_s, since_s + page_s
+        if self.event in {Event.DRAIN, Event.FORCE_DOWN}:
+            paged_s = math.inf  # the operator knows
+            if self.manual or not self.sticky or self.event is Event.FORCE_DOWN:
+                moved_s = min(moved_s, from_s + self.event_s + self._following_s(fault))
+        if self.death:
+            until_s = max(moved_s + OBSERVED_S, paged_s)
+        frees_reads = self.proxy and fault in OF_NODES
+        return Outage(PRIMARY, from_s, until_s, moved_s, paged_s, frees_reads)
+
+    def _reaction_s(self, fault: Fault) -> tuple[float, float]:
+        """Return how long it may take until the users have moved, and until somebody is paged."""
+        if fault is Fault.SLOW:
+            return math.inf, math.inf
+        if fault is Fault.STALL:
+            return math.inf, STALL_PAGE_S
+        if self.check not in TIMES[fault].seen_by:  # only passive checks see it (rule 24)
+            may_move = self.spillover != "off" and not self.manual
+            return FAILOVER_MAX_S if may_move else math.inf, PAGE_MAX_S
+        down_s = max(TIMES[fault].down_s, FAILOVER_DELAY_S * self.manual)
+        return down_s + self._following_s(fault), down_s + MARGIN_S + NOTIFICATION_S
+
+    def _following_s(self, fault: Fault) -> float:
+        """Return how long users take to follow a decision. A node that works forwards them."""
+        needs_dns = fault in OF_NODES and not self.proxy
+        return MARGIN_S + travel_s(self.topology, round_trips=4) + TTL_S * needs_dns
+
+    @property
+    def end_s(self) -> float:
+        """When the last request begins."""
+        outage = self.outage
+        # After a failover, only a held region has something left to show.
+        if self.death or (outage.paged_s <= outage.until_s and not self.manual):
+            return outage.until_s
+        return self.spells[-1].until_s + OBSERVED_S
 
 
 def parse(name: str) -> Disturbance:
-    """Return the scenario for a name such as `restart:3` or `uplink:60:manual`."""
-    fault, seconds, *options = name.split(":")
-    return Disturbance(Fault(fault), float(seconds), is_manual="manual" in options)
+    """Return the scenario for a seed, or for a name such as `restart:3` or `uplink:60:manual`."""
+    if name.isdigit():
+        return generate(int(name))
+    types = get_type_hints(Disturbance) | {"death": Fault, "event": Event, "round_trip_s": float}
+    try:
+        fault, seconds, *options = name.split(":")
+        pairs = (option.partition("=") for option in options)
+        values = {key: types[key] is bool or types[key](text) for key, _, text in pairs}
+        return Disturbance(Fault(fault), float(seconds), **values)
+    except (KeyError, ValueError) as error:
+        raise SystemExit(
+            f"{name!r} is not SEED or FAULT:SECONDS[:OPTION[=VALUE]]...: {error}\n"
+            f"faults: {', '.join(Fault)}\noptions: {', '.join(list(types)[2:])}"
+        ) from None
 
 
 def generate(seed: int) -> Disturbance:
-    """Return the random scenario of a seed."""
+    """Return the random scenario of a seed. Consecutive seeds take the faults in turn."""
     chance = random.Random(f"disturbance {seed}")
-    topology = replace(
-        TWO_HOSTS,
-        shares_hosts=chance.random() < 0.5,
-        nodes_per_region=chance.choice((1, 2)),
-        servers_per_region=chance.choice((1, 2, 4)),
+    scenario = _random_world(list(Fault)[seed % len(Fault)], chance, seed)
+    if scenario.manual and scenario.fault in DEATHS and chance.random() < 0.2:
+        return replace(scenario, for_s=scenario.harmless_s, flaps=True)
+    if scenario.fault is Fault.SLOW or (scenario.harmless_s and chance.random() < 0.6):
+        scenario = replace(scenario, for_s=round(chance.uniform(0.5, 1) * scenario.harmless_s, 1))
+        if chance.random() < 0.7:
+            return scenario
+        return replace(scenario, death=chance.choice(DEATHS), pause_s=chance.choice((-1, 0.5, 3)))
+
+    if chance.random() < 0.5:
+        events = [event for event in Event if event != "restart" or scenario.fault not in OF_NODES]
+        event = chance.choice(events)
+        event_s = chance.choice((3, 10, 20, 40) if event is Event.RESTART else (3, 10, 20))
+        scenario = replace(scenario, event=event, event_s=event_s)
+    outage = scenario.outage
+    due_s = outage.moved_s + OBSERVED_S, outage.paged_s, outage.from_s + scenario.event_s + 20
+    return replace(scenario, for_s=math.ceil(max(filter(math.isfinite, due_s)) - outage.from_s))
+
+
+def _random_world(fault: Fault, chance: random.Random, seed: int) -> Disturbance:
+    """Return a scenario with random settings, applications and users, whose fault takes no time."""
+    is_manual = chance.random() < 0.5
+    return Disturbance(
+        fault,
+        0.0,
+        manual=is_manual,
+        spillover="off" if not is_manual and chance.random() < 0.2 else "outage",
+        check=chance.choice((Check.DEEP, *Check)),
+        service_check=chance.random() < 0.3,
+        proxy=chance.random() < 0.25,
+        sticky=chance.random() < 0.4,
+        static=chance.choice((0, 0.2, 4)),  # the second is a monitor
+        polls=chance.random() < 0.3,
+        uploads=chance.random() < 0.5,
+        # Users who give up on a slow page have an outage.
+        patience_s=chance.choice((5, 30) if fault is Fault.SLOW else (3, 5, 30, 120)),
+        repeats=chance.choice((0, 3)),
+        quiet_s=130 if chance.random() < 0.05 else 0,
+        own_hosts=chance.random() < 0.5,
+        one_redis=chance.random() < 0.75,
+        nodes=chance.choice((1, 1, 1, 2)),
+        servers=chance.choice((1, 2, 4)),
         round_trip_s=chance.choice(ROUND_TRIPS_S),
         loss=chance.choice(LOSSES),
+        seed=seed,
     )
-    is_manual = chance.random() < 0.5
-    fault = chance.choice(list(Fault if is_manual else HARMLESS_S))
-    has_check = chance.random() < 0.3
-    scenario = Disturbance(fault, 0.0, is_manual, has_check=has_check, topology=topology, seed=seed)
-    if is_manual and fault in DEATHS and chance.random() < 0.3:
-        return replace(scenario, for_s=scenario.harmless_s, flaps=True)
-    scenario = replace(scenario, for_s=round(chance.uniform(0.5, 1) * scenario.harmless_s, 1))
-    if chance.random() < 0.5:
-        return scenario
-    return replace(scenario, death=chance.choice(DEATHS), pause_s=chance.choice((-1, 0.5, 3)))
 
 
 # Playing
@@ -154,49 +346,93 @@ def simulate(scenario: Disturbance, folder: Path) -> Trace:
 def play(scenario: Disturbance, cluster: Cluster) -> Trace:
     """Configure a cluster that hasn't started, and play the scenario on it."""
     _configure(scenario, cluster)
-    end_s = scenario.settled_s + OBSERVED_S
-    crowd = Crowd(PRIMARY, REQUESTS_PER_S, until_s=end_s, networks=40, has_logins=True)
-    [task] = start_crowds(cluster, replace(crowd, write_share=0.5))
+    tasks = start_crowds(cluster, *_crowds(scenario))
     cluster.start()
-    cluster.wait(FAULT_S - clock.elapsed_s)
-
-    with contextlib.ExitStack() as faults:
-        for _ in range(FLAPS - 1 if scenario.flaps else 0):
-            _inject(scenario.fault, cluster, faults)
-            cluster.wait(scenario.for_s)
-            faults.close()
-            cluster.wait(FLAP_PAUSE_S)
-        _inject(scenario.fault, cluster, faults)
-        cluster.wait(scenario.for_s + min(0, scenario.pause_s))
-        if scenario.pause_s >= 0:
-            faults.close()
-            cluster.wait(scenario.pause_s)
-        if scenario.death:
-            _inject(scenario.death, cluster, faults)
-        cluster.wait(end_s + PATIENCE_S + 1 - clock.elapsed_s)
-        faults.pop_all()
+    actions: list[tuple[float, Callable[[], object]]] = []
+    for fault, from_s, until_s in scenario.spells:
+        undo = contextlib.ExitStack()
+        actions += [(from_s, partial(_inject, fault, cluster, undo)), (until_s, undo.close)]
+    if scenario.event:
+        event_s = scenario.fault_s + scenario.event_s
+        actions.append((event_s, partial(_operate, scenario.event, cluster)))
+    for at_s, action in sorted(actions, key=lambda pair: pair[0]):
+        if at_s < math.inf:
+            cluster.wait(max(0.0, at_s - clock.elapsed_s))
+            action()
+    cluster.wait(scenario.end_s + PATIENCE_S + 1 - clock.elapsed_s)
     cluster.raise_crashes()
-    task.result()
+    for task in tasks:
+        task.result()
     return cluster.trace
 
 
+def _crowds(scenario: Disturbance) -> Iterator[Crowd]:
+    users = Crowd(
+        PRIMARY,
+        REQUESTS_PER_S,
+        USERS_S,
+        scenario.end_s,
+        networks=40,
+        has_logins=True,
+        front_door=REMOTE_EDGE if scenario.proxy else "",
+        patience_s=scenario.patience_s,
+        leaves_s=scenario.end_s + PATIENCE_S,
+        body="item=1",
+        pause_s=(scenario.fault_s - scenario.quiet_s, scenario.fault_s),
+    )
+    yield replace(users, write_share=0.5, repeats=scenario.repeats)
+    others = replace(users, requests_per_s=1, is_measured=False)
+    if scenario.static:
+        yield replace(others, requests_per_s=scenario.static, paths=(STATIC_PATH,))
+    if scenario.polls:
+        yield replace(others, paths=(POLL_PATH,), patience_s=2 * POLL_S)
+    if scenario.uploads:
+        yield replace(others, networks=1, has_logins=False, write_share=1, hangs_up=True)
+
+
 def _configure(scenario: Disturbance, cluster: Cluster) -> None:
+    file = cluster.file("gslb.yaml")
     service = {"regions": [PRIMARY, STANDBY], "steering": ["failover"]}
-    service["failback"] = "manual" if scenario.is_manual else "immediate"
-    if scenario.has_check:
+    service |= {"failback": "manual"} if scenario.manual else {"spillover": scenario.spillover}
+    if scenario.service_check:
         service["check"] = {"type": "http", "path": "/health"}
-    cluster.file("gslb.yaml").set("services", {NEAREST: service})
+    if scenario.proxy:
+        service["frontdoor"] = {"mode": "proxy"}
+        file.set("edge/frontdoor", {"listen": [f"0.0.0.0:{HTTP_PORT}"]})
+    file.set("services", {NEAREST: service})
+    for region in cluster.topology.regions:
+        file = cluster.file(f"{region}.yaml")
+        if scenario.check is Check.TCP:
+            file.set("balancer/pools/web/health", {"type": "tcp"})
+        if scenario.sticky:
+            file.update("balancer/pools/web", sticky={"by": "cookie"})
+    for name in cluster.topology.servers:
+        website = cluster.add(name, partial(Website, workers=WORKERS_PER_REGION))
+        website.check_needs_database = scenario.check is Check.DEEP
+        website.streams = scenario.fault is Fault.STALL
+        cluster.servers[name] = website
     share_cookie_key(cluster)
-    use_finite_servers(cluster)
     locate_crowds(cluster)
     if cluster.topology.shares_hosts:
         use_node_keys(cluster)
 
 
+# The faults that are attributes of a Website.
+_ATTRIBUTES = {
+    Fault.CLOSE: {"relay": "close"},
+    Fault.BAD_GATEWAY: {"relay": "502"},
+    Fault.DATABASE: {"database_s": math.inf},
+    Fault.ERRORS: {"database_fails": True},
+    Fault.LATE_ERRORS: {"database_fails": True, "database_s": SLOW_RESPONSE_S},
+    Fault.SLOW: {"database_s": SLOW_RESPONSE_S},
+    Fault.STALL: {"stalls": True},
+}
+
+
 def _inject(fault: Fault, cluster: Cluster, undo: contextlib.ExitStack) -> None:
     topology = cluster.topology
     servers, nodes = topology.servers_of(PRIMARY), topology.nodes_of(PRIMARY)
-    names = nodes if fault in {Fault.FREEZE, Fault.CRASH} else servers
+    names = nodes if fault in OF_NODES else servers
     cluster.log(f"begins: {fault}")
     undo.callback(cluster.log, f"ends: {fault}")
     match fault:
@@ -208,62 +444,103 @@ def _inject(fault: Fault, cluster: Cluster, undo: contextlib.ExitStack) -> None:
         case Fault.HANG | Fault.FREEZE:
             cluster.freeze(*names)
             undo.callback(cluster.thaw, *names)
-        case Fault.SLOW:
+        case Fault.SILENT:
             for name in servers:
-                cluster.servers[name].delay_s = SLOW_RESPONSE_S
-                undo.callback(setattr, cluster.servers[name], "delay_s", 0.0)
+                undo.enter_context(cluster.partition(name, *nodes))
         case Fault.UPLINK:
             site = [name for name in topology.hosts if topology.site_of(name) == PRIMARY]
             for name in site:
                 undo.enter_context(cluster.partition(name, *sorted(network.hosts.keys() - site)))
+        case _:
+            for website in map(cluster.servers.get, servers):
+                before = {key: getattr(website, key) for key in _ATTRIBUTES[fault]}
+                _change(website, _ATTRIBUTES[fault])
+                undo.callback(_change, website, before)
 
 
-# Invariants
+def _change(website: Website, attributes: dict[str, object]) -> None:
+    vars(website).update(attributes)
+    website.process.start(website.resume())
 
 
-def short_faults_move_nobody(scenario: Disturbance, trace: Trace) -> Iterator[str]:
-    """Neither DNS nor a forwarded request leaves the primary within the documented limits."""
+def _operate(event: Event, cluster: Cluster) -> None:
+    if event is Event.RESTART:
+        for name in cluster.topology.nodes_of(PRIMARY):
+            cluster.kill(name)  # as in `gslb restart`, it announces no shutdown
+            cluster.start(name)
+    else:
+        command = ("drain",) if event is Event.DRAIN else ("override", "force", "down")
+        record_command(cluster, *command, PRIMARY, on=REMOTE_EDGE)
+
+
+# Judging
+
+
+def terms_of(scenario: Disturbance) -> Terms:
+    spells = scenario.spells
+    reasons_s = [spell.from_s for spell in spells[1:]]
     if scenario.for_s > scenario.harmless_s:
-        return
-    until_s = FAULT_S + scenario.for_s + FLAP_PAUSE_S if scenario.flaps else scenario.death_s
-    for request in trace.requests:
-        has_moved = STANDBY in {request.by_dns, request.served_by}
-        if has_moved and request.at_s + request.duration_s < until_s:
-            yield f"it has left {PRIMARY}: {request}"
+        reasons_s.append(scenario.fault_s + scenario.harmless_s)
+    unreachable = [_unreachable(spell) for spell in spells]
+    if scenario.event:
+        event_s = scenario.fault_s + scenario.event_s
+        reasons_s.append(event_s)
+        unreachable += [(event_s, event_s + RESTART_S)] * (scenario.event is Event.RESTART)
+    calm_until_s = min(reasons_s, default=math.inf)
+    return Terms(
+        scenario.topology,
+        (scenario.outage,),
+        unmoved_until_s=calm_until_s,
+        unpaged_until_s=calm_until_s,
+        primary=PRIMARY if scenario.manual else "",
+        cut_off=tuple(spell[1:] for spell in spells if spell.fault in {Fault.FREEZE, Fault.UPLINK}),
+        unreachable=tuple(unreachable),
+    )
 
 
-def real_losses_fail_over(scenario: Disturbance, trace: Trace) -> Iterator[str]:
-    """In the end, the standby serves the clients. Packet loss may still fail a few requests."""
-    if scenario.death or scenario.flaps:
-        late = [request for request in trace.requests if request.at_s > scenario.settled_s]
-        stuck = [request for request in late if request.destination != STANDBY]
-        served = sum(not request.has_failed for request in late)
-        if any(request.by_dns for request in stuck) or served <= 0.9 * len(late):
-            yield f"{served} of {len(late)} late requests are served; not moved: {stuck[:1]}"
+def _unreachable(spell: Spell) -> Period:
+    from_s = spell.from_s - 2  # a write may be on its way, also twice across an ocean
+    if spell.fault is Fault.RESTART and spell.until_s - spell.from_s <= _RESTART_S:
+        return from_s, spell.until_s - 2  # gslb tries again every half second
+    return from_s, spell.until_s + TTL_S  # until checks have passed again, and DNS has followed
 
 
-def the_standby_serves_only_with_a_hold(scenario: Disturbance, trace: Trace) -> Iterator[str]:
-    """Once the standby has served a request, the primary is held, and that pages (rule 34)."""
-    if not scenario.is_manual or all(one.served_by != STANDBY for one in trace.requests):
-        return
-    if not any(one.rule == "region_held" for one in trace.firing):
-        yield f"{STANDBY} has served requests, but nobody is paged"
+class Limit(NamedTuple):
+    """A combination in which gslb is known to violate an invariant. It must keep the others."""
+
+    invariant: str
+    applies: Callable[[Disturbance], bool]
+    example: str
+
+
+# Each is documented for operators. None may concern writes.
+UNDETECTED = {
+    # `region_down` waits for only 10 s: see docs/reference/problems.md.
+    "A region that is down pages during the failover delay": Limit(
+        "short_faults_page_nobody", lambda one: one.manual and one.for_s > 10, "uplink:20:manual"
+    ),
+}
+
+
+def all_violations(scenario: Disturbance, trace: Trace) -> list[Violation]:
+    return check((no_exceptions, *PROMISES), terms_of(scenario), trace)
 
 
 def violations(scenario: Disturbance, trace: Trace) -> list[Violation]:
-    invariants = (
-        short_faults_move_nobody,
-        real_losses_fail_over,
-        the_standby_serves_only_with_a_hold,
-    )
-    return check((no_exceptions, *invariants), scenario, trace)
+    """Return the violations that aren't known limits."""
+    known = {limit.invariant for limit in UNDETECTED.values() if limit.applies(scenario)}
+    return [one for one in all_violations(scenario, trace) if one.invariant not in known]
 
 
-def summary(trace: Trace) -> str:
-    """Describe what the clients got. The downtime is the time in which so many requests arrive."""
-    failed = sum(request.has_failed for request in trace.requests)
-    logins = sum(request.has_lost_login for request in trace.requests)
+def summary(scenario: Disturbance, trace: Trace) -> str:
+    """Describe what the users got. The downtime is the time in which so many requests arrive."""
+    requests = [request for request in trace.requests if request.is_measured]
+    failed = sum(request.has_failed for request in requests)
+    logins = sum(request.has_lost_login for request in requests)
     text = f"{failed / REQUESTS_PER_S:.0f} s of downtime, {logins} lost logins"
-    if moves_s := [one.at_s + one.duration_s for one in trace.requests if one.served_by == STANDBY]:
-        text += f", the standby serves after {min(moves_s) - FAULT_S:.0f} s"
+    if moves_s := [one.until_s for one in requests if one.served_by == STANDBY]:
+        text += f", the standby serves after {min(moves_s) - scenario.fault_s:.0f} s"
+    for one in trace.notifications:
+        if one.level == "page":
+            text += f", {one.rule} {one.status} after {one.at_s - scenario.fault_s:.0f} s"
     return text

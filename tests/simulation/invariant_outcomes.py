@@ -12,20 +12,22 @@ from tests.simulation.invariants import Violation, check, no_exceptions
 from tests.simulation.load_scenarios import (
     CAPACITY_PER_S,
     FAILOVER_MAX_S,
+    PAGE_MAX_S,
     Condition,
     LoadScenario,
     Phase,
 )
 from tests.simulation.outcomes import (
     between,
+    chance_of,
     error_rate,
     failed_writes,
-    has_moved,
     lost_logins,
     measured,
     unavoidable_share,
 )
 from tests.simulation.programs import BROKEN_PATH, POLL_PATH
+from tests.simulation.promises import PROMISES, Outage, Terms
 from tests.simulation.trace import Trace
 
 # A few clients stay in a bad region as evidence, and a region's limit is found only by exceeding
@@ -42,7 +44,6 @@ SWING_MAX = 0.2
 EXTERNAL_SWING_MAX = 0.3  # two of the steps by which DNS alone finds an external region's capacity
 UNDO_S = 15.0  # the aim for a change that breaks every request
 OUTAGE_RATE_MIN_PER_S = 2  # with fewer requests, a failover may take longer
-SIGMAS = 3  # chance exceeds this many standard deviations in about one of a thousand comparisons
 
 
 def failures_stay_near_the_unavoidable(scenario: LoadScenario, trace: Trace) -> Iterator[str]:
@@ -57,7 +58,7 @@ def failures_stay_near_the_unavoidable(scenario: LoadScenario, trace: Trace) -> 
             continue
         if allowed is None:
             unavoidable = unavoidable_share(scenario, phase, requests)
-            allowed = unavoidable + AVOIDABLE_MAX + _chance(unavoidable, len(requests))
+            allowed = unavoidable + AVOIDABLE_MAX + chance_of(unavoidable, len(requests))
         if (failed := error_rate(requests)) > allowed:
             yield f"{phase.name}: {failed:.1%} failed, and {allowed:.1%} may"
 
@@ -78,56 +79,39 @@ def _is_outage(condition: Condition) -> bool:
     )
 
 
-def total_outage_ends_within_a_minute(scenario: LoadScenario, trace: Trace) -> Iterator[str]:
-    """A minute after a region has begun to fail every request, its clients are served elsewhere."""
-    for phase in scenario.phases:
-        if not _must_fail_over(scenario, phase):
-            continue
-        late = between(trace.requests, phase.from_s + FAILOVER_MAX_S, phase.until_s)
-        requests = [one for one in late if one.is_measured and one.home in phase.conditions]
-        groups = {"all clients": requests}
-        for request in requests:  # one network that is left behind would hardly show in the total
-            groups.setdefault(request.network, []).append(request)
-        for name, group in groups.items():
-            failed = sum(request.has_failed for request in group)
-            allowed = len(group) * (AVOIDABLE_MAX + _chance(AVOIDABLE_MAX, len(group) or 1))
-            # Among a hundred small samples, one has a few of the requests that stay as evidence.
-            if failed > max(allowed, 4):
-                yield f"{phase.name}: {failed} of {len(group)} late requests of {name} failed"
-
-
-def _must_fail_over(scenario: LoadScenario, phase: Phase) -> bool:
-    """Whether one region fails all of enough requests, and the others may and can serve them.
-
-    Load scenarios have no fence, leader or manual failback. In each of them, all networks keep
-    sending, or at least `min_networks` do.
-    """
-    if scenario.spillover == "off" or scenario.read_only or len(phase.conditions) != 1:
-        return False
-    ((region, fault),) = phase.conditions.items()
-    is_total = fault.is_dead or fault.error_share == 1 or fault.delay_s >= PATIENCE_S
-    room_per_s = HEALTHY_LOAD_MAX * CAPACITY_PER_S * (scenario.topology.region_count - 1)
-    lasting = [crowd for crowd in scenario.crowds if crowd.until_s >= phase.until_s]
-    sending = [crowd for crowd in lasting if crowd.home == region]
-    return (
-        is_total
-        and sum(crowd.requests_per_s for crowd in lasting) <= room_per_s
-        and sum(crowd.requests_per_s for crowd in sending) >= OUTAGE_RATE_MIN_PER_S
-    )
-
-
-def healthy_cluster_moves_nobody(scenario: LoadScenario, trace: Trace) -> Iterator[str]:
+def terms_of(scenario: LoadScenario) -> Terms:
     """Until one region is worse than another or is overloaded, every request stays at home.
 
     By default, errors and slowness below the threshold of an outage move nobody (rule 24).
     """
-    if scenario.weight < 1:
-        return
     reasons_s = (phase.from_s for phase in scenario.phases if _may_move(scenario, phase))
-    until_s = min(reasons_s, default=math.inf)
-    for request in trace.requests:
-        if has_moved(request) and request.at_s + request.duration_s < until_s:
-            yield f"moved without a reason: {request}"
+    return Terms(
+        scenario.topology,
+        tuple(outage for phase in scenario.phases if (outage := _outage(scenario, phase))),
+        unmoved_until_s=min(reasons_s, default=math.inf) if scenario.weight == 1 else 0.0,
+        unpaged_until_s=math.inf if scenario.is_healthy and not _many_scan(scenario) else 0.0,
+    )
+
+
+def _outage(scenario: LoadScenario, phase: Phase) -> Outage | None:
+    """Return the outage of a phase in which one region fails all of enough requests.
+
+    Load scenarios have no fence, leader or manual failback. In each of them, all networks keep
+    sending, or at least `min_networks` do.
+    """
+    if len(phase.conditions) != 1:
+        return None
+    ((region, fault),) = phase.conditions.items()
+    is_total = fault.is_dead or fault.error_share == 1 or fault.delay_s >= PATIENCE_S
+    lasting = [crowd for crowd in scenario.crowds if crowd.until_s >= phase.until_s]
+    sent_per_s = sum(crowd.requests_per_s for crowd in lasting if crowd.home == region)
+    if not is_total or sent_per_s < OUTAGE_RATE_MIN_PER_S:
+        return None
+    room_per_s = HEALTHY_LOAD_MAX * CAPACITY_PER_S * (scenario.topology.region_count - 1)
+    has_room = sum(crowd.requests_per_s for crowd in lasting) <= room_per_s
+    must_move = has_room and scenario.spillover != "off" and not scenario.read_only
+    moved_s = phase.from_s + FAILOVER_MAX_S if must_move else math.inf
+    return Outage(region, phase.from_s, phase.until_s, moved_s, phase.from_s + PAGE_MAX_S)
 
 
 def _may_move(scenario: LoadScenario, phase: Phase) -> bool:
@@ -151,18 +135,23 @@ def _may_move(scenario: LoadScenario, phase: Phase) -> bool:
     return max(loads_per_s.values()) > HEALTHY_LOAD_MAX * CAPACITY_PER_S
 
 
+def _many_scan(scenario: LoadScenario) -> bool:
+    """Whether scanners, which share the networks of users, may be in half of those that a node sees.
+
+    That many clients then have lasting errors as far as it can tell, which is worth a page.
+    """
+    users, *others = scenario.crowds
+    scanners = (crowd for crowd in others if crowd.paths[0].startswith(BROKEN_PATH))
+    at_one_node = users.networks / scenario.topology.nodes_per_region
+    return any(2 * crowd.networks >= at_one_node for crowd in scanners)
+
+
 def healthy_cluster_stays_quiet(scenario: LoadScenario, trace: Trace) -> Iterator[str]:
-    """Everyday errors start no trial, and page nobody."""
+    """Everyday errors start no trial, and where scanners may cause a page, it is about them."""
     if scenario.is_healthy:
         yield from (line for line in trace.log if "spillover trial" in line)
-        # Scanners share the networks of users. If they may be in half of those that a node sees,
-        # that many clients have lasting errors as far as it can tell, which is worth a page.
-        users, *others = scenario.crowds
-        scanners = (crowd for crowd in others if crowd.paths[0].startswith(BROKEN_PATH))
-        at_one_node = users.networks / scenario.topology.nodes_per_region
-        many_fail = any(2 * crowd.networks >= at_one_node for crowd in scanners)
         pages = (one for one in trace.notifications if one.level == "page")
-        yield from (str(one) for one in pages if not (many_fail and one.rule == "error_rate"))
+        yield from (str(one) for one in pages if _many_scan(scenario) and one.rule != "error_rate")
 
 
 def shares_settle(scenario: LoadScenario, trace: Trace) -> Iterator[str]:
@@ -181,7 +170,7 @@ def shares_settle(scenario: LoadScenario, trace: Trace) -> Iterator[str]:
             changes = [later - earlier for earlier, later in itertools.combinations(shares, 2)]
             swing = min(max(changes, default=0.0), -min(changes, default=0.0))
             # The difference of two samples varies as much as one of half the size.
-            chance = _chance(sum(shares) / len(shares), min(map(len, windows)) / 2)
+            chance = chance_of(sum(shares) / len(shares), min(map(len, windows)) / 2)
             if swing > swing_max + chance:
                 series = ", ".join(f"{share:.0%}" for share in shares)
                 yield f"{phase.name}: from {first_s:g} s, {region} got {series} of {home}'s clients"
@@ -202,7 +191,7 @@ def a_region_serves_its_share(scenario: LoadScenario, trace: Trace) -> Iterator[
     shares = [share for _, share in trace.shares]
     nearest = min(max(served, min(shares)), max(shares))
     sample = 1 / (1 / scenario.crowds[0].networks + 1 / len(requests))
-    if abs(served - nearest) > AVOIDABLE_MAX + _chance(nearest, sample):
+    if abs(served - nearest) > AVOIDABLE_MAX + chance_of(nearest, sample):
         yield f"it has served {served:.0%}, and its shares were {shares}"
 
 
@@ -226,16 +215,9 @@ def bad_change_stays_at_its_canary(scenario: LoadScenario, trace: Trace) -> Iter
         yield f"undone late: {uses}"
 
 
-def _chance(share: float, count: float) -> float:
-    """Return how far the share in a sample of this size may be from the true one."""
-    return SIGMAS * math.sqrt(max(0.0, share * (1 - share)) / count)
-
-
 LOAD_INVARIANTS = (
     no_exceptions,
     failures_stay_near_the_unavoidable,
-    total_outage_ends_within_a_minute,
-    healthy_cluster_moves_nobody,
     healthy_cluster_stays_quiet,
     shares_settle,
     a_region_serves_its_share,
@@ -244,7 +226,7 @@ LOAD_INVARIANTS = (
 
 
 def load_violations(scenario: LoadScenario, trace: Trace) -> list[Violation]:
-    return check(LOAD_INVARIANTS, scenario, trace)
+    return check(LOAD_INVARIANTS, scenario, trace) + check(PROMISES, terms_of(scenario), trace)
 
 
 def more_spillover_does_no_harm(
@@ -260,7 +242,7 @@ def more_spillover_does_no_harm(
     # `always` promises nothing for an application that can't serve everybody everywhere.
     for name in ("outage", "always") if is_stateless else ("outage",):
         failed = error_rate(requests[name])
-        if failed > without + _chance(without, len(requests[name]) / 2):
+        if failed > without + chance_of(without, len(requests[name]) / 2):
             yield f"{name}: {failed:.1%} failed, and {without:.1%} without spillover"
     if is_stateless and error_rate(requests["always"]) > error_rate(requests["outage"]):
         yield "more requests failed with `always` than with `outage`"

@@ -77,12 +77,15 @@ def _apply(cluster: Cluster, change: Change) -> None:
 
 
 def record_apply(cluster: Cluster, *options: str) -> None:
-    """Run `gslb apply`, and add the command to the trace."""
+    record_command(cluster, *apply_command(cluster, *options))
+
+
+def record_command(cluster: Cluster, *arguments: str, on: str = "edge-1") -> None:
+    """Run a command of gslb, and add it to the trace."""
     at_s = clock.elapsed_s
-    arguments = apply_command(cluster, *options)
-    result = cluster.gslb(*arguments)
+    result = cluster.gslb(*arguments, on=on)
     outcome = result.exit_code, result.output
-    cluster.trace.commands.append(Command(at_s, clock.elapsed_s, "edge-1", (*arguments,), *outcome))
+    cluster.trace.commands.append(Command(at_s, clock.elapsed_s, on, arguments, *outcome))
 
 
 def use_finite_servers(

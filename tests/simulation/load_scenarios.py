@@ -17,6 +17,7 @@ FAULT_S = WARM_UP_S + 15.0
 SPILLOVERS = ("off", "outage", "always")
 REACTION_S = 20.0  # the aims leave out this much after a fault
 FAILOVER_MAX_S = 60.0  # by then, a total outage of one region has ended for its clients
+PAGE_MAX_S = 75.0  # and somebody is paged: `region_degraded` waits for 30 s after their move
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import math
 import random
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
@@ -25,6 +26,7 @@ from tests.simulation.load_scenarios import ROUTE_EDITS, random_networks
 from tests.simulation.network import network
 from tests.simulation.outcomes import between
 from tests.simulation.programs import BROKEN_PATH
+from tests.simulation.promises import PROMISES, Terms
 from tests.simulation.topology import STORE, Topology
 from tests.simulation.trace import NEAREST, Request, Trace
 
@@ -156,6 +158,7 @@ class MistakeScenario:
         idle: A region near which there are no clients until the command has ended.
         absent: A region that can't take part because of `absence`, and returns afterwards.
         networks: The number of client networks near each region.
+        write_share: The share of their requests that are POSTs.
     """
 
     edit: str
@@ -166,6 +169,7 @@ class MistakeScenario:
     networks: int = 30
     topology: Topology = SMALL
     seed: int = 1
+    write_share: float = 0.0
 
     def __str__(self) -> str:
         places = self.topology.edges if EDITS[self.edit].is_of_edges else self.changed
@@ -210,8 +214,9 @@ def generate_mistake(seed: int) -> MistakeScenario:
         changed.add(busy)
     networks = max(random_networks(chance), 5 if edit in NEED_FIVE_NETWORKS else 1)
     absence = chance.choice(get_args(Absence))
+    write_share = chance.choice((0.0, 0.2))
     return MistakeScenario(
-        edit, (*sorted(changed),), idle, absent, absence, networks, topology, seed
+        edit, (*sorted(changed),), idle, absent, absence, networks, topology, seed, write_share
     )
 
 
@@ -228,6 +233,7 @@ def play_mistake(scenario: MistakeScenario, cluster: Cluster) -> Trace:
         Crowd(region, 6, from_s=0, networks=scenario.networks, paths=PATHS)
         for region in cluster.topology.regions
     ]
+    crowds = [replace(crowd, write_share=scenario.write_share) for crowd in crowds]
     with _absence(scenario, cluster) as options:
         start_crowds(cluster, *(crowd for crowd in crowds if crowd.home != scenario.idle))
         if scenario.edit in HARMLESS:  # a scanner must not be able to abort it
@@ -321,5 +327,21 @@ INVARIANTS = (
 )
 
 
+def terms_of(scenario: MistakeScenario, trace: Trace) -> Terms:
+    """A mistake is undone before it is an outage. A harmless change moves and pages nobody."""
+    (command,) = trace.commands
+    # A simulated node closes its ports when it restarts for a new one.
+    is_unnoticed = scenario.edit in HARMLESS and not scenario.edit.endswith("-port")
+    calm_until_s = math.inf if is_unnoticed else command.at_s
+    if scenario.absent and scenario.absence != "left out":
+        calm_until_s = 0.0
+    # The scanner's errors are worth a page if its network is half of those that a node sees.
+    networks = 0 if scenario.idle == scenario.changed[0] else scenario.networks
+    may_page = scenario.edit in HARMLESS and networks <= 2 * scenario.topology.nodes_per_region
+    return Terms(scenario.topology, (), calm_until_s, 0.0 if may_page else calm_until_s)
+
+
 def mistake_violations(scenario: MistakeScenario, trace: Trace) -> list[Violation]:
-    return check([no_exceptions], scenario, trace) or check(INVARIANTS, scenario, trace)
+    if crashes := check([no_exceptions], scenario, trace):
+        return crashes
+    return check(INVARIANTS, scenario, trace) + check(PROMISES, terms_of(scenario, trace), trace)

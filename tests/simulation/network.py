@@ -177,7 +177,11 @@ class UnixSocket(RealSocket):
 
 
 class SimulatedSocket:
-    """The part of `socket.socket` that asyncio, http.client and gslb use."""
+    """The part of `socket.socket` that asyncio, http.client and gslb use.
+
+    Attributes:
+        peer_sent_s: When the other side last sent data, which may not have arrived yet.
+    """
 
     def __new__(cls, family: int = socket.AF_INET, *args: Any, **options: Any) -> Any:
         if family == socket.AF_UNIX or "fileno" in options:
@@ -197,6 +201,7 @@ class SimulatedSocket:
         self.proto = proto
         self.process = process or current_process.get()
         self.is_connecting = False
+        self.peer_sent_s = 0.0
         self._host = self.process.host
         self._descriptor = next(network.descriptors)
         self._address: Address = (self._host.address, 32_768 + self._descriptor % 28_000)
@@ -400,6 +405,7 @@ class SimulatedSocket:
             self._start_handshake()
         self._needs_handshake = False
         if data:
+            self._peer.peer_sent_s = clock.elapsed_s
             self._transmit(partial(self._peer._receive_segment, bytes(data)))
         return len(data)
 

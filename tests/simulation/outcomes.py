@@ -12,6 +12,7 @@ from tests.simulation.load_scenarios import CAPACITY_PER_S, REACTION_S, LoadScen
 from tests.simulation.trace import Request
 
 ROW_S = 5
+SIGMAS = 3  # chance exceeds this many standard deviations in about one of a thousand comparisons
 
 
 def between(
@@ -50,6 +51,11 @@ def has_moved(request: Request) -> bool:
 
 def _share(flags: Sequence[bool]) -> float:
     return sum(flags) / len(flags) if flags else math.nan
+
+
+def chance_of(share: float, count: float) -> float:
+    """Return how far the share in a sample of this size may be from the true one."""
+    return SIGMAS * math.sqrt(max(0.0, share * (1 - share)) / count)
 
 
 def unavoidable_share(scenario: LoadScenario, phase: Phase, requests: Iterable[Request]) -> float:

@@ -8,6 +8,7 @@ import contextvars
 import itertools
 import math
 import random
+import re
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Sequence
@@ -31,7 +32,7 @@ from gslb.runtime.handover import Inherited
 from gslb.tools.demo.embedded_store import FakeRedisProtocol
 from tests.simulation.network import SimulatedSocket, network
 from tests.simulation.processes import Host, Process, clock
-from tests.simulation.trace import Notification, Trace
+from tests.simulation.trace import WRITE_FIELD, Execution, Notification, Trace
 
 T = TypeVar("T")
 
@@ -39,6 +40,8 @@ HTTP_PORT = 80
 REDIS_PORT = 6379
 TOKEN = "gslb_simulated-operator"
 CLUSTER_KEY = "k" * 64  # that of the default seed, with which tests/recordings are signed
+CONTENT_LENGTH = re.compile(r"\r\ncontent-length: *(\d+)", re.IGNORECASE)
+_WRITE = re.compile(rf"\r\n{WRITE_FIELD}: *(\d+)", re.IGNORECASE)
 
 # Of a FrontBalancer.
 CHECK_INTERVAL_S = 2.0
@@ -52,6 +55,7 @@ QUEUE_S = 2.0  # the queue holds this much work
 STALLING_PATH = "/stalls"
 POLL_PATH = "/poll"
 POLL_S = 20.0
+STATIC_PATH = "/static/site.css"  # only of a Website
 BROKEN_PATH = "/broken"
 SLOW_PAGE_S = 3.0
 LOGIN_PATH = "/login"
@@ -175,7 +179,7 @@ class Node(Program):
 
 
 class Server(Program):
-    """An application server. It responds with its name, and accepts only requests without a body.
+    """An application server. It responds with its name. A request's body needs a `Content-Length`.
 
     Attributes:
         statuses: The status of its responses by path, such as `/health`.
@@ -184,6 +188,7 @@ class Server(Program):
         forces_https: Whether it redirects all requests without `X-Forwarded-Proto: https`.
         requests: The heads of the requests that it has received, including health checks.
         on_request: Called with each of these, and the address that it came from.
+        executions: It adds the writes of crowds to this list.
     """
 
     port = HTTP_PORT
@@ -196,9 +201,13 @@ class Server(Program):
         self.forces_https = False
         self.requests: list[str] = []
         self.on_request: Callable[[str, str], None] | None = None
+        self.executions: list[Execution] = []
 
     async def main(self) -> None:
         await self._listen(partial(_ServerConnection, self), self.port)
+
+    def accept(self, transport: asyncio.Transport) -> None:
+        """Called for each new connection."""
 
     def receive(self, head: str, transport: asyncio.Transport) -> None:
         self.requests.append(head)
@@ -302,6 +311,71 @@ class FiniteServer(Server):
         self._work()
 
 
+class Website(FiniteServer):
+    """Its pages need a database, while its static files and its long polls don't.
+
+    Attributes:
+        check_needs_database: Whether the health check is delayed and fails like a page.
+        database_s: How long the database takes. What waits for ever goes on with `resume`.
+        database_fails: Whether a page then gets 500.
+        streams: Whether pages have no `Content-Length`. With `stalls`, they end after their head.
+        relay: What a local proxy does while the application behind it is gone: "close" accepts
+            connections and closes them, as docker-proxy does, and "502" responds, as nginx does.
+    """
+
+    def __init__(self, host: Host, workers: int) -> None:
+        super().__init__(host, workers)
+        self.check_needs_database = True
+        self.database_s = 0.0
+        self.database_fails = False
+        self.streams = False
+        self.relay = ""
+
+    async def main(self) -> None:
+        self._connections: list[asyncio.Transport] = []
+        self._waiting: list[tuple[str, asyncio.Transport]] = []
+        await super().main()
+
+    async def resume(self) -> None:
+        """Apply a change of the attributes to the open connections and the waiting requests."""
+        while self.relay == "close" and self._connections:
+            self._connections.pop().close()
+        waiting, self._waiting = self._waiting, []
+        for request in waiting:
+            self.receive(*request)
+
+    def accept(self, transport: asyncio.Transport) -> None:
+        if self.relay == "close":
+            transport.close()
+        else:
+            self._connections.append(transport)
+
+    def receive(self, head: str, transport: asyncio.Transport) -> None:
+        path = head.split(maxsplit=2)[1]
+        is_check = path in self.statuses
+        if self.relay:
+            self._respond(transport, 502)
+        elif path == STATIC_PATH or (is_check and not self.check_needs_database):
+            self._respond(transport, 200)
+        elif path == POLL_PATH:
+            self._respond(transport, 200, POLL_S)
+        elif self.database_s == math.inf:
+            self._waiting.append((head, transport))
+        elif self.database_fails:
+            self._respond(transport, 500, self.database_s)
+        elif self.streams and not is_check:
+            self.process.start(self._stream(transport))
+        else:
+            asyncio.get_running_loop().call_later(self.database_s, super().receive, head, transport)
+
+    async def _stream(self, transport: asyncio.Transport) -> None:
+        transport.write(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n")
+        await asyncio.sleep(COST_S)
+        if not (self.stalls or transport.is_closing()):
+            body = self.host.name.encode()
+            transport.write(b"%x\r\n%b\r\n0\r\n\r\n" % (len(body), body))
+
+
 class ServerWithDatabase(Server):
     """For each request, it opens a connection to `database`, where a `Server` plays the primary.
 
@@ -336,14 +410,27 @@ class _ServerConnection(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.Transport) -> None:
         self._transport = transport
+        self._server.accept(transport)
 
     def data_received(self, data: bytes) -> None:
         if not data.isascii() or data.startswith(b"\r\n\r\n\0"):  # TLS, or a PROXY header
             self._transport.close()
             return
-        *heads, self._received = (self._received + data.decode()).split("\r\n\r\n")
-        for head in heads:
+        self._received += data.decode()
+        while "\r\n\r\n" in self._received:
+            head, _, rest = self._received.partition("\r\n\r\n")
+            length = int(field[1]) if (field := CONTENT_LENGTH.search(head)) else 0
+            if len(rest) < length:
+                return
+            self._received = rest[length:]
+            if write := _WRITE.search(head):
+                self._record(int(write[1]))
             self._server.receive(head, self._transport)
+
+    def _record(self, write: int) -> None:
+        sock = network.sockets[self._transport.get_extra_info("socket").fileno()]
+        execution = Execution(clock.elapsed_s, sock.peer_sent_s, write, self._server.host.site)
+        self._server.executions.append(execution)
 
 
 class FrontBalancer(Program):

@@ -189,12 +189,14 @@ def report_mistake(seed: int, options: argparse.Namespace) -> bool:
 
 def report_disturbance(name: str, options: argparse.Namespace) -> bool:
     """Play an argument of `--disturbance`, and return whether it has violated an invariant."""
-    scenario = disturbances.generate(int(name)) if name.isdigit() else disturbances.parse(name)
+    scenario = disturbances.parse(name)
+    started_s = os.times().children_user
     trace = run(scenario)
     violated = disturbances.violations(scenario, trace)
     print_details(trace, options)
-    print(f"--disturbance {name}: {scenario}: {'FAILED' if violated else 'ok'}")
-    print(f"    {disturbances.summary(trace)}")
+    cpu_s = os.times().children_user - started_s
+    print(f"--disturbance {scenario} ({cpu_s:.0f} s of CPU time): {'FAILED' if violated else 'ok'}")
+    print(f"    {disturbances.summary(scenario, trace)}")
     print_violations(violated)
     return bool(violated)
 

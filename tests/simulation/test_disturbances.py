@@ -1,46 +1,113 @@
-"""Short faults move nobody, and real losses still fail over: see disturbances.py."""
+"""Users get what promises.py says, through the faults of disturbances.py."""
 
-from dataclasses import asdict, replace
+import math
+from dataclasses import asdict
 
 import pytest
 
 from tests.simulation.disturbances import (
-    HARMLESS_IF_MANUAL_S,
-    HARMLESS_S,
-    PRIMARY,
-    STANDBY,
-    TWO_HOSTS,
-    Disturbance,
+    UNDETECTED,
+    Event,
     Fault,
+    all_violations,
+    generate,
+    parse,
     play,
+    terms_of,
     violations,
 )
-from tests.simulation.trace import Request, Trace
-
-SCENARIOS = [
-    Disturbance(Fault.RESTART, HARMLESS_S[Fault.RESTART], death=Fault.RESTART, pause_s=3),
-    Disturbance(Fault.SLOW, 15, death=Fault.UPLINK, pause_s=-1, has_check=True),
-    Disturbance(Fault.HANG, HARMLESS_S[Fault.HANG]),
-    Disturbance(Fault.FREEZE, HARMLESS_S[Fault.FREEZE], death=Fault.CRASH, pause_s=3),
-    Disturbance(Fault.UPLINK, HARMLESS_IF_MANUAL_S, is_manual=True),
-    Disturbance(Fault.RESTART, HARMLESS_IF_MANUAL_S, is_manual=True, flaps=True),
-]
+from tests.simulation.promises import ABOUT_WRITES
 
 
-@pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda one: f"{one.fault}-{one.for_s:g}")
+def played(new_cluster, name):
+    scenario = parse(name)
+    return scenario, play(scenario, new_cluster(scenario.seed, **asdict(scenario.topology)))
+
+
+def long(*names):
+    return [pytest.param(name, marks=pytest.mark.long) for name in names]
+
+
+@pytest.mark.parametrize(
+    "name", ["silent:8:manual:patience_s=3:repeats=3", *long("restart:4:patience_s=3:uploads")]
+)
+def test_a_write_is_sent_unless_its_client_has_given_up(new_cluster, name):
+    assert violations(*played(new_cluster, name)) == []
+
+
+def test_a_drain_during_the_failover_delay_leaves_no_writes_at_the_primary(new_cluster):
+    assert violations(*played(new_cluster, "restart:9:event=drain:event_s=5:manual:sticky")) == []
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "database:32:manual:static=4",
+        *long(
+            "database:45:manual:static=4:polls",
+            "database:35:static=45",
+            "database:76:check=shallow:patience_s=120:quiet_s=130",
+            "stall:170:event=restart:event_s=100:patience_s=30",
+            "freeze:40:manual:proxy:patience_s=120",
+            "restart:20:flaps:manual",
+        ),
+    ],
+)
+def test_a_lasting_outage_is_acted_on(new_cluster, name):
+    assert violations(*played(new_cluster, name)) == []
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "502:3",
+        *long(
+            "hang:8",
+            "restart:4:death=restart:pause_s=3",
+            "slow:15:death=uplink:pause_s=-1:service_check",
+            "freeze:7:death=crash:pause_s=3",
+        ),
+    ],
+)
+def test_a_short_fault_moves_and_pages_nobody_unless_a_loss_follows(new_cluster, name):
+    assert violations(*played(new_cluster, name)) == []
+
+
+def test_requests_wait_for_a_restart_behind_a_proxy_that_closes_connections(new_cluster):
+    scenario, trace = played(new_cluster, "close:4")
+    assert violations(scenario, trace) == []
+    # The server may have read those that were on their way.
+    assert sum(request.has_failed for request in trace.requests) <= 3
+
+
+def test_no_known_limit_concerns_writes():
+    excused = {limit.invariant for limit in UNDETECTED.values()}
+    assert not excused & {invariant.__name__ for invariant in ABOUT_WRITES}
+
+
+@pytest.mark.parametrize("entry", UNDETECTED)
 @pytest.mark.long
-def test_only_a_lasting_fault_moves_clients(new_cluster, scenario):
-    assert violations(scenario, play(scenario, new_cluster(**asdict(TWO_HOSTS)))) == []
+def test_a_known_limit_still_exists(new_cluster, entry):
+    limit = UNDETECTED[entry]
+    scenario, trace = played(new_cluster, limit.example)
+    assert limit.invariant in {one.invariant for one in all_violations(scenario, trace)}
+    assert violations(scenario, trace) == []
 
 
-def test_the_invariants_notice_wrong_runs():
-    def violated(scenario, served_by):
-        trace = Trace(requests=[Request(100.0, "", PRIMARY, PRIMARY, served_by, "200", 0.1)])
-        return [one.invariant for one in violations(scenario, trace)]
+def test_the_name_of_a_random_scenario_replays_it():
+    for scenario in map(generate, range(300)):
+        assert parse(str(scenario)) == scenario
 
-    short = Disturbance(Fault.RESTART, 1)
-    loss = replace(short, death=Fault.CRASH, is_manual=True)
-    assert violated(short, PRIMARY) == []
-    assert violated(short, STANDBY) == ["short_faults_move_nobody"]
-    assert violated(loss, PRIMARY) == ["real_losses_fail_over"]
-    assert violated(loss, STANDBY) == ["the_standby_serves_only_with_a_hold"]
+
+def test_a_search_draws_every_fault_and_event():
+    scenarios = [*map(generate, range(300))]
+    short = {one.fault for one in scenarios if terms_of(one).unmoved_until_s == math.inf}
+    lasting = {one.fault for one in scenarios if one.outage.paged_s <= one.outage.until_s}
+    assert short == set(Fault)
+    assert lasting == set(Fault)  # a slow application is lost afterwards
+    assert {one.event for one in scenarios} == {None, *Event}
+
+
+def test_a_wrong_name_lists_the_options():
+    with pytest.raises(SystemExit, match=r"options: .*manual"):
+        parse("restart:3:manuel")

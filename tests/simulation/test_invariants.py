@@ -260,7 +260,7 @@ def outage_is_too_long(scenario, fails):
         for number in range(2000)
     ]
     found = load_violations(scenario, Trace(requests=requests))
-    return "total_outage_ends_within_a_minute" in {violation.invariant for violation in found}
+    return "an_outage_moves_its_users" in {violation.invariant for violation in found}
 
 
 def test_a_total_outage_must_end_within_a_minute_for_every_network():
@@ -276,13 +276,13 @@ def test_an_outage_may_last_without_spillover_enough_requests_or_room(change):
     assert not outage_is_too_long(replace(OUTAGE, **change), lambda _: True)
 
 
-def test_every_random_outage_must_end():
+def test_every_random_outage_must_end_and_page():
     for scenario in map(generate_outage, range(100)):
         (phase,) = scenario.phases
         (region,) = phase.conditions
         failed = Request(phase.until_s - 1, "11.0.0.7", region, region, region, "500", 0)
-        (violation,) = load_violations(scenario, Trace(requests=[failed] * 10))
-        assert violation.invariant == "total_outage_ends_within_a_minute"
+        found = load_violations(scenario, Trace(requests=[failed] * 10))
+        assert [one.invariant for one in found] == ["an_outage_moves_its_users", "an_outage_pages"]
 
 
 def test_a_search_prints_commands_that_replay_its_failures(monkeypatch, capsys):

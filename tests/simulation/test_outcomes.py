@@ -192,7 +192,7 @@ def test_an_aim_replaces_the_tolerance():
 
 def test_a_move_is_a_violation_unless_a_region_is_worse_or_overloaded():
     trace = trace_with(moved=lambda at_s: 0.05 if at_s == 50 else 0)
-    expected = ["healthy_cluster_moves_nobody"]
+    expected = ["short_faults_move_nobody"]
     assert violated(scenario_with({}), trace) == expected
     assert violated(scenario_with({A: ERRORS}), trace) == []
     for conditions in ({A: ERRORS, B: ERRORS}, {A: Condition(error_share=0.1, delay_s=3)}):
@@ -219,8 +219,10 @@ def test_a_share_must_agree_with_the_requests(share, violations):
 def test_an_untidy_cluster_must_not_try_or_page():
     scenario = replace(scenario_with({}), is_healthy=True)
     page = Notification(1.0, "madrid/a", "firing", "error_rate", "madrid/web", "")
-    for noise in ({"log": ["spillover trial"]}, {"notifications": [page]}):
-        assert violated(scenario, replace(trace_with(), **noise)) == ["healthy_cluster_stays_quiet"]
+    tried = replace(trace_with(), log=["spillover trial"])
+    assert violated(scenario, tried) == ["healthy_cluster_stays_quiet"]
+    paged = replace(trace_with(), notifications=[page])
+    assert violated(scenario, paged) == ["short_faults_page_nobody"]
 
 
 @pytest.mark.parametrize(

@@ -1,8 +1,13 @@
-"""What was observed in a run. Times are virtual seconds since the start of the cluster."""
+"""What was observed in a run. Times are virtual seconds since the start of the cluster.
+
+`requests`, `executions`, `notifications` and `commands` are the ledger, by which promises.py judges
+a run.
+"""
 
 from __future__ import annotations
 
 import hashlib
+import math
 from dataclasses import dataclass, field
 
 from tests.simulation.scenario import Step
@@ -18,6 +23,7 @@ IN_VIRGINIA = "blog.apps.example.com"
 FIRST_LEADER = "virginia"
 FENCED_CLIENT = "berlin"
 FENCE_REGION = "virginia"
+WRITE_FIELD = "X-Write"  # the header with the number of a write
 CLIENT_SUBNETS = {"berlin": "141.20.0.0/24", "new-york": "128.112.0.0/24"}
 
 
@@ -47,8 +53,11 @@ class Request:
         home: The region that the client is near.
         by_dns: The region to which DNS has sent it; "" without an answer.
         served_by: The region of the server that has responded, with any status; or "".
-        result: The status, or "timeout", "refused", "reset" or "no address".
+        result: The status, or "timeout", "refused", "reset" or "no address". It is "sent" if the
+            client has closed its connection without waiting for a response.
         is_measured: As in its Crowd.
+        write: The number of a POST, which is unique in the run; else 0.
+        sent_s: When the client sent its last byte, if it had a connection.
     """
 
     at_s: float
@@ -60,6 +69,13 @@ class Request:
     duration_s: float
     is_measured: bool = True
     method: str = "GET"
+    write: int = 0
+    sent_s: float = math.inf
+
+    @property
+    def until_s(self) -> float:
+        """When the client had its response, or left."""
+        return self.at_s + self.duration_s
 
     @property
     def has_failed(self) -> bool:
@@ -73,6 +89,20 @@ class Request:
     def destination(self) -> str:
         """The last region that it is known to have reached."""
         return self.served_by or self.by_dns or self.home
+
+
+@dataclass(frozen=True, slots=True)
+class Execution:
+    """A server has read a write.
+
+    Attributes:
+        sent_s: When a node sent it there. A server that is frozen or cut off reads it much later.
+    """
+
+    at_s: float
+    sent_s: float
+    write: int
+    region: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -259,6 +289,7 @@ class Trace:
     known_leaders: list[KnownLeader] = field(default_factory=list)
     arrivals: list[Arrival] = field(default_factory=list)
     requests: list[Request] = field(default_factory=list)
+    executions: list[Execution] = field(default_factory=list)
     shares: list[tuple[float, float]] = field(default_factory=list)
     verdicts: list[Verdict] = field(default_factory=list)
     notifications: list[Notification] = field(default_factory=list)

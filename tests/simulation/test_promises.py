@@ -1,0 +1,128 @@
+"""Each promise notices a wrong ledger, and accepts the right one that is most like it."""
+
+import math
+from dataclasses import replace
+
+import pytest
+
+from tests.simulation.invariants import check
+from tests.simulation.promises import PROMISES, Outage, Terms
+from tests.simulation.topology import Topology
+from tests.simulation.trace import Command, Execution, Notification, Request, Trace
+
+A, B = "dublin", "virginia"
+NOTHING = Terms(Topology())
+MANUAL = replace(NOTHING, primary=A)
+CALM = replace(NOTHING, unmoved_until_s=50, unpaged_until_s=50)
+
+READ = Request(30, "11.0.0.7", A, A, A, "200", 0.1, sent_s=30)
+MOVED = replace(READ, served_by=B)
+ABANDONED = replace(READ, served_by="", result="timeout", duration_s=3, method="POST", write=1)
+UNATTENDED = replace(ABANDONED, result="sent", duration_s=0)
+EXECUTED = Execution(at_s=40, sent_s=40, write=1, region=A)
+AT_STANDBY = Execution(at_s=30, sent_s=30, write=2, region=B)
+PAGE = Notification(40, "edge-1", "firing", "error_rate", A, "f1")
+RESOLVED = replace(PAGE, at_s=60, status="resolved")
+UNDRAIN = Command(35, 35, "edge-1", ("undrain", A), 0, "")
+
+
+def outage(**times):
+    return replace(NOTHING, outages=(Outage(A, 20, 100, **times),))
+
+
+def failing(until_s):
+    """Return a request for each second of the outage."""
+    return [replace(READ, at_s=s, result="500" if s < until_s else "200") for s in range(20, 100)]
+
+
+# By invariant: the terms, a wrong ledger, and changes to either of them that each make it right.
+CASES = {
+    "abandoned_writes_are_not_sent": (
+        NOTHING,
+        Trace(requests=[ABANDONED], executions=[EXECUTED]),
+        [
+            {"executions": [replace(EXECUTED, sent_s=32)]},  # only the server was late
+            {"requests": [replace(ABANDONED, sent_s=32.9)]},
+            {"cut_off": ((29, 39),)},
+        ],
+    ),
+    "writes_are_executed_once": (
+        NOTHING,
+        Trace(executions=[EXECUTED, replace(EXECUTED, region=B)]),
+        [{"executions": [EXECUTED, AT_STANDBY]}],
+    ),
+    "unattended_writes_are_delivered": (
+        NOTHING,
+        Trace(requests=[UNATTENDED]),
+        [{"executions": [EXECUTED]}, {"unreachable": ((29, 39),)}],
+    ),
+    "a_former_primary_executes_no_writes": (
+        MANUAL,
+        Trace(executions=[AT_STANDBY, EXECUTED]),
+        [
+            {"executions": [AT_STANDBY, replace(EXECUTED, sent_s=29)]},
+            {"commands": [UNDRAIN]},
+            {"cut_off": ((20, 39),)},
+            {"primary": ""},
+        ],
+    ),
+    "the_standby_serves_only_with_a_hold": (
+        MANUAL,
+        Trace(requests=[MOVED], notifications=[PAGE]),
+        [
+            {"notifications": [replace(PAGE, rule="region_held")]},
+            {"commands": [replace(UNDRAIN, arguments=("drain", A))]},
+        ],
+    ),
+    "an_outage_moves_its_users": (
+        outage(moved_s=50),
+        Trace(requests=failing(until_s=65)),
+        [{"requests": failing(until_s=50)}, {"outages": outage(moved_s=math.inf).outages}],
+    ),
+    "no_read_waits_for_a_lost_region": (
+        outage(moved_s=50, frees_reads=True),
+        Trace(requests=[replace(READ, duration_s=60)]),
+        [
+            {"requests": [replace(MOVED, duration_s=19)]},
+            {"requests": [replace(ABANDONED, duration_s=60)]},
+        ],
+    ),
+    "an_outage_pages": (
+        outage(paged_s=50),
+        Trace(notifications=[replace(PAGE, level="ticket"), replace(PAGE, at_s=51)]),
+        [{"notifications": [PAGE]}, {"outages": outage(paged_s=101).outages}],
+    ),
+    "no_all_clear_while_requests_fail": (
+        outage(),
+        Trace(requests=failing(until_s=100), notifications=[PAGE, RESOLVED]),
+        [
+            {"requests": failing(until_s=60)},
+            {"notifications": [PAGE, RESOLVED, replace(PAGE, at_s=61, fingerprint="f2")]},
+        ],
+    ),
+    "short_faults_move_nobody": (
+        CALM,
+        Trace(requests=[MOVED]),
+        [{"requests": [READ]}, {"unmoved_until_s": 30}],
+    ),
+    "short_faults_page_nobody": (
+        CALM,
+        Trace(notifications=[PAGE]),
+        [{"notifications": [replace(PAGE, level="ticket")]}, {"unpaged_until_s": 30}],
+    ),
+}
+
+
+def violated(terms, trace):
+    return [violation.invariant for violation in check(PROMISES, terms, trace)]
+
+
+@pytest.mark.parametrize("name", [invariant.__name__ for invariant in PROMISES])
+def test_a_promise_tells_a_wrong_ledger_from_a_right_one(name):
+    terms, trace, repairs = CASES[name]
+    assert violated(terms, trace) == [name]
+    for repair in repairs:
+        if hasattr(terms, *repair):
+            assert violated(replace(terms, **repair), trace) == [], repair
+        else:
+            assert violated(terms, replace(trace, **repair)) == [], repair
