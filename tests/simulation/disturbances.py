@@ -515,9 +515,11 @@ class Limit(NamedTuple):
 
 # Each is documented for operators. None may concern writes.
 UNDETECTED = {
-    # `region_down` waits for only 10 s: see docs/reference/problems.md.
-    "A region that is down pages during the failover delay": Limit(
-        "short_faults_page_nobody", lambda one: one.manual and one.for_s > 10, "uplink:20:manual"
+    # From inside, it is the other sites that are lost: see `region_down` in problems.md.
+    "A site that is cut off for more than 10 s pages during the failover delay": Limit(
+        "short_faults_page_nobody",
+        lambda one: one.fault is Fault.UPLINK and one.for_s > 10,
+        "uplink:20:manual",
     ),
 }
 

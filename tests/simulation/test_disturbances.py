@@ -61,6 +61,7 @@ def test_a_lasting_outage_is_acted_on(new_cluster, name):
     "name",
     [
         "502:3",
+        "crash:20:manual",
         *long(
             "hang:8",
             "restart:4:death=restart:pause_s=3",

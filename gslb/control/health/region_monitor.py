@@ -605,7 +605,7 @@ class RegionMonitor(Component):
         status = snapshot.status
         services = snapshot.plan.services.values()
         yield from self._losses.update(
-            status, self.health.restored, snapshot.now, is_starting=snapshot.is_starting
+            status, services, self.health.restored, snapshot.now, is_starting=snapshot.is_starting
         )
         yield from mass_failures(self.health.mass_failure.in_grace_period)
         yield from unconfirmed_regions(self.health.unconfirmed)

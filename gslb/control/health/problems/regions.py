@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+import math
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from gslb.common.text import some_names
+from gslb.config.schema.services import FAILOVER_DELAY_S
 from gslb.health.regions.region_view import RegionHealth
-from gslb.model import Region, State, Status
+from gslb.model import Region, Service, State, Status
 from gslb.model.alerts import AlertLevel
+from gslb.model.identifiers import service_key
 from gslb.model.problems import Problem, Subject
 
 # After maintenance, a region has this long to pass its checks. Its clients are still elsewhere.
@@ -24,6 +27,7 @@ class RegionLosses:
     def update(
         self,
         status: Status,
+        services: Collection[Service],
         restored: Collection[str],
         now: float,
         *,
@@ -33,6 +37,7 @@ class RegionLosses:
 
         Args:
             status: The current Status.
+            services: Those of the plan.
             restored: The regions that this node knows from before its start.
             now: Monotonic seconds.
             is_starting: If true, only regions that were up or are `restored` count as lost.
@@ -52,11 +57,23 @@ class RegionLosses:
                 continue
             headline = f"Region {name} is down"
             is_returning = now < self._returns_until.get(name, now)
-            level: AlertLevel | None = "ticket" if is_returning else None
+            may_pass = is_returning or _keeps_its_clients(name, services, status)
+            level: AlertLevel | None = "ticket" if may_pass else None
             problems.append(
                 Problem("region_down", Subject(region=name), headline, (region.reason,), level)
             )
         return problems
+
+
+def _keeps_its_clients(region: str, services: Iterable[Service], status: Status) -> bool:
+    """Whether all services of a region are in their `failover_delay`, up to its default length."""
+    waited_s = (
+        service.failover_delay_s
+        - status.failovers_in_s.get(service_key(service.name, region), -math.inf)
+        for service in services
+        if any(one.name == region for one in service.regions)
+    )
+    return max(waited_s, default=math.inf) < FAILOVER_DELAY_S
 
 
 def mass_failures(reasons: Mapping[str, str]) -> Iterator[Problem]:

@@ -15,6 +15,7 @@ from gslb.model import (
     Location,
     Region,
     RegionStatus,
+    Service,
     State,
     Status,
 )
@@ -28,7 +29,7 @@ def test_a_region_that_starts_with_the_edge_is_not_lost():
     def lost(is_starting, restored=()):
         return [
             problem.subject.name
-            for problem in losses.update(status, restored, 0.0, is_starting=is_starting)
+            for problem in losses.update(status, (), restored, 0.0, is_starting=is_starting)
         ]
 
     assert lost(True) == []
@@ -36,6 +37,23 @@ def test_a_region_that_starts_with_the_edge_is_not_lost():
     assert lost(True) == ["us"], "it was up"
     assert lost(False) == ["eu", "us"], "it should have started by now"
     assert lost(True, restored={"eu"}) == ["eu", "us"], "it is known from before a restart"
+
+
+@pytest.mark.parametrize(
+    ("delay_s", "left_s", "level"),
+    [
+        (25, {"a@eu": 1, "b@eu": 1}, "ticket"),
+        (25, {"a@eu": 10}, None),  # the clients of b have moved
+        (600, {"a@eu": 590, "b@eu": 590}, "ticket"),
+        (600, {"a@eu": 590, "b@eu": 575}, None),
+    ],
+)
+def test_a_failover_delay_postpones_the_page_by_at_most_its_default(delay_s, left_s, level):
+    region = Region("eu", Location(0, 0), (), (), "")
+    services = [Service(name, (region,), (), failover_delay_s=delay_s) for name in "ab"]
+    status = Status(regions={"eu": RegionStatus(State.DOWN)}, failovers_in_s=left_s)
+    [problem] = RegionLosses().update(status, services, (), 0.0, is_starting=False)
+    assert problem.level == level
 
 
 @pytest.mark.parametrize(
