@@ -16,6 +16,7 @@ from gslb.balancer.self_report import checked_capacity, has_servers
 from gslb.health.passive.busy_pool import pages_hang
 from gslb.health.passive.full_pool import NOTICED_S, is_full
 from gslb.health.passive.hang import is_hanging
+from gslb.health.passive.outcome_history import OutcomeHistory
 from gslb.health.passive.passive_checks import (
     COUNTED_S,
     NETWORKS_MIN,
@@ -31,7 +32,6 @@ from gslb.health.passive.passive_checks import (
     Vote,
 )
 from gslb.health.passive.pool_evidence import PoolEvidence
-from gslb.health.passive.pool_history import PoolHistory
 from gslb.health.passive.score_comparison import MARGIN
 from gslb.health.passive.spillover_controller import Phase, SpilloverController
 from gslb.health.passive.stay import Stay, StayReason, fails_late, needs_reason
@@ -141,7 +141,7 @@ class PassiveHealth:
         self.spills: dict[ServicePool, Spill] = {}
         self.stays: dict[ServicePool, Stay] = {}
         self.full_regions: dict[ServicePool, frozenset[str]] = {}
-        self.histories = defaultdict[ServicePool, PoolHistory](PoolHistory)
+        self.histories = defaultdict[ServicePool, OutcomeHistory](OutcomeHistory)
         self._saturated_updates: dict[str, int] = {}  # in a row, by pool
         self._has_servers = True
         # By worker: when its last messages came, with their load and duration.

@@ -31,8 +31,8 @@ from gslb.control.status.history import database
 from gslb.control.traffic.history.database import SIZE_MAX_BYTES
 from gslb.edge.dns.transfers.serials import ZONES_MAX
 from gslb.health.overrides import OVERRIDES_MAX
+from gslb.health.passive.outcome_history import CLIENTS_MAX
 from gslb.health.passive.passive_checks import PATHS_MAX
-from gslb.health.passive.pool_history import CLIENTS_MAX
 from gslb.model.identifiers import NodeId
 from gslb.store.encoding import NODES_MAX
 from gslb.tools.demo.clients import get
@@ -89,7 +89,7 @@ HISTORIES = {
     "SeriesTable._removed": 3,  # a table for each width, whose cells are reused beyond LEFT_MAX
     # Caches of clients and their sessions.
     "the file known-resolvers": resolvers.ENTRIES_MAX,
-    "PoolHistory._seen_at": CLIENTS_MAX,
+    "OutcomeHistory._seen_at": CLIENTS_MAX,
     "StallDetector._rounds": PATHS_MAX,
     "CounterTable._places": PLACES_MAX,
     "StickTable._table": stickiness.ENTRIES_MAX,

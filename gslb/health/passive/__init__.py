@@ -13,7 +13,7 @@ Once a second, each worker reports what became of its requests. From there:
    - small_outage.py, for a pool with only a few clients
    - dns_weight.py, which lets DNS follow
 
-pool_history.py remembers what is usual for each pool, which these steps compare with.
+outcome_history.py remembers what is usual for each pool, which these steps compare with.
 
 The workers then forward those clients (balancer/proxy/regions/spillover.py).
 docs/concepts/outcomes.md follows one incident through these steps.

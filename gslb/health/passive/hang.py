@@ -18,6 +18,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable
 
+from gslb.health.passive.outcome_history import OutcomeHistory
 from gslb.health.passive.passive_checks import (
     NETWORKS_MIN,
     RECENT_VOTES,
@@ -26,7 +27,6 @@ from gslb.health.passive.passive_checks import (
     Score,
     Vote,
 )
-from gslb.health.passive.pool_history import PoolHistory
 from gslb.health.passive.usual_speed import QUICK_BELOW
 
 OVERDUE_FACTOR = 5
@@ -37,7 +37,9 @@ HANGING_SHARE = 0.5
 ANSWERED_SHARE = QUICK_BELOW
 
 
-def is_hanging(window: SampleWindow, history: PoolHistory, now: float, *, has_moved: bool) -> bool:
+def is_hanging(
+    window: SampleWindow, history: OutcomeHistory, now: float, *, has_moved: bool
+) -> bool:
     """Whether one of the places that serve a pool's requests hangs.
 
     `has_moved` means that clients have left in an outage. Late responses then don't end a hang:

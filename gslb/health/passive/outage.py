@@ -32,6 +32,7 @@ from collections import defaultdict
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from gslb.health.passive.outcome_history import OutcomeHistory
 from gslb.health.passive.passive_checks import (
     NETWORKS_MIN,
     PRECISE_VOTES,
@@ -42,7 +43,6 @@ from gslb.health.passive.passive_checks import (
     Vote,
     by_network,
 )
-from gslb.health.passive.pool_history import PoolHistory
 from gslb.health.passive.stay import StayReason
 from gslb.model import OutageRule
 
@@ -108,7 +108,7 @@ class OutageDetector:
         self,
         window: SampleWindow,
         rule: OutageRule,
-        history: PoolHistory,
+        history: OutcomeHistory,
         elapsed_s: float,
         now: float,
     ) -> OutageFinding:
@@ -170,7 +170,7 @@ class OutageDetector:
         window: SampleWindow,
         latest: list[Vote],
         rule: OutageRule,
-        history: PoolHistory,
+        history: OutcomeHistory,
         elapsed_s: float,
         now: float,
     ) -> OutageFinding:

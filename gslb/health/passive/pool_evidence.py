@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from itertools import chain
 
 from gslb.health.passive.outage import TOTAL_ERROR_RATE
+from gslb.health.passive.outcome_history import OutcomeHistory
 from gslb.health.passive.passive_checks import (
     NETWORKS_MIN,
     PRECISE_VOTES,
@@ -17,7 +18,6 @@ from gslb.health.passive.passive_checks import (
     Score,
     by_network,
 )
-from gslb.health.passive.pool_history import PoolHistory
 from gslb.model.steering import DEFAULT_OUTAGE_RULE, OutageRule
 
 TRIED_NETWORKS_MIN = 3  # fewer say nothing about another region
@@ -57,7 +57,7 @@ class PoolEvidence:
     dns_ttl_s: float | None = None
     needs_outage: bool = False
     rule: OutageRule = DEFAULT_OUTAGE_RULE
-    history: PoolHistory = field(default_factory=PoolHistory)
+    history: OutcomeHistory = field(default_factory=OutcomeHistory)
 
     @property
     def witnesses_min(self) -> int:

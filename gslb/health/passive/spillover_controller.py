@@ -73,6 +73,7 @@ from gslb.health.passive.outage import (
     SmallOutage,
     large_from,
 )
+from gslb.health.passive.outcome_history import OutcomeHistory
 from gslb.health.passive.passive_checks import (
     NETWORKS_MIN,
     PRECISE_VOTES,
@@ -89,7 +90,6 @@ from gslb.health.passive.pool_evidence import (
     is_fading,
     is_over,
 )
-from gslb.health.passive.pool_history import PoolHistory
 from gslb.health.passive.score_comparison import (
     CUT_SIGMAS,
     MARGIN,
@@ -319,7 +319,7 @@ class SpilloverController:
     def _detect_outage(self, evidence: PoolEvidence, elapsed_s: float, now: float) -> OutageFinding:
         """Set `is_outage` and `_small`."""
         # Only forwarding can move selected networks.
-        history = PoolHistory() if evidence.is_dns_only else evidence.history
+        history = OutcomeHistory() if evidence.is_dns_only else evidence.history
         finding = self._outage.update(evidence.here, evidence.rule, history, elapsed_s, now)
         if evidence.is_dns_only and isinstance(finding, SmallOutage):
             finding = LargeOutage()  # the service has lowered `min_networks`

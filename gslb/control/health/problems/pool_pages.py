@@ -22,13 +22,13 @@ from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from gslb.balancer.passive_health import REPAIRED_VOTES, PassiveHealth
+from gslb.health.passive.outcome_history import SavedHistory
 from gslb.health.passive.passive_checks import (
     COUNTED_S,
     VOTES_S,
     RequestProgress,
     RequestSample,
 )
-from gslb.health.passive.pool_history import SavedHistory
 from gslb.model import ServicePool, Status
 from gslb.model.problems import Problem
 from gslb.model.traffic_weights import Factor

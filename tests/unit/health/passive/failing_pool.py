@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from statistics import median_high
 
 from gslb.balancer.proxy.regions.spillover import EVIDENCE_EVERY
+from gslb.health.passive.outcome_history import OutcomeHistory
 from gslb.health.passive.passive_checks import RequestGroup, SampleWindow, Score, VoteTally
 from gslb.health.passive.pool_evidence import PoolEvidence
-from gslb.health.passive.pool_history import PoolHistory
 from gslb.health.passive.spillover_controller import Phase, SpilloverController
 from gslb.model.steering import DEFAULT_OUTAGE_RULE, OutageRule
 from gslb.steering.hashing import unit_share
@@ -63,7 +63,7 @@ class FailingPool:
         self._chance = random.Random(seed)
         self._key = spillover_key([str(seed)])
         self._windows = defaultdict[str, SampleWindow](SampleWindow)
-        self._history = PoolHistory()
+        self._history = OutcomeHistory()
         self._leaving = 0
 
     def run(self, until_s: float) -> FailingPool:

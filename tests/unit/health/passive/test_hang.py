@@ -5,8 +5,8 @@ import math
 import pytest
 
 from gslb.health.passive.hang import is_hanging
+from gslb.health.passive.outcome_history import OutcomeHistory
 from gslb.health.passive.passive_checks import NETWORKS_MIN, RequestGroup, SampleWindow, VoteTally
-from gslb.health.passive.pool_history import PoolHistory
 from gslb.health.passive.usual_speed import QUICK_UPDATES_MAX
 
 ALL = range(20)
@@ -15,7 +15,7 @@ ALL = range(20)
 class Pool:
     def __init__(self):
         self.window = SampleWindow()
-        self.history = PoolHistory()
+        self.history = OutcomeHistory()
         self.now = 0
 
     def run(self, seconds, *, good=(), slow=(), overdue=(), answered=(), timed_out=(), path=b"/"):

@@ -10,6 +10,7 @@ from gslb.health.passive.outage import (
     OutageDetector,
     SmallOutage,
 )
+from gslb.health.passive.outcome_history import CLIENT_S, CLIENTS_MAX, OutcomeHistory
 from gslb.health.passive.passive_checks import (
     PathHistory,
     RequestGroup,
@@ -17,7 +18,6 @@ from gslb.health.passive.passive_checks import (
     Vote,
     VoteTally,
 )
-from gslb.health.passive.pool_history import CLIENT_S, CLIENTS_MAX, PoolHistory
 from gslb.health.passive.stay import StayReason
 from gslb.model.steering import DEFAULT_OUTAGE_RULE, OutageRule
 
@@ -40,7 +40,7 @@ def first_outage_s(
             tally.add_failure(network, b"/")
         window.add(tally.sample(RequestGroup("www", "web")), now)
         window.expire(now)
-        if not isinstance(detector.update(window, rule, PoolHistory(), 1.0, now), StayReason):
+        if not isinstance(detector.update(window, rule, OutcomeHistory(), 1.0, now), StayReason):
             return now
     return None
 
@@ -115,7 +115,7 @@ class Offices:
 
     def __init__(self, *networks):
         self.window = SampleWindow()
-        self.known = PoolHistory()
+        self.known = OutcomeHistory()
         self.detector = OutageDetector()
         self.now = 0
         self.run(1, served=networks)

@@ -10,6 +10,7 @@ import pytest
 from gslb.health.passive.dns_weight import DNS_LAG_S
 from gslb.health.passive.other_region import PAUSE_MAX_S
 from gslb.health.passive.outage import RELAPSE_S
+from gslb.health.passive.outcome_history import OutcomeHistory
 from gslb.health.passive.passive_checks import (
     RequestCounts,
     RequestGroup,
@@ -20,7 +21,6 @@ from gslb.health.passive.passive_checks import (
     VoteTally,
 )
 from gslb.health.passive.pool_evidence import PoolEvidence
-from gslb.health.passive.pool_history import PoolHistory
 from gslb.health.passive.spillover_controller import RETURN_S, SILENT_S, Phase, SpilloverController
 from gslb.health.passive.spillover_trial import SETTLE_S, TRIAL_MAX_S, TRIAL_S, WIDEN_S
 from gslb.health.passive.stay import Stay, StayReason
@@ -712,7 +712,7 @@ def sample_of(votes):
 
 @pytest.fixture
 def small():
-    history = PoolHistory()
+    history = OutcomeHistory()
     history.add(sample_of(ONE_IS_SERVED), 0.0)
     return {"history": history, "needs_outage": True}
 

@@ -1,6 +1,12 @@
 """What a node remembers about a pool."""
 
 from gslb.common.json_documents import from_json, to_json
+from gslb.health.passive.outcome_history import (
+    CLIENTS_MAX,
+    SAVED_PATHS_MAX,
+    OutcomeHistory,
+    SavedHistory,
+)
 from gslb.health.passive.passive_checks import (
     WORKING_BALANCE,
     RequestCounts,
@@ -9,11 +15,10 @@ from gslb.health.passive.passive_checks import (
     Served,
     Vote,
 )
-from gslb.health.passive.pool_history import CLIENTS_MAX, SAVED_PATHS_MAX, PoolHistory, SavedHistory
 
 
 def history_of(votes, served=Served.HERE):
-    history = PoolHistory()
+    history = OutcomeHistory()
     group = RequestGroup("www", "web", served)
     history.add(RequestSample(group, RequestCounts(len(votes)), 0, tuple(votes)), 0.0)
     return history
@@ -37,7 +42,7 @@ def test_a_path_that_only_another_region_has_served_has_not_worked_here():
 def test_the_last_paths_survive_a_restart_whatever_their_bytes():
     older = (b"/%d" % number for number in range(SAVED_PATHS_MAX))
     saved = to_json(history_of(good(*older) + good(b"/\xff") * WORKING_BALANCE).dump())
-    restored = PoolHistory()
+    restored = OutcomeHistory()
     restored.restore(from_json(SavedHistory, saved))
     assert not restored.paths.has_never_worked(b"/\xff")
     assert not restored.paths.has_served(b"/0")

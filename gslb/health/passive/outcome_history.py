@@ -32,7 +32,7 @@ class SavedHistory:
     speed: tuple[float, int, int]
 
 
-class PoolHistory:
+class OutcomeHistory:
     """Call `add` with each sample of the service and pool. Times are monotonic seconds.
 
     Attributes:
