@@ -60,6 +60,9 @@ from gslb.steering.traffic_weight import traffic_weight_of
 
 # An answer contains at most this many addresses, unless a `limit` policy sets a lower number.
 ADDRESSES_MAX = 8
+# The longest rotation of addresses. Only an answer with several regions of different sizes, such as
+# five and seven, would need more. Some of its addresses then get one turn more than others.
+TURNS_MAX = 24
 FALLBACKS_CACHED = 1024
 _NO_EVIDENCE = RegionStatus(State.UNKNOWN, "no evidence yet")
 # The states in which a region can be answered, the preferred ones first. Each group has the outcome
@@ -430,6 +433,33 @@ def shared_addresses(regions: Iterable[Region], family: int, limit: int) -> tupl
         return tuple(ranks)
     kept = set(sorted(ranks, key=ranks.__getitem__)[:limit])
     return tuple(address for address in ranks if address in kept)
+
+
+def rotations(regions: Sequence[Region], family: int) -> list[tuple[Region, ...]]:
+    """Return the regions for successive answers: in each, their addresses begin with the next one.
+
+    Many resolvers keep the order of the records, and most clients use the first address. Only the
+    first ADDRESSES_MAX addresses of a region take part. The others are spares, so that an answer
+    without `limit` always has the same set, and needs only one DNSSEC signature.
+    """
+    in_use = [region.addresses(family)[:ADDRESSES_MAX] for region in regions]
+    turns = min(math.lcm(*map(len, filter(None, in_use))), TURNS_MAX)
+
+    def rotate(region: Region, addresses: tuple[str, ...], turn: int) -> Region:
+        if len(addresses) < 2:
+            return region
+        first = turn % len(addresses)
+        rotated = addresses[first:] + addresses[:first]
+        return replace(region, ipv4=rotated) if family == 4 else replace(region, ipv6=rotated)
+
+    return [tuple(map(rotate, regions, in_use, itertools.repeat(turn))) for turn in range(turns)]
+
+
+def address_choices(regions: Sequence[Region], family: int, limit: int) -> list[frozenset[str]]:
+    """Return the different sets of addresses that the `rotations` of these regions give."""
+    all_fit = sum(len(region.addresses(family)) for region in regions) <= limit
+    turns = [regions] if all_fit else rotations(regions, family)
+    return list(dict.fromkeys(frozenset(shared_addresses(turn, family, limit)) for turn in turns))
 
 
 def steering_key(status: Status) -> tuple[Hashable | Mapping[str, object], ...]:

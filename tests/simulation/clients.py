@@ -118,7 +118,9 @@ class Resolver(asyncio.DatagramProtocol):
         key = wire[ID_BYTES:]
         if key not in self._parsed:
             message = dns.message.from_wire(wire)
-            hosts = tuple(self._hosts[item.address] for rrset in message.answer for item in rrset)
+            # Sorted, so that a visitor's node doesn't depend on other clients' turns of the rotation.
+            addresses = (item.address for rrset in message.answer for item in rrset)
+            hosts = tuple(sorted(self._hosts[one] for one in addresses))
             regions = tuple(sorted(set(map(self._cluster.topology.region_of, hosts))))
             ttl_s = min((rrset.ttl for rrset in message.answer), default=0)
             self._parsed[key] = dns.rcode.to_text(message.rcode()), regions, ttl_s, hosts

@@ -13,6 +13,7 @@ import random
 import socket
 from dataclasses import dataclass
 from functools import cache
+from ipaddress import ip_address
 
 import dns.message
 
@@ -162,7 +163,8 @@ class _DnsCache:
 @cache
 def _parse_answer(without_id: bytes) -> tuple[list[str], int]:
     records = dns.message.from_wire(bytes(ID_BYTES) + without_id).answer
-    addresses = [item.address for rrset in records for item in rrset]
+    # Sorted, so that the seed alone decides how the cache shuffles them.
+    addresses = sorted((item.address for rrset in records for item in rrset), key=ip_address)
     return addresses, min((rrset.ttl for rrset in records), default=0)
 
 

@@ -240,7 +240,7 @@ def _follow_records(name: str, zones: Zones) -> Service | None:
 def _by_leader(
     service: Service, views: tuple[Hashable, ...], client: Client
 ) -> dict[str, list[str]]:
-    """For each region, return the addresses that the client gets if that region is the leader.
+    """For each region, return the addresses that the client may get if that region is the leader.
 
     The configuration alone doesn't determine the leader.
     """
@@ -250,7 +250,8 @@ def _by_leader(
         addresses: list[str] = []
         for family in (4, 6):
             decision = engine.decide(service, views, client, family, status, 0.0)
-            addresses += engine.shared_addresses(decision.regions, family, decision.address_limit)
+            # With `limit`, one answer may have only some of them.
+            addresses += engine.shared_addresses(decision.regions, family, engine.ADDRESSES_MAX)
         by_leader[region.name] = list(addresses or region.names)
     return by_leader
 
@@ -318,9 +319,8 @@ def _answer(
             for ranking in rankings
         ]
     else:
-        shared = (
-            engine.shared_addresses(ranking, family, decision.address_limit) for ranking in rankings
-        )
+        turns = (turn for ranking in rankings for turn in engine.rotations(ranking, family))
+        shared = (engine.shared_addresses(turn, family, decision.address_limit) for turn in turns)
         rotation = [list(decision.addresses or addresses) for addresses in shared]
     first = rotation[0]
     return ExplainedAnswer(
@@ -331,7 +331,7 @@ def _answer(
         ttl_s=decision.ttl_s,
         scope=scope if first and family else 0,
         hashed=decision.hashed,
-        alternatives=len(decision.alternatives),
+        alternatives=len(rotation) if len(rotation) > 1 else 0,
         rotation=rotation,
         valid_until=decision.valid_until if math.isfinite(decision.valid_until) else None,
     )

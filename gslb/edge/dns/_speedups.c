@@ -197,20 +197,27 @@ static PyObject *find_class(PyObject *table, uint32_t address, char *scope)
     }
 }
 
+/* Return `next(steered.ready[key])`. */
+static PyObject *next_answer(PyObject *steered, PyObject *key)
+{
+    OWNED rotation = look_up(steered, attribute_ready, key);
+    return rotation ? PyIter_Next(rotation) : NULL;
+}
+
 /* Return the cached answer for the client subnet option of an IPv4 /24. */
 static PyObject *by_subnet(PyObject *steered, const unsigned char *option, char *scope)
 {
     uint32_t unit = option[8] << 16 | option[9] << 8 | option[10];
     OWNED table = GET(steered, table);
     OWNED class_id = table && table != Py_None ? find_class(table, unit << 8, scope) : NULL;
-    PyObject *answer = look_up(steered, attribute_ready, class_id);
+    PyObject *answer = next_answer(steered, class_id);
     if (answer || !class_id || PyErr_Occurred())
         return answer;
 
     /* An answer that depends on a hash of the client is valid only for its /24. */
     *scope = Py_MAX(*scope, 24);
     OWNED key = Py_BuildValue("OI", class_id, unit);
-    return look_up(steered, attribute_ready, key);
+    return next_answer(steered, key);
 }
 
 static PyObject *select_answer(
@@ -223,7 +230,7 @@ static PyObject *select_answer(
     if (options.subnet)
         return by_subnet(entry, (const unsigned char *)options.subnet, scope);
     OWNED key = look_up(entry, attribute_keys, source);
-    return look_up(entry, attribute_ready, key);
+    return next_answer(entry, key);
 }
 
 static bool count_answer(const FastPath *fast, PyObject *answer)

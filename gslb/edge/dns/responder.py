@@ -294,7 +294,7 @@ class Responder:
         answer: StaticAnswer | CachedAnswer
         if isinstance(entry, SteeredName):
             try:
-                answer = entry.ready[entry.keys[source]]
+                answer = next(entry.ready[entry.keys[source]])
             except KeyError:
                 answer = self._steered_answers.by_source(entry, source, now)
         else:
@@ -345,17 +345,21 @@ class Responder:
 
         # Select the answer. The subnet matters only for a steered name; otherwise its scope is 0.
         scope = b"\0"
-        answer: StaticAnswer | CachedAnswer | None
+        answer: StaticAnswer | CachedAnswer
         if not isinstance(entry, SteeredName):
             answer = entry
         elif not net:
-            answer = entry.ready.get(entry.keys.get(source))
-            if answer is None:
+            rotation = entry.ready.get(entry.keys.get(source))
+            if rotation is not None:
+                answer = next(rotation)
+            else:
                 answer = self._steered_answers.by_source(entry, source, now)
         else:
             class_id, scope = entry.blocks.get(net[:2], _NO_BLOCK)
-            answer = entry.ready.get(class_id)
-            if answer is None:
+            rotation = entry.ready.get(class_id)
+            if rotation is not None:
+                answer = next(rotation)
+            else:
                 answer, scope = self._steered_answers.by_ipv4_subnet(entry, net, now)
         self._cells[answer.cell] += 1
 

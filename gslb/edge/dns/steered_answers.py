@@ -6,8 +6,9 @@ engine for each query would be too slow, so answers are cached in two steps:
 1. The client's address is mapped to its class. All clients of a class look the same to the
    service's policies (see `gslb.steering.geo.locate`). This stays valid as long as the Plan and the
    GeoIP database do.
-2. The class is mapped to an encoded answer. This stays valid until the Status changes, or the
-   engine's decision expires.
+2. The class is mapped to a rotation: an endless iterator over encoded answers, of which each query
+   takes the next one. It has several if a region has several addresses, or with `by: answer`. This
+   stays valid until the Status changes, or the engine's decision expires.
 
 Some policies spread the clients of one class over several regions, by a hash of the client's "hash
 unit": its /24 or /48. Their answers are cached for each class and hash unit.
@@ -19,10 +20,10 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Collection, Hashable, Iterable, Iterator
+from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from ipaddress import ip_address
-from itertools import islice
+from itertools import cycle, islice
 from typing import TypeVar
 
 from gslb.common.telemetry import Counters
@@ -41,7 +42,7 @@ from gslb.edge.dns.steered_signatures import dnssec_bytes_max, with_signatures
 from gslb.edge.dns.wire import CNAME, SERVFAIL, RRset, pack_address
 from gslb.edge.dns.zone_builder import wire_name
 from gslb.model import Client, Decision, Region, World
-from gslb.steering.engine import ADDRESSES_MAX, decide, shared_addresses
+from gslb.steering.engine import ADDRESSES_MAX, decide, rotations, shared_addresses
 from gslb.steering.geo.locate import Locator
 from gslb.steering.geo.prefixes import ClassTable
 from gslb.steering.hashing import UNIT_BITS, client_unit
@@ -52,7 +53,8 @@ CLIENTS_MAX = 100_000
 # family, a CNAME chain that leads to the service, and the DO bit. Each claimed name in a signed
 # zone has its own, and there can be 20,000 with two families.
 STEERED_MAX = 49_152
-# The limit on their answers, of which each name has one for each class of clients.
+# The limit on their answers, of which each name has one for each class of clients, and one for
+# each further turn of a rotation.
 ANSWERS_MAX = 250_000
 
 # A sample of recent clients takes this many from each kind of cache, and from this many names, so
@@ -82,6 +84,11 @@ def _sample(items: Collection[T], position: float, size: int) -> Iterator[T]:
     """Return up to `size` consecutive items. `position`, from 0 to 1, selects which ones."""
     first = int(position * max(0, len(items) - size + 1))
     return islice(items, first, first + size)
+
+
+def _cycle_from(items: Sequence[T], start: int) -> Iterator[T]:
+    start %= len(items)
+    return cycle((*items[start:], *items[:start]))
 
 
 def _encode_uncompressed(authority: Iterable[RRset]) -> list[Piece]:
@@ -169,9 +176,12 @@ class SteeredName:
             `hashed`, so that a resolver is cached once for thousands of signed names.
 
     Attributes:
-        ready: Maps a cache key to its answer. The key is the client's class, or a pair of the class
-            and the hash unit if the class is in `hashed`.
-        rotations: Maps a cache key to the answers that the policy `weighted` rotates through.
+        ready: Maps a cache key to its rotation. The key is the client's class, or a pair of the
+            class and the hash unit if the class is in `hashed`.
+        by_decision: The same rotations. Keys with equal decisions share one, so it is encoded once,
+            and clients that ask only once don't all get its first answer.
+        first_turn: Where new rotations begin. It advances when they are dropped, or else a name with
+            few queries would mostly get the first answer.
         hashed: The classes whose answers depend on a hash of the client.
         keys: Maps a source address to its cache key.
         blocks: Maps the first two bytes of an IPv4 address to its class and its scope, if the whole
@@ -181,9 +191,10 @@ class SteeredName:
     """
 
     __slots__ = (
-        "_rotation_count",
         "blocks",
+        "by_decision",
         "family",
+        "first_turn",
         "hashed",
         "keys",
         "longest",
@@ -191,7 +202,6 @@ class SteeredName:
         "owner",
         "ready",
         "response",
-        "rotations",
         "service",
         "table",
     )
@@ -201,14 +211,14 @@ class SteeredName:
         self.service, self.family, self.owner = response.steered
         self.response = response
         self.name = name
-        self._rotation_count = 0
+        self.first_turn = 0
         self.longest = self._longest_answer_bytes()
 
         self.keys: dict[str, Hashable] = sibling.keys if sibling else {}
         self.blocks: dict[bytes, tuple[int, bytes]] = sibling.blocks if sibling else {}
         self.hashed: set[int] = sibling.hashed if sibling else set()
-        self.ready: dict[Hashable, CachedAnswer] = {}
-        self.rotations: dict[Hashable, list[CachedAnswer]] = {}
+        self.ready: dict[Hashable, Iterator[CachedAnswer]] = {}
+        self.by_decision: dict[Decision, Iterator[CachedAnswer]] = {}
         self.table: ClassTable | None = None
 
     def _longest_answer_bytes(self) -> int:
@@ -228,26 +238,12 @@ class SteeredName:
         dnssec_bytes = dnssec_bytes_max(signed_owner) if signed_owner is not None else 0
         return cname_chain_bytes + max(addresses_bytes, single_record_bytes) + dnssec_bytes
 
-    def answer(self, key: Hashable) -> CachedAnswer | None:
-        """Return the cached answer for a key, or the next one if they rotate."""
-        rotation = self.rotations.get(key)
-        if rotation is None:
-            return self.ready.get(key)
-        self._rotation_count += 1
-        return rotation[self._rotation_count % len(rotation)]
-
-    def store_answers(self, key: Hashable, answers: list[CachedAnswer]) -> CachedAnswer:
-        """Cache the answers for a key, several if they rotate, and return the first one."""
-        if len(answers) > 1:
-            self.rotations[key] = answers
-        else:
-            self.ready[key] = answers[0]
-        return answers[0]
-
     def clear_answers(self) -> None:
         """Drop the answers, which are valid for one Status. The classes of clients stay cached."""
+        if self.ready:
+            self.first_turn += 1
         self.ready.clear()
-        self.rotations.clear()
+        self.by_decision.clear()
         self.hashed.clear()
 
 
@@ -379,17 +375,18 @@ class SteeredAnswers:
         The address is cached, so that the responder's fast path can answer its next query.
         """
         cached_key = steered.keys.get(source)
-        answer = steered.answer(cached_key) if cached_key is not None else None
+        rotation = steered.ready.get(cached_key)
+        if rotation is not None:
+            return next(rotation)
 
         # Either the source is new, or its answer was dropped when the Status changed.
-        if answer is None:
-            address = ip_address(source)
-            answer, key, _ = self._get_or_decide(
-                steered, int(address), address.version, address.max_prefixlen, now
-            )
-            if cached_key is None:
-                self._count_client()
-            steered.keys[source] = key
+        address = ip_address(source)
+        answer, key, _ = self._get_or_decide(
+            steered, int(address), address.version, address.max_prefixlen, now
+        )
+        if cached_key is None:
+            self._count_client()
+        steered.keys[source] = key
         return answer
 
     def by_ipv4_subnet(
@@ -416,18 +413,18 @@ class SteeredAnswers:
             # A Locator's table never changes: a new database comes with a new Locator.
             table = steered.table = self.locator.table(steered.service.name)
 
-        # Try the answers that are cached for a whole class. Hashed and rotating answers aren't
-        # among them, and are left to `_get_or_decide`.
+        # Try the answers that are cached for a whole class. Hashed answers aren't among them, and
+        # are left to `_get_or_decide`.
         if table is not None:
             class_id, scope = table.find(address, 4)
-            answer = steered.ready.get(class_id)
-            if answer is not None:
+            rotation = steered.ready.get(class_id)
+            if rotation is not None:
                 if self._subnets_to_record:
                     self._record_subnet(steered, address, 4)
                 elif scope <= _BLOCK_BITS:
                     self._count_client()
                     steered.blocks[net[:2]] = class_id, _BYTE_STRINGS[scope]
-                return answer, _BYTE_STRINGS[scope]
+                return next(rotation), _BYTE_STRINGS[scope]
 
         answer, _, scope = self._get_or_decide(steered, address, 4, 24, now)
         if self._subnets_to_record:
@@ -453,9 +450,9 @@ class SteeredAnswers:
         key: Hashable = class_id
         if class_id in steered.hashed:
             key = class_id, client_unit(address, family)
-        answer = steered.answer(key)
+        rotation = steered.ready.get(key)
 
-        if answer is None:
+        if rotation is None:
             self.prepare()
             self._count_answer()
             unit = client_unit(address, family)
@@ -468,12 +465,35 @@ class SteeredAnswers:
                 steered.hashed.add(class_id)
                 key = class_id, unit
 
-            rankings = decision.alternatives or (decision.regions,)
-            answers = [self._encode(steered, regions, decision) for regions in rankings]
-            answer = steered.store_answers(key, answers)
+            decision = replace(decision, valid_until=math.inf, trace=())
+            rotation = steered.by_decision.get(decision)
+            if rotation is None:
+                rotation = steered.by_decision[decision] = self._encode_rotation(steered, decision)
+            steered.ready[key] = rotation
 
+        answer = next(rotation)
         # A hashed answer is valid only for the client's hash unit, so its scope can't be wider.
         return answer, key, max(scope, UNIT_BITS[family]) if answer.hashed else scope
+
+    def _encode_rotation(self, steered: SteeredName, decision: Decision) -> Iterator[CachedAnswer]:
+        """Encode all answers of a decision, and return an iterator that repeats them for ever.
+
+        The rankings of `by: answer` take turns, and each of them rotates its own addresses. With
+        one counter for both, two regions with two addresses each would use only one of them.
+        """
+        rankings = decision.alternatives or (decision.regions,)
+        by_ranking = {}
+        for ranking in dict.fromkeys(rankings):
+            turns = rotations(ranking, steered.family)
+            answers = [self._encode(steered, regions, decision) for regions in turns]
+            by_ranking[ranking] = _cycle_from(answers, steered.first_turn // len(rankings))
+            self._answer_count += len(answers)
+        self._answer_count -= 1  # the caller has counted one
+
+        if len(by_ranking) == 1:
+            return by_ranking[decision.regions]
+        in_turn = [by_ranking[ranking] for ranking in rankings]
+        return map(next, _cycle_from(in_turn, steered.first_turn))
 
     def _encode(
         self, steered: SteeredName, regions: tuple[Region, ...], decision: Decision

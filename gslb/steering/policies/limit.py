@@ -2,7 +2,7 @@
 
 Without it, an answer has one region, with up to eight of its addresses of the requested family. Put
 it at the end of a chain. If a DNS answer has several regions, resolvers choose between them,
-because they reorder the records.
+because they reorder the records. If not all addresses fit, successive answers have different ones.
 """
 
 from __future__ import annotations

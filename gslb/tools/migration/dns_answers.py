@@ -30,7 +30,7 @@ from gslb.edge.dns.responder import Responder
 from gslb.edge.dns.wire import name_text
 from gslb.edge.dns.zone_image import ZoneImage
 from gslb.model import Client, ClientNetwork, Plan, Region, RegionAddresses, World
-from gslb.steering.engine import decide, views
+from gslb.steering.engine import address_choices, decide, views
 from gslb.steering.geo.locate import Locator
 from gslb.steering.restrictions import follows_leader
 
@@ -211,7 +211,9 @@ class OwnAnswers:
 
         family = 4 if question.type == "A" else 6
         decision = decide(service, views(service, network), Client(0), family, self._status, 0.0)
-        return decision.hashed or bool(decision.alternatives) or not self.is_exact(question)
+        choices = address_choices(decision.regions, family, decision.address_limit)
+        rotates = bool(decision.alternatives) or len(choices) > 1
+        return decision.hashed or rotates or not self.is_exact(question)
 
     def is_service(self, question: Question) -> bool:
         return question.name in self._plan.services

@@ -41,8 +41,15 @@ from tests.support.measuring.counters import local_counters
 # Enough regions for more than 256 classes of clients, which take two bytes in a prefix table.
 _places = random.Random(0)
 LOCATIONS = [Location(_places.uniform(-60, 60), _places.uniform(-180, 180)) for _ in range(500)]
+# The regions have one to three IPv4 addresses, so that some answers rotate.
 REGIONS = tuple(
-    Region(f"r{n}", location, (f"192.0.2.{n}",), (f"2001:db8::{n}",), "http://region.test")
+    Region(
+        f"r{n}",
+        location,
+        tuple(f"192.0.{2 + more}.{n}" for more in range(n % 3 + 1)),
+        (f"2001:db8::{n}",),
+        "http://region.test",
+    )
     for n, location in enumerate(LOCATIONS[:12], 1)
 )
 SERVICES = (

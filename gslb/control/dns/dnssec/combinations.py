@@ -14,7 +14,7 @@ from itertools import combinations, islice, product
 from gslb.edge.dns.wire import RRset, address_set
 from gslb.model import TTL_MAX_S, Client, Leadership, RegionStatus, Service, Status
 from gslb.model.dnssec import DynamicContent
-from gslb.steering.engine import ADDRESSES_MAX, decide, policies, shared_addresses
+from gslb.steering.engine import ADDRESSES_MAX, address_choices, decide, policies, shared_addresses
 from gslb.steering.policies.limit import Limit
 
 # The combinations of one zone take up to 20 MB, and 15 s to sign. Eight of 24 regions would give
@@ -128,18 +128,18 @@ class LimitedAnswers:
 
     def _distinct_answers(self, service: Service, family: int) -> Iterator[frozenset[str]]:
         seen = set()
-        for answer in map(frozenset, self._answers(service, family)):
+        for answer in self._answers(service, family):
             if answer and answer not in seen:
                 seen.add(answer)
                 yield answer
 
-    def _answers(self, service: Service, family: int) -> Iterator[tuple[str, ...]]:
+    def _answers(self, service: Service, family: int) -> Iterator[frozenset[str]]:
         """Yield the addresses that each class of clients gets."""
         hashed_limits = set()
         for views in self._classes[service.name]:
             decision = decide(service, views, Client(0), family, self._status, 0.0)
             for ranking in decision.alternatives or (decision.regions,):
-                yield shared_addresses(ranking, family, decision.address_limit)
+                yield from address_choices(ranking, family, decision.address_limit)
             if decision.hashed:
                 hashed_limits.add(decision.address_limit)
 
@@ -149,6 +149,7 @@ class LimitedAnswers:
         regions = [region for region in regions if region.addresses(family)]
         size_max = max(policy.regions for policy in policies(service) if isinstance(policy, Limit))
         for size in range(1, size_max + 1):
-            for address_limit in sorted(hashed_limits):
+            # An answer has no more regions than addresses.
+            for address_limit in sorted(limit for limit in hashed_limits if limit >= size):
                 for chosen in islice(combinations(regions, size), COMBINATIONS_MAX):
-                    yield shared_addresses(chosen, family, address_limit)
+                    yield from address_choices(chosen, family, address_limit)

@@ -49,10 +49,12 @@ def test_both_loops_answer_count_and_limit_the_same(compiled_loop, host):
 def test_common_queries_are_answered_without_python(compiled):
     batch = [
         (CLIENT, query(f"{name}.example.com", options=options))
-        for name in ("wWw", "wide", "hashed", "A-Z", "alias")
+        for name in ("wWw", "wide", "hashed", "turns", "A-Z", "alias")
         for options in (None, b"", SUBNET, SUBNET + COOKIE, option(10, bytes(24)) + SUBNET)
     ]
-    expected = compiled.exchange(batch)
+    with UdpEdge(None) as python:
+        *_, expected = (python.exchange(batch) for _ in range(3))
+    compiled.exchange(batch)
     compiled.exchange(batch)
     compiled.server.respond = lambda *_: None
     assert compiled.exchange(batch) == expected

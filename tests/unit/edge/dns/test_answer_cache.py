@@ -1,4 +1,6 @@
-"""What is remembered: turns go round, forgetting keeps places, the longest answer is bounded by what is configured."""
+"""What is remembered: forgetting keeps places, the longest answer is bounded by what is configured."""
+
+from itertools import repeat
 
 import pytest
 
@@ -27,25 +29,14 @@ def test_an_answers_tail_is_its_records(reply):
     assert first.tail[:2] == b"\xc0\x0c"
 
 
-def test_cached_answers_rotate_round_robin_per_key(reply):
-    steered = SteeredName(reply, NAME)
-    turns = [answer(reply, bytes([n] * 4)) for n in range(3)]
-    steered.store_answers("a", turns)
-    seen = [steered.answer("a") for _ in range(6)]
-    assert sorted(map(id, seen)) == sorted(map(id, turns * 2))
-    assert seen[:3] == seen[3:]
-    assert steered.answer("b") is None
-
-
 def test_clear_answers_keeps_cached_client_classes(reply):
     steered = SteeredName(reply, NAME)
     steered.keys["4.4.4.4"] = 1
     steered.blocks[b"\4\4"] = (1, b"\x08")
-    steered.ready[1] = answer(reply, bytes(4))
-    steered.rotations[2] = (answer(reply, bytes(4)),)
+    steered.ready[1] = repeat(answer(reply, bytes(4)))
     steered.hashed.add(1)
     steered.clear_answers()
-    assert not (steered.ready or steered.rotations or steered.hashed)
+    assert not (steered.ready or steered.hashed)
     assert steered.keys == {"4.4.4.4": 1}
     assert steered.blocks == {b"\4\4": (1, b"\x08")}
 

@@ -210,7 +210,8 @@ def test_the_addresses_of_host_names_are_those_of_the_status(tools):
         answers = [
             tools.ask(edge.responder, name, kind, **options) for options in ({}, {}, net, net)
         ]
-        assert len({(response.rcode(), str(response.answer)) for response in answers}) == 1
+        for response in answers:  # record sets are equal in any order
+            assert (response.rcode(), response.answer) == (answers[0].rcode(), answers[0].answer)
         return answers[-1]
 
     assert answer_for(2).rcode() == dns.rcode.SERVFAIL
@@ -252,5 +253,5 @@ def test_the_number_of_answers_is_limited(case, monkeypatch):
     monkeypatch.setattr(steered_answers, "ANSWERS_MAX", 2)
     answers = [case.of(f"{first}.0.0.0")[0] for first in (4, 5, 6)]
     assert len(set(map(id, answers))) == 3
-    assert list(case.steered.ready.values()) == answers[2:]
+    assert list(map(next, case.steered.ready.values())) == answers[2:]
     assert case.made.counters.read("gslb_dns_cache_evictions_total") == 2

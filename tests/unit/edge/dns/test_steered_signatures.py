@@ -58,7 +58,7 @@ def test_many_resolvers_of_many_claimed_names_stay_cached(tmp_path, monkeypatch)
 def test_an_unhealthy_address_leaves_at_once(tmp_path):
     edge = SignedEdge(tmp_path)
     edge.set_status(addresses={"eu": RegionAddresses(EU.ipv4[1:])})
-    assert edge.addresses() == [EU.ipv4[1]]
+    assert edge.addresses() in ([EU.ipv4[1]], [EU.ipv4[2]])
     edge.sign_combinations()
     assert edge.addresses() == list(EU.ipv4[1:])
 
@@ -79,6 +79,30 @@ def test_all_clients_of_a_weighted_service_get_whole_combinations(tmp_path, by):
     answers = {tuple(edge.addresses(source=f"10.0.{number}.1")) for number in range(30)}
     assert len(answers) > 1
     assert set(map(len, answers)) == {3}
+
+
+@pytest.mark.parametrize("by", ["client", "answer"])
+@pytest.mark.parametrize("limit", [Limit(), Limit(1, 1), Limit(1, 3), Limit(2), Limit(2, 3)])
+def test_every_turn_of_a_rotation_is_signed(tmp_path, by, limit):
+    regions = tuple(
+        region(name, *(f"192.0.{size}.{number}" for number in range(size)))
+        for name, size in (("a", 4), ("b", 10))
+    )
+    chain = Weighted(by=by), limit
+    edge = SignedEdge(tmp_path, services=[replace(WWW, regions=regions, chain=chain)])
+    assert all(edge.addresses() for _ in range(16)), "valid before the signer has run"
+
+    edge.sign_combinations()
+    answers = []
+    for _ in range(16):
+        answers.append(edge.validated("www").answer[0])
+        edge.query("www", "A")  # `validated` asks twice, and would skip every other turn
+    for name in {answer[0].address.split(".")[2] for answer in answers}:
+        own = [answer for answer in answers if answer[0].address.split(".")[2] == name]
+        in_use = min(int(name), 8)
+        assert len({answer[0].address for answer in own}) == in_use
+        size = min(limit.addresses, in_use if limit.regions == 1 else 12)
+        assert set(map(len, own)) == {size}
 
 
 def test_a_host_name_keeps_a_signed_address_until_its_new_ones_are_signed(tmp_path):
