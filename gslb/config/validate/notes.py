@@ -37,6 +37,7 @@ from gslb.health.checks.exec import ExecCheck
 from gslb.health.checks.http import HttpCheck
 from gslb.model import Plan, Policy, Service
 from gslb.steering.distance import distance_km
+from gslb.steering.engine import ADDRESSES_MAX
 from gslb.steering.geo.centroids import centroid, radius_km
 from gslb.steering.policies.asn import Asn
 from gslb.steering.policies.cidr import Cidr
@@ -99,6 +100,7 @@ def notes(config: Config) -> list[str]:
         *_note_untrusted_proxies(config),
         *_note_missing_geo(config),
         *_note_missing_families(config, plan),
+        *_note_spare_addresses(plan),
         *_note_wildcard_urls(config),
         *_note_open_claims(config),
         *_note_unchecked_mirrors(config),
@@ -274,6 +276,19 @@ def _note_shared_fences(plan: Plan) -> Iterator[str]:
                     f"{service.name}: {other.name} has the same URL, {url}, so the fence also "
                     "limits the failover of its clients that were redirected there. Give the "
                     "fenced service `urls` of its own"
+                )
+
+
+def _note_spare_addresses(plan: Plan) -> Iterator[str]:
+    """Note the addresses that no client gets while all others of their region are up."""
+    regions = {one.owner: one for service in plan.services.values() for one in service.regions}
+    for (owner, region), family in itertools.product(regions.items(), (4, 6)):
+        variants = region, region.for_internal_clients()
+        for addresses in dict.fromkeys(variant.addresses(family) for variant in variants):
+            if spares := addresses[ADDRESSES_MAX:]:
+                yield (
+                    f"{owner}: DNS answers use only the first {ADDRESSES_MAX} IPv{family} "
+                    f"addresses that are up, so these are spares: {', '.join(spares)}"
                 )
 
 

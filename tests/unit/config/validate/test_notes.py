@@ -54,6 +54,18 @@ zones:
     assert any("Several edges need both state.redis" in note for note in messages) is is_noted
 
 
+@pytest.mark.parametrize(("count", "spares"), [(8, None), (10, "198.51.100.9, 198.51.100.10")])
+def test_the_addresses_after_the_eighth_are_named_as_spares(tmp_path, count, spares):
+    addresses = ", ".join(f"198.51.100.{host}" for host in range(1, count + 1))
+    north = OTHER.format(name="north", host=80).replace("[192.0.2.80]", f"[{addresses}]")
+    both = "{a.example.com: {regions: [north]}, b.example.com: {regions: [north]}}"
+    zones = "{example.com: {nameservers: {ns1: [192.0.2.53]}}}"
+    cluster = f"cluster: test\nzones: {zones}\nservices: {both}\n"
+    found = [note for note in notes_of(tmp_path, north=north, gslb=cluster) if "spares" in note]
+    expected = "north: DNS answers use only the first 8 IPv4 addresses that are up, so these are"
+    assert found == ([f"{expected} spares: {spares}"] if spares else [])
+
+
 def test_one_note_for_all_regions_with_other_balancers(tmp_path):
     [note] = notes_of(
         tmp_path,
