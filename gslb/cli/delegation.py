@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import ipaddress
-from collections.abc import Iterable
+import itertools
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -20,6 +20,8 @@ from gslb.config.schema.config import Config
 from gslb.config.schema.services import ServiceSection
 from gslb.errors import GslbError, UnknownName
 from gslb.model import service_of
+from gslb.model.regions import family_of
+from gslb.steering.policies.limit import Limit
 from gslb.steering.policies.weighted import Weighted
 from gslb.tools.delegation.findings import Delegation, find_problems
 from gslb.tools.delegation.models import DelegationRecords, DelegationReport, QueriedServers
@@ -66,15 +68,15 @@ def delegation(
 
     With --verify, exits with 0 if the delegation is correct, otherwise with 1.
     """
-    expected, services = configured(directory, zone)
+    expected = configured(directory, zone)
     if verify or parent:
         return _verify(expected, parent, as_json=as_json)
-    _print_records(expected, services, cname=cname, as_json=as_json)
+    _print_records(expected, cname=cname, as_json=as_json)
     return EXIT_OK
 
 
-def configured(directory: Path, name: str) -> tuple[Delegation, list[str]]:
-    """Return the delegation that the configuration requires for a zone, and the zone's services.
+def configured(directory: Path, name: str) -> Delegation:
+    """Return the delegation that the configuration requires for a zone.
 
     Raises:
         UnknownName: If the zone is not configured.
@@ -95,33 +97,45 @@ def configured(directory: Path, name: str) -> tuple[Delegation, list[str]]:
     )
     ring = KeyDirectory(config.secrets.dnssec).find(zone)
     is_unsigning = ring is not None and ring.is_unsigning
-    expected = Delegation(
-        zone, nameservers(section, zone), int(section.ttl), steady, unlisted, is_unsigning
+    return Delegation(
+        zone,
+        nameservers(section, zone),
+        int(section.ttl),
+        steady,
+        unlisted,
+        is_unsigning,
+        tuple(services),
     )
-    return expected, services
 
 
 def _answers_vary(config: Config, service: ServiceSection) -> bool:
     """Return whether edges may give the same client different answers.
 
-    They may if answers rotate, or if each edge resolves a region's host name itself.
+    They may if the regions rotate, if `limit` leaves room for only some of their IPv4 addresses, or
+    if each edge resolves a region's host name itself.
     """
-    for chain in (service.steering, *service.by_location.rule().values()):
-        if any(isinstance(policy, Weighted) and policy.by == "answer" for policy in chain):
+    regions = {name: config.regions[name] for name in service.regions}
+    addresses = (
+        service.addresses.get(name) or (*region.addresses, *region.literal_targets)
+        for name, region in regions.items()
+    )
+    sizes = sorted((sum(family_of(one) == 4 for one in own) for own in addresses), reverse=True)
+    for policy in itertools.chain(service.steering, *service.by_location.rule().values()):
+        if isinstance(policy, Weighted) and policy.by == "answer":
             return True
-    return any(config.regions[region].named_targets for region in service.regions)
+        if isinstance(policy, Limit) and sum(sizes[: policy.regions]) > policy.addresses:
+            return True
+    return any(region.named_targets for region in regions.values())
 
 
 # The records
 
 
-def _print_records(
-    expected: Delegation, services: Iterable[str], *, cname: bool, as_json: bool
-) -> None:
+def _print_records(expected: Delegation, *, cname: bool, as_json: bool) -> None:
     zone = expected.zone
     parent = parent_zone(zone)
     records = delegation_records(zone, expected.nameservers, expected.ttl_s)
-    aliases = list(alias_records(zone, services))
+    aliases = list(alias_records(zone, expected.names))
     if as_json:
         click.echo(dumps(DelegationRecords(zone, parent, records, aliases), indent=2))
         return
@@ -180,7 +194,9 @@ def _heading(expected: Delegation, parent: str) -> str:
 def _verify(expected: Delegation, parent: str | None, *, as_json: bool) -> int:
     """Check the delegation in DNS, print the findings, and return the exit code."""
     observed = asyncio.run(observe(expected, server_address(parent) if parent else None))
-    problems = find_problems(expected, observed.parents, observed.ours, observed.unresolved)
+    problems = find_problems(
+        expected, observed.parents, observed.ours, observed.unresolved, observed.subzones
+    )
     queried = QueriedServers(
         parent=[str(server) for server in observed.parents if server.udp],
         ours=[str(server) for server in observed.ours if server.udp],

@@ -206,6 +206,41 @@ def expect_silence(monkeypatch):
     monkeypatch.setattr(dns.asyncquery, "udp", ask)
 
 
+def test_the_private_address_of_an_edge_behind_nat(delegated, monkeypatch):
+    expect_silence(monkeypatch)
+    monkeypatch.setitem(ADDRESSES, "faulty", "10.0.0.53")
+    delegated.parent(delegated.records)
+    delegated.configure("private", CLUSTER.replace(ADDRESSES["edge-2"], "10.0.0.53"))
+    words = "--verify", "--json", "--parent", ADDRESSES["parent"]
+    (problem,) = json.loads(delegated.gslb(ZONE, *words, config="private").stdout)["problems"]
+    assert f"ns2.{ZONE} has the private address 10.0.0.53" in problem["message"]
+    assert problem["remedy"].endswith("`nameservers` (the parent zone has 198.51.100.53)")
+
+
+@pytest.mark.parametrize("has_provider", [False, True])
+def test_only_www_is_delegated(has_provider, delegated):
+    """The zone itself is not delegated at all, or still to the provider on the host `faulty`."""
+    www = re.sub(rf"^{ZONE}", f"www.{ZONE}", delegated.records, flags=re.MULTILINE)
+    if has_provider:
+        provider = f"{ZONE}. 3600 IN NS old.example.com.\n"
+        zone = f"{ZONE}. 3600 IN SOA old hostmaster 1 3600 600 86400 60\n{provider}{www}"
+        command = nsd(delegated.folder / "provider", ADDRESSES["faulty"], {ZONE: zone})
+        delegated.start("faulty", *command)
+        www = f"{provider}old.example.com. 3600 IN A {ADDRESSES['faulty']}"
+    delegated.parent(www)
+    words = "--verify", "--json", "--parent", ADDRESSES["parent"]
+    (problem,) = json.loads(delegated.gslb(ZONE, *words).stdout)["problems"]
+    assert problem["message"].endswith(f"the delegation is only for www.{ZONE}")
+
+    # The remedy is a valid configuration, which requires the NS records that exist.
+    nameservers = re.search("`(nameservers: .*)`", problem["remedy"])[1]
+    cluster = re.sub("nameservers: .*", nameservers, CLUSTER)
+    config = f"www-{has_provider}"
+    delegated.configure(config, cluster.replace(f"  {ZONE}:", f"  www.{ZONE}:"))
+    printed = delegated.gslb(f"www.{ZONE}", config=config).stdout
+    assert f"www.{ZONE}. 3600 IN NS ns1.{ZONE}." in printed
+
+
 def test_a_server_that_is_not_the_parents(delegated, monkeypatch):
     expect_silence(monkeypatch)
     delegated.parent(delegated.records)

@@ -7,10 +7,12 @@ RFC 7766 (TCP).
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from ipaddress import ip_address
 
 from gslb.common.resolver.referral import ReferralMismatch, referral_mismatches
 from gslb.model import Record
+from gslb.model.regions import is_private
 from gslb.model.units import format_duration
 from gslb.tools.delegation.chain import ServedKeys
 from gslb.tools.delegation.parent_records import address_type, aliased, parent_zone
@@ -31,6 +33,7 @@ class Delegation:
         unlisted: Possible CNAMEs in the parent zone that point to a service whose `aliases` don't
             list them.
         is_unsigning: Whether `gslb dnssec unsign` has begun, so that no DS record may be added.
+        names: All services in the zone.
     """
 
     zone: str
@@ -39,6 +42,7 @@ class Delegation:
     services: tuple[str, ...] = ()
     unlisted: tuple[Record, ...] = ()
     is_unsigning: bool = False
+    names: tuple[str, ...] = ()
 
     @property
     def managed_at(self) -> str:
@@ -124,6 +128,7 @@ def find_problems(
     parents: Sequence[NameServer],
     ours: Sequence[NameServer],
     unresolved: Mapping[str, str] = {},
+    subzones: Sequence[str] = (),
 ) -> list[Finding]:
     """Compare the servers' answers with the configured delegation.
 
@@ -132,11 +137,21 @@ def find_problems(
         parents: The servers of the parent zone.
         ours: The servers of our zone.
         unresolved: The names that this machine's resolver couldn't look up, with the reason.
+        subzones: The names below the zone that are delegated to us, although the zone isn't.
 
     Returns:
-        All problems, those of the parent zone before ours. The same problem at several servers is
-        one finding.
+        All problems: those of the configuration, of the parent zone, and then ours. The same
+        problem at several servers is one finding.
     """
+    # The other remedies assume that the configuration is right. They would move the whole zone, or
+    # publish the private addresses.
+    if subzones:
+        return [_wrong_zone(expected, subzones)]
+    missing = expected.nameservers.keys() - {server.name for server in ours} - unresolved.keys()
+    private = dict(_private_addresses(expected, parents))
+    expected = replace(expected, nameservers={**expected.nameservers, **dict.fromkeys(private, ())})
+    ours = [one for one in ours if not (one.name in private and is_private(one.address))]
+
     # Collect the servers at which each problem occurs, so that it is reported only once.
     servers_by_finding: dict[Finding, list[str]] = {}
     for name, reason in unresolved.items():
@@ -158,8 +173,8 @@ def find_problems(
         Finding(finding.kind, finding.message, finding.remedy, tuple(servers))
         for finding, servers in servers_by_finding.items()
     ]
-    missing = expected.nameservers.keys() - {server.name for server in ours} - unresolved.keys()
     return [
+        *private.values(),
         *merged,
         *_address_problems(missing, expected.zone, parents, ours),
         *_consistency_problems(expected, ours),
@@ -180,6 +195,49 @@ def _address_problems(
             yield Finding(
                 "no_route", f"this machine has no route to any server of {zone_label}", remedy
             )
+
+
+# Mistakes in the configuration
+
+
+def _private_addresses(
+    expected: Delegation, parents: Sequence[NameServer]
+) -> Iterator[tuple[str, Finding]]:
+    """Report each name server with a private address, if the parent's servers or its glue are public.
+
+    Correct glue doesn't help: BIND and PowerDNS replace it with the addresses in the zone itself.
+    """
+    for host, addresses in expected.nameservers.items():
+        referrals = (server.udp for server in parents if server.udp)
+        glue = sorted({one for referral in referrals for one in referral.glue.get(host, ())})
+        private = ", ".join(filter(is_private, addresses))
+        if private and any(map(_is_public, (*glue, *(server.address for server in parents)))):
+            message = (
+                f"{host} has the private address {private}, but {expected.zone} seems to be "
+                "public: resolvers on the Internet can't reach it, and may answer SERVFAIL"
+            )
+            remedy = "write only the edge's public address in the zone's `nameservers`"
+            if public := ", ".join(filter(_is_public, glue)):
+                remedy += f" (the parent zone has {public})"
+            else:
+                remedy += "; for an internal zone, specify an internal server with --parent ADDRESS"
+            yield host, Finding("private_address", message, remedy)
+
+
+def _is_public(address: str) -> bool:
+    return not (is_private(address) or ip_address(address).is_loopback)
+
+
+def _wrong_zone(expected: Delegation, subzones: Sequence[str]) -> Finding:
+    """Report a zone that is larger than what has been delegated."""
+    names = " and ".join(subzones)
+    hosts = ", ".join(f"{host}.: []" for host in expected.nameservers)
+    message = f"the edges serve the zone {expected.zone}, but the delegation is only for {names}"
+    remedy = (
+        f"in gslb.yaml, replace the zone {expected.zone} with {names}, with `nameservers: "
+        f"{{{hosts}}}`, and keep the addresses of these hosts at your DNS provider"
+    )
+    return Finding("zone_too_large", message, remedy)
 
 
 # The parent's servers

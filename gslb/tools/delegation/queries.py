@@ -8,7 +8,7 @@ import errno
 import itertools
 import os
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import NamedTuple
@@ -40,8 +40,10 @@ TRY_S = 2.0
 TRIES = 3
 # The timeout of a lookup with this machine's resolver.
 RESOLVE_S = 10.0
-# The answers of at most this many services are compared.
+# At most this many services are queried.
 SERVICES_MAX = 10
+# At most this many addresses of the zone's present provider are asked about its services.
+PROVIDER_ADDRESSES_MAX = 4
 # At most this many CNAMEs are looked for in the parent zone.
 CNAMES_MAX = 50
 # The client subnets for which answers are compared. They are in Berlin, New York and Mumbai.
@@ -67,12 +69,14 @@ class Observed:
         parents: The servers of the parent zone.
         ours: The servers of our zone.
         unresolved: The names that this machine's resolver couldn't look up, with the reason.
+        subzones: The services that are delegated to our servers, although their zone isn't.
     """
 
     parent: str
     parents: list[NameServer]
     ours: list[NameServer]
     unresolved: dict[str, str]
+    subzones: list[str]
 
 
 class NoRoute(Exception):
@@ -119,7 +123,10 @@ async def observe(expected: Delegation, parent: tuple[str, int] | None) -> Obser
         *(query(server, ours=False) for server in parents),
         *(query(server, ours=True) for server in own_servers[:SERVERS_MAX]),
     )
-    return Observed(parent_name, results[: len(parents)], results[len(parents) :], unresolved)
+    referrals, ours = results[: len(parents)], results[len(parents) :]
+    provider = await _present_provider(expected, parents, referrals) if expected.names else []
+    subzones = await _delegated_services(expected, provider[:PROVIDER_ADDRESSES_MAX])
+    return Observed(parent_name, referrals, ours, unresolved, subzones)
 
 
 # Finding the servers
@@ -145,6 +152,39 @@ async def _parent_servers(zone: str, unresolved: dict[str, str]) -> tuple[str, l
     if not servers:
         unresolved.update(failed or dict.fromkeys(hosts, "it has no address"))
     return name_text(name), servers
+
+
+async def _present_provider(
+    expected: Delegation, parents: Sequence[ServerAddress], replies: Sequence[NameServer]
+) -> list[ServerAddress]:
+    """Find the servers that answer for the zone's names instead of ours, if there are any."""
+    for parent, reply in zip(parents, replies, strict=True):
+        if reply.udp is None or reply.udp.error:
+            continue
+        hosts, glue = sorted(reply.udp.nameservers), reply.udp.glue
+        if not hosts:
+            return [parent]
+        if expected.nameservers.keys().isdisjoint(hosts):
+            with_glue = [ServerAddress(host, one) for host in hosts for one in glue.get(host, ())]
+            return with_glue or await _find_addresses(hosts, {})
+    return []
+
+
+async def _delegated_services(expected: Delegation, servers: Sequence[ServerAddress]) -> list[str]:
+    """Return the services for which any of these servers has NS records that name ours."""
+
+    async def is_delegated(name: str, server: ServerAddress) -> bool:
+        # A lost packet is ignored: the zone is then reported as not delegated.
+        with contextlib.suppress(*QUERY_ERRORS):
+            records = _record_set(await query_server(name, "NS", server), name, "NS") or ()
+            return any(name_text(record.target) in expected.nameservers for record in records)
+        return False
+
+    # www is the name that is most often delegated alone, so it must not be cut off.
+    names = sorted(expected.names, key=lambda name: not name.startswith("www."))[:SERVICES_MAX]
+    questions = list(itertools.product(names, servers))
+    found = await asyncio.gather(*itertools.starmap(is_delegated, questions))
+    return sorted({name for name, _ in itertools.compress(questions, found)} - {expected.zone})
 
 
 async def _find_addresses(hosts: Iterable[str], unresolved: dict[str, str]) -> list[ServerAddress]:

@@ -150,16 +150,26 @@ def test_only_answers_that_edges_must_share_are_compared(tmp_path):
     east = "region: east\nlocation: {latitude: 1, longitude: 1}\ntargets: [lb.example.net]\nurl: http://lb.example.net\n"
     files = {**FILES, "gslb.yaml": FILES["gslb.yaml"].replace("services:\n", rotating)}
     write(tmp_path, files)
-    assert configured(tmp_path, "example.com")[0].services == ("www.example.com", "api.example.com")
+    assert configured(tmp_path, "example.com").services == ("www.example.com", "api.example.com")
     (tmp_path / "a.key").write_text("A" * 43 + "=")
     secondaries = "    ttl: 1h\n    secondaries: [{key: a, secret: {file: a.key}}]\n"
     write(
         tmp_path, {**files, "gslb.yaml": files["gslb.yaml"].replace("    ttl: 1h\n", secondaries)}
     )
-    assert configured(tmp_path, "example.com")[0].services == (), "they can't steer"
+    assert configured(tmp_path, "example.com").services == (), "they can't steer"
     # each edge resolves the name itself
     write(tmp_path, {**files, "east.yaml": f"{east}check: {{type: tcp}}\n"})
-    assert configured(tmp_path, "Example.com.")[0].services == ()
+    assert configured(tmp_path, "Example.com.").services == ()
+
+
+@pytest.mark.parametrize(("limit", "is_compared"), [(1, False), (2, True)])
+def test_a_rotating_choice_of_addresses_is_not_compared(limit, is_compared, tmp_path):
+    service = (
+        "services:\n  one.example.com: {regions: [west], addresses: {west: [192.0.2.1, 192.0.2.2]},"
+        f" steering: [{{limit: {{addresses: {limit}}}}}]}}\n"
+    )
+    write(tmp_path, {**FILES, "gslb.yaml": FILES["gslb.yaml"].replace("services:\n", service)})
+    assert ("one.example.com" in configured(tmp_path, "example.com").services) is is_compared
 
 
 @pytest.mark.parametrize(("listen", "shown"), [('["127.0.0.1:8080"]', True), ("[]", False)])

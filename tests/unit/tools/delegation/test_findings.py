@@ -84,6 +84,29 @@ def test_faulty_name_server_responses_yield_the_matching_findings(udp, tcp, expe
     assert kinds(udp=udp, tcp=tcp) == expected
 
 
+@pytest.mark.parametrize(
+    ("parent", "glue", "expected"),
+    [
+        ("192.0.2.1", "198.51.100.53", ["private_address"]),
+        ("192.0.2.1", "10.0.0.53", ["private_address"]),
+        ("10.0.0.1", "198.51.100.53", ["private_address"]),  # a hidden primary
+        ("10.0.0.1", "10.0.0.53", ["unreachable"]),  # a company's internal zone
+        ("127.0.0.1", "10.0.0.53", ["unreachable"]),
+    ],
+)
+def test_a_private_address_is_a_mistake_only_in_a_public_zone(parent, glue, expected):
+    delegation = Delegation(ZONE, {NS2: ("10.0.0.53",)})
+    referral = replace(REFERRAL, nameservers=frozenset({NS2}), glue={NS2: frozenset({glue})})
+    ours = [NameServer(NS2, "10.0.0.53", SILENT, SILENT)]
+    findings = find_problems(delegation, [NameServer("", parent, referral)], ours)
+    assert [finding.kind for finding in findings] == expected
+
+
+def test_a_private_address_hides_no_other_problem():
+    delegation = replace(DELEGATION, nameservers={**DELEGATION.nameservers, NS1: ("10.0.0.53",)})
+    assert kinds(tcp=SILENT, delegation=delegation) == ["private_address", "tcp"]
+
+
 def test_the_ttl_of_a_registry_is_its_own():
     name = Delegation("example.com", {"ns.example.net": ()})
     referral = Answers(authoritative=False, nameservers=frozenset(name.nameservers), ttl_s=172_800)
