@@ -66,6 +66,7 @@ nav:
           - Alerts: howto/alerts.md
           - Admin access: howto/admin.md
           - Kubernetes: howto/kubernetes.md
+          - A company network: howto/company-network.md
           - Migrate a domain: howto/migration.md
           - Come from nginx, HAProxy or Traefik: howto/coming-from.md
           - Downloads from mirrors: howto/mirrors.md

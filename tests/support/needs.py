@@ -14,7 +14,9 @@ from pathlib import Path
 
 # The PATH with which the run began. Tests get another one (selection.py), so a pytest inside a test sees less.
 _CACHE = Path(__file__).resolve().parents[2] / ".cache"
-_CONDA_BINS = [str(_CACHE / name / "bin") for name in ("traefik", "helm")]  # see the Makefile
+_CONDA_BINS = [
+    str(_CACHE / name / "bin") for name in ("traefik", "helm", "coredns")
+]  # see the Makefile
 FULL_PATH = os.pathsep.join(
     (os.environ.get("PATH", os.defpath), "/usr/sbin", "/sbin", *_CONDA_BINS)
 )
@@ -33,9 +35,11 @@ PACKAGES = {  # Debian's package for each program
     "certbot-dns-rfc2136": "python3-certbot-dns-rfc2136",
     "certutil": "libnss3-tools",
     "chromium": "chromium",
+    "coredns": "",  # like traefik
     "curl": "curl",
     "delv": "bind9-dnsutils",
     "dig": "bind9-dnsutils",
+    "dnsmasq": "dnsmasq-base",
     "dnsviz": "dnsviz",
     "flock": "util-linux",
     "gcc": "gcc",
@@ -54,6 +58,7 @@ PACKAGES = {  # Debian's package for each program
     "lego": "lego",
     "logrotate": "logrotate",
     "mount": "mount",
+    "named": "bind9",
     "named-compilezone": "bind9-utils",
     "nft": "nftables",
     "nginx": "nginx",
