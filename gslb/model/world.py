@@ -195,7 +195,7 @@ class Status:
     """Which regions and servers are up.
 
     Attributes:
-        generation: Changes only with something that steering uses (`steers` in steering/engine.py).
+        generation: Changes only with something that steering uses (`steering_key` in steering/engine.py).
         servers: The servers that are not UP, by ``pool/server id``.
         last_resort: The regions to answer with, for each service that has no usable region
             (health/regions/last_resort.py).

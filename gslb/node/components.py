@@ -498,6 +498,7 @@ class Components:
         )
         self._alerts.known_impact = self._cluster.known_impact
         self._client_map = ClientMap(context, plans, publisher, members, self.leaders.known)
+        self._cluster.steering_version = self._client_map.version
         self._server_tables = ServerTables(
             context,
             plans,

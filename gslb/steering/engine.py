@@ -462,32 +462,32 @@ def address_choices(regions: Sequence[Region], family: int, limit: int) -> list[
     return list(dict.fromkeys(frozenset(shared_addresses(turn, family, limit)) for turn in turns))
 
 
-def steering_key(status: Status) -> tuple[Hashable | Mapping[str, object], ...]:
-    """Return the parts of a Status that decisions depend on, without texts and ages.
-
-    A Status keeps its generation as long as this key doesn't change.
-    """
-    regions = {
-        name: (region.forced, region.session_share, *_state_and_weight(region))
-        for name, region in status.regions.items()
-    }
-    services = {name: _state_and_weight(service) for name, service in status.services.items()}
-    leaders = {
-        name: (
-            leadership.region,
-            leadership.is_settled,
-            leadership.is_cut_off,
-            [(check.state, check.changes_in_s) for check in leadership.checks.values()],
-        )
-        for name, leadership in status.leaders.items()
-    }
+def destination_key(status: Status) -> tuple[object, ...]:
+    """Return the parts of a Status that decide which regions and addresses a client gets."""
+    regions, services = (
+        {name: (one.state, one.forced, one.traffic_weight.for_steering()) for name, one in statuses}
+        for statuses in (status.regions.items(), status.services.items())
+    )
+    leaders = {name: (one.region, one.is_cut_off) for name, one in status.leaders.items()}
     others = status.last_resort, status.addresses, status.held, status.geo_missing
     return regions, services, leaders, status.spillover_key, *others
 
 
-def _state_and_weight(health: RegionStatus) -> tuple[Hashable, ...]:
-    weight = health.traffic_weight.for_steering()
-    return health.state, health.is_only_slow, health.changes_in_s, weight
+def steering_key(status: Status) -> tuple[object, ...]:
+    """Return the parts of a Status that decisions depend on, without texts and ages.
+
+    To `destination_key` it adds what decides TTLs, and the sessions and retries of a proxy. A Status
+    keeps its generation as long as this key doesn't change.
+    """
+    regions, services = (
+        {name: (one.changes_in_s, one.session_share, one.is_only_slow) for name, one in statuses}
+        for statuses in (status.regions.items(), status.services.items())
+    )
+    leaders = {
+        name: (one.is_settled, [(check.state, check.changes_in_s) for check in one.checks.values()])
+        for name, one in status.leaders.items()
+    }
+    return destination_key(status), regions, services, leaders
 
 
 def _run_chain(

@@ -89,7 +89,7 @@ class OverridePreviews:
         after = after_override(
             self._clients.status, pairs, target, action, self._cluster.state_by_health
         )
-        locations = await self._clients.find(after=after)
+        locations = await self._clients.preview(after)
         regions = self._load_changes(
             shares_by_region(locations, before=True), shares_by_region(locations)
         )

@@ -2,6 +2,9 @@
 
 Edges report the locations of their recent DNS clients, so that every node can respond. The
 calculation is in client_map.py.
+
+All maps are calculated from one snapshot of their inputs, which has a version. `GET /cluster` has that
+version, so a dashboard knows when to fetch its map again, and any number of dashboards share the work.
 """
 
 from __future__ import annotations
@@ -10,13 +13,14 @@ import asyncio
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Hashable, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
+from functools import partial
 
 from gslb.admin.handlers import Operations
 from gslb.admin.request_schema import ClientsQuery
 from gslb.control.cluster.members import Members
 from gslb.control.plans.comparison.answers import steered_by
-from gslb.control.plans.comparison.statuses import destinations, with_known_regions, with_own_region
+from gslb.control.plans.comparison.statuses import with_known_regions, with_own_region
 from gslb.control.plans.component import Plans
 from gslb.control.plans.plan_comparison import locator_of
 from gslb.control.status.client_map import (
@@ -35,15 +39,52 @@ from gslb.model.identifiers import service_key
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
+from gslb.steering.engine import destination_key
 from gslb.steering.restrictions import fenced_groups, group_key
 
 TICK_S = 1.0
 GATHER_S = 60.0  # the interval at which an edge groups its recent client subnets
 FIRST_S = 5.0  # the same, while fewer than NETWORKS_MIN are known
 NETWORKS_MIN = 30  # fewer subnets don't show where the clients are
-BEFORE_S = 3600.0  # the age of the Status that the map compares with
-CHANGES_MAX = 200  # Statuses that are kept for that time
+BEFORE_MINUTES = 60  # the age of the Status that the map compares with
 CACHED_MAX = 16  # cached maps; services that are steered alike share one
+# Weights may change several times a second, and with 24 regions a map takes up to 0.6 s. So a snapshot
+# is kept for a multiple of the time that its maps have taken, within these limits.
+KEEP_FACTOR = 4
+KEEP_MIN_S = 1.0
+KEEP_MAX_S = 5.0
+
+
+@dataclass(slots=True)
+class _Snapshot:
+    """The inputs of the maps at one moment, and the maps that have been calculated from them."""
+
+    version: int
+    taken_at: float
+    plan: Plan
+    networks: Counter[int]
+    before: Status
+    current: Status
+    maps: dict[Hashable, list[ClientGroup]] = field(default_factory=dict)  # by `_cache_key`
+    work_s: float = 0.0
+
+    async def timed(self, calculate: Callable[[], list[ClientGroup]]) -> list[ClientGroup]:
+        """Calculate a map in a thread, and add its duration to `work_s`."""
+        began = time.monotonic()
+        groups = await asyncio.to_thread(calculate)
+        self.work_s += time.monotonic() - began
+        return groups
+
+    def is_kept(self, now: float) -> bool:
+        return now - self.taken_at < min(KEEP_MAX_S, max(KEEP_MIN_S, KEEP_FACTOR * self.work_s))
+
+    def has_same_maps(self, other: _Snapshot) -> bool:
+        statuses = (self.before, other.before), (self.current, other.current)
+        return (
+            self.plan.generation == other.plan.generation
+            and self.networks == other.networks
+            and all(a == b or destination_key(a) == destination_key(b) for a, b in statuses)
+        )
 
 
 class ClientMap(Component):
@@ -67,22 +108,17 @@ class ClientMap(Component):
         self._members = members
         self._leaders = leaders
         self._own: dict[int, int] = {}  # the result of `group_by_location` for this edge
-        self._past = deque[tuple[float, Status]](maxlen=CHANGES_MAX)
-        # By `_cache_key`: the inputs of a map, and the map.
-        self._cache: dict[Hashable, tuple[object, list[ClientGroup]]] = {}
-        self._lock = asyncio.Lock()  # a map may take half a second of CPU time
+        self._past = deque[Status](maxlen=BEFORE_MINUTES + 1)  # one for each minute
+        self._snapshot: _Snapshot | None = None
+        self._lock = asyncio.Lock()  # one map at a time
 
     async def run(self) -> None:
-        gather_at = 0.0
-        last: Status | None = None
+        gather_at = remember_at = 0.0
         while True:
             now = time.monotonic()
-            status = self.status
-            if last is None or (status != last and destinations(status) != destinations(last)):
-                self._past.append((now, status))
-            last = status
-            while len(self._past) > 1 and self._past[1][0] < now - BEFORE_S:
-                self._past.popleft()
+            if now >= remember_at:
+                remember_at = now + 60.0
+                self._past.append(self.status)
             if self._context.role == "edge" and now >= gather_at:
                 gather_at = now + (GATHER_S if sum(self._own.values()) >= NETWORKS_MIN else FIRST_S)
                 recent = Counter(
@@ -113,57 +149,58 @@ class ClientMap(Component):
                 networks.update(dict(locations))
         return networks
 
-    async def find(
-        self, service: str | None = None, after: Status | None = None
-    ) -> list[ClientGroup]:
+    def version(self) -> int:
+        """Return a number that changes whenever the response of `GET /clients` may change."""
+        return self._newest().version
+
+    def _newest(self) -> _Snapshot:
+        old = self._snapshot
+        now = time.monotonic()
+        if old is not None and old.is_kept(now):
+            return old
+        # Start at the time, so that a dashboard also notices a change across a restart.
+        version = old.version + 1 if old else self._context.now_ms()
+        current = self.status
+        before = with_known_regions(self._past[0], current) if self._past else current
+        new = _Snapshot(version, now, self._plans.plan, self._networks(), before, current)
+        self._snapshot = old if old and old.has_same_maps(new) else new
+        return self._snapshot
+
+    async def find(self, service: str | None = None) -> ClientMapResponse:
         """Find the regions that clients get now, and those that they got an hour ago.
 
         Args:
             service: The name of a service, or None for all services.
-            after: If given, compare this Status with the current one instead.
 
         Raises:
             ChangeRefused: If the service is unknown.
             GeoError: If the clients can't be located.
         """
-        plan = self._plans.plan
-        now = self.status
-        if service and service not in plan.services:
-            raise ChangeRefused(f"{service!r} is not a service", 404, "service")
-        if after is not None or not self._past:
-            before = now
-        else:
-            before = with_known_regions(self._past[0][1], now)
-        networks = self._networks()
-
-        def compute() -> list[ClientGroup]:
-            locator = locator_of(plan)
-            if networks.total() >= NETWORKS_MIN:
-                locations = group_by_location(networks, locator)
-            else:
-                locations = evenly_spread(locator)
-            return client_groups(plan, locator, locations, before, after or now, service)
-
-        if after is not None:
-            async with self._lock:
-                return await asyncio.to_thread(compute)
-        inputs = (plan.generation, destinations(before), destinations(now), networks)
-        key = _cache_key(plan.services[service], before, now) if service else None
         async with self._lock:
-            if key not in self._cache or self._cache[key][0] != inputs:
-                if len(self._cache) >= CACHED_MAX:
-                    self._cache.clear()
-                self._cache[key] = (inputs, await asyncio.to_thread(compute))
-            return self._cache[key][1]
+            snapshot = self._newest()
+            plan, networks, maps = snapshot.plan, snapshot.networks, snapshot.maps
+            if service and service not in plan.services:
+                raise ChangeRefused(f"{service!r} is not a service", 404, "service")
+            statuses = snapshot.before, snapshot.current
+            key = _cache_key(plan.services[service], *statuses) if service else None
+            if key not in maps:
+                if len(maps) >= CACHED_MAX:
+                    maps.clear()
+                maps[key] = await snapshot.timed(partial(_map, plan, networks, *statuses, service))
+            return ClientMapResponse(networks.total() >= NETWORKS_MIN, maps[key])
+
+    async def preview(self, after: Status) -> list[ClientGroup]:
+        """Find the regions that the clients of all services get now, and would get with `after`."""
+        inputs = self._plans.plan, self._networks(), self.status, after
+        async with self._lock:
+            return await self._newest().timed(partial(_map, *inputs, None))
 
     def add_routes(self, api: Operations) -> None:
         api.get("/clients", "The locations of the clients, and their regions", self._clients)
         api.get("/services", "The services with their regions and policies", self._services)
 
     async def _clients(self, query: ClientsQuery) -> ClientMapResponse:
-        # Read this first: more clients may become known while `find` waits.
-        is_measured = self._networks().total() >= NETWORKS_MIN
-        return ClientMapResponse(is_measured, await self.find(query.service or None))
+        return await self.find(query.service or None)
 
     def _services(self) -> ConfiguredServices:
         services = [
@@ -177,6 +214,15 @@ class ClientMap(Component):
             if not service.home
         ]
         return ConfiguredServices(services)
+
+
+def _map(
+    plan: Plan, networks: Counter[int], before: Status, after: Status, service: str | None
+) -> list[ClientGroup]:
+    locator = locator_of(plan)
+    is_measured = networks.total() >= NETWORKS_MIN
+    locations = group_by_location(networks, locator) if is_measured else evenly_spread(locator)
+    return client_groups(plan, locator, locations, before, after, service)
 
 
 def _cache_key(service: Service, *statuses: Status) -> Hashable:

@@ -240,3 +240,4 @@ class ClusterResponse:
     nodes: ClusterNodeCounts
     missing: Sequence[MissingClusterNode]
     isolation_reason: Annotated[str, doc("why this node receives no reports; empty if it does")]
+    steering_version: Annotated[int, doc("changes when `GET /clients` may have a new response")] = 0

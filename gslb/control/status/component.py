@@ -85,6 +85,7 @@ class ClusterMonitor(Component):
         self._problems = problems
         self._history = history
         self._silences = silences
+        self.steering_version: Callable[[], int] = int  # set to `ClientMap.version`
         self.last_moment: Moment | None = None
 
     async def run(self) -> None:
@@ -113,7 +114,8 @@ class ClusterMonitor(Component):
                 events = await self._history.events(EventFilter(), EVENTS_READ)
         except TimeoutError:
             events = None
-        return cluster_view(self._facts(events, time.monotonic()))
+        view = cluster_view(self._facts(events, time.monotonic()))
+        return replace(view, steering_version=self.steering_version())
 
     def known_impact(self) -> str | None:
         """Return how clients are affected, if there is evidence that they may be."""

@@ -1,6 +1,6 @@
 """Serves `GET /stream`, which sends the response of `GET /cluster` to dashboards on each change.
 
-All streams share one response, which is built at most once a second.
+All streams share one response, which is built once a second, and when the steering changes.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from gslb.runtime.component import Component
 STREAMS_MAX = 200  # for each identity; all clients without a token share one
 EVENT_STREAM = "text/event-stream"
 TICK_S = 1.0
+POLL_S = 0.25  # how soon a change of the steering is noticed
 IDLE_TIMEOUT_S = 10.0  # after this time without events, a dashboard considers its node unreachable
 HEARTBEAT = b"event: beat\ndata:\n\n"
 
@@ -31,7 +32,7 @@ class DashboardFeed(Component):
 
     def __init__(self, cluster: ClusterMonitor) -> None:
         self._cluster = cluster
-        self._built_at = 0.0
+        self._built_at = self._polled_at = 0.0
         self._event = b""
         self._content: ClusterResponse | None = None  # of the event, without its timestamp
         self._lock = asyncio.Lock()
@@ -41,10 +42,18 @@ class DashboardFeed(Component):
         text = "The response of `/v1/cluster` after each change, as server-sent events"
         api.get(STREAM, text, self._stream, media=EVENT_STREAM)
 
+    def _is_outdated(self, now: float) -> bool:
+        if self._content is None or now - self._built_at >= TICK_S:
+            return True
+        if now - self._polled_at < POLL_S / 2:  # another stream has just asked
+            return False
+        self._polled_at = now
+        return self._cluster.steering_version() != self._content.steering_version
+
     async def _newest(self) -> bytes:
         """Return the current event. It is the same object until the content changes."""
         async with self._lock:
-            if time.monotonic() - self._built_at >= TICK_S:
+            if self._is_outdated(time.monotonic()):
                 view = await self._cluster.view()
                 self._built_at = time.monotonic()
                 content = replace(view, at=0.0)
@@ -74,7 +83,7 @@ class DashboardFeed(Component):
                         await response.write(event if event is not sent else HEARTBEAT)
                     sent = event
                     sent_at = now
-                await asyncio.sleep(TICK_S)
+                await asyncio.sleep(POLL_S)
         except (ConnectionError, TimeoutError):
             pass
         finally:

@@ -664,7 +664,7 @@ async def test_anonymous_dashboard_stream_limit_does_not_block_operators(monkeyp
         return cluster_view(facts())
 
     app = make_app(
-        [page_feed.DashboardFeed(SimpleNamespace(view=view)).add_routes],
+        [page_feed.DashboardFeed(SimpleNamespace(view=view, steering_version=int)).add_routes],
         access=partial(with_operator, "sesame"),
     )
     sock = socket.create_server(("127.0.0.1", 0))

@@ -603,6 +603,15 @@ def test_steering_key_tracks_region_state_but_ignores_reason_text() -> None:
         ) is same
 
 
+def test_forcing_a_failed_service_down_alters_the_steering_key() -> None:
+    """If all regions are down, answers avoid those that are forced down."""
+    failed, forced = (
+        Status(services={"www@eu": RegionStatus(State.DOWN, forced=forced)})
+        for forced in (False, True)
+    )
+    assert engine.steering_key(failed) != engine.steering_key(forced)
+
+
 # A share of the clients
 
 

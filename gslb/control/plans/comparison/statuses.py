@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 
 from gslb.health.overrides import STATES, WEIGHT, matches
@@ -82,14 +82,3 @@ def after_override(
             for service, names in held.items()
         }
     return replace(status, regions=regions, services=services, held=held)
-
-
-def destinations(status: Status) -> tuple[object, ...]:
-    """Return the parts of a Status that decide where clients go, without texts and times."""
-    leaders = {service: leader.region for service, leader in status.leaders.items()}
-    states = _states(status.regions), _states(status.services)
-    return *states, status.last_resort, status.held, leaders
-
-
-def _states(statuses: Mapping[str, RegionStatus]) -> Mapping[str, Hashable]:
-    return {name: (status.state, status.traffic_weight.in_dns) for name, status in statuses.items()}

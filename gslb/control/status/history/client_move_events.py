@@ -9,7 +9,7 @@ import asyncio
 import logging
 
 from gslb.common.events import emit
-from gslb.control.plans.comparison.statuses import destinations, with_known_regions
+from gslb.control.plans.comparison.statuses import with_known_regions
 from gslb.control.plans.component import Plans
 from gslb.control.plans.plan_comparison import locator_of
 from gslb.control.status.history.client_moves import ClientMove, client_moves
@@ -17,6 +17,7 @@ from gslb.errors import GeoError
 from gslb.model import Status
 from gslb.runtime.component import Component
 from gslb.runtime.publisher import Publisher
+from gslb.steering.engine import destination_key
 
 TICK_S = 1.0
 SETTLE_S = 2.0  # one problem often changes several states
@@ -40,7 +41,7 @@ class ClientMoves(Component):
         while True:
             await asyncio.sleep(TICK_S)
             status = self._publisher.status
-            if status is before or destinations(status) == destinations(before):
+            if status is before or destination_key(status) == destination_key(before):
                 before = status
                 continue
             await asyncio.sleep(SETTLE_S)

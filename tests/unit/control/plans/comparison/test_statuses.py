@@ -2,7 +2,7 @@ from dataclasses import replace
 
 import pytest
 
-from gslb.control.plans.comparison.statuses import after_override, destinations, with_known_regions
+from gslb.control.plans.comparison.statuses import after_override, with_known_regions
 from gslb.model import Leadership, OverrideTarget, RegionStatus, State, Status
 
 UP, DOWN, DRAINING, UNKNOWN = (
@@ -45,14 +45,6 @@ def test_region_leaving_unknown_state_is_not_counted_as_a_change():
     before = Status(regions={"eu-west": UNKNOWN, "us-east": UP})
     after = Status(regions={"eu-west": DOWN, "us-east": DOWN})
     assert with_known_regions(before, after).regions == {"eu-west": DOWN, "us-east": UP}
-
-
-def test_changed_status_reason_does_not_change_destinations():
-    other = replace(
-        STATUS, regions=STATUS.regions | {"eu-west": replace(UP, reason="3 of 3 see it up")}
-    )
-    assert destinations(other) == destinations(STATUS)
-    assert destinations(overridden("eu-west", "drain")) != destinations(STATUS)
 
 
 def test_finding_the_first_leader_has_moved_nobody():
