@@ -48,17 +48,15 @@ Date.now = () => Real.UTC(2001, 0);
 """
 
 
-@pytest.fixture(scope="module")
-def demo(tmp_path_factory):
-    """The running demo: its sandbox, and the address that it prints."""
-    sandbox = Sandbox(tmp_path_factory.mktemp("page"))
+@contextlib.contextmanager
+def running_demo(sandbox, visitor_interval_s):
+    """Runs the demo, and yields the address that it prints."""
     one_worker(sandbox)
     for region in ("eu-west", "us-east", "ap-south"):
         # fewer health checks
         sandbox.file(f"{region}.yaml").set("balancer/pools/web/health/interval", "3s")
-    # fewer requests, as many DNS queries
     env = os.environ | constants_environment(
-        sandbox.constants | {"tools.demo.visitors.INTERVAL_S": 15.0}
+        sandbox.constants | {"tools.demo.visitors.INTERVAL_S": visitor_interval_s}
     )
     out = sandbox.folder / "out"
     with out.open("w") as log:
@@ -73,10 +71,18 @@ def demo(tmp_path_factory):
     try:
         until(lambda: "Logs are in" in out.read_text(), 60, "the demo runs")
         sandbox.wait_ready(60)
-        yield sandbox, re.search(r"http://\S+#token=\S+", out.read_text())[0]
+        yield re.search(r"http://\S+#token=\S+", out.read_text())[0]
     finally:
         os.killpg(process.pid, signal.SIGINT)
         process.wait(30)
+
+
+@pytest.fixture(scope="module")
+def demo(tmp_path_factory):
+    """The running demo: its sandbox, and the address that it prints."""
+    sandbox = Sandbox(tmp_path_factory.mktemp("page"))
+    with running_demo(sandbox, 15.0) as address:  # fewer requests, as many DNS queries
+        yield sandbox, address
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
@@ -219,6 +225,57 @@ async def test_a_page_stays_open_while_its_node_restarts_and_until_its_token_is_
                 await asyncio.to_thread(sandbox.gslb, "reload", "--node", sandbox.admin)
             ).returncode == 0
             await page.shows("Your token: ")
+
+
+async def test_the_views_follow_the_steering_without_any_timer(sandbox, browser):
+    """The page's timers never fire here, so only an event from the node can make it fetch a map."""
+    # The leader is the region whose button Errors is pressed.
+    check = {"type": "http", "path": "/primary", "expect": 500, "rise": 1, "fall": 1}
+    database = {"regions": ["eu-west", "us-east"], "steering": ["leader"], "check": check}
+    sandbox.file("gslb.yaml").update("services", **{"db.example.com": database})
+    sandbox.constants["health.passive.dns_weight.DNS_LAG_S"] = 2.0
+    with running_demo(sandbox, 5.0) as address:
+        async with opened(browser, address, "setInterval = () => 0") as page:
+
+            async def press(label):
+                await browser.look(f"document.querySelector('[aria-label=\"{label}\"]').click()")
+
+            await page.show("overview/US/www.example.com")
+            await page.shows(r"are sent by DNS to us-east\n")
+            set_override(sandbox, target="www.example.com@us-east", action="weight", percent=50)
+            await page.shows(r"are sent by DNS to .*us-east \d+\s%")
+            set_override(sandbox, target="www.example.com@us-east", action="weight", percent=0)
+            await page.shows(r"are sent by DNS to (?!.*us-east)")
+            set_override(sandbox, target="www.example.com@us-east", action="weight")
+            await page.shows(r"are sent by DNS to us-east\n")
+
+            for view, before, after in (
+                ("service/www.example.com", r"ap-south\t[1-9]\d*\s%", r"ap-south\t0\s%"),
+                ("overrides/drain/ap-south", "of all clients move to", "No client moves"),
+            ):
+                await page.show(view)
+                await page.shows(before)
+                set_override(sandbox, target="ap-south", action="drain")
+                await page.shows(after)
+                set_override(sandbox, target="ap-south", action="auto")
+                await page.shows(before)
+
+            await page.show("overview//db.example.com")
+            await press("Errors: us-east")
+            await page.shows(r"are served by us-east\n")
+            await press("Repair: us-east")
+            await press("Errors: eu-west")
+            await page.shows(r"are served by eu-west\n")
+
+            # The errors begin a spillover, and DNS follows it.
+            await page.show("overview/DE/www.example.com")
+            await page.shows(r"are sent by DNS to .*(us-east|ap-south)", 90)
+
+            await page.show("overview/JP/www.example.com")
+            await page.shows(r"are sent by DNS to ap-south")
+            await press("Kill: ap-south")
+            await page.shows(r"are sent by DNS to (?!.*ap-south)")
+            assert browser.errors == []
 
 
 async def test_the_token_is_only_in_the_session_storage(demo, browser):
@@ -396,6 +453,19 @@ async def test_the_header_keeps_one_row_when_nodes_are_missing(demo, browser):
             ), width
 
 
+async def test_the_first_screen_has_the_map_and_the_regions_with_bars_to_scale(demo, browser):
+    async with opened(browser, demo[1]) as page:
+        await page.shows(r"(?s)Kill.*No client impact.*us-east\t[1-9]\d\s%", 40)
+        bottom = "document.querySelector('section.regions').getBoundingClientRect().bottom"
+        assert await browser.look(bottom) <= 900
+        bars = await browser.look(
+            "[...document.querySelectorAll('.regions td:nth-child(2)')].map(cell => "
+            "[100 * cell.firstChild.style.getPropertyValue('--value'), parseInt(cell.innerText)])"
+        )
+        lengths, numbers = zip(*bars, strict=True)
+        assert lengths == pytest.approx(numbers, abs=0.51)
+
+
 async def test_the_overview_shows_forwarded_requests_and_ends_its_charts_at_the_tiles(
     demo, browser
 ):
@@ -407,7 +477,8 @@ async def test_the_overview_shows_forwarded_requests_and_ends_its_charts_at_the_
               const {service} = state;
               const current = {"eu-west": 0.4, "us-east": 0.6};
               const place = {country: "DE", latitude: 52, longitude: 13, share: 1};
-              state.clients[service] = {locations: [{...place, current, previous: current}]};
+              const version = state.cluster.steering_version;
+              state.clients[service] = {version, locations: [{...place, current, previous: current}]};
               state.cluster.forwarded = [{service, region: "eu-west", destination: "us-east", fraction: 0.75}];
               state.cluster.totals.p95_s = 50;
               const traffic = {received: 0.07, served: 0.03, server_error_rate: 0.98, error_rate: 0.12};

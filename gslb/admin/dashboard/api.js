@@ -3,8 +3,6 @@
 
 const API_PREFIX = "/v1";
 const RECENT_INTERVAL_MS = 10_000;
-const CLIENTS_INTERVAL_MS = 60_000;
-const CHANGING_CLIENTS_INTERVAL_MS = 5000;
 const RECONNECT_DELAY_MS = 2000;
 const STREAM_TIMEOUT_MS = 12_000;
 const REORDER_WINDOW_MS = 5000;
@@ -58,7 +56,7 @@ export async function signIn(token) {
 export const state = {
   // The response of /cluster.
   cluster: null,
-  // The responses of /clients, by service; "" stands for all services.
+  // The responses of /clients, by service; "" stands for all services. See `loadClients`.
   clients: {},
   services: [],
   // The selected service, initially the first one in the configuration; "" for all.
@@ -76,26 +74,23 @@ export const nodeTime = () => state.cluster.at * 1000 + performance.now() - clus
 
 const listeners = new Set();
 
-/** Calls `listener` with "cluster" or "clients" after an update, and with "revoked" after a 401. */
+/**
+ * Calls `listener` with "cluster" after each update of `state.cluster`, before that with "steering"
+ * if clients may have moved, with "loaded" for data that no view waits for, and with "revoked"
+ * after a 401.
+ */
 export const subscribe = (listener) => listeners.add(listener);
 
-function notify(change) {
+export function notify(change) {
   for (const listener of listeners) listener(change);
 }
 
-// The inputs of steering. When they change, the clients' regions are fetched again.
-const steeringKey = (cluster) =>
-  JSON.stringify([
-    cluster.regions.map((region) => [region.name, region.condition, region.weight]),
-    cluster.overrides.length,
-  ]);
-
 function setCluster(cluster) {
-  const steeringChanged = state.cluster && steeringKey(state.cluster) !== steeringKey(cluster);
+  const steeringChanged = cluster.steering_version !== state.cluster?.steering_version;
   state.cluster = cluster;
   state.unreachableSince = 0;
   clusterReceivedAt = performance.now();
-  if (steeringChanged) refreshClients();
+  if (steeringChanged) notify("steering");
   notify("cluster");
 }
 
@@ -119,27 +114,18 @@ function onClusterEvent(cluster) {
 /** Fetches the cluster's state, so that the user sees a change without waiting for the stream. */
 export const refreshCluster = () => get("/cluster").then(onClusterResponse, () => {});
 
-const fetchClients = (service) => get("/clients", service && { service });
-
-/** Fetches the client locations of a service into `state.clients`, unless they are there. */
-export async function loadClients(service = "") {
-  state.clients[service] ??= await fetchClients(service);
-}
-
-async function refreshClients() {
-  for (const service of Object.keys(state.clients)) {
-    if (service && service !== state.service) {
-      // It is fetched again when the user selects this service.
-      delete state.clients[service];
-      continue;
-    }
-    try {
-      state.clients[service] = await fetchClients(service);
-    } catch {
-      // Keep the last response.
-    }
+/**
+ * Brings `state.clients[service]` up to date. A view calls it before it renders, so that its map
+ * agrees with its headline, and the node calculates only the maps that somebody looks at.
+ */
+export async function loadClients(service) {
+  const version = state.cluster.steering_version;
+  if (state.clients[service]?.version === version) return;
+  try {
+    state.clients[service] = { ...(await get("/clients", service && { service })), version };
+  } catch (error) {
+    if (!state.clients[service]) throw error; // Otherwise keep the last one until the next render.
   }
-  notify("clients");
 }
 
 async function refreshRecent() {
@@ -149,7 +135,7 @@ async function refreshRecent() {
   } catch {
     return; // Keep the last response.
   }
-  if (isFirst) notify("clients");
+  if (isFirst) notify("loaded");
 }
 
 let stream = null;
@@ -205,33 +191,16 @@ function checkStreamTimeout() {
   if (stream && performance.now() - streamActiveAt > STREAM_TIMEOUT_MS) markUnreachable();
 }
 
-function repeatWhileVisible(task, interval_ms) {
-  setInterval(() => {
-    if (!document.hidden) task();
-  }, interval_ms);
-}
-
 /** Fetches the initial data, and keeps `state` up to date from then on. */
 export async function start() {
-  const [cluster, allClients, { services }] = await Promise.all([
-    get("/cluster"),
-    get("/clients"),
-    get("/services"),
-  ]);
-  state.clients[""] = allClients;
+  const [cluster, { services }] = await Promise.all([get("/cluster"), get("/services")]);
   state.services = services;
   state.service = services[0]?.name ?? "";
   onClusterResponse(cluster);
   refreshRecent();
-  repeatWhileVisible(refreshRecent, RECENT_INTERVAL_MS);
-  repeatWhileVisible(refreshClients, CLIENTS_INTERVAL_MS);
-  // The first clients become known within seconds after the cluster starts. A spillover changes the
-  // DNS answers of single services, which `steeringKey` doesn't see.
-  repeatWhileVisible(() => {
-    const isStarting = Object.values(state.clients).some((clients) => !clients.measured);
-    const hasSpillover = state.cluster.regions.some((region) => region.condition === "spillover");
-    if (isStarting || hasSpillover) refreshClients();
-  }, CHANGING_CLIENTS_INTERVAL_MS);
+  setInterval(() => {
+    if (!document.hidden) refreshRecent();
+  }, RECENT_INTERVAL_MS);
   setInterval(checkStreamTimeout, 1000);
   document.addEventListener("visibilitychange", connectStream);
   connectStream();
@@ -330,13 +299,20 @@ export function countries(service = "") {
 /** Whether a problem is in a region: `eu-west/web/web-1`, `api@eu-west` and `eu-west` all are. */
 export const isInRegion = (problem, region) => problem.subject.region === region;
 
+const hasMeasuredShares = () => state.cluster.regions.some((region) => region.received !== null);
+
+/** Fetches what `regions()` needs for all services. */
+export async function loadRegionShares() {
+  if (!hasMeasuredShares()) await loadClients("");
+}
+
 /** The regions with their share of a service's clients, their load, worst problem and override. */
 export function regions(service = "") {
   const current = regionShares(service);
   const served = afterForwarding(current, service);
   // For all services, the tables have the same measurements as `gslb status`. For one service, or
   // with external load balancers, there is only the estimate from the client networks.
-  const isMeasured = !service && state.cluster.regions.some((region) => region.received !== null);
+  const isMeasured = !service && hasMeasuredShares();
   return state.cluster.regions.map((region) => {
     const hasLoad = region.capacity && region.requests_per_s !== null;
     // DNS may go on naming a region that is down, such as the last leader.

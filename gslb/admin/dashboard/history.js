@@ -1,6 +1,6 @@
 // The history of a pool: plots with a line for each server, in which those that differ have a colour.
 import { SCALES, axisTop, chart, counted, h, median, sum, valueAxis } from "/page/draw.js";
-import { get, nodeTime } from "/page/api.js";
+import { get, nodeTime, notify } from "/page/api.js";
 import { AT_SERVERS, notice, timestamp } from "/page/components.js";
 
 const SPANS = { 900: "15 min", 3600: "1 h", 21600: "6 h", 86400: "24 h" };
@@ -48,10 +48,12 @@ export function serverHistory(region, requestedSpan, pool = "") {
   const to = Math.floor((nodeTime() / 1000 - SETTLED_S) / 60) * 60;
   if (Math.abs(to - history.to) >= (history.metrics?.step_s ?? 60)) {
     history.to = to;
-    get("/cluster/server-metrics", { region, from: to - span_s, to, ...(pool && { pool }) }).then(
-      (metrics) => Object.assign(history, { metrics, error: null }),
-      (error) => Object.assign(history, { metrics: null, error: error.message }),
-    );
+    get("/cluster/server-metrics", { region, from: to - span_s, to, ...(pool && { pool }) })
+      .then(
+        (metrics) => Object.assign(history, { metrics, error: null }),
+        (error) => Object.assign(history, { metrics: null, error: error.message }),
+      )
+      .then(() => notify("loaded"));
   }
   return history;
 }

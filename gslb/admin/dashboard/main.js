@@ -5,6 +5,7 @@ import {
   forgetToken,
   get,
   isUnauthorized,
+  loadClients,
   nodeTime,
   signIn,
   start,
@@ -49,9 +50,10 @@ function currentRoute() {
 function searchField() {
   const routes = new Map();
   const suggestions = h("datalist", { id: "suggestions" });
-  const fillSuggestions = () => {
+  const fillSuggestions = async () => {
+    await loadClients(state.service).catch(() => {});
     routes.clear();
-    for (const { name, code } of countries()) routes.set(name, `overview/${code}`);
+    for (const { name, code } of countries(state.service)) routes.set(name, `overview/${code}`);
     for (const { name } of state.services) routes.set(name, `service/${name}`);
     for (const { name } of state.cluster.regions) routes.set(name, `region/${name}`);
     suggestions.replaceChildren(...[...routes.keys()].map((value) => h("option", { value })));
@@ -169,14 +171,14 @@ const isInteracting = () => performance.now() < pressedUntil || getSelection().t
 let latestRender = 0;
 let finishedRender = 0;
 let renderedAt = 0;
-let clientsChanged = false;
+let isOutdated = false;
 
 // Renders the current view in one step, once it has all its data, so that nothing flickers.
 // `reason` is "navigation", "selection" (by the user, within the view) or "refresh".
 async function render(reason) {
   const { name, segments } = currentRoute();
   const thisRender = ++latestRender;
-  clientsChanged = false;
+  isOutdated = false;
   updateHeader();
   // The previous view stays, faded, until this one is ready.
   if (reason === "navigation") main.ariaBusy = "true";
@@ -190,7 +192,10 @@ async function render(reason) {
   if (thisRender !== latestRender) return; // Another view was requested in the meantime.
   finishedRender = thisRender;
   main.ariaBusy = null;
-  if (reason === "refresh" && isInteracting()) return;
+  if (reason === "refresh" && isInteracting()) {
+    isOutdated = true;
+    return;
+  }
   renderedAt = performance.now();
   main.className = `view-${name}`;
   update(main, content, { keepFields: reason !== "navigation" });
@@ -203,9 +208,9 @@ function refresh(change) {
   updateHeader();
   const view = VIEWS[currentRoute().name];
   if (change === "cluster") view.onClusterUpdate?.();
-  if (change === "clients") clientsChanged = true;
+  if (change === "steering" || change === "loaded") isOutdated = true;
   const isDue =
-    view.refresh_ms && (clientsChanged || performance.now() - renderedAt >= view.refresh_ms);
+    view.refresh_ms && (isOutdated || performance.now() - renderedAt >= view.refresh_ms);
   const isRendering = finishedRender !== latestRender;
   if (isDue && !isRendering && !state.unreachableSince && !document.hidden && !isInteracting()) {
     render("refresh");

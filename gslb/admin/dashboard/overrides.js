@@ -305,23 +305,28 @@ async function render(action = "drain", encodedTarget = "") {
     percent: 50,
   };
   const mayOperate = state.user.may_operate;
-  const previewBox = h("div");
+  const previewBox = h("div.effect");
   const mapColumn = h("div.main-column");
   const progress = h("div.progress", { role: "status" });
   const command = h("code");
   const button = h("button.button.primary");
   button.textContent = `${ACTIONS[form.action]} ${form.target}`;
 
+  let isSubmitted = false;
+
   button.addEventListener("click", async () => {
+    isSubmitted = true;
     button.disabled = true;
     try {
       await post("/overrides", requestBody(form));
       await refreshCluster();
       showProgress(form, progress, () => {
+        isSubmitted = false;
         button.disabled = false;
       });
     } catch (error) {
       progress.replaceChildren(errorMessage(error));
+      isSubmitted = false;
       button.disabled = false;
     }
   });
@@ -329,7 +334,7 @@ async function render(action = "drain", encodedTarget = "") {
   const updatePreview = async () => {
     try {
       const preview = await post("/overrides", requestBody(form), { dry_run: "yes" });
-      button.disabled = !preview.allowed || !mayOperate;
+      button.disabled = isSubmitted || !preview.allowed || !mayOperate;
       // Don't offer a command that a safety rule would refuse.
       command.textContent = preview.allowed ? shellCommand(form) : "";
       previewBox.replaceChildren(...previewContent(preview));
@@ -349,7 +354,25 @@ async function render(action = "drain", encodedTarget = "") {
     if (command.textContent) command.textContent = shellCommand(form);
   };
 
+  const onFormChange = () => {
+    isSubmitted = false;
+    updatePreview();
+  };
+  // One request at a time. After the override is set, the preview stays as the record of its effect.
+  let previewedVersion = state.cluster.steering_version;
+  let isFollowing = false;
+  const followSteering = async () => {
+    if (isFollowing) return;
+    isFollowing = true;
+    while (!isSubmitted && previewedVersion !== state.cluster.steering_version) {
+      previewedVersion = state.cluster.steering_version;
+      await updatePreview().catch(() => {}); // The header shows that the node isn't responding.
+    }
+    isFollowing = false;
+  };
+
   await updatePreview();
+  previewBox.addEventListener("clusterupdate", followSteering);
   const previewSection = section(
     "preview",
     "Preview",
@@ -362,13 +385,14 @@ async function render(action = "drain", encodedTarget = "") {
   );
   return [
     h("header.title", {}, h("h1", {}, "Overrides")),
-    formControls(form, updateCommand, updatePreview),
+    formControls(form, updateCommand, onFormChange),
     h("div.columns.even", {}, previewSection, mapColumn),
   ];
 }
 
-// The form stays as the user has filled it in. Only the list of overrides follows the cluster.
+// The form stays as the user has filled it in. Its preview and the list of overrides follow the cluster.
 function onClusterUpdate() {
+  document.querySelector(".view-overrides .effect")?.dispatchEvent(new Event("clusterupdate"));
   const list = document.querySelector(".view-overrides .live");
   const current = activeOverrides();
   if (list && !current.isEqualNode(list.firstChild)) update(list, current);

@@ -19,6 +19,7 @@ import {
   flowsOf,
   forwarded,
   loadClients,
+  loadRegionShares,
   nodeTime,
   regionShares,
   regions,
@@ -49,6 +50,7 @@ import { map } from "/page/map.js";
 
 const ALL_SERVICES = "all"; // in the URL, in place of a service
 const BUSIEST_ROWS = 8;
+const REGION_ROWS = 8;
 
 function totals() {
   const values = state.cluster.totals;
@@ -236,7 +238,7 @@ function mapSection(service, countryCode) {
   const answer = h("span.answer", {}, destinations);
   return h(
     "section.world",
-    { "aria-label": "Clients and their regions" },
+    { "aria-label": "Clients and their regions", "--rows": Math.min(markers.length, REGION_ROWS) },
     h(
       "header",
       {},
@@ -265,11 +267,13 @@ function regionOverrideLink(region) {
 }
 
 // Load and response times aren't known by service, so the table ignores the selection of the map.
-function regionTable() {
-  const rows = regions().sort((a, b) => severity(b) - severity(a) || b.share - a.share);
-  const largest = Math.max(0.001, ...rows.map((row) => row.sentShare));
+// Only its order follows the map, because measured shares would keep changing places.
+function regionTable(service) {
+  const shares = regionShares(service);
+  const share = (region) => shares[region.name] || 0;
+  const rows = regions().sort((a, b) => severity(b) - severity(a) || share(b) - share(a));
   const clientsCell = (region) => [
-    bar(region.sentShare / largest),
+    bar(region.sentShare),
     h("span.number", {}, wholePercent(region.sentShare)),
   ];
   const columns = [
@@ -287,7 +291,7 @@ function regionTable() {
     "regions",
     "Regions",
     h("p", {}, `all services, ${PERIOD}`),
-    table("Regions", columns, rows, { limit: 8 }),
+    table("Regions", columns, rows, { limit: REGION_ROWS }),
   );
 }
 
@@ -365,7 +369,8 @@ async function render(countryCode = "", encodedService = "") {
   if (requested === ALL_SERVICES) state.service = "";
   else if (state.services.some(({ name }) => name === requested)) state.service = requested;
   const { service } = state;
-  await loadClients(service).catch(() => {}); // Show the problems even if the map has no data.
+  // Show the problems even if the map has no data.
+  await Promise.allSettled([loadClients(service), loadRegionShares()]);
   return [
     summary(),
     h(
@@ -376,14 +381,14 @@ async function render(countryCode = "", encodedService = "") {
         {},
         problemList(),
         activeOverrides(link("#overrides", "Set an override")),
+        totals(),
         eventList(state.cluster.events, "Recent events", { aside: link("#time", "Timeline") }),
       ),
       h(
         "div.main-column",
         {},
-        totals(),
         mapSection(service, countryCode),
-        regionTable(),
+        regionTable(service),
         h("div.pair", {}, requestsByService(), countryTable(service)),
       ),
     ),

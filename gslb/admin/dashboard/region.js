@@ -11,7 +11,7 @@ import {
   percent,
   wholePercent,
 } from "/page/draw.js";
-import { get, isInRegion, regions, state } from "/page/api.js";
+import { get, isInRegion, loadRegionShares, regions, state } from "/page/api.js";
 import {
   AT_SERVERS,
   ERROR_RATE_MAX,
@@ -216,6 +216,7 @@ function heading(region, allRegions) {
 // #region/NAME/SECONDS/POOL. Without a name, it shows the first region that has a problem. The other
 // two select the history.
 async function render(requestedName, span_s, pool) {
+  await loadRegionShares().catch(() => {});
   const allRegions = regions();
   const region =
     allRegions.find(({ name }) => name === requestedName) ||
