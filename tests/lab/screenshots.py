@@ -31,10 +31,10 @@ VIEWS = {
     "overrides": "overrides/drain/us-east",
     "timeline": "time/now/180",
 }
-FORMS = {"light": (1280, "light"), "dark": (1280, "dark"), "phone": (375, "light")}
+FORMS = {"light": (1280, "light"), "dark": (1440, "dark"), "phone": (375, "light")}
 HEIGHT_MAX = 2400
 TRAFFIC_S = 40  # how long visitors come before the first picture
-ANIMATION_SIZE = 1280, 900
+ANIMATION_SIZE = 1440, 900
 # the animation before the clicks, after Slow, after Kill, and between two frames
 BEFORE_S = 2.5
 SLOW_S = 40.0
@@ -68,7 +68,7 @@ async def _open(browser: Browser, address: str) -> None:
 
 async def _take(browser: Browser, folder: Path, node: str, prefix: str) -> None:
     for form, (width, scheme) in FORMS.items():
-        await _emulate(browser, width, 800, scheme)
+        await _emulate(browser, width, 900, scheme)
         for name, view in VIEWS.items():
             await _open(browser, f"{node}#{view}")
             size = await browser.call("Page.getLayoutMetrics")

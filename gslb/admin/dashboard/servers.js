@@ -52,10 +52,10 @@ async function render(encodedSearch = "") {
     "aria-label": "Filter the servers",
     oninput: (event) => select("servers", event.target.value),
   });
-  const status = h("p", { role: "status" }, summary(result, search));
+  const status = h("p", { role: "status" }, summary(result, search), "; traffic of the last 60 s");
   const omitted = result.matching - result.servers.length;
   return [
-    h("header.title", {}, h("h1", {}, "Servers"), status, h("p", {}, "last 60 s"), field),
+    h("header.title", {}, h("h1", {}, "Servers"), status, field),
     Object.entries(result.unknown_regions).map(([region, reason]) =>
       notice("unknown", "The servers of ", regionLink(region), ` are unknown: ${reason}.`),
     ),
