@@ -45,9 +45,8 @@ def test_the_example_serves_and_can_be_changed(new_cluster):
     assert cluster.problems("ns1") == set()
     assert cluster.get("eu-west", host="www.example.com").body.startswith(b"web-")
 
-    commands = re.findall(
-        r"^gslb ([^#\n]+)", README.split("```sh")[1].split("```")[0], re.MULTILINE
-    )
+    script = README.split("## Configuration\n")[1].split("```sh")[1].split("```")[0]
+    commands = re.findall(r"^gslb ([^#\n]+)", script, re.MULTILINE)
     cluster.file("gslb.yaml").update("zones/example.com", ttl="2h")
     cluster.deploy(*NODES)
     for name in NODES:

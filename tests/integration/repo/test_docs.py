@@ -29,7 +29,7 @@ from gslb.config.compile.plan import compile_plan
 from gslb.config.schema.alerts import RulesSection
 from gslb.config.validate.access_notes import access_notes
 from tests.support.config.json_schema import schema_errors
-from tests.support.repo import features
+from tests.support.repo import failover_times, features
 from tests.support.repo.primary_designs import DESIGNS, apply_design
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -184,17 +184,26 @@ def test_the_configuration_in_the_readme_is_a_whole_cluster(tmp_path: Path) -> N
         assert [row.name for row in explained.regions if row.selected] == [region]
 
 
-def test_the_results_in_the_readme_are_in_the_tables_that_they_link_to() -> None:
-    number = re.compile(r"\d+(?:[.,]\d+)*")
-    results = (ROOT / "README.md").read_text().split("## Results")[1].split("\n#")[0]
-    _, _, *rows = re.findall(r"^\|(.*?)\|(.*)", results, re.MULTILINE)
-    assert rows
-    for subject, figures in rows:
-        [(page, anchor)] = re.findall(r"\]\((.+?)#(.+?)\)", subject)
-        text = (ROOT / page).read_text().lower()
-        section = text.split(f"# {anchor.replace('-', ' ')}\n")[1].split("\n#")[0]
-        tables = " ".join(line for line in section.splitlines() if line.startswith("|"))
-        assert set(number.findall(figures)) <= set(number.findall(tables)), subject
+def test_the_copies_of_the_failover_times_are_current() -> None:
+    for file, text in failover_times.copies().items():
+        assert file.read_text() == text, "run `python -m tests.support.repo.failover_times`"
+
+
+@pytest.mark.parametrize(
+    ("row", "source_row"),
+    [
+        ("CPU time of an HTTP/1.1 request", "full stack, HTTP/1.1"),
+        ("Memory after a load test", "memory after the HTTP/2 load"),
+    ],
+)
+def test_the_costs_in_the_readme_are_the_measured_ones(row: str, source_row: str) -> None:
+    def figures(page: str, title: str) -> list[str]:
+        line = (ROOT / page).read_text().split(f"\n| {title} ")[1].partition("\n")[0]
+        return re.findall(r"\| ([\d.,]+ (?:µs|MiB))", line)
+
+    measured = figures("docs/concepts/performance.md", source_row)
+    assert len(measured) == 4
+    assert figures("README.md", row) == measured
 
 
 def notes_in(output: str) -> list[str]:
@@ -244,7 +253,10 @@ def test_ci_runs_the_examples_of_the_lab() -> None:
 def test_the_figures_of_the_feature_page_are_those_of_their_sources() -> None:
     assert len(features.AIMS) == 7
     for row in features.AIMS.values():
-        source = (features.PAGE.parent / row["link"].partition("#")[0]).read_text()
+        page, _, anchor = row["link"].partition("#")
+        source = (features.PAGE.parent / page).read_text()
+        if anchor:
+            source = source.split(f"# {anchor.replace('-', ' ').capitalize()}\n")[1].split("\n#")[0]
         figures = re.findall(r"\*\*(.+?)\*\*", row["text"])
         assert [figure for figure in figures if figure not in source] == [], row["name"]
 

@@ -25,6 +25,7 @@ from tests.lab.bench.clients.internet import KINDS, SERVERS, Plan, missing, say
 from tests.lab.bench.clients.measure import measure
 from tests.support.clusters.sandbox import ROOT
 from tests.support.hosts.network import PATH
+from tests.support.repo import failover_times
 
 USUAL = "curl,python,go,java,chromium,firefox"
 START = "<!-- measured -->"
@@ -70,7 +71,7 @@ def arguments() -> argparse.Namespace:
         help="say which figures differ from those saved here",
     )
     parser.add_argument(
-        "--docs", action="store_true", help="write the table into its page in docs/"
+        "--docs", action="store_true", help="write the table into docs/ and the README"
     )
     return parser.parse_args()
 
@@ -126,6 +127,8 @@ def compare_products(args: argparse.Namespace, kinds: Sequence[str]) -> int:
         facts,
         ROOT / "docs/concepts/measurements.md" if args.docs else None,
     )
+    if args.docs:
+        failover_times.write_copies()
     if earlier:
         sys.stdout.write(report.comparison(earlier, rows) + "\n")
     return 0
