@@ -107,6 +107,15 @@ def send(box, target, method="GET", *, client="127.0.0.1", port=REGION, **header
         return response
 
 
+def test_a_tenth_of_the_users_get_the_new_version_and_keep_it(small, start):
+    start("A 90/10 split")
+    visits = [send(small, "/") for _ in range(50)]
+    assert [visit.text for visit in visits].count("app /") == 5
+    for visit in visits:
+        cookie = visit.getheader("Set-Cookie").partition(";")[0]
+        assert send(small, "/", Cookie=cookie).text == visit.text
+
+
 def test_cors_allows_only_the_listed_origins(small, start):
     start("CORS for several origins")
     for origin, is_allowed in {
